@@ -1,0 +1,205 @@
+/**
+ * The package's export `fencepost`: the first client, kept for programs that were written for it.
+ * Its behaviour is frozen, so it shares no code with `fencepost/client`.
+ */
+import { randomUUID } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
+import { Redis, type RedisOptions } from 'ioredis';
+
+/** @deprecated Use `ClientOptions` from `fencepost/client`. */
+export type ConnectionOptions = Omit<RedisOptions, 'replyMapping'>;
+
+/** @deprecated Use `AcquireOptions` from `fencepost/client`. */
+export interface AcquireOptions {
+  /** How long the lease lasts without `extend`; a positive integer. */
+  readonly ttlMs: number;
+  /** The default is a random UUID. */
+  readonly owner?: string;
+  /** How long to retry while another owner holds the lock. The default is not to wait. */
+  readonly waitMs?: number;
+}
+
+/**
+ * Locks with fencing tokens, over one ioredis connection.
+ *
+ * @deprecated Use `FencepostClient` from `fencepost/client`, which fails over between nodes, waits
+ *   in the server's queue and extends its locks automatically.
+ */
+export class FencepostClient {
+  readonly #redis: Redis;
+  readonly #ownsConnection: boolean;
+
+  /**
+   * @param connection an ioredis connection to share, which `close` leaves open, or the ioredis
+   *   options for a new one
+   */
+  constructor(connection: Redis | ConnectionOptions = { port: 7379 }) {
+    this.#ownsConnection = !isConnection(connection);
+    this.#redis = isConnection(connection) ? connection : new Redis(connection);
+  }
+
+  /**
+   * Acquires the lock `key`.
+   *
+   * @returns the lease, or undefined if another owner held the lock for all of `waitMs`
+   * @throws the server's error, or that of ioredis if the connection is lost
+   */
+  async acquire(key: string, options: AcquireOptions): Promise<Lease | undefined> {
+    const { ttlMs, owner = randomUUID(), waitMs = 0 } = options;
+    const giveUpAtMs = performance.now() + waitMs;
+    for (let attempt = 0; ; attempt += 1) {
+      const sentAtMs = performance.now();
+      const token = await this.#redis.call('KLOCK', key, owner, ttlMs);
+      // With the option `stringNumbers`, ioredis returns the token as a string.
+      if (token !== null) {
+        return new Lease(this.#redis, { key, owner, token: Number(token), ttlMs, sentAtMs });
+      }
+      const pauseMs = backoffMs(attempt);
+      if (performance.now() + pauseMs > giveUpAtMs) return undefined;
+      await new Promise((resolve) => setTimeout(resolve, pauseMs));
+    }
+  }
+
+  /**
+   * Runs `work` while holding and extending the lease. If the release fails, the lease expires,
+   * and the caller still gets the result or error of `work`.
+   *
+   * @param work gets the lease, and a signal that aborts as soon as the lease can't be trusted
+   * @returns the result of `work`, or undefined if the lock wasn't acquired
+   */
+  async withLease<Result>(
+    key: string,
+    options: AcquireOptions,
+    work: (lease: Lease, signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result | undefined> {
+    const lease = await this.acquire(key, options);
+    if (lease === undefined) return undefined;
+    const signal = lease.keepExtending();
+    try {
+      return await work(lease, signal);
+    } finally {
+      await lease.release().catch(() => false);
+    }
+  }
+
+  /** Closes the connection, unless it is shared. */
+  async close(): Promise<void> {
+    if (this.#ownsConnection) await this.#redis.quit();
+  }
+}
+
+interface LeaseGrant {
+  readonly key: string;
+  readonly owner: string;
+  readonly token: number;
+  readonly ttlMs: number;
+  /** `performance.now()` before the successful request was sent. */
+  readonly sentAtMs: number;
+}
+
+/** A holder trusts only this share of the time to live, because clocks run at different rates. */
+const trustedShare = 0.9;
+
+/** A Node.js timer with a longer delay fires immediately. */
+const timerMsMax = 2 ** 31 - 1;
+
+/**
+ * One lease. It expires unless the holder calls `extend` or `keepExtending`.
+ *
+ * @deprecated Use `Lock` from `fencepost/client`.
+ */
+export class Lease {
+  readonly key: string;
+  readonly owner: string;
+  /** The fencing token. Send it with every write that the lock protects. */
+  readonly token: number;
+  readonly #redis: Redis;
+  #ttlMs: number;
+  #trustedUntilMs: number;
+  #timer: NodeJS.Timeout | undefined;
+  #aborter: AbortController | undefined;
+  #released = false;
+
+  constructor(redis: Redis, grant: LeaseGrant) {
+    this.#redis = redis;
+    this.key = grant.key;
+    this.owner = grant.owner;
+    this.token = grant.token;
+    this.#ttlMs = grant.ttlMs;
+    this.#trustedUntilMs = grant.sentAtMs + grant.ttlMs * trustedShare;
+  }
+
+  /** How much longer the holder may rely on the lease; 0 once it may not. */
+  get trustedMs(): number {
+    return Math.max(0, this.#trustedUntilMs - performance.now());
+  }
+
+  /**
+   * Sets the time to live to `ttlMs`, by default its previous value.
+   *
+   * @returns false if the lease is lost
+   */
+  async extend(ttlMs: number = this.#ttlMs): Promise<boolean> {
+    const sentAtMs = performance.now();
+    const token = await this.#redis.call('KEXTEND', this.key, this.owner, ttlMs);
+    if (this.#released || Number(token) !== this.token) {
+      this.#trustedUntilMs = 0;
+      return false;
+    }
+    this.#ttlMs = ttlMs;
+    this.#trustedUntilMs = sentAtMs + ttlMs * trustedShare;
+    return true;
+  }
+
+  /** Releases the lock. Returns false if this owner no longer held it. */
+  async release(): Promise<boolean> {
+    clearTimeout(this.#timer);
+    this.#aborter = undefined;
+    this.#released = true;
+    this.#trustedUntilMs = 0;
+    return Number(await this.#redis.call('KUNLOCK', this.key, this.owner)) === 1;
+  }
+
+  /**
+   * Extends the lease after every third of its time to live, until `release`.
+   *
+   * @returns a signal that aborts when the lease is lost or can't be confirmed in time; further
+   *   calls return the same signal
+   */
+  keepExtending(): AbortSignal {
+    if (this.#aborter === undefined) {
+      this.#aborter = new AbortController();
+      this.#schedule(this.#aborter);
+    }
+    return this.#aborter.signal;
+  }
+
+  #schedule(aborter: AbortController): void {
+    const pauseMs = Math.min(this.#ttlMs / 3, this.trustedMs, timerMsMax);
+    // `#extendOrAbort` never rejects.
+    this.#timer = setTimeout(() => void this.#extendOrAbort(aborter), pauseMs);
+  }
+
+  async #extendOrAbort(aborter: AbortController): Promise<void> {
+    const abortTimer = setTimeout(() => aborter.abort(), Math.min(this.trustedMs, timerMsMax));
+    const extended = await this.extend().catch(() => this.trustedMs > 0);
+    clearTimeout(abortTimer);
+    if (this.#aborter === undefined || aborter.signal.aborted) return;
+    if (extended && this.trustedMs > 0) this.#schedule(aborter);
+    else aborter.abort();
+  }
+}
+
+/**
+ * `instanceof` would take a connection from another copy of ioredis for options, and the client
+ * would then lock on ioredis' default server.
+ */
+function isConnection(given: Redis | ConnectionOptions): given is Redis {
+  return typeof given === 'object' && given !== null && 'call' in given;
+}
+
+/** Grows from 10 to 200 ms, with jitter so that waiting clients don't retry in step. */
+function backoffMs(attempt: number): number {
+  const pauseMs = Math.min(10 * 2 ** Math.min(attempt, 5), 200);
+  return pauseMs * (0.75 + Math.random() / 2);
+}
