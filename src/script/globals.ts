@@ -2,8 +2,10 @@ import { createChunk } from './code.ts';
 import { compileChunk } from './compile-chunk.ts';
 import { JSON_LIBRARY } from './library-json.ts';
 import { BIT_LIBRARY, MATH_LIBRARY } from './library-math.ts';
+import { MESSAGE_PACK_LIBRARY } from './library-message-pack.ts';
 import { REDIS_LIBRARY, redisTable } from './library-redis.ts';
 import { STRING_LIBRARY, STRING_METATABLE } from './library-string.ts';
+import { STRUCT_LIBRARY } from './library-struct.ts';
 import { IPAIRS, NEXT, PAIRS, TABLE_LIBRARY } from './library-table.ts';
 import type { Environment, Globals, Machine } from './machine.ts';
 import {
@@ -14,6 +16,7 @@ import {
   int32Or,
   type LibraryFunctions,
   readonlyTable,
+  stackValuesMax,
   stringArgument,
   stringOr,
   tableArgument,
@@ -157,10 +160,7 @@ const loadFunctions: LibraryFunctions = {
   },
 };
 
-/**
- * The globals of every script: those of Redis 7.0 without `coroutine`, `cmsgpack` and `struct`,
- * which no lock library uses.
- */
+/** The globals of every script: those of Redis 7.0 without `coroutine`. */
 const globals: ReadonlyMap<string, LuaValue> = new Map<string, LuaValue>([
   ...Object.entries({ ...baseFunctions, ...loadFunctions }).map(
     ([name, native]): [string, LuaValue] => [name, toLuaFunction(native)],
@@ -168,8 +168,10 @@ const globals: ReadonlyMap<string, LuaValue> = new Map<string, LuaValue>([
   ['_VERSION', 'Lua 5.1'],
   ['bit', BIT_LIBRARY],
   ['cjson', JSON_LIBRARY],
+  ['cmsgpack', MESSAGE_PACK_LIBRARY],
   ['math', MATH_LIBRARY],
   ['string', STRING_LIBRARY],
+  ['struct', STRUCT_LIBRARY],
   ['table', TABLE_LIBRARY],
 ]);
 
@@ -254,9 +256,6 @@ function toDisplay(machine: Machine, value: LuaValue): LuaValue {
     }
   }
 }
-
-/** The number of values that a C function may have on the Lua stack (luaconf.h, LUAI_MAXCSTACK). */
-const stackValuesMax = 8_000;
 
 function unpack(machine: Machine, args: LuaValue[]): LuaValue[] {
   const table = tableArgument(machine, args, 0);

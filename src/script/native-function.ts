@@ -9,6 +9,9 @@ import {
   typeName,
 } from './value.ts';
 
+/** The number of values that a C function may have on the Lua stack (luaconf.h, LUAI_MAXCSTACK). */
+export const stackValuesMax = 8_000;
+
 /** The functions of a library by name. */
 export type LibraryFunctions = Readonly<Record<string, NativeFunction | LuaFunction>>;
 

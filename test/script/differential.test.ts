@@ -8,13 +8,16 @@ import { jsonScripts } from './corpus/json.ts';
 import { languageScripts } from './corpus/language.ts';
 import { language2Scripts } from './corpus/language-2.ts';
 import { lockCases } from './corpus/lock-scripts.ts';
+import { messagePackScripts } from './corpus/message-pack.ts';
 import { numbersScripts } from './corpus/numbers.ts';
 import { redisApiScripts } from './corpus/redis-api.ts';
 import { stringsScripts } from './corpus/strings.ts';
+import { structScripts } from './corpus/struct.ts';
 import { tablesScripts } from './corpus/tables.ts';
 import { tokensScripts } from './corpus/tokens.ts';
 import { ourAnswer, redisAnswer, type ScriptCase } from './differential.ts';
 import { generateScript } from './generate.ts';
+import { messagePackScript, structScript } from './generate-binary.ts';
 import { generateTokens } from './generate-tokens.ts';
 
 if (redisIsMissing) console.log('skipped: comparing scripts needs redis-server');
@@ -94,6 +97,8 @@ describe.skipIf(redisIsMissing)(
       strings: stringsScripts,
       tables: tablesScripts,
       json: jsonScripts,
+      struct: structScripts,
+      cmsgpack: messagePackScripts,
       'the redis library': redisApiScripts,
     };
     it.each(Object.entries(corpus))('scripts from the corpus for %s', async (_, scripts) => {
@@ -123,7 +128,7 @@ describe.skipIf(redisIsMissing)(
         return table.concat(names, '\\n')`;
       const names = (bytes: string) => bytes.slice(0, -2).split('\n').slice(1);
       const theirs = names((await redisAnswer(redis, { script })).bytes);
-      const missing = /^(coroutine|struct|cmsgpack)\.|^__redis__/;
+      const missing = /^coroutine\.|^__redis__/;
       expect(names(ourAnswer({ script }).bytes)).toEqual(
         theirs.filter((name) => !missing.test(name)),
       );
@@ -143,6 +148,21 @@ describe.skipIf(redisIsMissing)(
       }
       expect(validCount / count).toBeGreaterThan(0.05);
       expect(validCount / count).toBeLessThan(0.7);
+    });
+
+    it.each([
+      ['struct', structScript],
+      ['cmsgpack', messagePackScript],
+    ])('random calls of %s', async (_, generate) => {
+      let failedCount = 0;
+      for (let index = 0; index < count; index += 1) {
+        const test = { seed: seed + index, script: generate(new Prng(seed + index)) };
+        const theirs = await redisAnswer(redis, test);
+        expect({ ...test, ...ourAnswer(test) }).toEqual({ ...test, ...theirs });
+        if (theirs.bytes.startsWith('-')) failedCount += 1;
+      }
+      expect(failedCount / count).toBeGreaterThan(0.05);
+      expect(failedCount / count).toBeLessThan(0.7);
     });
 
     it('random scripts', async () => {

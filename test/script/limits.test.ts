@@ -40,6 +40,9 @@ describe('a script that uses too much memory is stopped', () => {
     'local f = {} while true do f[#f + 1] = loadstring("return 1, 2, 3, 4, 5, 6, 7, 8, 9") end',
     'local f = {} while true do local n = #f f[n + 1] = function() return n end end',
     'pcall(function() local s = "x" while true do s = s .. s end end) return "caught"',
+    'local s = ("x"):rep(1e6) return struct.pack("sssss", s, s, s, s, s)',
+    'local s = ("x"):rep(1e6) return cmsgpack.pack({s, s, s, s, s})',
+    'return cmsgpack.unpack("\\220\\255\\255" .. ("\\144"):rep(65535))',
     'local s = "[" .. ("1,"):rep(2e5) .. "1]" local t = {} for i = 1, 100 do t[i] = ' +
       'cjson.decode(s) end',
   ])('%s', (source) => {
@@ -67,6 +70,7 @@ describe('a script that uses too much memory is stopped', () => {
 test.each([
   'local t = {} pcall(function() t[("k"):rep(16001)] = 1 end) return "caught"',
   `return cjson.decode('{"' .. ("k"):rep(16001) .. '": 1}')`,
+  'return cmsgpack.unpack("\\129\\218\\62\\129" .. ("k"):rep(16001) .. "\\1")',
 ])('a script that uses a long string as a key is stopped: %s', (source) => {
   const text = 'ERR Script stopped: a table key was longer than 16000 bytes';
   expect(run(source)).toEqual({ limited: true, reply: { kind: 'error', text } });

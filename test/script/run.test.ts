@@ -68,8 +68,6 @@ describe('runs are isolated', () => {
     'getfenv',
     'newproxy',
     'coroutine',
-    'cmsgpack',
-    'struct',
     'process',
     'globalThis',
     'constructor',

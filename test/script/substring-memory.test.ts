@@ -29,6 +29,8 @@ test.each([
   ['string.match', 'long:match("^%d+(" .. ("."):rep(20) .. ")")'],
   ['a match without captures', 'long:match("^" .. ("."):rep(20))'],
   ['cjson.decode', 'cjson.decode(\'["aaaaaaaaaaaaaaaaaaaa", "\' .. long .. \'"]\')[1]'],
+  ['cmsgpack.unpack', 'cmsgpack.unpack_one(cmsgpack.pack("aaaaaaaaaaaaaaaaaaaa") .. long, 0)'],
+  ['struct.unpack', 'struct.unpack("c20", long)'],
 ])("a substring doesn't keep the whole string in memory: %s", (_, part) => {
   const source = `
     local t = {}

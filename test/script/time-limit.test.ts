@@ -23,6 +23,15 @@ const endless = {
     'while true do cjson.decode(cjson.encode(t)) end',
   'JSON of escapes': 'local s = ("\\1"):rep(100000) while true do cjson.encode(s) end',
   'JSON of blanks': 'local s = (" "):rep(1000000) .. "1" while true do cjson.decode(s) end',
+  MessagePack:
+    'local t = {} for i = 1, 2000 do t[i] = {a = i, b = "x"} end ' +
+    'while true do cmsgpack.unpack(cmsgpack.pack(t)) end',
+  'MessagePack of a tree':
+    'local t = {} for i = 1, 16 do t = {t, t, t, t} end return #cmsgpack.pack(t)',
+  'struct.unpack':
+    'local f = ("l"):rep(1000) local s = ("x"):rep(8000) while true do struct.unpack(f, s) end',
+  'struct.pack of padding': 'local f = ("x"):rep(1000000) while true do struct.pack(f) end',
+  'a long struct format': 'local f = ("?"):rep(5e6) while true do pcall(struct.size, f) end',
   'string.rep and gsub': 'while true do (("x"):rep(100000)):gsub("x", "yy") end',
   'gsub with a function':
     'while true do (("x"):rep(100000)):gsub("x", function() return "y" end) end',

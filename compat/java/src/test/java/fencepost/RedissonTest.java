@@ -25,6 +25,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.redisson.api.RateType;
 import org.redisson.api.RedissonClient;
 import org.redisson.client.codec.StringCodec;
 
@@ -259,6 +260,31 @@ class RedissonTest {
     latch.countDown();
     assertTrue(waiter.get());
     assertEquals(0, other.getCount());
+  }
+
+  @Test
+  void rateLimiterGrantsPermitsUpToRate() {
+    var name = newName();
+    var limiter = first.client().getRateLimiter(name);
+    var other = second.client().getRateLimiter(name);
+    assertTrue(limiter.trySetRate(RateType.OVERALL, 3, Duration.ofHours(1)));
+    assertTrue(limiter.tryAcquire(2));
+    assertFalse(other.tryAcquire(2));
+    assertTrue(other.tryAcquire());
+    assertFalse(limiter.tryAcquire());
+    assertEquals(0, limiter.availablePermits());
+    assertTrue(limiter.delete());
+  }
+
+  @Test
+  void rateLimiterGrantsPermitsAgainAfterInterval() {
+    var name = newName();
+    var limiter = first.client().getRateLimiter(name);
+    assertTrue(limiter.trySetRate(RateType.OVERALL, 2, Duration.ofMillis(SHORT_MS)));
+    var startNs = System.nanoTime();
+    assertTrue(limiter.tryAcquire(2));
+    assertTrue(second.client().getRateLimiter(name).tryAcquire(2, Duration.ofSeconds(WAIT_S)));
+    assertTrue(elapsedMs(startNs) >= SHORT_MS - ROUNDING_MS);
   }
 
   private static String newName() {
