@@ -9,6 +9,7 @@ export default defineConfig({
     include: ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'],
     testTimeout: 60_000,
     hookTimeout: 300_000,
+    expect: { poll: { timeout: 30_000 } },
     pool: 'forks',
     maxWorkers: 2,
   },

@@ -2,10 +2,11 @@
  * Returns and prints the seed for a randomized test. Setting `FENCEPOST_SEED` to it repeats a run.
  * Real processes may still behave differently in each run.
  *
- * @param byDefault the seed if `FENCEPOST_SEED` isn't set; random if omitted
+ * @param fixed the seed, unless `FENCEPOST_NEW_SEEDS=1` asks for a random one
  */
-export function seedOf(byDefault = Math.floor(Math.random() * 2 ** 31)): number {
-  const seed = Number(process.env.FENCEPOST_SEED ?? byDefault);
+export function seedOf(fixed = 1): number {
+  const { FENCEPOST_SEED: given, FENCEPOST_NEW_SEEDS: wantsNew } = process.env;
+  const seed = Number(given ?? (wantsNew === '1' ? Math.floor(Math.random() * 2 ** 31) : fixed));
   console.log(`FENCEPOST_SEED=${seed}`);
   return seed;
 }

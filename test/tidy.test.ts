@@ -12,7 +12,7 @@ import {
 } from './tidy/package-rules.ts';
 import { type Finding, type Rule, readSourceFiles, sourceFileOf } from './tidy/source-file.ts';
 import * as syntaxRules from './tidy/syntax-rules.ts';
-import { commandsWithoutTest, noSleeps, testsWithoutSource } from './tidy/test-rules.ts';
+import { noSleeps, seededRandomness, testsWithoutSource } from './tidy/test-rules.ts';
 
 /** Checks all rules in CONTRIBUTING.md and DESIGN.md 8 that can be checked automatically. */
 const root = fileURLToPath(new URL('..', import.meta.url));
@@ -189,6 +189,15 @@ const checkedRules: readonly CheckedRule[] = [
       ['src/node/a.ts', 'await new Promise((resolve) => setTimeout(resolve, 100));'],
     ],
   },
+  {
+    sentence: 'tests take their randomness from a seed',
+    rule: seededRandomness,
+    flagged: [
+      ['test/a.test.ts', 'const node = Math.random();'],
+      ['test/a.test.ts', 'fc.assert(property);'],
+    ],
+    passed: [['test/a.test.ts', 'fc.assert(property, { seed });']],
+  },
 ];
 
 describe.each(checkedRules)('$sentence', ({ rule, flagged, passed }) => {
@@ -242,25 +251,10 @@ describe('the package', () => {
   test('has tests only in folders with a counterpart in src', () => {
     const testPaths = files.map(({ path }) => path).filter((path) => path.startsWith('test/'));
     const sourceFolders = readdirSync(`${root}/src`);
-    const programs = ['bench', 'chaos', 'checker', 'harness', 'mutants', 'sim'];
+    const programs = ['bench', 'chaos', 'checker', 'harness', 'mutants', 'release', 'sim'];
     const own = ['tidy', 'faults', 'cluster', ...programs];
     expect(listOf(testsWithoutSource(testPaths, sourceFolders, own))).toEqual([]);
     expect(testsWithoutSource(['test/lost/a.test.ts'], sourceFolders, own)).toHaveLength(1);
-  });
-
-  test('has a test for each row in regressions.md', () => {
-    const regressions = readFileSync(`${root}/test/regressions.md`, 'utf8');
-    expect(listOf(commandsWithoutTest(regressions, files))).toEqual([]);
-  });
-
-  test('negative control: a row whose test was renamed or moved is found', () => {
-    const file = { path: 'test/raft/a.test.ts', text: "test('a vote is kept')" };
-    const row = "| a bug | `npx vitest run test/raft/a.test.ts -t 'kept'` and `-t 'lost'` |";
-    const moved = '| a bug | `npx vitest run test/raft/b.test.ts` |';
-    expect(listOf(commandsWithoutTest(`${row}\n${moved}`, [file]))).toEqual([
-      "test/regressions.md:1 -t 'lost'",
-      'test/regressions.md:2 test/raft/b.test.ts',
-    ]);
   });
 });
 

@@ -2,6 +2,9 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/byte-codec.ts';
 import { asciiLower, asciiUpper } from '../../src/base/byte-string.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const byteString = fc
   .uint8Array({ maxLength: 300 })

@@ -1,6 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { Glob } from '../../src/base/glob.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const matches = (pattern: string, text: string): boolean => new Glob(pattern).matches(text);
 

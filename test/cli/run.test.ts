@@ -3,6 +3,7 @@ import { FencepostClient } from '../../src/index.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { fencepostCommand } from '../harness/product.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type CommandResult, runFencepost } from '../harness/run-command.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
@@ -186,7 +187,7 @@ test('run kills a command that ignores SIGTERM before the lease expires', async 
     await other.end('SIGKILL');
     const pid = /ready (\d+)/.exec(process.output)?.[1];
     await eventually('the command is killed', msMax, () => !exists(pid) || undefined);
-    expect(performance.now() - killedAtMs).toBeLessThan(2_100);
+    expectRealTimeBelow(performance.now() - killedAtMs, 2_100);
     expect(await process.ended()).toEqual({ code: 137, signal: null });
     expect(process.output).toContain('the server did not confirm an extension in time');
   } finally {

@@ -2,6 +2,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest
 import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { LinkProxy } from '../chaos/link-proxy.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /*
@@ -138,7 +139,7 @@ test('waitMs limits the call while all connections are dead', async () => {
   const startMs = performance.now();
   const acquired = client.acquire(key, { ttlMs: 10_000, waitMs: 1_500 });
   await expect(acquired).rejects.toMatchObject({ code: 'NO_REPLY' });
-  expect(performance.now() - startMs).toBeLessThan(2_000);
+  expectRealTimeBelow(performance.now() - startMs, 2_000);
 });
 
 test('close ends all connections, even while no node replies', async () => {

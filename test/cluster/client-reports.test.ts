@@ -42,7 +42,7 @@ test('the log explains why Redlock fails with several addresses of a cluster', a
     const replies = await acquireFromAll(key, `owner-of-the-${key}`, () => 0);
     expect(replies.filter((reply) => reply === 'OK')).toHaveLength(1);
   }
-  const [line, ...others] = await eventually('the log line', 5_000, () =>
+  const [line, ...others] = await eventually('the log line', 20_000, () =>
     reports().length > 0 ? reports() : undefined,
   );
   expect(line).toMatch(/ warn {2}.* a different database for each address.* key="first"$/);

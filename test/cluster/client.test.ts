@@ -1,7 +1,9 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { Prng } from '../../src/base/prng.ts';
 import { ClusterDownError, FencepostClient, type Lock, LockTimeoutError } from '../../src/index.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { seedOf } from '../seed.ts';
 
 /** `CLIENT_SECONDS=600` runs the test for ten minutes. */
 const seconds = Number(process.env.CLIENT_SECONDS ?? 20);
@@ -22,6 +24,7 @@ test(
   async () => {
     const nodes = [1, 2, 3].map((id) => `127.0.0.1:${group.place(id).port}`);
     const endMs = monotonicMs() + seconds * 1_000;
+    const prng = new Prng(seedOf());
     const holders = new Map<string, Lock>();
     const problems: string[] = [];
     let [grantCount, timeoutCount] = [0, 0];
@@ -35,7 +38,7 @@ test(
           if ((holders.get(name)?.trustedMs ?? 0) > 0) problems.push(`${name} has two holders`);
           holders.set(name, lock);
           // One lock is held for longer than its time to live.
-          await elapse(name === 'a' ? 1.5 * ttlMs : Math.random() * 100);
+          await elapse(name === 'a' ? 1.5 * ttlMs : prng.below(100));
           if (lock.signal.aborted) problems.push(String(lock.signal.reason));
           if (holders.get(name) !== lock) problems.push(`${name} has another holder`);
           holders.delete(name);
@@ -51,7 +54,7 @@ test(
 
     const disturb = async () => {
       for (let round = 0; monotonicMs() < endMs; round += 1) {
-        const id = 1 + Math.floor(Math.random() * 3);
+        const id = 1 + prng.below(3);
         if (round % 2 === 0) {
           await group.end(id, 'SIGKILL');
           await group.start(id);

@@ -4,6 +4,7 @@ import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { fencepostCommand } from '../harness/product.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { LockLoad } from './lock-load.ts';
 
@@ -31,7 +32,7 @@ test('kill -9 of a leader causes no errors for clients of other nodes', async ()
   await group.end(3, 'SIGKILL');
   const killedAtMs = monotonicMs();
   await load.grants(20);
-  expect(monotonicMs() - killedAtMs).toBeLessThan(failoverMsMax);
+  expectRealTimeBelow(monotonicMs() - killedAtMs, failoverMsMax);
   expect(await group.leaders()).not.toContain(3);
   await load.stop();
   expect(load.errors).toEqual([]);
@@ -63,13 +64,13 @@ test('fencepost run keeps its lock after kill -9 of the leader', async () => {
     ],
     env: { FENCEPOST_NODES: nodes },
   });
-  await eventually('the command runs', failoverMsMax, () => running.output !== '' || undefined);
+  await eventually('the command runs', 30_000, () => running.output !== '' || undefined);
   await group.end(3, 'SIGKILL');
   const findEvents = async () => {
     const reply = await group.ask(1, 'KHISTORY', key);
     return Array.isArray(reply) ? reply.map((event) => [event].flat()[1]) : [];
   };
-  await eventually('the lock is extended', 2 * failoverMsMax, async () => {
+  await eventually('the lock is extended', 30_000, async () => {
     return (await findEvents()).includes('extended') || undefined;
   });
   running.signal('SIGUSR1');
@@ -142,7 +143,7 @@ async function expectRejections(afterMs: number, allowed: RegExp): Promise<void>
   await elapse(afterMs);
   const begunAtMs = monotonicMs();
   const replies = await Promise.all(commands.map((args) => group.ask(3, ...args)));
-  expect(monotonicMs() - begunAtMs).toBeLessThan(refusalMsMax);
+  expectRealTimeBelow(monotonicMs() - begunAtMs, refusalMsMax);
   for (const reply of replies) {
     expect(reply).toBeInstanceOf(Error);
     expect(reply).toHaveProperty('message', expect.stringMatching(allowed));

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { checksRealTime } from '../harness/real-time.ts';
 import { type ProcessUsage, usageOf } from './process-usage.ts';
 
 const partitionCount = 16;
@@ -45,7 +46,8 @@ test.skipIf(procIsMissing)('an idle cluster sends few bytes and uses little CPU 
   // For a few seconds after startup, the nodes are busy writing to disk and compiling code.
   const { writtenBytes } = await eventually('the nodes are idle', 30_000, async () => {
     const used = await usedMost();
-    return used.writtenBytes < idleBytesMax && used.cpuMs < idleCpuMsMax ? used : undefined;
+    const isCalm = used.cpuMs < idleCpuMsMax || !checksRealTime;
+    return isCalm && used.writtenBytes < idleBytesMax ? used : undefined;
   });
   // Check the measurement: heartbeats never stop.
   expect(writtenBytes).toBeGreaterThan(idleBytesMax / 3);

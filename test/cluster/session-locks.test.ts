@@ -28,18 +28,22 @@ async function holdAtNode3(key: string): Promise<void> {
   });
 }
 
-async function untilFree(key: string): Promise<number> {
-  const beganMs = monotonicMs();
-  await eventually('the lock is free', 2 * ttlMs, async () =>
-    (await group.ask(2, 'GET', key)) === null ? true : undefined,
+async function untilFree(key: string): Promise<void> {
+  await eventually('the lock is free', 5 * ttlMs, async () =>
+    (await group.ask(1, 'GET', key)) === null ? true : undefined,
   );
-  return monotonicMs() - beganMs;
+}
+
+async function lastEventOf(key: string): Promise<unknown> {
+  const history = await group.ask(1, 'KHISTORY', key);
+  return [Array.isArray(history) ? history.at(-1) : undefined].flat()[1];
 }
 
 test('after kill -9 of the node of a client, its lock expires when its TTL is over', async () => {
   await holdAtNode3('killed');
   await group.end(3, 'SIGKILL');
-  expect(await untilFree('killed')).toBeGreaterThan(ttlMs / 2);
+  await untilFree('killed');
+  expect(await lastEventOf('killed')).toBe('expired');
   await group.start(3);
   await group.leaders();
 });
@@ -47,5 +51,6 @@ test('after kill -9 of the node of a client, its lock expires when its TTL is ov
 test('a node that stops gracefully releases the locks of its clients', async () => {
   await holdAtNode3('stopped');
   await group.end(3, 'SIGTERM');
-  expect(await untilFree('stopped')).toBeLessThan(ttlMs / 2);
+  await untilFree('stopped');
+  expect(await lastEventOf('stopped')).toBe('released');
 });

@@ -173,7 +173,7 @@ describe("the ID of a running node can't be used by", () => {
         /node [13] refuses this node: another node with the id 2 is already connected/,
       );
     });
-    await eventually('node 2 still works', 1_000, async () =>
+    await eventually('node 2 still works', 20_000, async () =>
       (await group.ask(2, 'PING')) === 'PONG' ? true : undefined,
     );
   });

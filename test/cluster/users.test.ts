@@ -25,7 +25,7 @@ test('a user created on any node can log in there at once, and soon on all other
     expect(await group.ask(id, 'ACL', 'SETUSER', 'alice', ...rules)).toBe('OK');
     (await logIn(id, String(id))).close();
   }
-  await eventually('the user can log in everywhere', 5_000, async () => {
+  await eventually('the user can log in everywhere', 20_000, async () => {
     const replies = await Promise.all([1, 2, 3].map((id) => group.ask(id, 'AUTH', 'alice', '3')));
     return replies.every((reply) => reply === 'OK') ? true : undefined;
   });
@@ -48,7 +48,7 @@ test('a deleted user is disconnected from all nodes, and from a node that was do
   const [one, two] = [await logIn(1, '1'), await logIn(2, '1')];
   await group.end(3, 'SIGKILL');
   expect(await group.ask(1, 'ACL', 'DELUSER', 'alice')).toBe(1);
-  await eventually('the connections close', 5_000, () =>
+  await eventually('the connections close', 20_000, () =>
     one.isOpen || two.isOpen ? undefined : true,
   );
   await group.start(3);

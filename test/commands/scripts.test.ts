@@ -4,6 +4,7 @@ import { limits } from '../../src/base/limits.ts';
 import { sha1OfScript } from '../../src/commands/script-sources.ts';
 import { slotOf } from '../../src/keyspace/slot.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { OnePartition } from './one-partition.ts';
 
@@ -241,5 +242,5 @@ test('many long scripts of equal length are looked up as fast as shorter ones', 
   // V8 hashes strings of more than 16,383 characters by their length only, so all of these would
   // collide.
   const [short, long] = [millisOf(16_000), millisOf(16_400)];
-  expect(long / short).toBeLessThan(10);
+  expectRealTimeBelow(long / short, 10);
 });

@@ -6,13 +6,14 @@ import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { fakeTimeEnvironment, findFakeTimeLibrary, setFakeTime } from '../harness/fake-time.ts';
 import { parseHolder } from '../harness/lease-commands.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /** The Debian package `faketime`. It changes only the wall clock, not the monotonic clock. */
 const library = findFakeTimeLibrary();
 const hourSeconds = 3_600;
-/** Tolerance for slow replies on a loaded machine. */
-const slackMs = 400;
+/** The server counts in whole milliseconds, and follows the wall clock with a small error. */
+const slackMs = 50;
 
 let folder = '';
 beforeAll(async () => {
@@ -32,9 +33,10 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
     const server = await startUnderFakeTime();
     const client = await Connection.open(server.port);
     try {
-      const longSentAtMs = monotonicMs();
       const long = await client.send('KLOCK', 'long', 'a', '60000');
+      const plainSentAtMs = monotonicMs();
       await client.send('SET', 'plain', 'a', 'NX', 'PX', '60000');
+      const plain = { earliestMs: plainSentAtMs + 60_000, latestMs: monotonicMs() + 60_000 };
       const shortSentAtMs = monotonicMs();
       await client.send('SET', 'short', 'a', 'NX', 'PX', '1500');
       const before = await wallMs(client);
@@ -42,15 +44,16 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
       expect((await wallMs(client)) - before).toBeCloseTo(offsetSeconds * 1_000, -4);
       for (let look = 0; look < 5; look += 1) {
         await elapse(100);
-        await expectTime(client, 'plain', 60_000 - (monotonicMs() - longSentAtMs));
+        await expectExpiry(client, 'plain', plain);
         const seen = parseHolder(await client.send('KGET', 'long'));
         expect(seen).toMatchObject({ owner: 'a', token: long });
         expect(await client.send('SET', 'long', 'b', 'NX', 'PX', '10')).toBeNull();
-        expect(await client.send('SET', 'short', 'b', 'NX', 'PX', '10')).toBeNull();
+        const short = await client.send('GET', 'short');
+        if (monotonicMs() < shortSentAtMs + 1_500) expect(short).toBe('a');
       }
       const endedAtMs = await waitUntilFree(client, 'short');
       expect(endedAtMs - shortSentAtMs).toBeGreaterThanOrEqual(1_500);
-      expect(endedAtMs - shortSentAtMs).toBeLessThan(1_515 + 2 * slackMs);
+      expectRealTimeBelow(endedAtMs - shortSentAtMs, 2_300);
     } finally {
       client.close();
       await server.stop();
@@ -65,8 +68,8 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
     const dataFolder = await mkdtemp(join(folder, 'restart-'));
     const first = await startUnderFakeTime(dataFolder);
     const before = await Connection.open(first.port);
-    const token = await before.send('KLOCK', 'held', 'a', '60000');
     const sentAtMs = monotonicMs();
+    const token = await before.send('KLOCK', 'held', 'a', '60000');
     first.signal('SIGKILL');
     await first.ended();
     await setFakeTime(offsetFile(), offsetSeconds);
@@ -85,12 +88,14 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
     const server = await startUnderFakeTime();
     const client = await Connection.open(server.port);
     await setFakeTime(offsetFile(), hourSeconds);
+    const askedAtMs = monotonicMs();
     const now = await wallMs(client);
+    const expiry = { earliestMs: askedAtMs + 30_000, latestMs: monotonicMs() + 30_000 };
     expect(now - Date.now()).toBeGreaterThan((hourSeconds - 60) * 1_000);
     // The server notices a changed clock within one tick.
     await elapse(200);
     expect(await client.send('SET', 'key', 'a', 'PXAT', String(now + 30_000))).toBe('OK');
-    await expectTime(client, 'key', 30_000 - 200);
+    await expectExpiry(client, 'key', expiry);
     const expireTime = await client.send('PEXPIRETIME', 'key');
     client.close();
     await server.stop();
@@ -125,10 +130,12 @@ async function wallMs(client: Connection): Promise<number> {
   return Number(seconds) * 1_000 + Math.floor(Number(micros) / 1_000);
 }
 
-async function expectTime(client: Connection, key: string, expectedMs: number): Promise<void> {
+/** Checks that `PTTL` puts the expiry between two monotonic times, however slow the reply is. */
+async function expectExpiry(client: Connection, key: string, { earliestMs = 0, latestMs = 0 }) {
+  const sentAtMs = monotonicMs();
   const remainingMs = Number(await client.send('PTTL', key));
-  expect(remainingMs).toBeGreaterThan(expectedMs - slackMs);
-  expect(remainingMs).toBeLessThan(expectedMs + slackMs);
+  expect(monotonicMs() + remainingMs).toBeGreaterThan(earliestMs - slackMs);
+  expect(sentAtMs + remainingMs).toBeLessThan(latestMs + slackMs);
 }
 
 /** Waits until the key is free. Returns the current monotonic time. */

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { HttpServer } from './http-client.ts';
 
 let http: HttpServer;
@@ -91,5 +92,5 @@ test('a graceful stop ends streams and requests that wait', async () => {
   expect((await events.next()).done).toBe(true);
   await stopped;
   // Otherwise, the connections would be closed after 10 s.
-  expect(performance.now() - startMs).toBeLessThan(9_000);
+  expectRealTimeBelow(performance.now() - startMs, 9_000);
 });

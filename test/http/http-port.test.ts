@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort, reservePorts } from '../harness/free-port.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { ServerProcess, startServer } from '../harness/server-process.ts';
 import { HttpServer } from './http-client.ts';
 
@@ -75,5 +76,5 @@ test('a connection without a request does not delay a graceful stop', async () =
   const startMs = performance.now();
   await http.stop();
   // Otherwise, the connection would be closed after 10 s.
-  expect(performance.now() - startMs).toBeLessThan(9_000);
+  expectRealTimeBelow(performance.now() - startMs, 9_000);
 });

@@ -16,6 +16,9 @@ import {
 } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const byteString = fc
   .uint8Array({ maxLength: 40 })

@@ -9,6 +9,9 @@ import {
   SORTED_SET,
   unpackStrings,
 } from '../../src/keyspace/collection.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const meter = { step: () => {} };
 

@@ -4,6 +4,7 @@ import { Base } from '../../src/keyspace/base.ts';
 import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
 import { KeyspaceModel, type ModelLease } from './keyspace-model.ts';
 
@@ -392,7 +393,7 @@ test('a flush takes less than 2 ms, however many leases it deletes', () => {
     expect(base.size(0)).toBe(0);
     return cpuMicros() - startMicros;
   });
-  expect(Math.min(...times)).toBeLessThan(2_000);
+  expectRealTimeBelow(Math.min(...times), 2_000);
 });
 
 describe('the longest time to live', () => {

@@ -20,6 +20,8 @@ export type Finding =
 export interface SearchOptions {
   /** CPU time for one mutant. */
   readonly seconds: number;
+  /** The number of seeds to try. */
+  readonly seeds: number;
   /** Overrides the mutant's own first seed. */
   readonly seed: number | undefined;
 }
@@ -27,7 +29,6 @@ export interface SearchOptions {
 const huntProgram = fileURLToPath(new URL('hunt.js', import.meta.url));
 /** Wall time allowed per second of CPU time, on a busy machine. */
 const wallTimeFactor = 30;
-const seedsMax = 100_000;
 
 /** Finds the first seed at which the mutant violates an invariant and the original code doesn't. */
 export class Hunters {
@@ -36,11 +37,12 @@ export class Hunters {
   async search(mutant: Mutant, options: SearchOptions): Promise<Finding> {
     const inconclusiveSeeds: number[] = [];
     let firstSeed = options.seed ?? mutant.seed ?? 1;
+    const endSeed = firstSeed + options.seeds;
     let leftMs = options.seconds * 1000;
     let seeds = 0;
     let wallMs = 0;
     while (leftMs > 0) {
-      const limits = { firstSeed, seeds: seedsMax, seconds: leftMs / 1000 };
+      const limits = { firstSeed, seeds: endSeed - firstSeed, seconds: leftMs / 1000 };
       const result = await hunt({ edits: mutant.edits, options: mutant, ...limits });
       if (result.kind === 'stale' || result.kind === 'failed') return result;
       seeds += result.seeds;

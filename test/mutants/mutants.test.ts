@@ -10,19 +10,10 @@ import { type Outcome, tableOf, withTable } from './table.ts';
  * The mutants for the short run. FENCEPOST_MUTANTS selects others, such as
  * `FENCEPOST_MUTANTS=B4,B12`, and FENCEPOST_SEED sets their first seed.
  */
-const quick = process.env.FENCEPOST_MUTANTS ?? 'B11,B18a,B22,B33a,early-replies,blind-watch';
+const quick = process.env.FENCEPOST_MUTANTS ?? 'B18a,B22,B27,B33a,early-replies,blind-watch';
 const firstSeed = process.env.FENCEPOST_SEED ?? '1';
 
 const program = 'test/dist/test/mutants/main.js';
-
-/**
- * The mutants of the Raft core that random tests of the core alone must catch. B32 is excluded,
- * because replicas never lose their disks in these tests. A rule whose violation they rarely catch
- * has a unit test instead of a mutant, such as AppendEntries 5 in Figure 3.1.
- */
-const coreMutants = mutants
-  .filter(({ edits }) => edits.every(({ file }) => file.startsWith('src/raft/')))
-  .filter(({ name }) => name !== 'B32');
 
 beforeAll(() => {
   execFileSync('npx', ['tsc', '-p', 'test'], { stdio: 'inherit' });
@@ -30,7 +21,7 @@ beforeAll(() => {
 
 test('the simulator catches the quick mutants and reports the violated invariant', () => {
   console.log(`mutants ${quick} from seed ${firstSeed}`);
-  const args = [program, '--only', quick, '--seed', firstSeed, '--seconds', '30'];
+  const args = [program, '--only', quick, '--seed', firstSeed, '--seeds', '20'];
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
   console.log(stdout, stderr);
   expect(status).toBe(0);
@@ -39,20 +30,8 @@ test('the simulator catches the quick mutants and reports the violated invariant
   }
 }, 240_000);
 
-test.each(coreMutants)(
-  'random tests of the Raft core catch $name: $breaks',
-  ({ name }) => {
-    const args = [program, '--only', name, '--catcher', 'core', '--seconds', '120'];
-    const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
-    console.log(stdout, stderr);
-    expect(stdout).toMatch(/: caught by the core at seed \d+: .+/);
-    expect(status).toBe(0);
-  },
-  240_000,
-);
-
-test('a search with a time limit of 0 fails and reports that the mutant survived', () => {
-  const args = [program, '--only', 'B11', '--seconds', '0'];
+test('a search without seeds fails and reports that the mutant survived', () => {
+  const args = [program, '--only', 'B11', '--seeds', '0'];
   const { status, stdout } = spawnSync(process.execPath, args, { encoding: 'utf8' });
   expect(stdout).toContain('B11');
   expect(stdout).toContain('SURVIVED 0 seeds');

@@ -8,6 +8,8 @@ export interface MutantOptions {
   readonly seed: number | undefined;
   /** CPU time for each mutant. */
   readonly seconds: number;
+  /** The number of seeds to try for each mutant. */
+  readonly seeds: number;
   readonly jobs: number;
   /** Overrides the catcher of every mutant. */
   readonly catcher: Catcher | undefined;
@@ -18,7 +20,8 @@ export interface MutantOptions {
 export const usage = `usage: npm run mutants -- [options]
   --only B4,B7a  only these classes or mutants
   --seed N       begin with this seed
-  --seconds S    processor time for each mutant (150)
+  --seeds N      try this many seeds for each mutant
+  --seconds S    processor time for each mutant (150 without --seeds)
   --catcher C    simulator or core, instead of the one in the table
   --jobs N       processes at a time (2)
   --write        write the table into test/README.md
@@ -30,7 +33,8 @@ export function parseOptions(args: readonly string[]): MutantOptions {
     options: {
       only: { type: 'string', default: '' },
       seed: { type: 'string' },
-      seconds: { type: 'string', default: '150' },
+      seeds: { type: 'string' },
+      seconds: { type: 'string' },
       jobs: { type: 'string', default: '2' },
       catcher: { type: 'string' },
       write: { type: 'boolean', default: false },
@@ -42,7 +46,8 @@ export function parseOptions(args: readonly string[]): MutantOptions {
   return {
     only,
     seed: values.seed === undefined ? undefined : numberOf(values.seed, 'seed'),
-    seconds: numberOf(values.seconds, 'seconds'),
+    seeds: numberOf(values.seeds ?? '100000', 'seeds'),
+    seconds: numberOf(values.seconds ?? (values.seeds === undefined ? '150' : '36000'), 'seconds'),
     jobs: Math.max(1, numberOf(values.jobs, 'jobs')),
     catcher: catcherOf(values.catcher),
     write: values.write,

@@ -5,6 +5,9 @@ import { decodeControl, encodeControl } from '../../src/node/administration.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from '../../src/node/checkpointer.ts';
 import { decodeSnapshotPart, encodeSnapshotPart } from '../../src/node/snapshot-transfer.ts';
 import { indexOf, replicaOf, termOf } from '../../src/raft/types.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const bytes = fc.uint8Array({ maxLength: 40 }).map((array) => Buffer.from(array));
 const number = fc.integer({ min: 0, max: 2 ** 40 });

@@ -13,6 +13,9 @@ import {
 } from '../../src/partition/forwarding-protocol.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { collectGarbage } from '../harness/garbage.ts';
+import { seedOf } from '../seed.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const text = fc.string({
   unit: fc.integer({ min: 0, max: 255 }).map((at) => String.fromCharCode(at)),

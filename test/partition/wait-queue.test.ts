@@ -7,6 +7,7 @@ import { Outcome } from '../../src/partition/outcome.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { WaitQueue } from '../../src/partition/wait-queue.ts';
 import { NULL } from '../../src/resp/reply.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 
 const count = 3_000;
 const runs = [1, 2, 3];
@@ -17,7 +18,7 @@ test('after a failover, a long queue for a semaphore is restored quickly in any 
   const interleaved = [0, 1, 2].flatMap((node) => inOrder.filter((at) => at % 3 === node));
   const shortest = (order: readonly number[]): number =>
     Math.min(...runs.map(() => msToQueue(order)));
-  expect(shortest(interleaved) / shortest(inOrder)).toBeLessThan(8);
+  expectRealTimeBelow(shortest(interleaved) / shortest(inOrder), 8);
 });
 
 /** Queues requests for a lock that another client holds, and returns how long that takes. */

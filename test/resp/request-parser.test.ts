@@ -2,6 +2,7 @@ import { performance } from 'node:perf_hooks';
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { RequestParser } from '../../src/resp/request-parser.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { requestOf } from '../harness/request.ts';
 import { errorOf, parse, parserLimits } from './request-bytes.ts';
 
@@ -274,7 +275,7 @@ describe('memory and time', () => {
     expect(parse([...requestOf(['SET', 'k', value])]).requests).toEqual([['SET', 'k', value]]);
     expect(parse([...'x'.repeat(limits.inlineBytesMax)]).pendingBytes).toBe(limits.inlineBytesMax);
     expect(parse([...`*${'1'.repeat(limits.inlineBytesMax - 1)}`]).violation).toBeUndefined();
-    expect(performance.now() - startMs).toBeLessThan(5_000);
+    expectRealTimeBelow(performance.now() - startMs, 5_000);
   });
 
   test('pendingBytes includes the arguments of an incomplete request', () => {

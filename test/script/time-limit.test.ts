@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { TimeLimit, TimeLimitExceeded } from '../../src/base/meter.ts';
 import { compileScript, runScript } from '../../src/script/script.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { testLimits } from './differential.ts';
 import { MemoryHost } from './memory-host.ts';
@@ -112,6 +113,7 @@ function cpuMsOfLoop(stepCount: number): number {
 
 describe('an endless script is stopped soon after its time limit', () => {
   const limitMs = 30;
+  const attemptsMax = checksRealTime ? 5 : 1;
   /**
    * The CPU time of two million loop steps. Garbage collection and compilation take less than that.
    */
@@ -119,14 +121,14 @@ describe('an endless script is stopped soon after its time limit', () => {
 
   test.each(Object.entries(endless))('%s', (_, source) => {
     let least = Number.POSITIVE_INFINITY;
-    for (let attempt = 0; attempt < 5 && least > limitMs + lateMsMax; attempt += 1) {
+    for (let attempt = 0; attempt < attemptsMax && least > limitMs + lateMsMax; attempt += 1) {
       const meter = new TimeLimit({ nowMs: cpuMs, limitMs: () => limitMs });
       meter.begin();
       const startMs = cpuMs();
       expect(() => run(source, meter)).toThrow(TimeLimitExceeded);
       least = Math.min(least, cpuMs() - startMs);
     }
-    expect(least).toBeLessThan(limitMs + lateMsMax);
+    expectRealTimeBelow(least, limitMs + lateMsMax);
   });
 });
 

@@ -7,6 +7,7 @@ import { Statistics } from '../../src/server/info.ts';
 import { Server } from '../../src/server/server.ts';
 import { SessionRegistry } from '../../src/server/session-registry.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 
 function server(settings: Readonly<Record<string, string>> = {}): Server {
   const partition = {
@@ -208,8 +209,10 @@ describe('the server', () => {
   });
 
   test('provides the wall-clock time, random seeds and SHA-1 hashes', () => {
-    const micros = server().wallMicros();
-    expect(Math.abs(micros / 1000 - Date.now())).toBeLessThan(1_000);
+    const beforeMs = Date.now();
+    const wallMs = server().wallMicros() / 1000;
+    expect(wallMs).toBeGreaterThan(beforeMs - 1_000);
+    expect(wallMs).toBeLessThan(Date.now() + 1_000);
     expect(server().randomSeed()).not.toBe(server().randomSeed());
     expect(server().sha1Hex('return 1')).toBe('e0e1f9fabfc9d4800c877a703b823ac0578ff8db');
     expect(server().sha1Hex('\xff')).toBe('85e53271e14006f0265921d02d4d736cdc580b0b');
@@ -229,5 +232,5 @@ test('INFO with many very long section names is not slower than with shorter one
   };
   // V8 hashes strings of more than 16,383 characters by their length only.
   const [short, long] = [millisOf(16_000), millisOf(16_400)];
-  expect(long / short).toBeLessThan(5);
+  expectRealTimeBelow(long / short, 5);
 });

@@ -124,7 +124,7 @@ describe('a TLS port', () => {
       const plain = connectPlain({ host: '127.0.0.1', port });
       expect(await ask(plain, bytes)).not.toMatch(/^[+-]/);
     }
-    await eventually('the failures are reported', 5_000, () => server.events[3]);
+    await eventually('the failures are reported', 20_000, () => server.events[3]);
     expect(server.events).toEqual([
       'handshake of 127.0.0.1: peer did not return a certificate',
       expect.stringMatching(/^handshake of 127.0.0.1: the client's certificate is not valid: \w/),

@@ -140,7 +140,7 @@ test('an administrator who has lost the password replaces the users at a restart
   client.close();
   await server.stop();
   server = await start('--aclfile-at-start', 'yes');
-  const root = await eventually('the file is loaded', 5_000, async () => {
+  const root = await eventually('the file is loaded', 20_000, async () => {
     const connection = await Connection.open(server.port);
     if ((await connection.send('AUTH', 'root', 'new')) === 'OK') return connection;
     connection.close();

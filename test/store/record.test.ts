@@ -8,7 +8,10 @@ import {
   readBody,
   readRecord,
 } from '../../src/store/log-format.ts';
+import { seedOf } from '../seed.ts';
 import { append, entry } from './sample-log.ts';
+
+fc.configureGlobal({ seed: seedOf() });
 
 const salt = 0x1234abcd;
 const integer = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });

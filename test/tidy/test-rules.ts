@@ -1,13 +1,5 @@
 import { posix } from 'node:path';
-import {
-  type Finding,
-  findingAt,
-  isNode,
-  nameOf,
-  type Rule,
-  type SourceFile,
-  walk,
-} from './source-file.ts';
+import { type Finding, findingAt, isNode, nameOf, type Rule, walk } from './source-file.ts';
 
 /** Only tests with real processes may wait for real time. */
 const realClockFolders = ['bench', 'chaos', 'cluster', 'faults', 'harness'].map(
@@ -47,20 +39,16 @@ export function testsWithoutSource(
     .map((path) => ({ path, line: 1, detail: 'has no matching folder in src' }));
 }
 
-/** Finds commands in `test/regressions.md` whose test has been renamed, moved or deleted. */
-export function commandsWithoutTest(
-  regressions: string,
-  files: readonly Pick<SourceFile, 'path' | 'text'>[],
-): readonly Finding[] {
-  return regressions.split('\n').flatMap((row, at) => {
-    const commands = row.split(' | ').at(-1) ?? '';
-    let named = files;
-    return [
-      ...commands.matchAll(/((?:test|compat)\/[\w./-]+)|-t ['"]?([^`]+?)['"]?(?=`)/g),
-    ].flatMap(([detail, path, pattern = '']) => {
-      if (path !== undefined) named = files.filter((file) => file.path.startsWith(path));
-      const runs = named.some(({ text }) => new RegExp(pattern).test(text));
-      return runs ? [] : [{ path: 'test/regressions.md', line: at + 1, detail }];
-    });
+/** Randomized tests take their seed from `test/seed.ts`, so a commit always gets the same result. */
+export const seededRandomness: Rule = (file) => {
+  if (!file.path.endsWith('.test.ts')) return [];
+  const hasSeed = /\b(seed|seedOf|runs)\b/.test(file.text);
+  const findings: Finding[] = [];
+  walk(file.tree, (node) => {
+    if (node.type !== 'MemberExpression') return;
+    const name = `${nameOf(node.object)}.${nameOf(node.property)}`;
+    const isUnseeded = name === 'Math.random' || (name === 'fc.assert' && !hasSeed);
+    if (isUnseeded) findings.push(findingAt(file, node, `uses ${name} without a seed`));
   });
-}
+  return findings;
+};

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 const leaseCount = 100_000;
@@ -27,7 +28,7 @@ test("100,000 leases that expire within one second don't block the event loop", 
   process.stderr.write(
     `mass expiry: slowest PING ${stalls.map((ms) => ms.toFixed(1)).join()} ms\n`,
   );
-  expect(Math.min(...stalls)).toBeLessThan(stallMsMax);
+  expectRealTimeBelow(Math.min(...stalls), stallMsMax);
 }, 120_000);
 
 /** Acquires all leases. Returns the latency of the slowest PING until all of them have expired. */

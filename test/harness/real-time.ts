@@ -1,0 +1,13 @@
+import { expect } from 'vitest';
+
+/**
+ * Whether tests assert upper bounds on real durations. A busy machine can exceed any such bound, so
+ * only the stage `timing` of `npm run test:release` does. It runs every test file that imports this
+ * module, one at a time.
+ */
+export const checksRealTime: boolean = process.env.FENCEPOST_REAL_TIME === '1';
+
+/** Asserts that a real duration, or a ratio of two, is below `max`, if `checksRealTime` is set. */
+export function expectRealTimeBelow(measured: number, max: number): void {
+  if (checksRealTime) expect(measured).toBeLessThan(max);
+}
