@@ -1,5 +1,4 @@
 import { spawnSync } from 'node:child_process';
-import { monotonicMs } from '../harness/elapse.ts';
 import type { ReleaseOptions } from './options.ts';
 import type { Step } from './stages.ts';
 
@@ -8,9 +7,9 @@ type Print = (line: string) => void;
 /** Runs every step of the stages, even after a failure. Returns whether all of them passed. */
 export function runStages(options: ReleaseOptions, print: Print): boolean {
   const results = options.stages.map(({ name, steps }) => {
-    const startMs = monotonicMs();
+    const startMs = performance.now();
     const failed = steps(options).filter((step) => !runStep(step, print));
-    return { name, hasPassed: failed.length === 0, seconds: (monotonicMs() - startMs) / 1_000 };
+    return { name, hasPassed: failed.length === 0, seconds: (performance.now() - startMs) / 1_000 };
   });
   print('');
   for (const { name, hasPassed, seconds } of results) {

@@ -39,7 +39,7 @@ export function testsWithoutSource(
     .map((path) => ({ path, line: 1, detail: 'has no matching folder in src' }));
 }
 
-/** Randomized tests take their seed from `test/seed.ts`, so a commit always gets the same result. */
+/** Randomized tests take their seed from `test/seed.ts`, so that results repeat. */
 export const seededRandomness: Rule = (file) => {
   if (!file.path.endsWith('.test.ts')) return [];
   const hasSeed = /\b(seed|seedOf|runs)\b/.test(file.text);
