@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { constants } from 'node:os';
 import { isatty } from 'node:tty';
-import { messageOf } from '../base/errors.ts';
+import { FencepostError, messageOf } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
 import type { Lock } from '../client/lock.ts';
 import { pause } from '../client/nodes.ts';
@@ -24,6 +24,11 @@ const pollMs = 20;
  * @returns the exit code of the command, but never 0 if the lock was lost before the command ended
  */
 export const run: Action = async (context, [name = '', ...words], options) => {
+  // Windows has no process groups to signal, and no shell for the guard.
+  if (process.platform === 'win32') {
+    const why = "it couldn't stop all processes of the command if the lock is lost";
+    throw new FencepostError('BAD_OPTION', `'run' doesn't work on Windows: ${why}; use WSL`);
+  }
   const interrupted = new AbortController();
   let handleSignal = (signal: NodeJS.Signals): void => interrupted.abort(signal);
   for (const signal of forwardedSignals) process.on(signal, () => handleSignal(signal));

@@ -8,7 +8,14 @@ import {
   segmentHeaderBytes,
   segmentSalt,
 } from './log-format.ts';
-import { type Disk, type StoreTimers, syncFolder, writeAll, writeAllSync } from './platform.ts';
+import {
+  canSyncFolders,
+  type Disk,
+  type StoreTimers,
+  syncFolder,
+  writeAll,
+  writeAllSync,
+} from './platform.ts';
 import type { OpenSegment, SegmentSupply } from './segment-supply.ts';
 import type { StoreMode } from './store.ts';
 
@@ -287,7 +294,7 @@ export class LogWriter {
   }
 
   #syncFolder(segment: OpenSegment, done: () => void): void {
-    if (segment.folderSynced) return done();
+    if (segment.folderSynced || !canSyncFolders()) return done();
     const { disk, supply } = this.#options;
     let folder: number;
     try {

@@ -160,8 +160,14 @@ export function makeFolders(disk: Disk, folder: string): void {
   for (const at of missing.reverse()) disk.mkdirSync(at);
 }
 
+/** Windows fails with EPERM when a folder is synced, so it is left to the file system there. */
+export function canSyncFolders(): boolean {
+  return process.platform !== 'win32';
+}
+
 /** Makes the creation, renaming and deletion of files in `folder` durable. */
 export function syncFolder(disk: Disk, folder: string): void {
+  if (!canSyncFolders()) return;
   const file = disk.openSync(folder, 'r');
   try {
     disk.fsyncSync(file);
