@@ -24,6 +24,8 @@ export const shell: Action = async ({ client, connection, isJson }) => {
   const owners = new Map<string, string>();
   let exitCode = 0;
   let hasExited = false;
+  // The input can end while earlier lines still run. Node.js 24 throws if `lines` is used then.
+  let isClosed = false;
   let interrupted: AbortController | undefined;
   const createProgram = (signal: AbortSignal) => {
     const exit = (code: number) => {
@@ -40,8 +42,11 @@ export const shell: Action = async ({ client, connection, isJson }) => {
     historySize: historyLineCountMax,
     removeHistoryDuplicates: true,
     completer: (line: string, reply: (failure: null, result: [string[], string]) => void) => {
-      void complete(line, commandNames, client).then((result) => reply(null, result));
+      void complete(line, commandNames, client).then((result) => isClosed || reply(null, result));
     },
+  });
+  lines.once('close', () => {
+    isClosed = true;
   });
   lines.on('history', writeHistory);
   lines.on('SIGINT', () => (interrupted === undefined ? lines.close() : interrupted.abort()));
@@ -60,7 +65,7 @@ export const shell: Action = async ({ client, connection, isJson }) => {
       if (!signal.aborted) exitCode = reportFailure(failure);
     }
     interrupted = undefined;
-    lines.prompt();
+    if (!isClosed) lines.prompt();
   }
   lines.close();
   // Ctrl-D leaves the cursor on the line of the prompt.
