@@ -2,7 +2,7 @@
 
 FROM node:26-slim AS build
 WORKDIR /build
-COPY package.json package-lock.json .npmrc tsconfig.json tsconfig.build.json ./
+COPY package.json package-lock.json .npmrc tsconfig*.json ./
 RUN npm ci
 COPY src src
 RUN npm run build && npm prune --omit=dev

@@ -1,4 +1,5 @@
 /** The package's export `fencepost/client`. It must not load any code of the server. */
+export { FencepostError } from './base/errors.ts';
 export { type AcquireOptions, type ClientOptions, FencepostClient } from './client/client.ts';
 export type { ElectionOptions } from './client/election.ts';
 export {

@@ -1,12 +1,8 @@
 import { type ChildProcess, fork } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { constants, tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { constants } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { FencepostError } from '../base/errors.ts';
-import { Config, readSettings } from '../server/config.ts';
-import { createLogger } from '../server/logging.ts';
-import { type RunningServer, startServer } from '../server/server.ts';
+import { startCluster } from './dev.ts';
 import { exitCodes } from './exit-codes.ts';
 import { Output } from './output.ts';
 
@@ -17,41 +13,27 @@ const ttlMs = 3_000;
  * server, the lock and the pause are real; the two databases are variables of this process.
  */
 export async function demo(): Promise<number> {
-  const folder = mkdtempSync(join(tmpdir(), 'fencepost-demo-'));
+  if (process.platform === 'win32') {
+    throw new FencepostError('BAD_OPTION', "the demo needs SIGSTOP, which Windows doesn't have");
+  }
   const workers: ChildProcess[] = [];
   process.once('exit', () => {
     // Unlike SIGTERM, SIGKILL also ends a paused process.
     for (const worker of workers) worker.kill('SIGKILL');
-    rmSync(folder, { recursive: true, force: true });
   });
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => process.exit(128 + constants.signals[signal]));
   }
-  const server = await startDemoServer(folder);
-  const [{ host, port } = { host: '', port: 0 }] = server.addresses;
+  const { server } = await startCluster({});
   const startWorker = (): ChildProcess => {
     const file = fileURLToPath(new URL('demo-worker.js', import.meta.url));
-    const worker = fork(file, [`${host}:${port}`, String(ttlMs)]);
+    const worker = fork(file, [`${server.host}:${server.port}`, String(ttlMs)]);
     workers.push(worker);
     return worker;
   };
   await tellStory(startWorker, new Output(process.stdout, false));
   await server.stop();
   return exitCodes.done;
-}
-
-async function startDemoServer(folder: string): Promise<RunningServer> {
-  const flags = { host: '127.0.0.1', port: '0', data: folder };
-  const readFile = () => '';
-  return await startServer({
-    config: new Config(readSettings({ flags, environment: {}, readFile })),
-    log: createLogger({ level: 'silent', format: 'text', write: () => {} }),
-    readFile,
-    onShutdown: () => {},
-    onFailure: (failure) => {
-      throw failure;
-    },
-  });
 }
 
 async function tellStory(startWorker: () => ChildProcess, output: Output): Promise<void> {

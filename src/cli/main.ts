@@ -1,4 +1,4 @@
-import { Command } from 'commander';
+import { Command, InvalidArgumentError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../server/config-table.ts';
 import { fencepostVersion } from '../server/version.ts';
@@ -77,6 +77,7 @@ function createProgram(exit: (code: number) => void): Command {
     .configureOutput({ outputError: writeUsageError });
   addLockCommands(program, exit);
   addServe(program);
+  addDev(program, exit);
   addRepair(program, exit);
   addBackup(program);
   addCall(program, exit);
@@ -118,6 +119,23 @@ function flagsOf({ options }: Command, values: Texts): Texts {
 function helpOf(setting: ChosenSetting): string {
   const usual = setting.initial === '' ? '' : `, default ${setting.initial}`;
   return `${setting.summary} (${variableOf(setting)}${usual})`;
+}
+
+function addDev(program: Command, exit: (code: number) => void): void {
+  program
+    .command('dev')
+    .description('Run a temporary server or cluster on this machine until Ctrl-C.')
+    .option('--nodes <count>', 'the number of nodes', parseWholeNumber, 1)
+    .option('--port <number>', 'the port of the first node; 0: free ports', parseWholeNumber, 7379)
+    .action(async (options: { nodes: number; port: number }) => {
+      const { dev } = await import('./dev.ts');
+      exit(await dev(options));
+    });
+}
+
+function parseWholeNumber(text: string): number {
+  if (!/^[0-9]+$/.test(text)) throw new InvalidArgumentError('Expected a whole number.');
+  return Number(text);
 }
 
 function addRepair(program: Command, exit: (code: number) => void): void {

@@ -15,6 +15,10 @@ export interface ServeOptions {
   readonly environment: Readonly<Record<string, string | undefined>>;
   /** Writes one line to the log. */
   readonly writeLine: (line: string) => void;
+  /** Whether an empty node asks for a new cluster without waiting for `cluster init`. */
+  readonly createsCluster?: boolean;
+  /** Called when the server accepts clients. */
+  readonly onStarted?: (server: RunningServer) => void;
 }
 
 /**
@@ -29,7 +33,8 @@ const repeatedSignalMs = 250;
  * @returns the exit code
  * @throws FencepostError if a flag, the data folder or an address can't be used
  */
-export async function serve({ flags, environment, writeLine }: ServeOptions): Promise<number> {
+export async function serve(options: ServeOptions): Promise<number> {
+  const { flags, environment, writeLine, createsCluster = false, onStarted } = options;
   const readFile = (path: string) => readFileSync(path, 'utf8');
   const sources = { flags, environment, readFile };
   const config = new Config(readSettings(sources), sources);
@@ -46,6 +51,7 @@ export async function serve({ flags, environment, writeLine }: ServeOptions): Pr
     config,
     log,
     readFile,
+    createsCluster,
     onShutdown: () => ending.begin('SHUTDOWN', exitCodes.done),
     onFailure: (failure) => {
       const exitCode = exitCodeOf(failure);
@@ -64,6 +70,7 @@ export async function serve({ flags, environment, writeLine }: ServeOptions): Pr
   // Only the first start needs --node-id. Later starts read the id from the data folder.
   if (config.number('node-id') === 0) nameNode(log, running.nodeId);
   log.info(readyLine(running, config));
+  onStarted?.(running);
   const exitCode = await ending.began;
   await running.stop();
   log.info('stopped');

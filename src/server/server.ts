@@ -212,6 +212,8 @@ interface StartOptions {
   readonly log: Logger;
   /** Returns the content of a file named in a setting. */
   readonly readFile: (path: string) => string;
+  /** Whether an empty node asks for a new cluster without waiting for `cluster init`. */
+  readonly createsCluster?: boolean;
   /** Called by SHUTDOWN. The caller should then call `stop`. */
   readonly onShutdown: () => void;
   /**
@@ -227,6 +229,8 @@ export interface RunningServer {
   readonly nodeId: number | undefined;
   /** Number of leases recovered at startup. */
   readonly leaseCount: number;
+  /** Returns whether all checks of `/readyz` pass. */
+  isReady(): boolean;
   /** Stops accepting requests, sends all pending replies, and closes everything. */
   stop(): Promise<void>;
 }
@@ -307,7 +311,8 @@ async function start(options: Opened): Promise<RunningServer> {
     wallMs: () => node.wallMs,
   });
   const listener = await listen(node, options, portsOf(config, certificates), services);
-  http?.serve(listener, server.infoSources, readinessOf(node));
+  const checks = readinessOf(node);
+  http?.serve(listener, server.infoSources, checks);
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => node.fail(failure) });
   const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);
@@ -315,6 +320,7 @@ async function start(options: Opened): Promise<RunningServer> {
     addresses: listener.addresses,
     nodeId: node.view?.self,
     leaseCount,
+    isReady: () => Object.values(checks()).every((problem) => problem === ''),
     stop: async () => {
       clearInterval(sampler);
       folderWatch.stop();
@@ -376,7 +382,7 @@ function noClusterReply(waiting: WaitingNode): Reply {
  */
 async function serveWaiting(
   waiting: WaitingNode,
-  { config, log, http, certificates, onShutdown }: Opened,
+  { config, log, http, certificates, onShutdown, createsCluster }: Opened,
 ): Promise<() => Promise<void>> {
   const refuse = (): Reply => noClusterReply(waiting);
   const commands = createCommandTable(
@@ -433,6 +439,7 @@ async function serveWaiting(
   resolvePort(config, listener);
   const where = listener.addresses.map(({ host, port }) => `${host}:${port}`).join(', ');
   log.info(`listening on ${where}, waiting for a cluster`);
+  if (createsCluster) waiting.requestCluster(config.number('tokens-above'));
   return () => listener.stop(waitingGraceMs);
 }
 

@@ -11,6 +11,8 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { checkPackage, createPackageFromTarballData } from '@arethetypeswrong/core';
+import { publint } from 'publint';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
@@ -21,6 +23,7 @@ const run = promisify(execFile);
 
 /** An empty project in which the packed tarball and its dependencies are installed. */
 let project: string;
+let archive: Buffer;
 let server: ServerProcess;
 
 beforeAll(async () => {
@@ -33,6 +36,7 @@ beforeAll(async () => {
   await run('npm', ['pack', '--ignore-scripts', '--pack-destination', project], { cwd: root });
   const [tarball = ''] = readdirSync(project).filter((name) => name.endsWith('.tgz'));
   await run('tar', ['-xzf', join(project, tarball), '--strip-components=1', '-C', installed]);
+  archive = readFileSync(join(project, tarball));
   server = await startServer();
 });
 
@@ -84,18 +88,53 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
   expect(stdout).toMatch(/^token [0-9]+\n$/);
   const loaded = readdirSync(coverage)
     .flatMap((name) => JSON.parse(readFileSync(join(coverage, name), 'utf8')).result)
-    .flatMap(({ url }: { url: string }) => /fencepost\/dist\/(.*)$/.exec(url)?.[1] ?? []);
+    .flatMap(
+      ({ url }: { url: string }) => /fencepost\/dist\/(?:library\/)?(.*)$/.exec(url)?.[1] ?? [],
+    );
   expect(loaded).toContain('client/client.js');
   const others = loaded.filter((path) => !path.startsWith('client/'));
   expect(others.sort()).toEqual(['base/errors.js', 'index.js', 'keyspace/slot.js']);
 });
 
-test.skipIf(!process.features.require_module)('the package works with require', async () => {
+test('the package works with require, even if Node.js cannot require ES modules', async () => {
   const code = `const { FencepostClient } = require('fencepost/client');
     const locks = new FencepostClient({ nodes: ['${address()}'] });
     locks.using('cjs', { ttlMs: 5000 }, (lock) => console.log(lock.name));`;
-  const { stdout } = await run('node', ['-e', code], { cwd: project });
+  const flags = process.features.require_module ? ['--no-experimental-require-module'] : [];
+  const { stdout } = await run('node', [...flags, '-e', code], { cwd: project });
   expect(stdout).toBe('cjs\n');
+});
+
+test.each([
+  ['fencepost', 'FencepostClient Lease'],
+  ['fencepost/server', 'FencepostError startServer'],
+  [
+    'fencepost/client',
+    'ClusterDownError FencepostClient FencepostError LockLostError LockTimeoutError ReplyError ' +
+      'UncertainError',
+  ],
+])('import and require of %s return the same classes and functions', async (module, names) => {
+  const code = `const required = require('${module}');
+    import('${module}').then((imported) => {
+      const same = Object.keys(required).filter((name) => required[name] === imported[name]);
+      console.log(JSON.stringify(same));
+    });`;
+  const { stdout } = await run('node', ['-e', code], { cwd: project });
+  expect(JSON.parse(stdout)).toEqual(expect.arrayContaining(names.split(' ')));
+});
+
+test('publint finds no error and no warning', async () => {
+  const tarball = new Uint8Array(archive).buffer;
+  const { messages } = await publint({ pack: { tarball }, level: 'warning' });
+  expect(messages).toEqual([]);
+});
+
+test('arethetypeswrong finds no problem in any export', async () => {
+  const result = await checkPackage(createPackageFromTarballData(archive));
+  expect(result).toMatchObject({
+    problems: [],
+    entrypoints: { '.': {}, './client': {}, './server': {} },
+  });
 });
 
 test('a program that forgets to release a lock exits, unless it leads or works', async () => {

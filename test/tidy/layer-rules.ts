@@ -46,7 +46,8 @@ export const layers: Readonly<Record<string, Layer>> = {
   client: { mayImport: ['base', 'keyspace/slot.ts'], pure: false },
   http: { mayImport: ['base', 'client'], pure: false },
   server: { mayImport: [...belowNode, 'node', 'http'], pure: false },
-  cli: { mayImport: ['base', 'store', 'node', 'client', 'server'], pure: false },
+  local: { mayImport: ['base'], pure: false },
+  cli: { mayImport: ['base', 'store', 'node', 'client', 'server', 'local'], pure: false },
 };
 
 /** Modules import only lower layers (DESIGN.md 8). */
