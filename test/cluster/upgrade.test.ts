@@ -1,62 +1,154 @@
-import { cp, readFile, symlink, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { rm } from 'node:fs/promises';
+import { expect, onTestFinished, test } from 'vitest';
 import { protocolVersions } from '../../src/base/versions.ts';
+import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { LockLoad } from './lock-load.ts';
+import { buildRelease, isInHistory, missingHistoryText } from '../harness/release-build.ts';
+import { MixedLoad } from './mixed-load.ts';
 
-const versionMsMax = 10_000;
+const release = '16c10793';
+const releaseProtocolVersion = 10;
+const ids = [1, 2, 3];
+const settleMsMax = 60_000;
+/** How often each worker gets its lock in each state of the cluster. */
+const grantCount = 2;
 
-test('a rolling upgrade causes no errors for clients of the other nodes', async () => {
-  const group = await NodeGroup.start();
-  try {
-    const { current } = protocolVersions;
-    group.useBuild(await createLaterBuild(join(group.folder, 'later-build')));
-    for (const id of [1, 2, 3]) {
-      expect(await protocolVersionOf(group, id)).toBe(current);
-      const others = group.running.filter((other) => other !== id);
-      const load = new LockLoad(others.map((other) => group.place(other).port));
-      await load.grants(20);
-      await group.end(id, 'SIGTERM');
-      await load.grants(20);
-      await group.start(id);
-      await group.leaders();
-      await load.grants(20);
-      await load.stop();
-      expect(load.errors).toEqual([]);
-      expect(load.violations).toEqual([]);
-    }
-    for (const id of [1, 2, 3]) {
-      await eventually(`node ${id} uses the new protocol version`, versionMsMax, async () =>
-        (await protocolVersionOf(group, id)) === current + 1 ? true : undefined,
-      );
-    }
-  } finally {
-    await group.stop();
+test(`replacing the nodes of ${release} one by one causes no client error`, async ({ skip }) => {
+  if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
+  const oldBuild = await buildRelease(release);
+  const group = await NodeGroup.start({
+    build: oldBuild,
+    partitionCount: 2,
+    args: ['--command-time-limit', '1000'],
+    env: { NODE_OPTIONS: `--import=${new URL('../harness/patient-node.js', import.meta.url)}` },
+  });
+  const load = new MixedLoad();
+  onTestFinished(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error(await group.diagnostics());
+    await Promise.all([load.stop(), group.stop()]);
+  });
+  const stored = await storeLastingData(group);
+  for (const id of ids) load.attach(group.place(id).port);
+  await load.progress(grantCount);
+
+  for (const id of [1, 2]) {
+    await restart(group, load, { id, build: repositoryFolder() });
+    // New leaders serve old followers, and then the other way round.
+    for (const leader of [id, id + 1]) await lead(group, load, leader);
+    for (const each of ids) expect(await versionOf(group, each)).toBe(releaseProtocolVersion);
   }
-}, 180_000);
 
-/** Copies the build, and increments the current versions of the protocol and the log format. */
-async function createLaterBuild(folder: string): Promise<string> {
-  const repository = repositoryFolder();
-  for (const name of ['bin', 'dist', 'package.json']) {
-    await cp(join(repository, name), join(folder, name), { recursive: true });
+  // The last old node loses its data, so it has to read the snapshots of this build.
+  for (const id of [1, 2, 1, 2]) await writeCheckpoints(group, id);
+  await restart(group, load, { id: 3, build: oldBuild, losesData: true });
+  expect(group.server(3).output).toContain('installed a snapshot');
+  await lead(group, load, 3);
+  expect(await readLastingData(group, 3)).toEqual(stored);
+
+  await restart(group, load, { id: 3, build: repositoryFolder() });
+  for (const id of ids) {
+    await eventually(`node ${id} uses the current protocol version`, settleMsMax, async () =>
+      (await versionOf(group, id)) === protocolVersions.current ? true : undefined,
+    );
   }
-  await symlink(join(repository, 'node_modules'), join(folder, 'node_modules'));
-  const file = join(folder, 'dist', 'base', 'versions.js');
-  const source = await readFile(file, 'utf8');
-  const ranges = /(?<=(protocol|log)Versions = \{ oldest: \d+, current: )\d+/g;
-  expect(source.match(ranges)).toHaveLength(2);
-  await writeFile(
-    file,
-    source.replace(ranges, (version) => String(Number(version) + 1)),
-  );
-  return folder;
+  // The formats that the new protocol version allows must survive a restart, too.
+  await load.progress(grantCount);
+  await restart(group, load, { id: 1, build: repositoryFolder() });
+  for (const id of ids) {
+    await lead(group, load, id);
+    expect(await readLastingData(group, id)).toEqual(stored);
+    expect(await versionOf(group, id)).toBe(protocolVersions.current);
+  }
+  await load.stop();
+  expect(load.problems).toEqual([]);
+}, 300_000);
+
+interface Restart {
+  readonly id: number;
+  readonly build: string;
+  readonly losesData?: boolean;
 }
 
-async function protocolVersionOf(group: NodeGroup, id: number): Promise<number> {
+/** Follows the steps in docs/operate/upgrade.md. The node restarts from a checkpoint and a log. */
+async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promise<void> {
+  const { id, build, losesData = false } = step;
+  const { port, folder } = group.place(id);
+  await writeCheckpoints(group, id);
+  await load.detach(port);
+  const stopped = await group.end(id, 'SIGTERM');
+  expect(await stopped.ended(), stopped.output).toEqual({ code: 0, signal: null });
+  if (losesData) await rm(folder, { recursive: true });
+  await load.progress(grantCount);
+  group.useBuild(build);
+  const started = await group.start(id);
+  await eventually('"cluster status" exits with 0', settleMsMax, async () =>
+    (await group.runClusterCommand(id, 'status')).code === 0 ? true : undefined,
+  );
+  // A node that can't read its folder would hide that by copying the data from the others.
+  expect(started.output).not.toContain('the data folder is not usable');
+  load.attach(port);
+  await load.progress(grantCount);
+}
+
+/** Lets one node lead all partitions while the load runs. */
+async function lead(group: NodeGroup, load: MixedLoad, id: number): Promise<void> {
+  for (let partition = 0; partition <= group.partitionCount; partition += 1) {
+    expect(await group.ask(id, 'FENCEPOST', 'TRANSFER', `${partition}`, `${id}`)).toBe('OK');
+  }
+  await load.progress(grantCount);
+  expect(new Set(await group.leaders())).toEqual(new Set([id]));
+}
+
+/** A backup starts with a checkpoint of every partition. */
+async function writeCheckpoints(group: NodeGroup, id: number): Promise<void> {
+  expect(await group.ask(id, 'FENCEPOST', 'BACKUP')).toMatch(/^FENCEBK1/);
+}
+
+const day = String(24 * 60 * 60 * 1000);
+
+/** Stores data of every kind that must stay unchanged, and returns the replies that show it. */
+async function storeLastingData(group: NodeGroup): Promise<readonly PlainReply[]> {
+  const writes = [
+    ...MixedLoad.scripts.map((source) => ['SCRIPT', 'LOAD', source]),
+    ['KLOCK', 'lasting:lock', 'owner', day],
+    ['KLOCK', 'lasting:readers', 'first', day, 'SHARED'],
+    ['KLOCK', 'lasting:readers', 'second', day, 'SHARED'],
+    ['HSET', 'lasting:hash', 'field', 'value'],
+    ['RPUSH', 'lasting:list', 'a', 'b'],
+    ['SADD', 'lasting:set', 'a'],
+    ['ZADD', 'lasting:zset', '1.5', 'a'],
+    ['KWRITE', 'lasting:value', 'written'],
+    ['KFENCE', 'lasting:fence', '7'],
+    ['ACL', 'SETUSER', 'alice', 'on', '>secret', '~lasting:*', '+@read'],
+  ];
+  for (const args of writes) expect(await group.ask(1, ...args)).not.toBeInstanceOf(Error);
+  const replies = await readLastingData(group, 1);
+  for (const reply of replies) expect(reply === null || reply instanceof Error).toBe(false);
+  return replies;
+}
+
+async function readLastingData(group: NodeGroup, id: number): Promise<readonly PlainReply[]> {
+  const connection = await group.connect(id);
+  const replies = await connection.sendAll([
+    // These return the tokens.
+    ['KEXTEND', 'lasting:lock', 'owner', day],
+    ['KEXTEND', 'lasting:readers', 'first', day],
+    ['KEXTEND', 'lasting:readers', 'second', day],
+    ['HGETALL', 'lasting:hash'],
+    ['LRANGE', 'lasting:list', '0', '-1'],
+    ['SMEMBERS', 'lasting:set'],
+    ['ZRANGE', 'lasting:zset', '0', '-1', 'WITHSCORES'],
+    ['KREAD', 'lasting:value'],
+    ['KFENCE', 'lasting:fence', '6'],
+    ['AUTH', 'alice', 'secret'],
+  ]);
+  connection.close();
+  return replies;
+}
+
+async function versionOf(group: NodeGroup, id: number): Promise<number> {
   const info = await group.ask(id, 'INFO', 'fencepost');
   return Number(/^cluster_protocol_version:(\d+)/m.exec(String(info))?.[1]);
 }

@@ -26,6 +26,8 @@ export interface GroupOptions {
   readonly args?: readonly string[];
   /** See `ServerOptions`. */
   readonly build?: string | undefined;
+  /** Additional environment variables for every node. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 const agreeMsMax = 20_000;
@@ -45,6 +47,7 @@ export class NodeGroup {
   readonly #running = new Map<number, ServerProcess>();
   readonly #ownFolder: boolean;
   readonly #args: readonly string[];
+  readonly #env: Readonly<Record<string, string>>;
   #build: string | undefined;
 
   private constructor(folder: string, { partitionCount = 4, ...options }: GroupOptions) {
@@ -53,6 +56,7 @@ export class NodeGroup {
     this.partitionCount = partitionCount;
     this.#ownFolder = options.folder === undefined;
     this.#args = options.args ?? [];
+    this.#env = options.env ?? {};
     this.#build = options.build;
   }
 
@@ -145,6 +149,7 @@ export class NodeGroup {
       port,
       dataFolder: folder,
       args: [...args, ...this.#args],
+      env: this.#env,
       ...(this.#build !== undefined && { build: this.#build }),
     });
     this.#running.set(id, server);

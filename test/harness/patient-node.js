@@ -1,0 +1,36 @@
+/*
+ * Loaded into a server with `node --import`, for tests that a busy machine must not disturb. No
+ * setting changes these timeouts, so this file changes them in the build that is about to start.
+ *
+ * Replicas give a silent leader 15 s instead of half a second. So leadership only changes when it
+ * is transferred, and a node that stops without a transfer causes errors for the clients.
+ */
+import assert from 'node:assert';
+import { pathToFileURL } from 'node:url';
+
+const load = (file) => import(new URL(`../dist/${file}`, pathToFileURL(process.argv[1])));
+
+function change(constants, values) {
+  for (const name of Object.keys(values)) assert(name in constants, `${name} no longer exists`);
+  Object.assign(constants, values);
+}
+
+const { limits } = await load('base/limits.js');
+change(limits, { leaderWaitMs: 10_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
+
+const { timing } = await load('node/clock.js');
+const usualTicks = timing.electionTimeoutTicks;
+change(timing, { electionTimeoutTicks: 300, diskStallTicks: 300 });
+
+// A replica that knows no leader, as in a new cluster, starts an election after the usual time.
+const { Raft } = await load('raft/raft.js');
+const { nodeOf } = await load('raft/types.js');
+const { tick } = Raft.prototype;
+const ticksWithoutLeader = new WeakMap();
+Raft.prototype.tick = function (...args) {
+  const ticks = this.leader === 0 ? (ticksWithoutLeader.get(this) ?? 0) + 1 : 0;
+  const isDue = ticks >= usualTicks * nodeOf(this.self);
+  ticksWithoutLeader.set(this, isDue ? 0 : ticks);
+  if (isDue) this.campaign();
+  return tick.apply(this, args);
+};

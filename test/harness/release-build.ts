@@ -1,0 +1,92 @@
+import { execFile, spawnSync } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { repositoryFolder } from './product.ts';
+
+/** The commits of the earlier releases. Both call themselves 0.1.0. */
+export const releases = {
+  ca9a0cd4: 'ca9a0cd4e24f624c2434906475741f2d334b6abc',
+  '16c10793': '16c10793bf362d57530ba10e84a036b73552802b',
+} as const;
+
+export type Release = keyof typeof releases;
+
+/** Returns false in a shallow clone, and in a copy of the files without their history. */
+export function isInHistory(release: Release): boolean {
+  const args = ['cat-file', '-e', `${releases[release]}^{commit}`];
+  return spawnSync('git', args, { cwd: repositoryFolder() }).status === 0;
+}
+
+export function missingHistoryText(release: Release): string {
+  return `the git history doesn't contain release ${release}; run "git fetch --unshallow"`;
+}
+
+/**
+ * Builds a release from this repository's history, once, and returns its folder. The folder is in
+ * `node_modules/.cache`, so the release finds this checkout's packages unless it has its own.
+ */
+export async function buildRelease(release: Release): Promise<string> {
+  const repository = repositoryFolder();
+  const cache = join(repository, 'node_modules', '.cache', 'fencepost-releases');
+  const folder = join(cache, release);
+  if (!existsSync(folder)) {
+    if (!isInHistory(release)) throw new Error(missingHistoryText(release));
+    await mkdir(cache, { recursive: true });
+    // An interrupted build must not look complete.
+    const draft = await mkdtemp(join(cache, 'draft-'));
+    try {
+      await compile(release, draft);
+      await rename(draft, folder);
+    } catch (failure) {
+      // Another process may have finished the same build first.
+      if (!existsSync(folder)) throw failure;
+    } finally {
+      await rm(draft, { recursive: true, force: true });
+    }
+  }
+  if (!hasDependencies(folder)) {
+    await run('npm', ['ci', '--omit=dev', '--no-audit', '--no-fund'], { cwd: folder });
+  }
+  return folder;
+}
+
+const run = promisify(execFile);
+
+async function compile(release: Release, folder: string): Promise<void> {
+  const repository = repositoryFolder();
+  const archive = join(folder, 'source.tar');
+  const paths = ['bin', 'src', 'package*.json', 'tsconfig*.json'];
+  await run('git', ['archive', '-o', archive, releases[release], ...paths], { cwd: repository });
+  await run('tar', ['-xf', archive], { cwd: folder });
+  await rm(archive);
+  // The types of today's packages may differ from those that the release was checked with.
+  const flags = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
+  await run(join(repository, 'node_modules', '.bin', 'tsc'), flags, { cwd: folder });
+}
+
+/** Whether each dependency of a release is installed, in the major version that it asks for. */
+function hasDependencies(folder: string): boolean {
+  return Object.entries(manifestIn(folder)?.dependencies ?? {}).every(([name, range]) => {
+    const installed =
+      manifestIn(join(folder, 'node_modules', name)) ??
+      manifestIn(join(repositoryFolder(), 'node_modules', name));
+    return installed !== undefined && majorOf(installed.version) === majorOf(range);
+  });
+}
+
+interface Manifest {
+  readonly version: string;
+  readonly dependencies?: Readonly<Record<string, string>>;
+}
+
+function manifestIn(folder: string): Manifest | undefined {
+  const file = join(folder, 'package.json');
+  return existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : undefined;
+}
+
+/** Below 1.0.0, the minor version counts as well. */
+function majorOf(version: string): string | undefined {
+  return /(0\.)?\d+/.exec(version)?.[0];
+}
