@@ -20,10 +20,10 @@ export const logVersions: VersionRange = { oldest: 2, current: 2 };
 export const checkpointVersions: VersionRange = { oldest: 2, current: 2 };
 
 /**
- * The metadata of a keyspace in checkpoints. Version 3 adds the token ceiling. Without one, version
- * 2 is still written, so that older builds can read it.
+ * The metadata of a keyspace in checkpoints. Version 2 adds the tokens of flushes. Version 3 adds
+ * the token ceiling; without one, version 2 is still written, so that older builds can read it.
  */
-export const keyspaceVersions: VersionRange = { oldest: 2, current: 3 };
+export const keyspaceVersions: VersionRange = { oldest: 1, current: 3 };
 
 /** Backup files. The rows in them have the versions of checkpoints and leases. */
 export const backupVersions: VersionRange = { oldest: 1, current: 1 };

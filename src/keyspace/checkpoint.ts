@@ -76,10 +76,14 @@ interface Meta extends StoredTokens {
   readonly digest: string;
 }
 
+/** The versions of the metadata that introduced a field. */
+const flushedTokensVersion = 2;
+const tokenCeilingVersion = 3;
+
 function encodeMeta(base: Base, flushedTokens: readonly Token[]): Buffer {
   const writer = new ByteWriter(64);
   const { tokenCeiling } = base;
-  writer.u8(tokenCeiling === 0 ? keyspaceVersions.oldest : keyspaceVersions.current);
+  writer.u8(tokenCeiling === 0 ? flushedTokensVersion : tokenCeilingVersion);
   if (tokenCeiling > 0) writer.varint(tokenCeiling);
   writer.varint(base.lastToken);
   writer.string(base.stateDigest);
@@ -87,11 +91,15 @@ function encodeMeta(base: Base, flushedTokens: readonly Token[]): Buffer {
   return writer.take();
 }
 
+/**
+ * Version 1 ends after the digest: its flushes deleted their rows, so none are obsolete. Its digest
+ * is still valid, because it had only strings, and `hashText` must never change for those.
+ */
 function decodeMeta(meta: Buffer): Meta {
   const reader = new ByteReader(meta);
   const version = reader.u8();
   checkVersion('the checkpoint', version, keyspaceVersions);
-  const tokenCeiling = tokenOf(version === keyspaceVersions.oldest ? 0 : reader.varint());
+  const tokenCeiling = tokenOf(version < tokenCeilingVersion ? 0 : reader.varint());
   const lastToken = tokenOf(reader.varint());
   const digest = reader.string();
   const flushedTokens: Token[] = [];
