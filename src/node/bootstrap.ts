@@ -138,6 +138,8 @@ export interface BootstrapOptions {
   /** 0 if `--partitions` is not set. */
   readonly partitionCount: number;
   readonly peers: ReadonlyMap<number, string>;
+  /** See `ClusterOptions`. */
+  readonly onlyJoins?: boolean;
   readonly log: TransportOptions['log'];
   readonly disk?: Disk;
   /** Lets the simulator replace the random ids. */
@@ -303,7 +305,9 @@ export class Bootstrap implements WaitingNode {
     if (!this.#mayFound) return 'waiting for a member of the cluster that this node belongs to';
     const missing = this.#missing().map((nodeId) => {
       const isLinked = this.#waiting.has(nodeId) && this.#isLinked(nodeId);
-      const state = isLinked ? 'belongs to a cluster, but has lost its data' : 'not reachable';
+      const state = isLinked
+        ? 'belongs to a cluster, but has lost its data (or has --join yes)'
+        : 'not reachable';
       const reason = this.#refusals.get(nodeId) ?? state;
       return `node ${nodeId} at ${this.#options.peers.get(nodeId)}: ${reason}`;
     });
@@ -326,12 +330,12 @@ export class Bootstrap implements WaitingNode {
   }
 
   /**
-   * Whether this node may help create a cluster. A node that lost its data or was not in the
-   * initial `--peers` can only join one.
+   * Whether this node may help create a cluster. A node that lost its data, was not in the
+   * initial `--peers` or has `--join yes` can only join one.
    */
   get #mayFound(): boolean {
-    const { clusterId, nodeId, peers } = this.#options;
-    return clusterId === '' && peers.has(nodeId);
+    const { clusterId, nodeId, peers, onlyJoins = false } = this.#options;
+    return clusterId === '' && peers.has(nodeId) && !onlyJoins;
   }
 
   /** The highest `tokensAbove` requested on any node; undefined if no cluster was requested. */

@@ -11,6 +11,8 @@ export interface ClusterOptions {
   readonly nodeId: number;
   /** The `host:port` of every node for peer connections. */
   readonly peers: ReadonlyMap<number, string>;
+  /** Whether a node without data must never help create a cluster. */
+  readonly onlyJoins?: boolean;
   /** 0 to use the port of this node's entry in `peers`. */
   readonly peerPort: number;
   /** The address to listen on for peers. Empty to use the host of this node's entry in `peers`. */

@@ -124,6 +124,10 @@ type Open = (create?: NonNullable<StoreOptions['create']>) => Promise<Store>;
 async function openNew(options: NodeOptions, open: Open): Promise<OpenData> {
   const { cluster, partitionCount, tokensAbove = 0 } = options;
   if (cluster === undefined || isUnconfigured(cluster)) {
+    // As a single node, it would grant the same locks as the cluster that it was meant to join.
+    if (cluster?.onlyJoins === true) {
+      throw new FencepostError('BAD_OPTION', '--join yes requires --node-id and --peers');
+    }
     await options.checkAddresses?.();
     const create = {
       clusterId: randomBytes(16).toString('hex'),
@@ -210,7 +214,7 @@ async function enter(
   const { nodeId, peers, listen } = entrance;
   const secret = cluster.secret ?? (await storedSecret(folder));
   const entry = await enterCluster({
-    ...{ ...entrance, folder, secret, tls: cluster.tls },
+    ...{ ...entrance, folder, secret, tls: cluster.tls, onlyJoins: cluster.onlyJoins === true },
     log: (level, message, details) => log(message, details, level),
     serveClients: async (node) => {
       const stopServing = await serveWaiting?.(node);

@@ -198,6 +198,15 @@ const configurable = [
     summary: 'File with the secret shared by all nodes; required unless all are on loopback',
   },
   {
+    name: 'join',
+    flag: 'join',
+    placeholder: 'yes|no',
+    kind: 'yes-no',
+    initial: 'no',
+    changes: 'start',
+    summary: 'With an empty data folder, only join the cluster of `--peers`; never help create one',
+  },
+  {
     name: 'tokens-above',
     flag: 'tokens-above',
     placeholder: 'token',

@@ -335,6 +335,7 @@ export function clusterSettings(
   return {
     nodeId,
     peers,
+    onlyJoins: config.yes('join'),
     peerPort: config.number('peer-port'),
     peerHost: config.text('peer-bind'),
     secret: readSecret(config.text('cluster-secret-file'), readFile),

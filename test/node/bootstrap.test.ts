@@ -125,6 +125,17 @@ describe('a new cluster', () => {
     expect(new Set(hosts.foundingIds()).size).toBe(1);
   });
 
+  test.each([1, 3])('is not created with node %i if that has --join yes', async (joiner) => {
+    const hosts = new Hosts();
+    const nodes = [1, 2, 3].map((id) => hosts.start(id, { onlyJoins: id === joiner }));
+    for (const node of nodes) node.requestCluster(0);
+    await hosts.settle();
+    expect(hosts.foundingIds()).toEqual([undefined, undefined, undefined]);
+    expect(nodes[1]?.reasonToWait()).toMatch(new RegExp(`node ${joiner} .*--join yes`));
+    nodes[joiner - 1]?.linked(memberHello(2, 'existing'), true);
+    expect(await nodes[joiner - 1]?.result).toMatchObject({ kind: 'joined' });
+  });
+
   test('stays requested on all nodes while one is missing', async () => {
     const hosts = new Hosts();
     const [first, second] = [1, 2].map((id) => hosts.start(id));
@@ -328,7 +339,7 @@ test('a node that has lost its data is reported as such, not as unreachable', as
   hosts.start(2);
   hosts.start(3, { clusterId: 'c1'.repeat(16) });
   await hosts.settle();
-  const state = 'belongs to a cluster, but has lost its data';
+  const state = 'belongs to a cluster, but has lost its data (or has --join yes)';
   expect(first.reasonToWait()).toBe(`waiting for node 3 at host3:1: ${state}`);
 });
 

@@ -31,6 +31,26 @@ function read(sources: Partial<SettingSources>): Config {
 const cannotChange = "ERR CONFIG SET failed (possibly related to argument 'port') - can't set";
 
 describe('the settings table', () => {
+  test('accepts every flag and variable of release ca9a0cd4', () => {
+    const flags = {
+      ...{ host: '*', port: '0', data: 'data', partitions: '256', 'node-id': '4' },
+      ...{ peers: '1=a:1', 'peer-port': '2', 'peer-host': 'b', 'cluster-secret-file': 'secret' },
+      ...{ join: 'yes', announce: 'b:3', requirepass: 'word', 'requirepass-file': '' },
+      ...{ 'protected-mode': 'no', maxclients: '1000000', timeout: '5', 'tcp-keepalive': '0' },
+      ...{ 'lease-guard': '100', fsync: 'on-loop', 'redis-version': '7.0.0' },
+      ...{ 'log-level': 'silent', 'log-format': 'json', 'slowlog-log-slower-than': '-1' },
+      ...{ 'slowlog-max-len': '0', 'client-query-buffer-limit': '1073741824' },
+      'output-buffer-limit': '1048576',
+    };
+    for (const [flag, value] of Object.entries(flags)) {
+      const name = chosenSettings.find((setting) => setting.flag === flag)?.name ?? flag;
+      const environment = { [`FENCEPOST_${flag.toUpperCase().replaceAll('-', '_')}`]: value };
+      expect(read({ flags: { [flag]: value } }).match([name])).toEqual([[name, value]]);
+      expect(read({ environment }).match([name])).toEqual([[name, value]]);
+      expect(unknownVariables(environment)).toEqual([]);
+    }
+  });
+
   test('contains every flag and variable in the files of `deploy`', () => {
     const folder = new URL('../../deploy/', import.meta.url);
     const files = ['Dockerfile', 'compose.yaml', 'fencepost.service', 'kubernetes.yaml'];
