@@ -7,6 +7,8 @@ export const limits = {
    * Redis allows 512 MiB.
    */
   keyBytesMax: 16_000,
+  /** Maximum length of a key that release ca9a0cd4 stored. Such keys can be read and deleted. */
+  storedKeyBytesMax: 64 * 1024,
   /** Maximum length of a value. Redis allows 512 MiB. */
   valueBytesMax: 1024 * 1024,
   /**
@@ -138,6 +140,8 @@ export const limits = {
   transactionBytesMax: 64 * 1024 * 1024,
   /** Maximum number of keys that a connection can watch. */
   watchedKeyCountMax: 4_096,
+  /** How many of them may be longer than `keyBytesMax`. */
+  watchedLongKeyCountMax: 16,
   /** Maximum number of channels and patterns that a connection can subscribe to. */
   subscriptionCountMax: 65_536,
   /**

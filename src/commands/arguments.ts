@@ -88,7 +88,25 @@ export function refuseLongArguments(
   if (longest > limits.valueBytesMax) return VALUE_TOO_LONG;
   if (mapGroups.has(command.group)) return ELEMENT_TOO_LONG;
   const keys = keysOf(command, args) ?? [];
-  return keys.some((key) => key.length > limits.keyBytesMax) ? KEY_TOO_LONG : undefined;
+  const isTooLong = (key: ByteString, at: number): boolean =>
+    key.length > (needsShortKey(command, at) ? limits.keyBytesMax : limits.storedKeyBytesMax);
+  return keys.some(isTooLong) ? KEY_TOO_LONG : undefined;
+}
+
+/**
+ * Whether the command can create its key number `at`, wait for it, or use it as a channel. All
+ * others accept the longer keys of an earlier release, so that those locks can be released. The
+ * commands of a script are checked one by one.
+ */
+function needsShortKey({ flags, keyUse, wait }: Command, at: number): boolean {
+  const use = typeof keyUse === 'object' ? keyUse[at] : keyUse;
+  const overwrites = use?.startsWith('OW') === true;
+  return flags.includes('denyoom') || overwrites || wait !== undefined || use === 'not_key';
+}
+
+/** Whether only an earlier release can have stored this key. Keep many of them out of a `Map`. */
+export function isLongKey(key: ByteString): boolean {
+  return key.length > limits.keyBytesMax;
 }
 
 const REDACTED = '(redacted)';

@@ -502,8 +502,7 @@ export class Keyspace {
    * Starts tracking a key for WATCH and returns its version. Each call needs a matching `unwatch`.
    */
   watch(db: number, key: ByteString): number {
-    this.peek(db, key);
-    return this.#watches.add(db, key);
+    return this.#watches.add(db, key, this.peek(db, key) !== undefined);
   }
 
   /** Returns the version of a watched key. Every change gives the key a new version. */

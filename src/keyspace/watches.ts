@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
 
 interface Watched {
   watcherCount: number;
@@ -21,7 +22,10 @@ export class Watches {
   #version = 0;
   #touches: Touch[] = [];
 
-  add(db: number, key: ByteString): number {
+  add(db: number, key: ByteString, exists: boolean): number {
+    // A missing key of this length can never be created, and many of them would make the map slow.
+    const isFinal = !exists && key.length > limits.keyBytesMax;
+    if (isFinal && this.version(db, key) === -1) return -1;
     let keys = this.#watched.get(db);
     if (keys === undefined) {
       keys = new Map();

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { isLongKey } from '../commands/arguments.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import { selectDatabase } from '../commands/connection.ts';
 import {
@@ -86,6 +87,10 @@ export interface RouterOptions {
 
 const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
 const TOO_MANY_WATCHED = error(`ERR more than ${limits.watchedKeyCountMax} keys are watched`);
+const TOO_MANY_LONG_WATCHED = error(
+  `ERR more than ${limits.watchedLongKeyCountMax} watched keys are longer than ` +
+    `${limits.keyBytesMax} bytes`,
+);
 
 /**
  * Finds the partitions of a command, and has their leaders run it. If this node is the leader and
@@ -194,6 +199,10 @@ export class Router implements RouterPort {
     const { db, id: sessionId, watchedKeys } = session;
     if (watchedKeys.length + keys.length > limits.watchedKeyCountMax) {
       return new Outcome(TOO_MANY_WATCHED);
+    }
+    const all = [...watchedKeys.map(({ key }) => key), ...keys];
+    if (keys.some(isLongKey) && all.filter(isLongKey).length > limits.watchedLongKeyCountMax) {
+      return new Outcome(TOO_MANY_LONG_WATCHED);
     }
     const known = new Set(watchedKeys.filter((each) => each.db === db).map(({ key }) => key));
     const byPartition = new Map<PartitionContext, ByteString[]>();

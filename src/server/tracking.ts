@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { isLongKey } from '../commands/arguments.ts';
 import { invalidationChannel } from '../commands/client-tracking.ts';
 import { type Command, keysOf } from '../commands/command.ts';
 import {
@@ -105,7 +106,11 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     if (isCachingGiven ? optOut : optIn) return;
     for (const { command, args } of commands) {
       if (!mayRead(command)) continue;
-      for (const key of keysOf(command, args) ?? []) this.#addReader(key, id);
+      for (const key of keysOf(command, args) ?? []) {
+        // Such keys would make the maps slow, so the client must not keep their values at all.
+        if (isLongKey(key)) this.allChanged();
+        else this.#addReader(key, id);
+      }
     }
     if (this.#keyBytes > limits.trackedKeyBytesMax) this.#forgetOldest();
   }

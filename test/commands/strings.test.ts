@@ -276,7 +276,9 @@ describe('limits', () => {
   });
 
   test('keys have a lower size limit than values', () => {
-    expect(refuseLongArguments(mget, ['mget', 'a', longKey])).toMatchObject({ kind: 'error' });
+    expect(refuseLongArguments(mget, ['mget', 'a', longKey])).toBeUndefined();
+    const neverStored = 'k'.repeat(limits.storedKeyBytesMax + 1);
+    expect(refuseLongArguments(mget, ['mget', neverStored])).toMatchObject({ kind: 'error' });
     expect(refuseLongArguments(set, ['set', 'a', longKey])).toBeUndefined();
     expect(refuseLongArguments(set, ['set', longKey, 'a'])).toMatchObject({ kind: 'error' });
     const longValue = 'v'.repeat(limits.valueBytesMax + 1);

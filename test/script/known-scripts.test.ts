@@ -273,7 +273,7 @@ describe('a call of a known script', () => {
   });
 
   test('is rejected by the interpreter if a key or an owner is too long', () => {
-    const keys = ['k'.repeat(limits.keyBytesMax + 1)];
+    const keys = ['k'.repeat(limits.storedKeyBytesMax + 1)];
     const { reply } = outcomeOf(source, state, { keys, argv: ['owner'] });
     expect(JSON.stringify(reply)).toContain('ERR key is longer than');
     const acquire = sourced.find(({ name }) => name === 'redlock 5.0.0-beta.2: acquire');

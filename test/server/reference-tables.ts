@@ -98,6 +98,13 @@ const closed = 'the connection is closed';
 const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   'Keys and requests': [
     ['key, channel, pattern, or element of a hash or set', bytes(limits.keyBytesMax), refused],
+    [
+      'key in a command that only reads, extends or deletes it, ' +
+        '[for data of an earlier release](../operate/upgrade.md#long-keys)',
+      `${bytes(limits.storedKeyBytesMax)}; ` +
+        `a connection can watch ${count(limits.watchedLongKeyCountMax)} such keys`,
+      refused,
+    ],
     ['value (the owner of a lock)', bytes(limits.valueBytesMax), refused],
     [
       'hash, list, set or sorted set',

@@ -83,6 +83,15 @@ describe('an invalidation', () => {
     expect(server.tracking.keyCount).toBeGreaterThan(countMax * 0.9);
   });
 
+  test('is sent at once for a key that is too long to be tracked', async () => {
+    const server = new TestServer();
+    const client = await connect(server, '');
+    const args = ['GET', 'k'.repeat(limits.keyBytesMax + 1)];
+    server.tracking.addReads(client.session, [{ command: get, args }]);
+    await client.readUntil((text) => text.endsWith('invalidate\r\n_\r\n'));
+    expect(server.tracking.keyCount).toBe(0);
+  });
+
   test('for many clients is sent in several turns', async () => {
     const server = new TestServer();
     const first = await connect(server, 'BCAST');
