@@ -47,7 +47,7 @@ afterAll(async () => {
 
 /** Returns the examples for `FencepostClient`, with the address of the server. */
 function examplesFor(language: 'ts' | 'js'): readonly string[] {
-  const [, section = ''] = readFileSync(join(root, 'docs/clients.md'), 'utf8').split('\n### ');
+  const section = readFileSync(join(root, 'docs/typescript.md'), 'utf8');
   const blocks = section.matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'));
   return Array.from(blocks, ([, code = '']) => code.replace('10.0.0.1:7379', address()));
 }

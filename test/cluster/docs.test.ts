@@ -2,7 +2,7 @@ import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_proces
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
@@ -34,7 +34,7 @@ class Pasted {
       cwd: folder,
       detached: true,
       stdio: ['ignore', 'pipe', 'pipe'],
-      env: { ...process.env, FENCEPOST_PORT: String(clientPort(1)) },
+      env: environment(),
     });
     for (const stream of [this.#shell.stdout, this.#shell.stderr]) {
       stream?.on('data', (chunk: Buffer) => {
@@ -59,7 +59,7 @@ const pasted: Pasted[] = [];
 
 beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), 'fencepost-cluster-page-'));
-  symlinkSync(join(root, 'bin'), join(folder, 'bin'));
+  symlinkSync(join(root, 'bin/fencepost.js'), join(folder, 'fencepost'));
   // The page uses consecutive ports.
   firstPort = await reservePorts(4);
   firstPeerPort = await reservePorts(4);
@@ -74,18 +74,23 @@ function clientPort(id: number): number {
   return firstPort + id - 1;
 }
 
-/** Replaces the ports in a script with free ones, and skips the build, which is already done. */
+/** Puts `fencepost` on the path, and makes node 1 its default server. */
+function environment(): NodeJS.ProcessEnv {
+  const PATH = `${folder}${delimiter}${process.env.PATH}`;
+  return { ...process.env, PATH, FENCEPOST_PORT: String(clientPort(1)) };
+}
+
+/** Replaces the ports in a script with free ones. */
 function here(text: string): string {
-  const ports = text.replace(/\b(1?73[78]\d)\b/g, (written) => {
+  return text.replace(/\b(1?73[78]\d)\b/g, (written) => {
     const number = Number(written);
     return String(number > 10_000 ? firstPeerPort + number - 17_379 : firstPort + number - 7_379);
   });
-  return ports.replace('npm run --silent build', 'true');
 }
 
 async function shell(script: string): Promise<string> {
   return await new Promise((resolve) => {
-    const env = { ...process.env, FENCEPOST_PORT: String(clientPort(1)) };
+    const env = environment();
     execFile('sh', ['-c', script], { cwd: folder, env }, (_error, stdout, stderr) => {
       resolve(`${stdout}${stderr}`.trimEnd());
     });
@@ -130,7 +135,7 @@ describe('docs/operate/cluster.md', () => {
     await eventually('node 4 votes', 20_000, () =>
       adding.output.includes('node 4 votes in every partition') ? true : undefined,
     );
-    const status = await shell('node bin/fencepost.js cluster status');
+    const status = await shell('fencepost cluster status');
     expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(groupCount);
     const [remove = ''] = blocksOf('## Remove a node', 'sh');
     expect(await shell(remove)).toContain('not a member');

@@ -45,7 +45,7 @@ test('docs/reference/errors.md explains every code that an error reply can start
   const codes = paths
     .filter((path) => path.endsWith('.ts'))
     .map((path) => readFileSync(new URL(`src/${path}`, root), 'utf8'))
-    .flatMap((source) => [...source.matchAll(/\berror\(\s*['"`]([A-Z]+) /g)])
+    .flatMap((source) => [...source.matchAll(/(?:\berror\(|'error',\s*text:)\s*['"`]([A-Z]+) /g)])
     .map(([, code]) => code);
   expect(codes.length).toBeGreaterThan(50);
   expect(codes.filter((code) => !explained.includes(code))).toEqual([]);
