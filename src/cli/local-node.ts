@@ -1,7 +1,9 @@
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FencepostError } from '../base/errors.ts';
-import { type NodeReport, type NodeRequest, removeFolder } from '../local/node-process.ts';
+import type { NodeReport, NodeRequest } from '../local/node-process.ts';
 import type { RunningServer } from '../server/server.ts';
 
 /*
@@ -14,7 +16,9 @@ const startMsMax = 120_000;
 const pollMs = 20;
 
 const [folder = ''] = process.argv.slice(2);
-process.on('exit', () => removeFolder(folder));
+let hasFailed = false;
+// After a failed start, the parent deletes the folder.
+process.on('exit', () => (hasFailed && process.connected) || removeFolderAfterExit());
 process.on('disconnect', () => process.exit());
 if (!process.connected) process.exit();
 // The reader of the log may end before this process does.
@@ -30,8 +34,23 @@ try {
   process.exit(await run(request));
 } catch (failure) {
   if (!(failure instanceof FencepostError)) throw failure;
+  hasFailed = true;
   await report({ kind: 'failed', code: failure.code, message: failure.message });
   process.exit(1);
+}
+
+/**
+ * Leaves the folder to another process, because this one's threads can create files until it has
+ * ended. The other process then reaches the end of its standard input.
+ */
+function removeFolderAfterExit(): void {
+  const remove = 'fs.rmSync(process.argv[1], { recursive: true, force: true, maxRetries: 5 })';
+  spawn(process.execPath, ['-e', `process.stdin.resume().on('close', () => ${remove})`, folder], {
+    cwd: dirname(folder),
+    stdio: ['pipe', 'ignore', 'ignore'],
+    detached: true,
+    windowsHide: true,
+  });
 }
 
 async function run({ flags }: NodeRequest): Promise<number> {

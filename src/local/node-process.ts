@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import path from 'node:path';
 import { FencepostError, messageOf } from '../base/errors.ts';
 
 /** The message that starts a node. Arguments would show a password in process listings. */
@@ -72,18 +72,13 @@ export class NodeProcess {
     this.#child.channel?.ref();
     this.#child.kill('SIGKILL');
     await this.ended;
-    removeFolder(this.#folder);
+    rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
-}
-
-/** Retries, because LevelDB's threads may still be creating files while their process exits. */
-export function removeFolder(folder: string): void {
-  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
 }
 
 function createFolder(): string {
   try {
-    return mkdtempSync(join(tmpdir(), 'fencepost-local-'));
+    return mkdtempSync(path.resolve(tmpdir(), 'fencepost-local-'));
   } catch (failure) {
     const what = `can't create a temporary data folder: ${messageOf(failure)}`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what, failure);

@@ -1,0 +1,171 @@
+import { exec } from 'node:child_process';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { repositoryFolder } from '../harness/product.ts';
+import { RunningProcess } from '../harness/running-process.ts';
+
+/** Installs the package in the ways that docs/install.md lists, with the npm on the path. */
+vi.setConfig({ testTimeout: 600_000, hookTimeout: 600_000 });
+
+const root = repositoryFolder();
+const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
+let folder: string;
+let clone: string;
+
+/** Runs a command as in a user's shell, without the variables that `npm run` has set. */
+async function shell(cwd: string, command: string, variables = {}): Promise<string> {
+  const ofThisRun = /^npm_(config_(local_prefix|prefix|global_prefix)|package_|lifecycle_)/;
+  const inherited = Object.entries(process.env).filter(([name]) => !ofThisRun.test(name));
+  const path = process.env.PATH?.split(':').filter((each) => !each.endsWith('node_modules/.bin'));
+  const env = { ...Object.fromEntries(inherited), PATH: path?.join(':'), ...variables };
+  const { stdout, stderr } = await promisify(exec)(command, { cwd, env }).catch((failure) => {
+    throw new Error(`${failure.message}\n${failure.stdout}`);
+  });
+  return stdout + stderr;
+}
+
+function createProject(): string {
+  const project = mkdtempSync(join(folder, 'project-'));
+  writeFileSync(join(project, 'package.json'), '{}');
+  return project;
+}
+
+/** Copies the working tree into a new repository, so that uncommitted changes are tested, too. */
+beforeAll(async () => {
+  folder = mkdtempSync(join(tmpdir(), 'fencepost-install-'));
+  clone = join(folder, 'a clone');
+  const files = await shell(root, 'git ls-files --cached --others --exclude-standard');
+  for (const file of files.trim().split('\n')) {
+    if (existsSync(join(root, file))) cpSync(join(root, file), join(clone, file));
+  }
+  const author = '-c user.name=test -c user.email=test@localhost -c commit.gpgsign=false';
+  await shell(clone, `git init -q && git add -A && git ${author} commit -qm copy`);
+  await shell(clone, 'npm install && npm pack --pack-destination ..');
+});
+
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+const archive = () => join(folder, `fencepost-${version}.tgz`);
+
+const sources = {
+  'an archive': archive,
+  'a git URL': () => `git+file://${encodeURI(clone)}`,
+  'a clone': () => clone,
+};
+
+/** Checks the server, the dashboard and the commands for locks, which use the client. */
+async function expectToWork(project: string, fencepost: string): Promise<void> {
+  expect(await shell(project, `${fencepost} --version`)).toBe(`${version}\n`);
+  const dev = new RunningProcess({ command: [fencepost, 'dev', '--port', '0'] });
+  try {
+    await expect.poll(() => dev.output).toContain('Ready.');
+    const [, node, httpUrl] = /redis:\/\/(\S+) +(\S+)/.exec(dev.output) ?? [];
+    const packages = ['preact.js', 'htm.js', 'uplot.js', 'uplot.css'];
+    for (const path of ['', 'main.js', ...packages.map((name) => `packages/${name}`)]) {
+      expect((await fetch(`${httpUrl}/${path}`)).status, path).toBe(200);
+    }
+    const piped = `printf 'lock a 60000\\nunlock a\\nlock a 60000\\n' | ${fencepost} shell`;
+    expect(await shell(project, piped, { FENCEPOST_NODES: node })).toMatch(/ 2\n$/);
+  } finally {
+    await dev.end('SIGINT');
+  }
+}
+
+describe.each(Object.entries(sources))('from %s', (_, source) => {
+  test('it works as a dependency', async () => {
+    const project = createProject();
+    await shell(project, `npm install '${source()}'`);
+    await expectToWork(project, join(project, 'node_modules/.bin/fencepost'));
+    writeFileSync(join(project, 'program.mjs'), program);
+    expect(await shell(project, 'node program.mjs')).toBe(programOutput);
+  });
+
+  test('it works with -g, also over an earlier installation', async () => {
+    const project = createProject();
+    const install = `npm install -g --prefix '${project}/global' '${source()}'`;
+    await shell(project, `${install} && ${install}`);
+    await expectToWork(project, join(project, 'global/bin/fencepost'));
+  });
+});
+
+/** Valid as JavaScript and as strict TypeScript. */
+const program = `
+import { FencepostClient as FirstClient } from 'fencepost';
+import { FencepostClient, FencepostError, LockTimeoutError } from 'fencepost/client';
+import { startServer } from 'fencepost/server';
+
+async function main() {
+  const server = await startServer();
+  const locks = new FencepostClient({ nodes: server.nodes });
+  const lock = await locks.acquire('a', { ttlMs: 60000 });
+  const busy = await locks.acquire('a', { ttlMs: 60000, waitMs: 0 }).catch((failure) => failure);
+  const refused = await startServer({ nodes: 0 }).catch((failure) => failure);
+  const first = new FirstClient({ host: server.host, port: server.port });
+  const lease = await first.acquire('a', { ttlMs: 60000 });
+  console.log(lock.token, lease);
+  console.log(busy instanceof LockTimeoutError, refused instanceof FencepostError);
+  await Promise.all([first.close(), locks.close()]);
+  await server.stop();
+}
+main();
+`;
+
+const programOutput = '1 undefined\ntrue true\n';
+
+describe('in a project with Jest and TypeScript 5', () => {
+  let project: string;
+
+  beforeAll(async () => {
+    project = createProject();
+    await shell(project, `npm install '${archive()}' jest@29 typescript@5.9 @types/node@20`);
+  });
+
+  test('the example in docs/use/local-server.md passes without configuration', async () => {
+    const page = readFileSync(join(root, 'docs/use/local-server.md'), 'utf8');
+    writeFileSync(join(project, 'lock.test.js'), /```js\n(.*?)```/s.exec(page)?.[1] ?? '');
+    const output = await shell(project, 'node_modules/.bin/jest --no-color');
+    expect(output).toMatch(/Tests: +1 passed, 1 total/);
+    expect(output).not.toContain('did not exit');
+  });
+
+  test.each([
+    ['commonjs', 'ts', '--module commonjs --target es2018'],
+    ['node16 in a CommonJS file', 'ts', '--module node16'],
+    ['node16 in an ES module', 'mts', '--module node16'],
+    ['bundler', 'mts', '--module esnext --moduleResolution bundler --target es2022'],
+  ])('a program compiles with %s, and runs', async (_, ending, options) => {
+    writeFileSync(join(project, `program.${ending}`), program);
+    await shell(
+      project,
+      `node_modules/.bin/tsc --strict --types node ${options} program.${ending}`,
+    );
+    expect(await shell(project, `node program.${ending.replace('ts', 'js')}`)).toBe(programOutput);
+  });
+});
+
+test("the Dockerfile's steps work, and so does `npm ci --omit=dev`", async () => {
+  const build = join(folder, 'image');
+  mkdirSync(build);
+  const [stage = ''] = readFileSync(join(root, 'deploy/Dockerfile'), 'utf8')
+    .split('\nFROM ')
+    .slice(1);
+  for (const [, verb, words] of stage.matchAll(/^(COPY|RUN) (.*)$/gm)) {
+    if (verb === 'RUN') await shell(build, String(words));
+    else await shell(clone, `cp -r ${words?.replace(/\S+$/, `${build}/$&`)}`);
+  }
+  await shell(clone, `cp -r bin dashboard ${build}`);
+  await expectToWork(build, join(build, 'bin/fencepost.js'));
+  await shell(build, 'npm ci --omit=dev');
+  await expectToWork(build, join(build, 'bin/fencepost.js'));
+});
