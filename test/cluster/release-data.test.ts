@@ -14,6 +14,8 @@ test.for(samples.filter(({ nodeCount }) => nodeCount === 3))(
     if (sample.release !== 'ca9a0cd4') return;
     if (sample.signal === 'SIGKILL') {
       await replaceNode(sample, stored);
+      // So the snapshots were the checkpoints of the release.
+      for (const id of [1, 2]) expect(await stored.site.checkpointCount(id)).toBe(0);
       await changeAndRestart(stored);
     } else {
       await stored.site.lead(2, partitionsOfTags(sample));

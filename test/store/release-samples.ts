@@ -88,7 +88,7 @@ export async function writeSample(
   const { release, nodeCount, signal } = sample;
   const build = await buildRelease(release);
   const site = await Site.create(sample);
-  site.group.useBuild(build);
+  site.useBuild(build);
   const needsInit = release !== 'ca9a0cd4' && nodeCount > 1;
   await Promise.all([site.startAll(), needsInit && site.group.init(1)]);
   const backUp = (id: number): void => {
@@ -116,7 +116,7 @@ export async function writeSample(
   lastTokens[0] = await grantAndRelease(site, `${tags[0]}last`);
   await site.endAll(signal);
   if (!hasBackup) site.removeFile(backupName);
-  site.group.useBuild(repositoryFolder());
+  site.useBuild(repositoryFolder());
   return { site, contents: { keys, reads, lastTokens } };
 }
 

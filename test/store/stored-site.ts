@@ -5,6 +5,7 @@ import { expect, onTestFinished } from 'vitest';
 import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { repositoryFolder } from '../harness/product.ts';
 
 export interface SiteShape {
   readonly nodeCount: number;
@@ -19,18 +20,16 @@ export const settleMsMax = 120_000;
 export class Site {
   readonly group: NodeGroup;
   readonly ids: readonly number[];
+  readonly #env: Record<string, string>;
 
-  private constructor(group: NodeGroup) {
+  private constructor(group: NodeGroup, env: Record<string, string>) {
     this.group = group;
+    this.#env = env;
     this.ids = [...group.places.keys()];
   }
 
   static async create(shape: SiteShape): Promise<Site> {
-    const env = {
-      NODE_OPTIONS: `--import=${new URL('../harness/peer-ports.js', import.meta.url)}`,
-      PEER_PORTS: '',
-      FENCEPOST_COMMAND_TIME_LIMIT: '1000',
-    };
+    const env = { PEER_PORTS: '', FENCEPOST_COMMAND_TIME_LIMIT: '1000' };
     const group = await NodeGroup.choose({ ...shape, env });
     env.PEER_PORTS = [...group.places.values()].map(({ peerPort }) => peerPort).join();
     onTestFinished(async ({ task }) => {
@@ -38,7 +37,18 @@ export class Site {
       await Promise.all(group.running.map((id) => group.end(id, 'SIGKILL')));
       await group.stop();
     });
-    return new Site(group);
+    const site = new Site(group, env);
+    site.useBuild(repositoryFolder());
+    return site;
+  }
+
+  /** Uses a build for all later starts. Releases keep their own timeouts. */
+  useBuild(checkout: string): void {
+    const isOwn = checkout === repositoryFolder();
+    this.#env.NODE_OPTIONS = ['peer-ports', ...(isOwn ? ['patient-node'] : [])]
+      .map((name) => `--import=${new URL(`../harness/${name}.js`, import.meta.url)}`)
+      .join(' ');
+    this.group.useBuild(checkout);
   }
 
   /** Starts a node with flags that all releases accept. */
