@@ -74,7 +74,9 @@ test('a client that gave up releases a lock that is granted later', async () => 
   const acquired = client.acquire(key, { ttlMs: 60_000, waitMs: 200 });
   await expect(acquired).rejects.toMatchObject({ code: 'NO_REPLY' });
   for (const proxy of proxies) cut(proxy, 'nothing');
-  await expect.poll(() => eventsOf(key)).toEqual(['granted', 'released']);
+  // The request may have been sent through both nodes, so the lock may be granted twice.
+  await expect.poll(async () => String(await eventsOf(key))).toMatch(/^(granted,released,?)+$/);
+  await expect.poll(() => witness.get(key)).toBeNull();
 });
 
 test('a client that is cancelled before it gets the reply releases the lock', async () => {

@@ -9,7 +9,7 @@ import { startServer } from '../harness/server-process.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';
 import { keysOf, readKeys, Workload } from './workload.ts';
 
-const killCount = numberFromEnvironment('FENCEPOST_KILLS', 100);
+const killCount = numberFromEnvironment('FENCEPOST_KILLS', 20);
 const connections = 8;
 const cycleMsMax = 10_000;
 /** Each start of the server uses a random one of these modes. */

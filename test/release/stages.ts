@@ -23,13 +23,14 @@ export interface StageOptions {
 
 const vitest = ['npx', 'vitest', 'run'];
 const everyCommit = ['quick', 'long', 'clusters'].map((name) => `--project=${name}`);
+const thorough = { FENCEPOST_NEW_SEEDS: '1', FENCEPOST_KILLS: '100' };
 
 /** All stages, in the order in which they run. */
 export const stages: readonly Stage[] = [
   {
     name: 'seeds',
     summary: 'the tests of every commit, on new seeds',
-    steps: () => [{ command: [...vitest, ...everyCommit], env: { FENCEPOST_NEW_SEEDS: '1' } }],
+    steps: () => [{ command: [...vitest, ...everyCommit], env: thorough }],
   },
   {
     name: 'slow',
