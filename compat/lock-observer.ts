@@ -93,7 +93,7 @@ async function readOwner(redis: Redis, key: string): Promise<string | null> {
   }
 }
 
-/** Over RESP2, KGET returns alternating names and values (DESIGN.md 4). */
+/** Over RESP2, KGET returns alternating names and values (design/locks.md). */
 async function readToken(redis: Redis, key: string): Promise<number | undefined> {
   const reply = await redis.call('KGET', key);
   if (reply === null) {

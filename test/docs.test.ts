@@ -4,7 +4,16 @@ import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
-const folders = ['.', 'docs', 'docs/operate', 'docs/reference', 'docs/use', 'test', 'compat'];
+const folders = [
+  '.',
+  'docs',
+  'docs/design',
+  'docs/operate',
+  'docs/reference',
+  'docs/use',
+  'test',
+  'compat',
+];
 const pages = new Map(
   folders
     .flatMap((folder) => readdirSync(`${root}/${folder}`).map((name) => posix.join(folder, name)))

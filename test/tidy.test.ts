@@ -14,7 +14,7 @@ import { type Finding, type Rule, readSourceFiles, sourceFileOf } from './tidy/s
 import * as syntaxRules from './tidy/syntax-rules.ts';
 import { noSleeps, seededRandomness, testsWithoutSource } from './tidy/test-rules.ts';
 
-/** Checks all rules in CONTRIBUTING.md and DESIGN.md 8 that can be checked automatically. */
+/** Checks all rules in CONTRIBUTING.md and DESIGN.md that can be checked automatically. */
 const root = fileURLToPath(new URL('..', import.meta.url));
 const folders = ['src', 'test', 'compat'];
 const files = readSourceFiles(root, folders);

@@ -15,7 +15,7 @@ import type { KeyContext } from './context.ts';
 
 /*
  * Clients specify expiry times relative to now or as Unix times. Leases expire in log time, which
- * doesn't depend on the wall clock (DESIGN.md 2), so times are converted in both directions.
+ * doesn't depend on the wall clock (design/time.md), so times are converted in both directions.
  *
  * Log time starts near 0, and an `expiresAtMs` of 0 means `NEVER`. A time in the past must
  * therefore not be stored: callers check `isPast` first and delete the key instead.

@@ -41,13 +41,13 @@ import { MILLISECONDS, parseExpiry } from './expiry.ts';
 import { describeLock } from './lock-inspection.ts';
 
 /*
- * Fencepost's own lock commands (DESIGN.md 4). A lock is an ordinary string key whose value is the
- * owner, so these commands and SET, GET or DEL can be used on the same lock. Unlike those, KLOCK
- * and KEXTEND return the fencing token. A lock with several holders has a type of its own; see
- * `holders.ts`.
+ * Fencepost's own lock commands (design/locks.md). A lock is an ordinary string key whose value is
+ * the owner, so these commands and SET, GET or DEL can be used on the same lock. Unlike those,
+ * KLOCK and KEXTEND return the fencing token. A lock with several holders has a type of its own;
+ * see `holders.ts`.
  */
 
-/** The reply doesn't wait for the disks (DESIGN.md 6). */
+/** The reply doesn't wait for the disks (design/consensus.md). */
 const EPHEMERAL: ArgumentDoc = { ...word('EPHEMERAL'), optional: true };
 
 /**

@@ -46,8 +46,8 @@ export interface EngineOptions {
  * especially heartbeats, which keep a leader in office. Votes and acknowledgements wait for their
  * write (thesis 3.8).
  *
- * If a client waits for an early reply (DESIGN.md 6), the next write starts as soon as the previous
- * one is in the page cache, while the disk still syncs it.
+ * If a client waits for an early reply (design/consensus.md), the next write starts as soon as the
+ * previous one is in the page cache, while the disk still syncs it.
  */
 export class Engine {
   readonly #options: EngineOptions;

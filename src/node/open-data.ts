@@ -529,7 +529,7 @@ export async function recoverBase(
   return base;
 }
 
-/** More tokens than a partition ever grants (DESIGN.md 3). */
+/** More tokens than a partition ever grants (design/locks.md). */
 export const tokenLeap = 2 ** 40;
 
 /** Returns the number of token leaps after which all new tokens are above `token`. */

@@ -16,7 +16,7 @@ export const leaderLost = 'the leader was lost';
 
 /** Waits until a partition has committed an entry or confirmed a read. */
 export interface Waiter {
-  /** Whether it may be released early (DESIGN.md 6). */
+  /** Whether it may be released early (design/consensus.md). */
   readonly isEarly?: boolean;
   release(): void;
   lose(loss: Loss, reason: string): void;

@@ -75,7 +75,7 @@ export interface AppendEntries {
   readonly entries: readonly Entry[];
   readonly commitIndex: Index;
   /**
-   * Whether a client waits for an early reply (DESIGN.md 6). The follower then sends
+   * Whether a client waits for an early reply (design/consensus.md). The follower then sends
    * `AppendWritten` in addition to `AppendAccepted`.
    */
   readonly isEarly?: true;

@@ -45,7 +45,7 @@ type Defaulted = StoreOptions & {
 
 /**
  * The persistent data of one node: its identity, and one log and one database for all of its
- * partitions (DESIGN.md 7).
+ * partitions (design/storage.md).
  */
 export class Store {
   /** The data recovered at startup, by partition. `forgetRecovered` clears it. */
@@ -500,7 +500,7 @@ export interface Identity {
   readonly incarnation: number;
   /**
    * How many times acknowledged entries may have been lost. Each time, tokens must skip ahead
-   * (DESIGN.md 3).
+   * (design/locks.md).
    */
   readonly lossCount: number;
   /** The last index of each partition's log when the identity file was last written. */

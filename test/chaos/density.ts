@@ -10,9 +10,9 @@ interface Grants {
 
 /**
  * Checks that tokens have no gaps: each grant increments the partition's token by one, and nothing
- * else changes it (DESIGN.md 3). Clients don't see every token, but they know the number of grants,
- * except for requests with an unknown outcome. The last token must therefore lie between two
- * bounds.
+ * else changes it (design/locks.md). Clients don't see every token, but they know the number of
+ * grants, except for requests with an unknown outcome. The last token must therefore lie between
+ * two bounds.
  */
 export class TokenGapChecker {
   #least = 0;

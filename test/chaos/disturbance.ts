@@ -9,7 +9,7 @@ export interface Disturbance {
 /**
  * How late a lease may expire without any fault. An idle leader advances log time about once per
  * second. An election stops log time for two election timeouts of up to a second each, and
- * leadership may be transferred back afterwards (DESIGN.md 2). The rest is a margin for busy
+ * leadership may be transferred back afterwards (design/time.md). The rest is a margin for busy
  * machines.
  */
 const calmLateMs = 6_000;

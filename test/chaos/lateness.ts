@@ -2,11 +2,11 @@ import { describeEvent, type HistoryEvent } from '../checker/history.ts';
 
 /*
  * Checks how late leases expire. A lease never expires early. But log time stops while there is no
- * leader and for a grace period after each election (DESIGN.md 2), so a lease may expire late by up
- * to the duration of a fault. The lease model (checker/lease-model.ts) doesn't know about faults,
- * so this check handles reads first. If a read finds a lease, the expiry that it reports must match
- * an operation in the history, late by no more than the allowed time. The check then passes the
- * read on to the model as if the lease were on time.
+ * leader and for a grace period after each election (design/time.md), so a lease may expire late by
+ * up to the duration of a fault. The lease model (checker/lease-model.ts) doesn't know about
+ * faults, so this check handles reads first. If a read finds a lease, the expiry that it reports
+ * must match an operation in the history, late by no more than the allowed time. The check then
+ * passes the read on to the model as if the lease were on time.
  */
 
 /** Returns how late a lease may expire if it was set at `fromMs` and still exists at `toMs`. */
@@ -15,7 +15,7 @@ export type LateBetween = (fromMs: number, toMs: number) => number;
 /** Replies contain whole milliseconds. */
 const roundingMs = 2;
 
-/** The server extends every lease by `lease-guard`, which is 1 % by default (DESIGN.md 2). */
+/** The server extends every lease by `lease-guard`, which is 1 % by default (design/time.md). */
 const guardShare = 0.01;
 
 export interface CheckedReads {

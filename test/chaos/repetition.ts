@@ -1,7 +1,7 @@
 import type { HistoryEvent } from '../checker/history.ts';
 
 /*
- * If a router gets no reply to an acquisition, it sends it again (DESIGN.md 1). The leader
+ * If a router gets no reply to an acquisition, it sends it again (design/forwarding.md). The leader
  * recognises the lease from the first attempt by its request ID, unless that lease has expired or
  * was deleted in the meantime. In this case, the client learns only about the second grant, and
  * other clients may have seen a lease that no client knows about, as if its holder had crashed. No

@@ -27,7 +27,7 @@ const roundingMs = 2;
 
 /**
  * After a start, log time stands still for two election timeouts, so that clients can extend their
- * leases before they expire (DESIGN.md 2). Leases can last longer by this time.
+ * leases before they expire (design/time.md). Leases can last longer by this time.
  */
 export const startGraceMs = 2_500;
 

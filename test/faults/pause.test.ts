@@ -6,7 +6,7 @@ import { type ServerProcess, startServer } from '../harness/server-process.ts';
 /*
  * When a process resumes after a pause (SIGSTOP, a suspended machine, a long garbage collection),
  * timers have expired and sockets have unread data. The server must read the sockets first, so that
- * a renewal that was sent in time takes effect before the timer expires the lease (DESIGN.md 2).
+ * a renewal that was sent in time takes effect before the timer expires the lease (design/time.md).
  */
 
 let server: ServerProcess;

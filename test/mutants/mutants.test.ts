@@ -71,7 +71,7 @@ test('the published package contains no mutants', () => {
   const { files }: { readonly files: readonly string[] } = JSON.parse(
     readFileSync('package.json', 'utf8'),
   );
-  const folders = ['bin', 'dashboard', 'dist', 'README.md', 'LICENSE'];
+  const folders = ['bin/fencepost.js', 'dashboard', 'dist', 'README.md', 'LICENSE'];
   expect(files.filter((file) => !file.startsWith('!'))).toEqual(folders);
 });
 

@@ -2,7 +2,7 @@ import type { Operation } from './operation.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
 
-/** Clients trust a lease for 90 % of its duration, counted from the request (DESIGN.md 2). */
+/** Clients trust a lease for 90 % of its duration, counted from the request (design/time.md). */
 const trustedShare = 0.9;
 /** Log time is in whole milliseconds, and each new leader rounds once more. */
 const roundingMs = 5;

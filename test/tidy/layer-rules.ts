@@ -29,7 +29,7 @@ const belowNode = [
 ];
 
 /**
- * The table of layers in DESIGN.md 8. `cli` imports from `store` and `node` only what it needs to
+ * The table of layers in DESIGN.md. `cli` imports from `store` and `node` only what it needs to
  * repair a data folder, or to create one from a backup.
  */
 export const layers: Readonly<Record<string, Layer>> = {
@@ -50,7 +50,7 @@ export const layers: Readonly<Record<string, Layer>> = {
   cli: { mayImport: ['base', 'store', 'node', 'client', 'server', 'local'], pure: false },
 };
 
-/** Modules import only lower layers (DESIGN.md 8). */
+/** Modules import only lower layers (DESIGN.md). */
 export const importsGoDown: Rule = (file) => {
   const from = folderOf(file.path);
   if (from === undefined) return [];
@@ -70,7 +70,7 @@ export const importsGoDown: Rule = (file) => {
   return findings;
 };
 
-/** Pure folders import no packages and no Node.js modules (DESIGN.md 8). */
+/** Pure folders import no packages and no Node.js modules (DESIGN.md). */
 export const pureFoldersImportNothingImpure: Rule = (file) => {
   const layer = layerOf(file);
   if (layer === undefined || !layer.pure) return [];
@@ -97,7 +97,7 @@ const impureNames = new Set([
 
 const localeMethods = new Set(['localeCompare', 'toLocaleString', 'toLocaleLowerCase']);
 
-/** Pure folders don't use clocks, randomness, processes, promises or locales (DESIGN.md 8). */
+/** Pure folders don't use clocks, randomness, processes, promises or locales (DESIGN.md). */
 export const pureFoldersUseNothingImpure: Rule = (file) => {
   if (!layerOf(file)?.pure) return [];
   const findings: Finding[] = [];
