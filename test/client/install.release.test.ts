@@ -94,7 +94,12 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
   test('it works with -g, also over an earlier installation', async () => {
     const project = createProject();
     const install = `npm install -g --prefix '${project}/global' '${source()}'`;
-    await shell(project, `${install} && ${install}`);
+    await shell(project, install);
+    // npm 10 fails to replace it before any script of the package runs, see docs/install.md.
+    if (source().startsWith('git+') && /^10\./m.test(await shell(project, 'npm --version'))) {
+      await shell(project, `npm uninstall -g --prefix '${project}/global' fencepost`);
+    }
+    await shell(project, install);
     await expectToWork(project, join(project, 'global/bin/fencepost'));
   });
 });
