@@ -40,7 +40,7 @@ const checkedRules: readonly CheckedRule[] = [
       ['src/base/limits.ts', "import { limits } from '../resp/reply.ts';"],
       ['src/raft/core.ts', "import type { Lease } from '../keyspace/lease.ts';"],
       ['src/store/log.ts', "import { Core } from '../raft/core.ts';"],
-      ['src/partition/router.ts', "const later = import('../node/node.ts');"],
+      ['src/routing/router.ts', "const later = import('../node/node.ts');"],
       ['src/keyspace/base.ts', "import { x } from '../../test/tidy/source-file.ts';"],
       ['src/misplaced/file.ts', 'export const x = 1;'],
     ],

@@ -7,8 +7,8 @@ import {
 } from '../commands/cluster-view.ts';
 import { LockCounts } from '../keyspace/lock-history.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { Router } from '../partition/router.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId } from '../raft/types.ts';
+import type { Router } from '../routing/router.ts';
 import { DiskCounts } from '../store/log-writer.ts';
 import type { PeerCounts } from '../transport/peer-connection.ts';
 import type { Cluster } from './cluster.ts';

@@ -1,5 +1,5 @@
+import type { Ticket } from '../execution/forwarding-protocol.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
-import type { Ticket } from './forwarding-protocol.ts';
 
 /**
  * Why the outcome of a command is lost.
@@ -21,6 +21,8 @@ export interface Waiter {
   release(): void;
   lose(loss: Loss, reason: string): void;
 }
+
+export const NO_LEADER = error('CLUSTERDOWN The partition of the key has no leader');
 
 /** Returns the reply to a command that may or may not have taken effect. */
 export function uncertain(reason: string): ErrorReply {

@@ -25,10 +25,10 @@ import {
 import { refuseMonitor } from '../commands/monitor.ts';
 import { isLockScript } from '../commands/script-sources.ts';
 import type { Outcome } from '../partition/outcome.ts';
-import type { RouterPort } from '../partition/router.ts';
-import { mayRunLong, type Pace, type Turn } from '../partition/turn.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
+import type { RouterPort } from '../routing/router.ts';
+import { mayRunLong, type Pace, type Turn } from '../scheduler/turn.ts';
 import type { SessionObserver } from './process-observer.ts';
 
 /** The part of a session that the dispatcher uses. The simulator has its own implementation. */

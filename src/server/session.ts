@@ -13,8 +13,6 @@ import {
 } from '../commands/context.ts';
 import type { Account } from '../commands/users.ts';
 import { Outcome, withListener } from '../partition/outcome.ts';
-import type { RouterPort } from '../partition/router.ts';
-import { busyRunCount, type Pace, type Turn } from '../partition/turn.ts';
 import { error, NONE, type Reply } from '../resp/reply.ts';
 import {
   argumentOverheadBytes,
@@ -22,6 +20,8 @@ import {
   RequestParser,
   type Violation,
 } from '../resp/request-parser.ts';
+import type { RouterPort } from '../routing/router.ts';
+import { busyRunCount, type Pace, type Turn } from '../scheduler/turn.ts';
 import type { Dispatcher, DispatchSession } from './dispatch.ts';
 import { type OutputLimits, SessionOutput } from './output.ts';
 import type { CloseReason, SessionObserver } from './process-observer.ts';

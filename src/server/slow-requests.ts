@@ -1,5 +1,5 @@
 import { limits } from '../base/limits.ts';
-import type { Turn, Worker } from '../partition/turn.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 
 /** A session with a postponed slow request. */
 export interface SlowSession {

@@ -3,8 +3,8 @@ import { Glob } from '../base/glob.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import type { ChannelScope, ServerPort, SessionPort } from '../commands/context.ts';
-import type { Worker } from '../partition/turn.ts';
 import { bulk, type Reply } from '../resp/reply.ts';
+import type { Worker } from '../scheduler/turn.ts';
 
 const MESSAGES = { global: bulk('message'), shard: bulk('smessage') } as const;
 const PATTERN_MESSAGE = bulk('pmessage');

@@ -11,8 +11,8 @@ import {
   type TrackingMode,
 } from '../commands/context.ts';
 import type { Invalidations } from '../partition/partition.ts';
-import type { Worker } from '../partition/turn.ts';
 import { array, bulk, integer, NULL, type Reply, replyBytes } from '../resp/reply.ts';
+import type { Worker } from '../scheduler/turn.ts';
 import { currentOf } from './subscriptions.ts';
 
 type TrackingPort = ServerPort['tracking'];

@@ -1,6 +1,6 @@
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
-import type { Turn, Worker } from '../partition/turn.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 import type { CloseReason } from './process-observer.ts';
 
 /** A session that has to authenticate before it may run most commands. */

@@ -9,7 +9,7 @@ import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
 import { type AclFile, parseAclFile, Users } from '../commands/users.ts';
 import type { Node } from '../node/node.ts';
-import type { Worker } from '../partition/turn.ts';
+import type { Worker } from '../scheduler/turn.ts';
 import type { Config } from './config.ts';
 import type { SessionServices } from './session.ts';
 

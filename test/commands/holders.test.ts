@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { cancellableIdOf } from '../../src/keyspace/lease.ts';
-import { shownReply } from '../partition/small-cluster.ts';
+import { shownReply } from '../routing/small-cluster.ts';
 import { OnePartition } from './one-partition.ts';
 
 /** Runs commands in one partition and returns their replies. */

@@ -100,12 +100,12 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/forwarder.ts',
+        file: 'src/routing/forwarder.ts',
         from: 'if (!pending.done) {',
         to: 'if (pending.work !== undefined) {',
       },
       {
-        file: 'src/partition/forward-queue.ts',
+        file: 'src/routing/forward-queue.ts',
         from: 'slice(this.#head).filter(({ done }) => !done)',
         to: 'slice(this.#head)',
       },
@@ -117,7 +117,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'a client that stops waiting for a lock stays in the queue',
     edits: [
       {
-        file: 'src/partition/execution.ts',
+        file: 'src/execution/execution.ts',
         from: 'const request = queue.take(requestId);',
         to: "const request = queue.take('');",
       },
@@ -171,7 +171,7 @@ export const leaseMutants: readonly Mutant[] = [
     seed: 335,
     edits: [
       {
-        file: 'src/partition/forward-queue.ts',
+        file: 'src/routing/forward-queue.ts',
         from: "requestId !== '' || isIdempotent(command)",
         to:
           "requestId !== '' || isIdempotent(command) || " +
@@ -185,7 +185,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'the last client in the queue gets the lock first',
     edits: [
       {
-        file: 'src/partition/wait-queue.ts',
+        file: 'src/execution/wait-queue.ts',
         from: 'of queue.requests)',
         to: 'of [...queue.requests].reverse())',
       },
@@ -268,7 +268,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'EXEC runs although a watched key has changed',
     edits: [
       {
-        file: 'src/partition/watch-registry.ts',
+        file: 'src/execution/watch-registry.ts',
         from: 'keyspace.watchedVersion(db, key) === version',
         to: 'version >= 0',
       },

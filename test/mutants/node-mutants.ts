@@ -87,7 +87,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: ['link-reset'],
     edits: [
       {
-        file: 'src/partition/forward-queue.ts',
+        file: 'src/routing/forward-queue.ts',
         from: 'const pending = this.#sent.get(id) ?? this.#parked.get(id);',
         to:
           'const [first] = this.#sent;\n        ' +

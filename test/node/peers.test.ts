@@ -6,9 +6,9 @@ import type { Engine } from '../../src/node/engine.ts';
 import { Peers } from '../../src/node/peers.ts';
 import { encodeSnapshotPart, type SnapshotPart } from '../../src/node/snapshot-transfer.ts';
 import { DecodedEffects, type Partition } from '../../src/partition/partition.ts';
-import type { Router } from '../../src/partition/router.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { type Entry, indexOf, replicaOf, termOf } from '../../src/raft/types.ts';
+import type { Router } from '../../src/routing/router.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { helloOf, secret, TransportNode } from '../transport/transport-node.ts';
 

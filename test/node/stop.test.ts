@@ -8,8 +8,8 @@ import { createCommandTable } from '../../src/commands/command.ts';
 import type { ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { set } from '../../src/commands/strings.ts';
 import { UNLIMITED } from '../../src/commands/users.ts';
+import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { type Node, startNode } from '../../src/node/node.ts';
-import { isPartitionCommand } from '../../src/partition/partition-map.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
 

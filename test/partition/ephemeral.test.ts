@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Routed } from './routed.ts';
+import { Routed } from '../routing/routed.ts';
 
 const script = ['EVAL', "return redis.call('SET', 'a', 'me')", '0'];
 const fencing =

@@ -10,7 +10,7 @@ import { Raft } from '../../src/raft/raft.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { integer } from '../../src/resp/reply.ts';
-import { SmallCluster } from './small-cluster.ts';
+import { SmallCluster } from '../routing/small-cluster.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 

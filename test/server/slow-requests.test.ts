@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { SlowRequests } from '../../src/server/slow-requests.ts';
-import { StillClock, turnBy } from '../partition/turn-clock.ts';
+import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
 
 beforeEach(() => {
   vi.useFakeTimers();

@@ -11,8 +11,8 @@ import { Base } from '../../src/keyspace/base.ts';
 import type { PublishEffect } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
-import type { RouterPort } from '../../src/partition/router.ts';
 import { array, NULL_ARRAY, OK, type Reply } from '../../src/resp/reply.ts';
+import type { RouterPort } from '../../src/routing/router.ts';
 
 export interface TestRouterOptions {
   readonly onHeld: () => void;

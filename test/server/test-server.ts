@@ -9,8 +9,8 @@ import { pubsubCommands } from '../../src/commands/pubsub.ts';
 import { get, set } from '../../src/commands/strings.ts';
 import { discard, exec, multi, unwatch, watch } from '../../src/commands/transactions.ts';
 import { Users } from '../../src/commands/users.ts';
-import type { Turn } from '../../src/partition/turn.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
+import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
 import type { SessionObserver } from '../../src/server/process-observer.ts';
 import {
@@ -26,7 +26,7 @@ import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/server/unauthenticated.ts';
 import { sha256Hex } from '../harness/request.ts';
-import { StillClock, turnBy } from '../partition/turn-clock.ts';
+import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { TestRouter } from './test-router.ts';
 

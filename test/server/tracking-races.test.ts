@@ -11,7 +11,7 @@ import { SessionOutput } from '../../src/server/output.ts';
 import { sessionLimits } from '../../src/server/session.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { replyEnd } from '../harness/raw-connection.ts';
-import { type Client, SmallCluster } from '../partition/small-cluster.ts';
+import { type Client, SmallCluster } from '../routing/small-cluster.ts';
 import { seedOf } from '../seed.ts';
 
 const firstSeed = seedOf(1);

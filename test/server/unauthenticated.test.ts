@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { Worker } from '../../src/partition/turn.ts';
+import type { Worker } from '../../src/scheduler/turn.ts';
 import {
   type UnauthenticatedSession,
   UnauthenticatedSessions,
 } from '../../src/server/unauthenticated.ts';
-import { StillClock, turnBy } from '../partition/turn-clock.ts';
+import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
 import { TestServer } from './test-server.ts';
 
 const password = 'secret';

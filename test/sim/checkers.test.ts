@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import { NOT_REPORTED } from '../../src/execution/forwarding-protocol.ts';
 import { packStrings } from '../../src/keyspace/collection.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
 import { grantText, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
-import { NOT_REPORTED } from '../../src/partition/forwarding-protocol.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {
   type Configuration,

@@ -7,8 +7,8 @@ import {
 } from '../../src/commands/context.ts';
 import { UNLIMITED } from '../../src/commands/users.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
-import type { RouterPort } from '../../src/partition/router.ts';
 import { NONE, type Reply } from '../../src/resp/reply.ts';
+import type { RouterPort } from '../../src/routing/router.ts';
 import type { DispatchSession } from '../../src/server/dispatch.ts';
 import type { Subscriptions } from '../../src/server/subscriptions.ts';
 

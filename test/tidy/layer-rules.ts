@@ -16,17 +16,9 @@ interface Layer {
   readonly pure: boolean;
 }
 
-const belowNode = [
-  'base',
-  'resp',
-  'raft',
-  'keyspace',
-  'script',
-  'commands',
-  'partition',
-  'store',
-  'transport',
-];
+const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'commands', 'partition'];
+const belowRouting = [...belowScheduler, 'scheduler', 'execution'];
+const belowNode = [...belowRouting, 'script', 'routing', 'store', 'transport'];
 
 /**
  * The table of layers in DESIGN.md. `cli` imports from `store` and `node` only what it needs to
@@ -40,6 +32,9 @@ export const layers: Readonly<Record<string, Layer>> = {
   script: { mayImport: ['base', 'resp', 'keyspace'], pure: true },
   commands: { mayImport: ['base', 'resp', 'keyspace', 'script'], pure: true },
   partition: { mayImport: ['base', 'resp', 'raft', 'keyspace', 'commands'], pure: true },
+  scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
+  execution: { mayImport: [...belowScheduler, 'scheduler'], pure: true },
+  routing: { mayImport: belowRouting, pure: true },
   store: { mayImport: ['base', 'raft/types.ts'], pure: false },
   transport: { mayImport: ['base', 'raft/types.ts', 'raft/message.ts'], pure: false },
   node: { mayImport: belowNode, pure: false },

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { ForwardQueue, Pending, READ_ONLY } from '../../src/partition/forward-queue.ts';
-import { NEW_TICKET, NOT_REPORTED, type Work } from '../../src/partition/forwarding-protocol.ts';
-import type { PartitionContext } from '../../src/partition/partition-map.ts';
+import { NEW_TICKET, NOT_REPORTED, type Work } from '../../src/execution/forwarding-protocol.ts';
+import type { PartitionContext } from '../../src/execution/partition-map.ts';
+import { ForwardQueue, Pending, READ_ONLY } from '../../src/routing/forward-queue.ts';
 
 test('a cancelled wait leaves the queue while an earlier one stays', () => {
   // The cast is safe: a queue without a leader doesn't use its partition.

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { Outcome } from '../../src/partition/outcome.ts';
+import { Routed } from '../routing/routed.ts';
 import { timeLimitOf } from '../time-limit.ts';
-import { Routed } from './routed.ts';
 
 /*
  * In these tests, the clock advances with the number of steps, so that no test depends on the speed

@@ -15,7 +15,28 @@ import {
 } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys.ts';
 import { isSessionLock } from '../commands/locks.ts';
+import { Execution, hold, replyTooLong } from '../execution/execution.ts';
+import {
+  type CommandWork,
+  decodeRequest,
+  type ForwardedCommand,
+  NEW_TICKET,
+  NO_PEERS,
+  type PeerPort,
+  type Work,
+} from '../execution/forwarding-protocol.ts';
+import {
+  type PartitionCommand,
+  type PartitionContext,
+  PartitionMap,
+} from '../execution/partition-map.ts';
+import { RequestReceiver } from '../execution/request-receiver.ts';
+import { ScriptGate } from '../execution/script-gate.ts';
+import type { WaitingRequest } from '../execution/wait-queue.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/lease.ts';
+import { WaitClock } from '../partition/log-clock.ts';
+import { Outcome, uncertain } from '../partition/outcome.ts';
+import type { Partition } from '../partition/partition.ts';
 import {
   array,
   type ErrorReply,
@@ -27,7 +48,7 @@ import {
   type Reply,
   replyBytes,
 } from '../resp/reply.ts';
-import { Execution, hold, replyTooLong } from './execution.ts';
+import type { Turn } from '../scheduler/turn.ts';
 import {
   isAcquisition,
   READ_ONLY,
@@ -36,24 +57,7 @@ import {
   retryPolicyOfQueue,
 } from './forward-queue.ts';
 import { Forwarder } from './forwarder.ts';
-import {
-  type CommandWork,
-  decodeRequest,
-  type ForwardedCommand,
-  NEW_TICKET,
-  NO_PEERS,
-  type PeerPort,
-  type Work,
-} from './forwarding-protocol.ts';
-import { WaitClock } from './log-clock.ts';
-import { Outcome, uncertain } from './outcome.ts';
-import type { Partition } from './partition.ts';
-import { type PartitionCommand, type PartitionContext, PartitionMap } from './partition-map.ts';
-import { RequestReceiver } from './request-receiver.ts';
-import { ScriptGate } from './script-gate.ts';
 import { SessionLocks } from './session-locks.ts';
-import type { Turn } from './turn.ts';
-import type { WaitingRequest } from './wait-queue.ts';
 
 /** Runs the commands of sessions. Some outcomes become ready only later. */
 export interface RouterPort {

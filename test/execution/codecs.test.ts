@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { encodeEffects } from '../../src/keyspace/effect.ts';
 import {
   decodeRequest,
   decodeResponse,
@@ -10,7 +9,8 @@ import {
   type Request,
   type ResponseBody,
   type Work,
-} from '../../src/partition/forwarding-protocol.ts';
+} from '../../src/execution/forwarding-protocol.ts';
+import { encodeEffects } from '../../src/keyspace/effect.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { collectGarbage } from '../harness/garbage.ts';
 import { seedOf } from '../seed.ts';

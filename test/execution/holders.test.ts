@@ -2,7 +2,7 @@ import { describe, expect, test, vi } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
-import { plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { plainReply, SmallCluster, tickMs } from '../routing/small-cluster.ts';
 
 /** Sends each command from its own connection to the next node, and waits for its effect. */
 function say(cluster: SmallCluster, ...lines: readonly string[]): readonly Outcome[] {

@@ -6,12 +6,12 @@ import { noDataText } from '../commands/cluster-view.ts';
 import type { Command } from '../commands/command.ts';
 import type { QueuedCommand } from '../commands/context.ts';
 import { isComparison } from '../commands/set-options.ts';
+import { hasDeadline, mayWait, type Ticket, type Work } from '../execution/forwarding-protocol.ts';
+import type { PartitionContext } from '../execution/partition-map.ts';
+import { type Loss, leaderLost, NO_LEADER, uncertain } from '../partition/outcome.ts';
 import { nodeOf } from '../raft/types.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
-import { hasDeadline, mayWait, type Ticket, type Work } from './forwarding-protocol.ts';
-import { type Loss, leaderLost, uncertain } from './outcome.ts';
-import type { PartitionContext } from './partition-map.ts';
-import type { Worker } from './turn.ts';
+import type { Worker } from '../scheduler/turn.ts';
 
 /** The leader of a partition in one term. Requests sent to it are valid only in that term. */
 export interface Route {
@@ -231,8 +231,6 @@ export class ForwardQueue implements Worker {
 const UNBLOCKED = error(
   'UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)',
 );
-
-export const NO_LEADER = error('CLUSTERDOWN The partition of the key has no leader');
 
 /** A command's position among all commands on this node, and the time at which it fails. */
 export interface Arrival {

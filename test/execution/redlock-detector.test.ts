@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { plainReply, SmallCluster } from './small-cluster.ts';
+import { plainReply, SmallCluster } from '../routing/small-cluster.ts';
 
 const owner = 'a-random-owner-1';
 const other = 'a-random-owner-2';

@@ -1,12 +1,12 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { CommandWork, Work } from '../execution/forwarding-protocol.ts';
+import type { PartitionContext } from '../execution/partition-map.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
+import type { WaitControl } from '../partition/outcome.ts';
 import { error, type Reply } from '../resp/reply.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 import { bytesOfWork, type Pending, READ_ONLY, type RetryPolicy } from './forward-queue.ts';
-import type { CommandWork, Work } from './forwarding-protocol.ts';
-import type { WaitClock } from './log-clock.ts';
-import type { WaitControl } from './outcome.ts';
-import type { PartitionContext } from './partition-map.ts';
-import type { Turn, Worker } from './turn.ts';
 
 export interface ClientWaitsOptions {
   readonly clock: WaitClock;

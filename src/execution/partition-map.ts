@@ -5,8 +5,8 @@ import { type Command, type CommandTable, keysOf } from '../commands/command.ts'
 import type { Counted, KeyContext, ServerPort, SessionPort } from '../commands/context.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
+import type { Partition } from '../partition/partition.ts';
 import { nodeOf } from '../raft/types.ts';
-import type { Partition } from './partition.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
 
 /** A command that runs in one partition, or in each of them. */

@@ -6,9 +6,9 @@ import type { Counted } from '../commands/context.ts';
 import { type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import { holdersOf } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
+import { leaderLost, type Outcome } from '../partition/outcome.ts';
+import type { Partition } from '../partition/partition.ts';
 import { type CommandWork, NEW_TICKET, type Ticket } from './forwarding-protocol.ts';
-import { leaderLost, type Outcome } from './outcome.ts';
-import type { Partition } from './partition.ts';
 
 /** A request whose command returned nil. It runs again when one of its keys changes. */
 export interface WaitingRequest {

@@ -1,7 +1,10 @@
 import { limits } from '../base/limits.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
+import { type Loss, NO_LEADER, type Outcome } from '../partition/outcome.ts';
+import type { Partition } from '../partition/partition.ts';
 import { error } from '../resp/reply.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 import type { Execution } from './execution.ts';
-import { NO_LEADER } from './forward-queue.ts';
 import {
   encodeResponse,
   hasDeadline,
@@ -9,12 +12,8 @@ import {
   type Request,
   type ResponseBody,
 } from './forwarding-protocol.ts';
-import type { WaitClock } from './log-clock.ts';
-import type { Loss, Outcome } from './outcome.ts';
-import type { Partition } from './partition.ts';
 import type { PartitionMap } from './partition-map.ts';
 import type { ScriptGate } from './script-gate.ts';
-import type { Turn, Worker } from './turn.ts';
 
 export interface RequestReceiverOptions {
   readonly cluster: PeerPort;

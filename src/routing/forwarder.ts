@@ -1,20 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type ErrorReply, error, NONE, type Reply } from '../resp/reply.ts';
-import { ClientWaits, type WaitRequest } from './client-waits.ts';
-import type { Execution } from './execution.ts';
-import {
-  type Arrival,
-  type Backlog,
-  ForwardQueue,
-  NO_LEADER,
-  Pending,
-  type PendingOptions,
-  READ_ONLY,
-  type RetryPolicy,
-  type Route,
-} from './forward-queue.ts';
+import type { Execution } from '../execution/execution.ts';
 import {
   commandsOf,
   decodeResponse,
@@ -23,13 +10,25 @@ import {
   NOT_REPORTED,
   type PeerPort,
   type Work,
-} from './forwarding-protocol.ts';
-import type { WaitClock } from './log-clock.ts';
-import { type Loss, leaderLost } from './outcome.ts';
-import type { Partition } from './partition.ts';
-import type { PartitionContext, PartitionMap } from './partition-map.ts';
-import type { ScriptGate } from './script-gate.ts';
-import type { Turn } from './turn.ts';
+} from '../execution/forwarding-protocol.ts';
+import type { PartitionContext, PartitionMap } from '../execution/partition-map.ts';
+import type { ScriptGate } from '../execution/script-gate.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
+import { type Loss, leaderLost, NO_LEADER } from '../partition/outcome.ts';
+import type { Partition } from '../partition/partition.ts';
+import { type ErrorReply, error, NONE, type Reply } from '../resp/reply.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import { ClientWaits, type WaitRequest } from './client-waits.ts';
+import {
+  type Arrival,
+  type Backlog,
+  ForwardQueue,
+  Pending,
+  type PendingOptions,
+  READ_ONLY,
+  type RetryPolicy,
+  type Route,
+} from './forward-queue.ts';
 
 export interface ForwarderOptions {
   readonly cluster: PeerPort;

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Reply } from '../../src/resp/reply.ts';
-import { Routed } from './routed.ts';
+import { Routed } from '../routing/routed.ts';
 
 const OOM = "OOM command not allowed when used memory > 'maxmemory'.";
 const long = 'x'.repeat(2_000);

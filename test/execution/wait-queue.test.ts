@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { allCommands } from '../../src/commands/table.ts';
+import { NOT_REPORTED } from '../../src/execution/forwarding-protocol.ts';
+import { WaitQueue } from '../../src/execution/wait-queue.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
-import { NOT_REPORTED } from '../../src/partition/forwarding-protocol.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import type { Partition } from '../../src/partition/partition.ts';
-import { WaitQueue } from '../../src/partition/wait-queue.ts';
 import { NULL } from '../../src/resp/reply.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 

@@ -2,10 +2,10 @@ import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { ServerPort } from '../commands/context.ts';
 import { isScriptCached, sha1OfScript } from '../commands/script-sources.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
+import type { Partition } from '../partition/partition.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { commandsOf, type ForwardedCommand, type Work } from './forwarding-protocol.ts';
-import type { WaitClock } from './log-clock.ts';
-import type { Partition } from './partition.ts';
 
 export interface ScriptGateOptions {
   /** The replica of partition 0, which stores the cluster's scripts. */

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { Partition } from './partition.ts';
+import type { Partition } from '../partition/partition.ts';
 
 /** A session on any node. */
 export interface Watcher {

@@ -1,13 +1,13 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
+import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/forwarding-protocol.ts';
+import type { PartitionContext } from '../execution/partition-map.ts';
+import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 import { bytesOfWork, READ_ONLY } from './forward-queue.ts';
 import type { Forwarder } from './forwarder.ts';
-import { type CommandWork, mayWait, NOT_REPORTED } from './forwarding-protocol.ts';
-import { type Outcome, withListener } from './outcome.ts';
-import type { PartitionContext } from './partition-map.ts';
-import type { Turn, Worker } from './turn.ts';
 
 export interface SessionLocksOptions {
   readonly turn: Turn;

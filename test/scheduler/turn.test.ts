@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { busyRunCount, type Worker } from '../../src/partition/turn.ts';
+import { busyRunCount, type Worker } from '../../src/scheduler/turn.ts';
 import { StillClock, turnBy } from './turn-clock.ts';
 
 /** Runs a turn on a clock that advances only while commands run, and records their order. */

@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { Execution } from '../../src/partition/execution.ts';
-import { decodeResponse, type PeerPort } from '../../src/partition/forwarding-protocol.ts';
+import type { Execution } from '../../src/execution/execution.ts';
+import { decodeResponse, type PeerPort } from '../../src/execution/forwarding-protocol.ts';
+import type { PartitionMap } from '../../src/execution/partition-map.ts';
+import { RequestReceiver } from '../../src/execution/request-receiver.ts';
+import type { ScriptGate } from '../../src/execution/script-gate.ts';
 import { WaitClock } from '../../src/partition/log-clock.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
-import type { PartitionMap } from '../../src/partition/partition-map.ts';
-import { RequestReceiver } from '../../src/partition/request-receiver.ts';
-import type { ScriptGate } from '../../src/partition/script-gate.ts';
 import { integer } from '../../src/resp/reply.ts';
-import { plainReply, SmallCluster, tickMs } from './small-cluster.ts';
-import { StillClock, turnBy } from './turn-clock.ts';
+import { plainReply, SmallCluster, tickMs } from '../routing/small-cluster.ts';
+import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
 
 /** A leader in term 7 whose commands wait until the test releases their outcomes. */
 function leader() {

@@ -1,6 +1,6 @@
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { RunTimes, Turn, type TurnClock, type TurnOptions } from '../../src/partition/turn.ts';
+import { RunTimes, Turn, type TurnClock, type TurnOptions } from '../../src/scheduler/turn.ts';
 import { sha1Hex } from '../harness/request.ts';
 
 const commands = createCommandTable(allCommands);

@@ -21,6 +21,7 @@ import {
 import { type Account, deletedAccount, UNLIMITED } from '../commands/users.ts';
 import { holdersOf } from '../keyspace/holders.ts';
 import { isGrantOf } from '../keyspace/lease.ts';
+import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
 import {
   array,
   type ErrorReply,
@@ -32,8 +33,8 @@ import {
   type Reply,
   replyBytes,
 } from '../resp/reply.ts';
+import type { Turn, Worker } from '../scheduler/turn.ts';
 import { commandsOf, type ForwardedCommand, NEW_TICKET, type Work } from './forwarding-protocol.ts';
-import { Outcome, reportDroppedAsUnknown } from './outcome.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,
@@ -41,7 +42,6 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
-import type { Turn, Worker } from './turn.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
 import { type Watcher, WatchRegistry } from './watch-registry.ts';
 
