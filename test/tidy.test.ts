@@ -68,6 +68,7 @@ const checkedRules: readonly CheckedRule[] = [
       ['src/base/a.ts', 'const now = performance.now();'],
       ['src/raft/a.ts', 'const chance = Math.random();'],
       ['src/raft/a.ts', 'setTimeout(() => {}, 1);'],
+      ['src/node/turn-loop.ts', 'setImmediate(() => {});'],
       ['src/keyspace/a.ts', 'process.exit(1);'],
       ['src/keyspace/a.ts', 'let later: Promise<void>;'],
       ['src/keyspace/a.ts', 'async function f() { await g(); }'],

@@ -387,8 +387,8 @@ export class Execution {
       queue.findNext(waiting, () => turn.readClock() >= untilMicros);
     for (let next = findNext(); next !== undefined; next = findNext()) {
       // Reads the clock, because the next lease starts now.
+      if (turn.readClock() >= untilMicros || partition.full) return false;
       beginTurn();
-      if (turn.begin() >= untilMicros || partition.full) return false;
       const { work, command, outcome, ticket } = next;
       assert(isPartitionCommand(command), 'commands that wait run in a partition');
       const session = this.#waitingSession.impersonate(work.sender, work.db, work.protocol);

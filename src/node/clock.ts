@@ -61,11 +61,7 @@ export class WallClock {
 /**
  * The clocks of one process, read once per turn.
  *
- * The monotonic clock drives leases. It counts whole ms; see `LogClock`. The event loop is late if
- * two turns start further apart than its timer should allow: after a garbage collection, a SIGSTOP,
- * a slow script or a burst of requests. Node then runs due timers before it reads the sockets, so a
- * renewal that arrived in time may still be unread. Nothing may expire until a full poll phase has
- * passed.
+ * The monotonic clock drives leases. It counts whole ms; see `LogClock`.
  *
  * The wall clock is the monotonic clock plus an integer offset, which changes only when the clocks
  * have drifted apart. So EXPIRETIME returns the same value on every call, and a jump of the wall
@@ -73,25 +69,15 @@ export class WallClock {
  * machine: otherwise PTTL after PXAT could exceed the time that the client asked for.
  */
 export class LoopClock {
-  readonly #lateMs: number;
   readonly #wallClock = new WallClock();
   #micros: number;
   #monotonicMs: number;
   #wallOffsetMs = 0;
-  #turnBeganMs: number;
-  /**
-   * The number of delays so far, and that of the last one after which a full poll phase has passed.
-   */
-  #delayCount = 0;
-  #caughtUpCount = 0;
 
-  /** @param lateMs the loop counts as late if two turns start further apart than this */
-  constructor(lateMs: number) {
-    this.#lateMs = lateMs;
+  constructor() {
     const nowMs = performance.now();
     this.#micros = nowMs * 1000;
     this.#monotonicMs = Math.floor(nowMs);
-    this.#turnBeganMs = this.#monotonicMs;
     this.followWallClock();
   }
 
@@ -110,19 +96,7 @@ export class LoopClock {
     return this.#monotonicMs + this.#wallOffsetMs;
   }
 
-  /** Whether requests that arrived before this turn may still be unread. */
-  get late(): boolean {
-    return this.#caughtUpCount < this.#delayCount;
-  }
-
-  /** Reads the clock at the start of a turn. */
-  beginTurn(): void {
-    this.update();
-    if (this.#monotonicMs - this.#turnBeganMs > this.#lateMs) this.#waitForPoll();
-    this.#turnBeganMs = this.#monotonicMs;
-  }
-
-  /** Reads the clock within a turn. The next `beginTurn` detects delays. */
+  /** Reads the clock. */
   update(): void {
     const nowMs = performance.now();
     this.#micros = nowMs * 1000;
@@ -136,20 +110,6 @@ export class LoopClock {
     const offsetMs = this.#wallClock.followOffset();
     const aheadMs = this.#wallOffsetMs - offsetMs;
     if (aheadMs < 0 || aheadMs > wallAheadMsMax) this.#wallOffsetMs = Math.ceil(offsetMs);
-  }
-
-  /**
-   * Waits until a full poll phase has passed. The first check phase may belong to a poll phase that
-   * started before the delay; the second can't. A later delay starts its own wait.
-   */
-  #waitForPoll(): void {
-    this.#delayCount += 1;
-    const delay = this.#delayCount;
-    setImmediate(() =>
-      setImmediate(() => {
-        this.#caughtUpCount = delay;
-      }),
-    );
   }
 }
 

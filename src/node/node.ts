@@ -8,10 +8,9 @@ import type { ChannelScope, ServerPort } from '../commands/context.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import type { LockEventListener } from '../keyspace/lock-history.ts';
 import type { Partition, PartitionOptions } from '../partition/partition.ts';
-import type { Output } from '../raft/replica.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
-import { RunTimes, Turn } from '../scheduler/turn.ts';
+import { RunTimes, type Turn } from '../scheduler/turn.ts';
 import type { Store, StoreOptions } from '../store/store.ts';
 import { Backups } from './backup.ts';
 import type { WaitingNode } from './bootstrap.ts';
@@ -19,7 +18,7 @@ import { Checkpointer } from './checkpointer.ts';
 import { LoopClock, timing } from './clock.ts';
 import type { ClusterStart } from './cluster.ts';
 import type { ClusterOptions } from './cluster-identity.ts';
-import { Engine, TurnEnd } from './engine.ts';
+import { Engine } from './engine.ts';
 import { Memory } from './memory.ts';
 import {
   isDamage,
@@ -30,6 +29,7 @@ import {
 } from './open-data.ts';
 import { ClusterParts, tokensRefusal } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
+import { TurnLoop } from './turn-loop.ts';
 
 /**
  * Opens the data folder, recovers the partitions and starts the node.
@@ -41,7 +41,7 @@ import { type NodeStatus, statusOf } from './status.ts';
 export async function startNode(options: NodeOptions): Promise<Node> {
   let node: Node | undefined;
   const onFailure = (failure: FencepostError) => node?.fail(failure);
-  const clock = new LoopClock(timing.tickMs + timing.lateMs);
+  const clock = new LoopClock();
   const { data, partitions } = await recover(options, clock, onFailure);
   try {
     node = new Node(options, { ...data, clock, partitions });
@@ -56,6 +56,12 @@ export async function startNode(options: NodeOptions): Promise<Node> {
   if (refusal === undefined) return node;
   await node.stop();
   throw new FencepostError('BAD_OPTION', `the data folder already exists, but ${refusal}`);
+}
+
+/** Returns a turn loop that runs on Node's event loop. */
+export function createTurnLoop(clock: LoopClock, runTimes: RunTimes): TurnLoop {
+  const lateMs = timing.tickMs + timing.lateMs;
+  return new TurnLoop({ clock, defer: (callback) => setImmediate(callback), lateMs, runTimes });
 }
 
 interface Recovered {
@@ -176,14 +182,7 @@ interface NodeParts {
   readonly cluster: ClusterStart | undefined;
 }
 
-/**
- * A running node: its partitions, storage, peer connections and clock, driven in turns.
- *
- * A turn of the event loop collects the requests from all clients and the messages from peers. At
- * its end (the check phase), each partition proposes one entry. All entries are written to disk
- * with one write and one fdatasync, and sent to each peer in one frame. Once they are committed,
- * each connection writes its replies in one call.
- */
+/** A running node: its partitions, storage, peer connections and clock, driven by a `TurnLoop`. */
 export class Node {
   readonly router: Router;
   readonly partitions: readonly Partition[];
@@ -197,15 +196,9 @@ export class Node {
   readonly #checkpointer: Checkpointer;
   readonly #memory: Memory;
   readonly #timer: NodeJS.Timeout;
-  readonly #turnEnd = new TurnEnd(() => this.#endTurn());
-  #turnBegan = false;
-  /** The time last passed to the partitions. */
-  #timeSetMs = 0;
-  /** Whether more leases are due than the last turn could expire. */
-  #expiresMore = false;
+  readonly #loop: TurnLoop;
   #loggedDiskStall = false;
   #failed = false;
-  #stopping = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: NodeOptions, { store, clock, partitions, cluster }: NodeParts) {
@@ -213,12 +206,9 @@ export class Node {
     this.#store = store;
     this.#clock = clock;
     this.partitions = partitions;
-    this.turn = new Turn({
-      clock,
-      runTimes: new RunTimes(options),
-      isFull: () => partitions.some(isFull),
-      requestEnd: () => this.#requestTurnEnd(),
-    });
+    const loop = createTurnLoop(clock, new RunTimes(options));
+    this.#loop = loop;
+    this.turn = loop.turn;
     const { memoryBytesMax } = options;
     this.#checkpointer = new Checkpointer(store, partitions, {
       streamedIndex: (partition) => this.#cluster?.peers.streamedIndex(partition),
@@ -237,8 +227,8 @@ export class Node {
         memoryBytesMax,
         store,
         monotonicMs: () => clock.monotonicMs,
-        beginTurn: () => this.#beginTurn(),
-        requestTurnEnd: () => this.#requestTurnEnd(),
+        beginTurn: () => loop.begin(),
+        requestTurnEnd: () => loop.requestEnd(),
         catchUpWithMeta: (done) => this.router.catchUp(0, done),
         log: options.log,
         onExpelled: (reason) => this.fail(reason),
@@ -257,21 +247,17 @@ export class Node {
       commands: options.commands,
       server: options.server,
       wallMs: () => clock.wallMs,
-      beginTurn: () => this.#followClock(),
+      beginTurn: () => loop.beginCommand(),
       turn: this.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
-    this.#engine = new Engine({
+    this.#engine = this.#createEngine();
+    loop.start({
       partitions,
-      store,
-      send: (packet) => this.#cluster?.peers.sendRaft(packet),
-      flush: () => this.#flush(),
-      onOutput: (partition, output) => this.#handleOutput(partition, output),
-      onProgress: () => this.#handleProgress(),
-      timeEntryTicks: timing.timeEntryTicks,
-      tickMs: timing.tickMs,
-      heartbeatTicks: timing.heartbeatTicks,
-      diskStallTicks: timing.diskStallTicks,
+      engine: this.#engine,
+      router: this.router,
+      cluster: this.#cluster,
+      checkpointer: this.#checkpointer,
     });
     this.#timer = setInterval(() => this.#tick(), timing.tickMs);
   }
@@ -321,7 +307,7 @@ export class Node {
    */
   async begin(): Promise<void> {
     await this.#cluster?.open({ engine: this.#engine, router: this.router });
-    this.#beginTurn();
+    this.#loop.begin();
     for (const { raft } of this.partitions) {
       const { voters } = raft.configuration;
       if (voters.length === 1 && voters[0] === raft.self) raft.campaign();
@@ -342,7 +328,7 @@ export class Node {
   async stop(): Promise<void> {
     if (!this.#failed) await this.#drain();
     clearInterval(this.#timer);
-    this.#stopping = true;
+    this.#loop.windDown();
     await this.#settle();
     await this.#cluster?.close();
     await this.backups.close();
@@ -355,78 +341,33 @@ export class Node {
   fail(failure: FencepostError): void {
     if (this.#failed) return;
     this.#failed = true;
+    this.#loop.halt();
     this.#giveUp(failure.message);
     this.#options.onFailure(failure);
     this.#onIdle?.();
   }
 
-  /** Starts a turn, or updates the clock if one has already started. */
-  #beginTurn(): void {
-    if (this.#turnBegan) this.#clock.update();
-    this.#followClock();
-  }
-
-  /**
-   * Updates the partitions' time before every command. The caller has already read the clock; see
-   * `Turn.readClock`.
-   *
-   * The clock advances within a turn, so that a lease starts when its command runs and not at the
-   * start of a long turn. Leases expire only as of the start of the turn, because a renewal may
-   * still be in a socket that hasn't been read.
-   */
-  #followClock(): void {
-    this.#turnEnd.countCommand();
-    const clock = this.#clock;
-    const begins = !this.#turnBegan;
-    if (begins) clock.beginTurn();
-    const { monotonicMs } = clock;
-    if (!begins && monotonicMs === this.#timeSetMs) return;
-    this.#timeSetMs = monotonicMs;
-    this.#engine.setTime(monotonicMs, begins && !clock.late);
-    this.#turnBegan = true;
-    this.#requestTurnEnd();
-  }
-
-  /** Ends the turn once all currently readable sockets have been read. */
-  #requestTurnEnd(): void {
-    this.#turnEnd.request();
-  }
-
-  #endTurn(): void {
-    if (!this.#failed) {
-      this.turn.runWaiting();
-      this.router.serveWaiting();
-    }
-    this.#turnBegan = false;
-    if (!this.#failed) {
-      this.#engine.endTurn();
-      if (this.#expiresMore && !this.#stopping) this.#expire();
-      this.turn.next();
-      // Requests that waited for a leader can run now, here or on another node.
-      this.router.leadersChanged();
-      if (!this.#stopping && !this.#failed) this.#checkpointer.maybeBegin();
-    }
-    this.#flush();
-  }
-
-  /** Sends messages and replies that don't depend on the next disk write. */
-  #flush(): void {
-    this.#cluster?.peers.flush();
-    this.turn.flush();
+  #createEngine(): Engine {
+    return new Engine({
+      partitions: this.partitions,
+      store: this.#store,
+      send: (packet) => this.#cluster?.peers.sendRaft(packet),
+      flush: () => this.#loop.flush(),
+      onOutput: (partition, output) => this.#cluster?.peers.take(partition, output),
+      onProgress: () => this.#handleProgress(),
+      timeEntryTicks: timing.timeEntryTicks,
+      tickMs: timing.tickMs,
+      heartbeatTicks: timing.heartbeatTicks,
+      diskStallTicks: timing.diskStallTicks,
+    });
   }
 
   #tick(): void {
     this.#clock.followWallClock();
-    this.#beginTurn();
+    this.#loop.tick();
     if (this.#failed) return;
-    this.#engine.tick();
     this.#logDiskStall();
-    if (this.#cluster !== undefined) {
-      this.#cluster.tick();
-    }
-    this.router.tick(this.#clock.monotonicMs);
     this.#memory.update();
-    this.#expire();
   }
 
   #logDiskStall(): void {
@@ -444,18 +385,8 @@ export class Node {
     log(`${what}; check the disk for errors and for other load`, { dataFolder }, 'warn');
   }
 
-  /** Expires a limited number of leases per turn, so that the event loop stays responsive. */
-  #expire(): void {
-    this.#expiresMore = this.#engine.expire();
-    if (!this.#engine.writing) this.#requestTurnEnd();
-  }
-
-  #handleOutput(partition: Partition, output: Output): void {
-    this.#cluster?.peers.take(partition, output);
-  }
-
   #handleProgress(): void {
-    this.#requestTurnEnd();
+    this.#loop.requestEnd();
     if (!this.#engine.writing) this.#onIdle?.();
   }
 
@@ -467,7 +398,7 @@ export class Node {
     this.#clock.update();
     const deadlineMs = this.#clock.monotonicMs + limits.drainMs;
     while (!this.#failed && !this.#engine.idle) {
-      this.#endTurn();
+      this.#loop.end();
       if (this.#engine.writing) {
         await new Promise<void>((resolve) => {
           this.#onIdle = resolve;
@@ -493,14 +424,10 @@ export class Node {
     if (this.#cluster === undefined) return;
     const deadlineMs = this.#clock.monotonicMs + limits.drainMs;
     for (;;) {
-      this.#beginTurn();
+      this.#loop.begin();
       if (this.#cluster.cluster.drain() || this.#clock.monotonicMs >= deadlineMs) return;
       await new Promise((resolve) => setTimeout(resolve, timing.tickMs));
       if (this.#failed) return;
     }
   }
-}
-
-function isFull({ full }: Partition): boolean {
-  return full;
 }

@@ -119,6 +119,10 @@ export class ClusterParts {
     this.#administration.tick();
   }
 
+  flush(): void {
+    this.peers.flush();
+  }
+
   async close(): Promise<void> {
     this.#administration.stop();
     await this.peers.close();

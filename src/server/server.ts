@@ -22,14 +22,14 @@ import type { WaitingNode } from '../node/bootstrap.ts';
 import { LoopClock, WallClock } from '../node/clock.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { defaultMemoryBytesMax } from '../node/memory.ts';
-import { type Node, startNode } from '../node/node.ts';
+import { createTurnLoop, type Node, startNode } from '../node/node.ts';
 import { emptyStatus, type NodeStatus, type PartitionStatus } from '../node/status.ts';
 import { expandFlags } from '../partition/key-events.ts';
 import { Outcome } from '../partition/outcome.ts';
 import { NO_REPLICA } from '../raft/types.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { RunTimes, Turn, type Worker } from '../scheduler/turn.ts';
+import { RunTimes, type Turn, type Worker } from '../scheduler/turn.ts';
 import { AuditLog } from './audit-log.ts';
 import { type Config, clusterSettings } from './config.ts';
 import { Dispatcher } from './dispatch.ts';
@@ -404,19 +404,7 @@ async function serveWaiting(
     wait,
     onShutdown,
   });
-  let isEnding = false;
-  const requestEnd = (): void => {
-    if (isEnding) return;
-    isEnding = true;
-    setImmediate(() => {
-      isEnding = false;
-      turn.runWaiting();
-      turn.flush();
-      turn.next();
-    });
-  };
-  const runTimes = new RunTimes({ commands, server });
-  const turn = new Turn({ clock: new LoopClock(0), runTimes, isFull: () => false, requestEnd });
+  const { turn } = createTurnLoop(new LoopClock(), new RunTimes({ commands, server }));
   const outcome = (): Outcome => new Outcome(refuse());
   const router: RouterPort = {
     ...{ execute: outcome, executeTransaction: outcome, watch: outcome },

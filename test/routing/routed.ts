@@ -17,7 +17,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { sha1Hex } from '../harness/request.ts';
-import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
+import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
@@ -61,7 +61,11 @@ export class Routed {
   readonly router: Router;
   readonly session = openSession();
   readonly clock = new StillClock();
-  readonly turn = turnBy(this.clock);
+  /** Turns end only in `settle`. */
+  readonly #loop = loopBy(this.clock, () => undefined);
+  readonly turn = this.#loop.turn;
+  /** The only partition whose disk completes writes; undefined for all. */
+  #syncing: number | undefined;
 
   constructor(partitionCount: number, settings: Partial<ServerPort> = {}) {
     this.partitions = Array.from({ length: partitionCount + 1 }, (_, id) => leaderless(id));
@@ -70,9 +74,18 @@ export class Routed {
       commands,
       server: { ...server, ...settings },
       wallMs: () => 0,
-      beginTurn: () => undefined,
+      beginTurn: () => this.#loop.beginCommand(),
       turn: this.turn,
     });
+    // The real engine writes all partitions at once. This one lets them commit one by one.
+    const engine = {
+      setTime: () => undefined,
+      tick: () => undefined,
+      expire: () => false,
+      endTurn: () => this.#commit(),
+      writing: false,
+    };
+    this.#loop.start({ partitions: this.partitions, engine, router: this.router });
   }
 
   lead(): this {
@@ -106,11 +119,15 @@ export class Routed {
 
   /** Ends the turn and syncs the disk of one partition, or of all of them. */
   settle(only?: number): void {
+    this.#syncing = only;
+    this.#loop.end();
+  }
+
+  #commit(): void {
     for (const partition of this.partitions) partition.endTurn();
     for (const partition of this.partitions) {
-      if (only === undefined || partition.id === only) settle(partition);
+      if ((this.#syncing ?? partition.id) === partition.id) settle(partition);
     }
-    this.router.leadersChanged();
   }
 }
 

@@ -11,6 +11,9 @@ import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
+import { timing } from '../../src/node/clock.ts';
+import { Engine } from '../../src/node/engine.ts';
+import type { TurnLoop } from '../../src/node/turn-loop.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
 import { type Invalidations, Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
@@ -18,13 +21,16 @@ import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
+import type { Turn } from '../../src/scheduler/turn.ts';
 import { CommandLog } from '../commands/command-log.ts';
+import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
-import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
+import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 const commands = createCommandTable(allCommands);
-export const tickMs = 50;
+export const { tickMs } = timing;
+const heartbeatTicks = 2;
 
 type Packet =
   | { readonly kind: 'raft'; readonly partition: number; readonly message: Message }
@@ -206,19 +212,16 @@ export class SmallNode {
   readonly id: number;
   readonly places: readonly SmallPlace[];
   readonly router: Router;
-  readonly clock = new StillClock();
-  readonly turn = turnBy(this.clock, {
-    requestEnd: () => {
-      this.#isEndRequested = true;
-    },
-  });
+  readonly clock = new StillClock(() => this.#cluster.timeMs);
+  readonly #checks = new CheckPhases();
+  readonly #loop: TurnLoop;
+  readonly #engine: Engine;
+  readonly turn: Turn;
   readonly sessions = new Map<number, SessionPort>();
   readonly heard: string[] = [];
   /** The number of long patterns to match against a channel when its subscribers are counted. */
   patternCount = 0;
   alive = true;
-  #turnBegan = false;
-  #isEndRequested = false;
   readonly #cluster: SmallCluster;
 
   constructor(cluster: SmallCluster, id: number, ids: readonly number[], partitionCount: number) {
@@ -228,12 +231,14 @@ export class SmallNode {
       this.#openPartition(number, ids),
     );
     this.places = partitions.map((partition) => ({ partition }));
+    this.#loop = loopBy(this.clock, this.#checks.defer);
+    this.turn = this.#loop.turn;
     this.router = new Router({
       partitions,
       commands,
       server: this.#server,
       wallMs: () => 0,
-      beginTurn: () => this.#beginTurn(),
+      beginTurn: () => this.#loop.beginCommand(),
       turn: this.turn,
       cluster: {
         nodeId: id,
@@ -244,6 +249,19 @@ export class SmallNode {
         sendReply: (to, body) => cluster.send(id, to, { kind: 'reply', body }),
       },
     });
+    this.#engine = new Engine({
+      ...timing,
+      partitions,
+      heartbeatTicks,
+      store: { append: (_appends, onDurable) => onDurable() },
+      send: ({ partition, to, message }) => {
+        cluster.send(id, nodeOf(to), { kind: 'raft', partition, message });
+      },
+      flush: () => this.#loop.flush(),
+      onOutput: () => undefined,
+      onProgress: () => this.#loop.requestEnd(),
+    });
+    this.#loop.start({ partitions, engine: this.#engine, router: this.router });
   }
 
   /** Records the commands that this node reports. */
@@ -316,6 +334,7 @@ export class SmallNode {
 
   receive(from: number, packet: Packet): void {
     if (!this.alive) return;
+    this.#loop.begin();
     if (packet.kind === 'request') this.router.receiveRequest(from, packet.body);
     else if (packet.kind === 'reply') this.router.receiveReply(from, packet.body);
     else if (packet.kind === 'raft') {
@@ -324,59 +343,20 @@ export class SmallNode {
     this.endTurn();
   }
 
-  /** As in a real node, leases expire only as of the start of a turn. */
-  #beginTurn(): void {
-    const begins = !this.#turnBegan;
-    if (!begins) this.clock.update();
-    this.#turnBegan = true;
-    for (const { partition } of this.places) partition.setTime(this.#cluster.timeMs, begins);
-  }
-
   tick(): void {
     if (!this.alive) return;
-    this.#beginTurn();
-    for (const { partition } of this.places) {
-      partition.tick();
-      partition.expireDue();
-    }
-    this.router.tick(this.#cluster.timeMs);
+    this.#loop.tick();
     this.endTurn();
   }
 
-  /** Ends turns as a real node does, until no work is left. */
+  /** Ends turns until no work is left. */
   endTurn(): void {
     if (!this.alive) return;
-    for (let round = 0; round < 100; round += 1) {
-      this.#isEndRequested = false;
-      this.turn.runWaiting();
-      this.router.serveWaiting();
-      this.#turnBegan = false;
-      for (const { partition } of this.places) {
-        partition.endTurn();
-        while (partition.raft.hasOutput) this.#drive(partition);
-      }
-      this.turn.next();
-      this.router.leadersChanged();
-      const executed = this.places.some(({ partition }) => {
-        return partition.keyspace.effectCount > 0 || partition.raft.hasOutput;
-      });
-      if (!executed && !this.#isEndRequested) return;
+    this.#loop.requestEnd();
+    for (let round = 0; this.#checks.isDue; round += 1) {
+      assert(round < 1_000, 'a turn comes to its end');
+      this.#checks.run();
     }
-    assert(false, 'a turn comes to its end');
-  }
-
-  #drive(partition: Partition): void {
-    const { raft } = partition;
-    const output = raft.takeOutput();
-    const last = output.entries.at(-1);
-    partition.noteAppended(output.entries);
-    for (const { to, message } of output.messages) {
-      const packet: Packet = { kind: 'raft', partition: partition.id, message };
-      this.#cluster.send(this.id, nodeOf(to), packet);
-    }
-    partition.advance(output);
-    if (output.hardState !== undefined) raft.saved(output.hardState);
-    if (last !== undefined) raft.appended(last.index, last.term);
   }
 
   #openPartition(number: number, ids: readonly number[]): Partition {
@@ -388,7 +368,7 @@ export class SmallNode {
       snapshot: start,
       entries: [],
       electionTimeoutTicks: 10,
-      heartbeatTicks: 2,
+      heartbeatTicks,
       prng: new Prng(this.#cluster.prng.below(1_000_000)),
     });
     return new Partition({

@@ -1,15 +1,27 @@
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
+import { TurnLoop, type TurnLoopClock, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
 import { RunTimes, Turn, type TurnClock, type TurnOptions } from '../../src/scheduler/turn.ts';
 import { sha1Hex } from '../harness/request.ts';
 
 const commands = createCommandTable(allCommands);
 
 /** A clock that advances only by the time that the test assigns to commands. */
-export class StillClock implements TurnClock {
+export class StillClock implements TurnLoopClock {
   micros = 0;
   /** Returns the time that passes before the next `look`. */
   nextMicros: () => number = () => 0;
+
+  readonly #nowMs: () => number;
+
+  /** @param nowMs the time of leases and deadlines, which commands don't advance */
+  constructor(nowMs: () => number = () => 0) {
+    this.#nowMs = nowMs;
+  }
+
+  get monotonicMs(): number {
+    return this.#nowMs();
+  }
 
   update(): void {
     this.micros += this.nextMicros();
@@ -20,4 +32,10 @@ export class StillClock implements TurnClock {
 export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Turn {
   const runTimes = new RunTimes({ commands, server: { sha1Hex } });
   return new Turn({ clock, runTimes, isFull: () => false, requestEnd: () => {}, ...options });
+}
+
+/** Returns a loop that is never late, so that a test can move its clock by any amount. */
+export function loopBy(clock: TurnLoopClock, defer: TurnLoopOptions['defer']): TurnLoop {
+  const runTimes = new RunTimes({ commands, server: { sha1Hex } });
+  return new TurnLoop({ clock, defer, lateMs: Number.POSITIVE_INFINITY, runTimes });
 }

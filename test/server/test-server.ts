@@ -9,6 +9,7 @@ import { pubsubCommands } from '../../src/commands/pubsub.ts';
 import { get, set } from '../../src/commands/strings.ts';
 import { discard, exec, multi, unwatch, watch } from '../../src/commands/transactions.ts';
 import { Users } from '../../src/commands/users.ts';
+import type { TurnLoop, TurnParts } from '../../src/node/turn-loop.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
@@ -26,7 +27,7 @@ import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/server/unauthenticated.ts';
 import { sha256Hex } from '../harness/request.ts';
-import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
+import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { TestRouter } from './test-router.ts';
 
@@ -60,7 +61,7 @@ export class TestServer {
   turnCount = 0;
   readonly turn: Turn;
   readonly #commitsByHand: boolean;
-  #isRequested = false;
+  readonly #loop: TurnLoop;
   readonly users = new Users({ sha256Hex });
 
   constructor({
@@ -73,10 +74,8 @@ export class TestServer {
     this.#commitsByHand = commitByHand;
     const clock = new StillClock();
     clock.nextMicros = nextMicros;
-    const turn = turnBy(clock, {
-      isFull: () => this.isFull,
-      requestEnd: () => this.requestTurnEnd(),
-    });
+    this.#loop = loopBy(clock, (callback) => setImmediate(callback));
+    const { turn } = this.#loop;
     this.turn = turn;
     this.router = new TestRouter({
       onHeld: () => this.requestTurnEnd(),
@@ -88,6 +87,7 @@ export class TestServer {
     const server = this.#serverPort(observer);
     this.router.serve(server, commands);
     const { router } = this;
+    this.#loop.start(this.#turnParts());
     this.services = {
       dispatcher: new Dispatcher({ commands, router, observer, turn }),
       router,
@@ -110,16 +110,27 @@ export class TestServer {
 
   /** Ends the turn after all readable sockets have been read. */
   requestTurnEnd(): void {
-    if (this.#isRequested) return;
-    this.#isRequested = true;
-    setImmediate(() => {
-      this.#isRequested = false;
+    this.#loop.requestEnd();
+  }
+
+  /** Replaces the partitions and their engine with the `TestRouter`. */
+  #turnParts(): TurnParts {
+    const ignore = (): void => undefined;
+    const isFull = (): boolean => this.isFull;
+    const partition = {
+      get full() {
+        return isFull();
+      },
+    };
+    const endTurn = (): void => {
       this.turnCount += 1;
-      this.turn.runWaiting();
-      this.turn.next();
       if (!this.#commitsByHand) this.router.commit();
-      this.turn.flush();
-    });
+    };
+    return {
+      partitions: [partition],
+      engine: { setTime: ignore, tick: ignore, expire: () => false, endTurn, writing: false },
+      router: { serveWaiting: ignore, leadersChanged: ignore, tick: ignore },
+    };
   }
 
   /** Commits all pending effects and lets sessions write their replies. */

@@ -2,15 +2,18 @@ import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { Checkpointer } from '../../src/node/checkpointer.ts';
+import { timing } from '../../src/node/clock.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { ClusterParts } from '../../src/node/peers.ts';
+import { TurnLoop, type TurnLoopClock } from '../../src/node/turn-loop.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
-import { RunTimes, Turn, type TurnClock } from '../../src/scheduler/turn.ts';
+import { RunTimes } from '../../src/scheduler/turn.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
+import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex } from '../harness/request.ts';
 import type { Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -74,9 +77,9 @@ const turnMicrosMax = 2_000;
 const longCommandOneIn = 50;
 
 /**
- * One process of a simulated node. It replaces `node/node.ts`, and uses virtual time instead of
- * timers and an event loop. While the process is paused, its inputs are queued, as in the sockets
- * of a stopped process. When it resumes, its timer runs first, as in Node.
+ * One process of a simulated node. It replaces `node/node.ts`, and runs the `TurnLoop` in virtual
+ * time. While the process is paused, its inputs are queued, as in the sockets of a stopped process.
+ * When it resumes, its timer runs first, as in Node.
  */
 export class SimProcess implements DiskUser {
   readonly #options: ProcessOptions;
@@ -87,7 +90,7 @@ export class SimProcess implements DiskUser {
   });
   #alive = true;
   #paused = false;
-  #late = false;
+  #isResuming = false;
   #tickDue = false;
   #backlog: (() => void)[] = [];
   #data: OpenedData | undefined;
@@ -95,21 +98,21 @@ export class SimProcess implements DiskUser {
   #router: Router | undefined;
   #cluster: ClusterParts | undefined;
   #checkpointer: Checkpointer | undefined;
-  readonly #turn: Turn;
-  #turnBegan = false;
-  #turnEndDue = false;
-  #turnAtMs: number;
+  readonly #loop: TurnLoop;
+  readonly #checks = new CheckPhases();
+  #isCheckScheduled = false;
   #turnAtMicros = 0;
-  #expiresMore = false;
 
   constructor(options: ProcessOptions) {
     this.#options = options;
-    this.#turnAtMs = options.clock.monotonicMs;
-    this.#turn = new Turn({
-      clock: turnClock(options.scheduler, options.nodeId),
+    this.#loop = new TurnLoop({
+      clock: loopClock(options),
+      defer: this.#checks.defer,
+      lateMs: options.profile.tickMs + timing.lateMs,
       runTimes: new RunTimes({ commands, server: { sha1Hex } }),
-      isFull: () => this.partitions?.some(({ full }) => full) ?? false,
-      requestEnd: () => this.#requestTurnEnd(),
+      onBegin: () => {
+        this.#turnAtMicros = options.scheduler.nowMicros;
+      },
     });
   }
 
@@ -134,11 +137,6 @@ export class SimProcess implements DiskUser {
     return this.#checkpointer?.count ?? 0;
   }
 
-  /** If more time than this passes between two turns, the process must have been paused. */
-  get #lateMs(): number {
-    return this.#options.profile.tickMs + 100;
-  }
-
   get router(): Router | undefined {
     return this.#router;
   }
@@ -157,7 +155,6 @@ export class SimProcess implements DiskUser {
       written: (append) => observer.written(append, this.#turnAtMicros),
     });
     this.#data = data;
-    this.#turnAtMs = clock.monotonicMs;
     this.#checkpointer = new Checkpointer(watchCheckpoints(data.store, mayResume), partitions);
     if (data.peers !== undefined) {
       this.#cluster = this.#clusterParts(data, data.peers);
@@ -169,11 +166,11 @@ export class SimProcess implements DiskUser {
       commands,
       server: this.#server.port,
       wallMs: () => clock.wallMs,
-      beginTurn: () => this.#beginTurn(),
-      turn: this.#turn,
+      beginTurn: () => this.#loop.beginCommand(),
+      turn: this.#loop.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
-    this.#server.begin(this.#router, this.#turn);
+    this.#server.begin(this.#router, this.#loop.turn);
     this.#engine = new Engine({
       partitions,
       store,
@@ -184,14 +181,21 @@ export class SimProcess implements DiskUser {
       },
       flush: () => {
         observer.touched();
-        this.#cluster?.peers.flush();
+        this.#loop.flush();
       },
       onOutput: (partition, output) => this.#take(partition, output),
-      onProgress: () => this.#requestTurnEnd(),
+      onProgress: () => this.#loop.requestEnd(),
       timeEntryTicks: simTiming.timeEntryTicks,
       tickMs: profile.tickMs,
       heartbeatTicks: simTiming.heartbeatTicks,
       diskStallTicks: simTiming.diskStallTicks,
+    });
+    this.#loop.start({
+      partitions,
+      engine: this.#engine,
+      router: this.#router,
+      cluster: this.#cluster,
+      checkpointer: this.#checkpointer,
     });
     observer.mayResume();
     void this.#cluster?.open({ engine: this.#engine, router: this.#router });
@@ -204,7 +208,7 @@ export class SimProcess implements DiskUser {
     this.deliver(() => {
       if (session.closed) return;
       const readAtMicros = this.#options.scheduler.nowMicros;
-      this.#beginTurn();
+      this.#loop.begin();
       this.#server.execute(session, args, (value) => reply(value, readAtMicros));
     });
   }
@@ -234,7 +238,7 @@ export class SimProcess implements DiskUser {
 
   #inTurn(act: () => void): void {
     this.deliver(() => {
-      this.#beginTurn();
+      this.#loop.begin();
       act();
     });
   }
@@ -262,21 +266,25 @@ export class SimProcess implements DiskUser {
     this.#paused = false;
     const backlog = this.#backlog;
     this.#backlog = [];
+    // One poll phase reads all the inputs.
+    this.#isResuming = true;
     if (this.#tickDue) this.#tick();
     for (const input of backlog) this.deliver(input);
-    this.#late = false;
+    this.#isResuming = false;
     this.#settle();
   }
 
   /** Kills the process immediately, like SIGKILL. */
   kill(): void {
     this.#alive = false;
+    this.#loop.halt();
     this.#engine?.stop();
   }
 
   /** Ends the process with a message, because its disk failed or the node was removed. */
   fail(failure: FencepostError): void {
     if (!this.#alive) return;
+    this.#loop.halt();
     this.#engine?.stop();
     for (const partition of this.#data?.partitions ?? []) partition.giveUp(failure.message);
     this.#alive = false;
@@ -303,8 +311,8 @@ export class SimProcess implements DiskUser {
       memoryBytesMax: () => 2 ** 30,
       store: watchSnapshots(store, observer, () => this.#alive),
       monotonicMs: () => clock.monotonicMs,
-      beginTurn: () => this.#beginTurn(),
-      requestTurnEnd: () => this.#requestTurnEnd(),
+      beginTurn: () => this.#loop.begin(),
+      requestTurnEnd: () => this.#loop.requestEnd(),
       catchUpWithMeta: (done) => this.#router?.catchUp(0, done),
       log: (message, details) => observer.log(message, details),
       onExpelled: (reason) => this.fail(reason),
@@ -313,7 +321,7 @@ export class SimProcess implements DiskUser {
 
   /** If this replica is the only voter, starts an election without waiting for the timeout. */
   #campaignAlone(): void {
-    this.#beginTurn();
+    this.#loop.begin();
     for (const { raft } of this.#data?.partitions ?? []) {
       const { voters } = raft.configuration;
       if (voters.length === 1 && voters[0] === raft.self) raft.campaign();
@@ -334,62 +342,33 @@ export class SimProcess implements DiskUser {
 
   #tick(): void {
     this.#tickDue = false;
-    this.#beginTurn();
-    this.#engine?.tick();
-    if (this.#cluster !== undefined) {
-      this.#cluster.tick();
-    }
-    this.#router?.tick(this.#options.clock.monotonicMs);
-    this.#expire();
+    this.#loop.tick();
     this.#settle();
   }
 
-  #expire(): void {
-    this.#expiresMore = this.#engine?.expire() === true;
-    if (this.#engine?.writing === false) this.#requestTurnEnd();
-  }
-
-  #beginTurn(): void {
-    const { monotonicMs } = this.#options.clock;
-    const begins = !this.#turnBegan;
-    if (begins) {
-      this.#turnAtMicros = this.#options.scheduler.nowMicros;
-      this.#late ||= monotonicMs - this.#turnAtMs > this.#lateMs;
-      this.#turnAtMs = monotonicMs;
-    }
-    this.#turnBegan = true;
-    this.#engine?.setTime(monotonicMs, begins && !this.#late);
-    this.#requestTurnEnd();
-  }
-
-  #requestTurnEnd(): void {
-    this.#turnEndDue = true;
-  }
-
-  /** Ends the turn now, or a little later, so that it can include more inputs. */
+  /** Ends the poll phase now, or a little later, so that it can include more inputs. */
   #settle(): void {
-    if (!this.#turnEndDue || !this.#alive || this.#paused) return;
-    const { prng, profile, scheduler } = this.#options;
-    this.#turnEndDue = false;
-    if (!prng.oneIn(profile.longTurnOneIn)) return this.#endTurn();
-    scheduler.after(prng.below(turnMicrosMax), () => this.deliver(() => this.#endTurn()));
+    if (!this.#checks.isDue || !this.#alive || this.#paused || this.#isResuming) return;
+    const { prng, profile } = this.#options;
+    if (!prng.oneIn(profile.longTurnOneIn)) return this.#check();
+    this.#checkLater(prng.below(turnMicrosMax));
   }
 
-  #endTurn(): void {
-    if (this.#alive) {
-      this.#turn.runWaiting();
-      this.#router?.serveWaiting();
-    }
-    this.#turnBegan = false;
-    if (!this.#alive) return;
-    this.#engine?.endTurn();
-    if (this.#expiresMore) this.#expire();
-    this.#turn.next();
-    this.#router?.leadersChanged();
-    if (this.#alive) this.#checkpointer?.maybeBegin();
-    if (!this.#paused) this.#late = false;
-    // Requests that waited for a leader have just run, so their turn must end too.
-    if (this.#turnEndDue) this.later(1, () => undefined);
+  #check(): void {
+    this.#checks.run();
+    if (this.#checks.isDue) this.#checkLater(1);
+  }
+
+  #checkLater(delayMicros: number): void {
+    if (this.#isCheckScheduled) return;
+    this.#isCheckScheduled = true;
+    const check = (): void => {
+      this.#isCheckScheduled = false;
+      if (!this.#alive) return;
+      if (this.#paused) this.#backlog.push(check);
+      else this.#check();
+    };
+    this.#options.scheduler.after(delayMicros, check);
   }
 
   #take(partition: Partition, output: Output): void {
@@ -399,18 +378,23 @@ export class SimProcess implements DiskUser {
   }
 }
 
-/** Returns a turn's clock. Commands take no virtual time, so slow ones are chosen at random. */
-function turnClock(scheduler: Scheduler, nodeId: number): TurnClock {
+/** Returns the loop's clock. Commands take no virtual time, so slow ones are chosen at random. */
+function loopClock({ scheduler, nodeId, clock }: ProcessOptions): TurnLoopClock {
   const prng = new Prng(scheduler.nowMicros + nodeId);
   let extraMicros = 0;
   let micros = scheduler.nowMicros;
+  let { monotonicMs } = clock;
   return {
     get micros() {
       return micros;
     },
+    get monotonicMs() {
+      return monotonicMs;
+    },
     update: () => {
       if (prng.oneIn(longCommandOneIn)) extraMicros += limits.turnMicrosMax;
       micros = scheduler.nowMicros + extraMicros;
+      monotonicMs = clock.monotonicMs;
     },
   };
 }

@@ -45,6 +45,9 @@ export const layers: Readonly<Record<string, Layer>> = {
   cli: { mayImport: ['base', 'store', 'node', 'client', 'server', 'local'], pure: false },
 };
 
+/** The files of other folders that must be pure, because the simulator runs them. */
+const pureFiles = new Set(['src/node/engine.ts', 'src/node/turn-loop.ts']);
+
 /** Modules import only lower layers (DESIGN.md). */
 export const importsGoDown: Rule = (file) => {
   const from = folderOf(file.path);
@@ -67,8 +70,7 @@ export const importsGoDown: Rule = (file) => {
 
 /** Pure folders import no packages and no Node.js modules (DESIGN.md). */
 export const pureFoldersImportNothingImpure: Rule = (file) => {
-  const layer = layerOf(file);
-  if (layer === undefined || !layer.pure) return [];
+  if (!isPure(file)) return [];
   return importsOf(file)
     .filter(({ specifier }) => !specifier.startsWith('.'))
     .map(({ node, specifier }) => findingAt(file, node, `a pure folder imports ${specifier}`));
@@ -94,7 +96,7 @@ const localeMethods = new Set(['localeCompare', 'toLocaleString', 'toLocaleLower
 
 /** Pure folders don't use clocks, randomness, processes, promises or locales (DESIGN.md). */
 export const pureFoldersUseNothingImpure: Rule = (file) => {
-  if (!layerOf(file)?.pure) return [];
+  if (!isPure(file)) return [];
   const findings: Finding[] = [];
   walk(file.tree, (node, parent) => {
     const detail = impurityOf(node, parent);
@@ -123,9 +125,8 @@ function isOnlyAName(node: SyntaxNode, parent: SyntaxNode | undefined): boolean 
   return parent.property === node || (parent.key === node && parent.shorthand !== true);
 }
 
-function layerOf(file: SourceFile): Layer | undefined {
-  const folder = folderOf(file.path);
-  return folder === undefined ? undefined : layers[folder];
+function isPure({ path }: SourceFile): boolean {
+  return pureFiles.has(path) || layers[folderOf(path) ?? '']?.pure === true;
 }
 
 function isWithin(path: string, place: string): boolean {

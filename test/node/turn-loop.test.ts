@@ -1,0 +1,161 @@
+import { describe, expect, test } from 'vitest';
+import { createCommandTable } from '../../src/commands/command.ts';
+import { TurnLoop } from '../../src/node/turn-loop.ts';
+import { RunTimes } from '../../src/scheduler/turn.ts';
+import { CheckPhases } from '../harness/check-phases.ts';
+import { sha1Hex } from '../harness/request.ts';
+import { StillClock } from '../scheduler/turn-clock.ts';
+
+const lateMs = 150;
+
+/** A loop whose parts record their calls. */
+class Bench {
+  nowMs = 1_000;
+  /** The number of further rounds that it takes to expire all due leases. */
+  dueRoundCount = 0;
+  mayExpire = false;
+  readonly calls: string[] = [];
+  readonly checks = new CheckPhases();
+  readonly loop = new TurnLoop({
+    clock: new StillClock(() => this.nowMs),
+    defer: this.checks.defer,
+    lateMs,
+    runTimes: new RunTimes({ commands: createCommandTable([]), server: { sha1Hex } }),
+  });
+
+  constructor() {
+    const record = (name: string) => (): void => void this.calls.push(name);
+    this.loop.start({
+      partitions: [],
+      engine: {
+        setTime: (_, mayExpire) => {
+          this.mayExpire = mayExpire;
+        },
+        tick: record('tick engine'),
+        expire: () => {
+          this.calls.push('expire');
+          this.dueRoundCount -= 1;
+          return this.dueRoundCount >= 0;
+        },
+        endTurn: record('propose'),
+        writing: false,
+      },
+      router: {
+        serveWaiting: record('serve waiting'),
+        leadersChanged: record('forward'),
+        tick: record('tick router'),
+      },
+      cluster: { tick: record('tick cluster'), flush: record('flush') },
+      checkpointer: { maybeBegin: record('checkpoint') },
+    });
+  }
+
+  /** Starts a turn after a delay, and returns whether leases may expire in it. */
+  beginAfter(delayMs: number): boolean {
+    this.nowMs += delayMs;
+    this.loop.begin();
+    return this.mayExpire;
+  }
+
+  countOf(name: string): number {
+    return this.calls.filter((call) => call === name).length;
+  }
+
+  runUntilIdle(): void {
+    while (this.checks.isDue) this.checks.run();
+  }
+}
+
+describe('a turn', () => {
+  test('proposes after all of its commands have run, and flushes last', () => {
+    const { loop, checks, calls } = new Bench();
+    loop.tick();
+    loop.turn.enqueue({ isQueued: false, work: () => void calls.push('command') });
+    expect(calls.splice(0)).toEqual(['tick engine', 'tick cluster', 'tick router', 'expire']);
+    checks.run();
+    expect(calls).toEqual([
+      'command',
+      'serve waiting',
+      'propose',
+      'forward',
+      'checkpoint',
+      'flush',
+    ]);
+    expect(checks.isDue).toBe(false);
+  });
+
+  test('after a busy one continues while commands arrive, for at most 16 more poll phases', () => {
+    const bench = new Bench();
+    for (let command = 0; command < 5; command += 1) bench.loop.beginCommand();
+    bench.checks.run();
+    expect(bench.countOf('propose')).toBe(1);
+    let pollCount = 0;
+    for (; bench.countOf('propose') === 1; pollCount += 1) {
+      bench.loop.beginCommand();
+      bench.checks.run();
+    }
+    expect(pollCount).toBe(17);
+  });
+
+  test('is followed by more turns until all due leases have expired, unless the node stops', () => {
+    const [running, stopping] = [new Bench(), new Bench()];
+    stopping.loop.windDown();
+    for (const bench of [running, stopping]) {
+      bench.dueRoundCount = 3;
+      bench.loop.tick();
+      bench.runUntilIdle();
+    }
+    expect(running.countOf('expire')).toBe(4);
+    expect([stopping.countOf('expire'), stopping.countOf('checkpoint')]).toEqual([1, 0]);
+  });
+
+  test('of a halted loop only flushes', () => {
+    const { loop, checks, calls } = new Bench();
+    loop.turn.enqueue({ isQueued: false, work: () => void calls.push('command') });
+    loop.halt();
+    loop.tick();
+    checks.run();
+    expect(calls).toEqual(['flush']);
+  });
+});
+
+describe('leases may expire', () => {
+  test('only as of the start of a turn', () => {
+    const bench = new Bench();
+    expect([bench.beginAfter(1), bench.beginAfter(1)]).toEqual([true, false]);
+  });
+
+  test('unless two turns start further apart than allowed', () => {
+    const bench = new Bench();
+    expect(bench.beginAfter(lateMs)).toBe(true);
+    bench.checks.run();
+    expect(bench.beginAfter(lateMs + 1)).toBe(false);
+  });
+
+  test('again after one full poll phase has followed a delay', () => {
+    const bench = new Bench();
+    bench.beginAfter(10_000);
+    bench.checks.run();
+    expect(bench.beginAfter(0)).toBe(false);
+    bench.checks.run();
+    expect(bench.beginAfter(0)).toBe(true);
+  });
+
+  test('not right after a long turn of many short commands', () => {
+    const bench = new Bench();
+    for (let command = 0; command < 100; command += 1) bench.beginAfter(100);
+    bench.runUntilIdle();
+    expect(bench.beginAfter(0)).toBe(false);
+  });
+
+  test('only after the last of two overlapping delays', () => {
+    const bench = new Bench();
+    bench.beginAfter(10_000);
+    bench.checks.run();
+    bench.beginAfter(10_000);
+    bench.checks.run();
+    expect(bench.beginAfter(0)).toBe(false);
+    bench.checks.run();
+    expect(bench.beginAfter(0)).toBe(true);
+  });
+});
