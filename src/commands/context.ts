@@ -168,7 +168,7 @@ export interface SessionPort {
   tracking: TrackingMode | undefined;
   /**
    * Identifies the session in the log entries with its changes, so that the node of the session can
-   * recognize them (NOLOOP). '' if it needn't recognize them.
+   * recognize them (NOLOOP, locks with SESSION). '' if it needn't recognize them.
    */
   origin: ByteString;
   /** Set by CLIENT REPLY. `skip-next` becomes `skip` for one command. */
@@ -212,7 +212,7 @@ export interface SessionPort {
   /** Closes the connection once the reply to this command has been sent. */
   closeAfterReply(): void;
   /** Closes the connection immediately. The default reason is that a command closed it. */
-  destroy(reason?: 'could not extend a lock in time'): void;
+  destroy(reason?: 'could not extend a lock in time' | 'lost a lock with SESSION'): void;
 }
 
 /** Counts subscriptions to channels, shard channels and patterns. */

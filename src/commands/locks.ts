@@ -332,11 +332,19 @@ const kunlock: Command = {
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (!isLock(lease)) return WRONG_TYPE;
-    if (findHold(lease, owner) === undefined) return ZERO;
-    keyspace.release(lease, owner);
-    return ONE;
+    return release(context, lease, owner) ? ONE : ZERO;
   },
 };
+
+/** Releases the lock for its owner. Returns false if the owner doesn't hold it. */
+function release({ keyspace }: KeyContext, lease: Lease, owner: ByteString): boolean {
+  const hold = findHold(lease, owner);
+  if (hold === undefined) return false;
+  // Take the lease over first. Otherwise its connection would be closed, as it is after DEL.
+  if (isSessionId(hold.grant)) keyspace.extend(lease, owner, hold.expiresAtMs);
+  keyspace.release(lease, owner);
+  return true;
+}
 
 /**
  * `KMLOCK numkeys key [key ...] owner ttl-ms [WAIT ms]`. Acquires all locks in one step, or none. A
@@ -437,7 +445,8 @@ const kmunlock: Command = {
   complexity: 'O(N), where N is the number of keys',
   arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER],
   runs: 'keys',
-  execute({ keyspace, db, meter }, args) {
+  execute(context, args) {
+    const { keyspace, db, meter } = context;
     const keys = keysOf(kmunlock, args);
     if (keys === undefined || keys.length === 0) return INVALID_COUNT;
     const [owner, ...more] = args.slice(2 + keys.length);
@@ -446,9 +455,7 @@ const kmunlock: Command = {
     for (const key of keys) {
       meter.step(stepsPerKey);
       const lease = keyspace.find(db, key);
-      if (lease === undefined || findHold(lease, owner) === undefined) continue;
-      keyspace.release(lease, owner);
-      count += 1;
+      if (lease !== undefined && release(context, lease, owner)) count += 1;
     }
     return integer(count);
   },

@@ -87,6 +87,8 @@ export class Partition {
     proposals: 0,
     installedSnapshots: 0,
   };
+  /** Receives each applied effect, and the `SessionPort.origin` of the client that caused it. */
+  onEffect: ((effect: Effect, previous: Lease | undefined, origin: ByteString) => void) | undefined;
   readonly #clock: LogClock;
   readonly #graceMs: number;
   readonly #onPublish: PartitionOptions['onPublish'];
@@ -467,6 +469,7 @@ export class Partition {
 
   /** Passes on a committed effect after it is applied. */
   #tell(effect: Effect, previous: Lease | undefined, index: Index): void {
+    this.onEffect?.(effect, previous, this.#origin);
     switch (effect.kind) {
       case 'publish':
       case 'spublish':

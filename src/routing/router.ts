@@ -140,6 +140,7 @@ export class Router implements RouterPort {
     this.#sessionLocks = new SessionLocks({
       turn,
       submit: (...request) => this.#forwarder.submit(...request),
+      catchUp: (...request) => this.#forwarder.catchUp(...request),
       isOpen: ({ id }) => server.sessions.find(id) !== undefined,
     });
     this.#requestIdPrefix = cluster === NO_PEERS ? '' : `${cluster.nodeId}:${cluster.startId}:`;
@@ -384,14 +385,11 @@ export class Router implements RouterPort {
       ...this.#workOf(session, args, requestId),
       ...(msMax !== undefined && { ticket: NEW_TICKET }),
     };
-    const answered = isForSession && this.#sessionLocks.request(session, context, work);
-    if (typeof answered === 'object') return new Outcome(answered);
     const outcome = new Outcome(NONE, 1);
+    const send = (reply: Reply): void => outcome.replace(reply);
+    const complete = isForSession ? this.#sessionLocks.request(session, context, work, send) : send;
+    if (typeof complete === 'object') return new Outcome(complete);
     const policy = { idempotent: isAcquisition(command, args), mutates: true };
-    const complete = (reply: Reply): void => {
-      if (answered !== false) answered(reply);
-      outcome.replace(reply);
-    };
     beginTurn();
     if (msMax === undefined) {
       this.#forwarder.submit(context, work, policy, complete);

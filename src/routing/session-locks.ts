@@ -3,6 +3,9 @@ import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
 import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
+import { type Effect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
+import { findHold, holdersOf, type OwnedHold } from '../keyspace/holders.ts';
+import { isCancellable, type Lease, requestIdOf } from '../keyspace/lease.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
@@ -13,19 +16,38 @@ export interface SessionLocksOptions {
   readonly turn: Turn;
   /** Has the leader run the work. */
   readonly submit: Forwarder['submit'];
+  readonly catchUp: Forwarder['catchUp'];
   readonly isOpen: (session: SessionPort) => boolean;
 }
 
+type Complete = (reply: Reply) => void;
+
 interface SessionLock {
+  readonly session: SessionPort;
   readonly context: PartitionContext;
-  /** The request that acquired the lock: `KLOCK key owner ttl-ms … SESSION`. */
+  /** The request that acquires the lock: `KLOCK key owner ttl-ms … SESSION`. */
   readonly work: CommandWork;
-  /** When the last successful request was sent. */
+  /**
+   * What this node's replica shows. `requested`: no lease yet. `detached`: the holder has released
+   * the lease or taken it over. `lost`: it has ended in any other way.
+   */
+  state: 'requested' | 'held' | 'detached' | 'lost';
+  /** When the last successful request was sent. The lease has started no earlier. */
   extendedMs: number;
-  /** When this node first tried to extend the lock again; undefined while it isn't due. */
-  triedMs: number | undefined;
+  /** The time to live that this request asked for. */
+  ttlMs: number;
+  /** When the connection closes, unless an extension succeeds first. */
+  closeMs: number;
   isInFlight: boolean;
+  /** Sends the token to the client. Set while it waits for the first extension. */
+  sendToken: (() => void) | undefined;
 }
+
+/** An extension is due after this share of the time to live. */
+const extensionShare = 1 / 3;
+
+/** The connection closes after this share. The rest covers the wait for the next tick. */
+const trustedShare = 0.9;
 
 const TOO_MANY_LOCKS = error(
   `ERR too many locks with SESSION: the maximum is ${limits.sessionLocksPerConnectionMax} per ` +
@@ -44,12 +66,16 @@ const TOO_MANY_EXTENSIONS = error(
  * Both requests name the request that acquired the lock. The leader ignores them if the lease has
  * another id, because its owner has used it since then, or if it belongs to another owner.
  *
- * If the node can't extend a lock before it may expire, it closes the connection. So the client
- * needn't check its lock as long as the connection is open.
+ * The node closes the connection before the lease can expire, and when its replica shows that
+ * another client has ended the lease.
  */
 export class SessionLocks {
   readonly #options: SessionLocksOptions;
   readonly #bySession = new Map<SessionPort, Map<string, SessionLock>>();
+  /** The locks whose requests haven't been answered yet. */
+  readonly #requested = new Map<SessionPort, Set<SessionLock>>();
+  /** All locks, including the requested ones, by partition and request id. */
+  readonly #byId = new Map<PartitionContext, Map<ByteString, SessionLock>>();
   #count = 0;
   #bytes = 0;
   /** The number of extensions per second, including those for locks that are being requested. */
@@ -64,14 +90,16 @@ export class SessionLocks {
   /**
    * Called before a client requests a lock.
    *
+   * @param complete sends the reply to the client
    * @returns an error if the client or the node has too many locks; otherwise a function that takes
-   *   the reply
+   *   the leader's reply
    */
   request(
     session: SessionPort,
     context: PartitionContext,
     work: CommandWork,
-  ): ((reply: Reply) => void) | ErrorReply {
+    complete: Complete,
+  ): Complete | ErrorReply {
     const locks = this.#bySession.get(session);
     const replaced = locks?.get(nameOf(work));
     const isFull =
@@ -90,15 +118,17 @@ export class SessionLocks {
     // A request that waits may never get a reply, but each connection has only one.
     const reserved = mayWait(work) ? 0 : added;
     this.#rate += reserved;
-    const sentMs = this.#nowMs;
+    // From now on, the log shows which changes this connection has made.
+    session.origin ||= work.requestId;
+    const ttlMs = ttlMsOf({ context, work });
+    const lock: SessionLock = {
+      ...{ session, context, work, state: 'requested', isInFlight: false, sendToken: undefined },
+      ...timesOf(this.#nowMs, ttlMs),
+    };
+    this.#follow(lock);
     return (reply) => {
       this.#rate -= reserved;
-      if (reply.kind !== 'integer') return;
-      // If the client has waited, the leader may have granted the lock a while ago.
-      const extendedMs = Math.max(sentMs, this.#nowMs - ttlMsOf({ context, work }) / 3);
-      const lock = { context, work, extendedMs, triedMs: undefined, isInFlight: false };
-      if (this.#options.isOpen(session)) this.#add(session, lock);
-      else this.#release(lock);
+      this.#receive(lock, reply, complete);
     };
   }
 
@@ -107,7 +137,7 @@ export class SessionLocks {
     const lock = this.#bySession.get(session)?.get(nameOf({ db: session.db, args }));
     if (lock === undefined) return outcome;
     const noteReply = ({ kind }: Reply): void => {
-      if (kind === 'integer' && this.#has(session, lock)) this.#remove(session, lock);
+      if (kind === 'integer' && this.#has(lock)) this.#remove(lock);
     };
     // The reply of another leader isn't known yet.
     if (outcome.reply.kind === 'none') return withListener(outcome, noteReply);
@@ -121,16 +151,43 @@ export class SessionLocks {
 
   /** Releases all locks of a connection that has closed. */
   releaseAll(session: SessionPort): void {
+    for (const lock of this.#requested.get(session) ?? []) this.#unfollow(lock);
+    this.#requested.delete(session);
     for (const lock of this.#bySession.get(session)?.values() ?? []) {
-      this.#remove(session, lock);
+      this.#remove(lock);
       this.#release(lock);
     }
   }
 
-  /** Extends the locks that are due. */
+  /** Extends the locks that are due, and closes the connections that can't rely on their locks. */
   tick(nowMs: number): void {
     this.#nowMs = nowMs;
     if (this.#count > 0) this.#extendDue();
+  }
+
+  /** Handles the leader's reply to `KLOCK`. */
+  #receive(lock: SessionLock, reply: Reply, complete: Complete): void {
+    const { session } = lock;
+    const requested = this.#requested.get(session);
+    requested?.delete(lock);
+    if (requested?.size === 0) this.#requested.delete(session);
+    if (reply.kind !== 'integer' || lock.state === 'detached') {
+      this.#unfollow(lock);
+      return complete(reply);
+    }
+    if (!this.#options.isOpen(session)) {
+      this.#unfollow(lock);
+      this.#release(lock);
+      return complete(reply);
+    }
+    const replaced = this.#bySession.get(session)?.get(nameOf(lock.work));
+    this.#add(lock);
+    if (!this.#isDue(lock)) return complete(reply);
+    // After a wait, the lease may have started at any time since the request was sent. The client
+    // gets its token once an extension has shown how long the lease lasts.
+    lock.sendToken = () => complete(reply);
+    lock.closeMs = replaced?.closeMs ?? this.#nowMs + lock.ttlMs * trustedShare;
+    this.#extend(lock);
   }
 
   /** If many locks are due, continues in the next turn. */
@@ -138,46 +195,104 @@ export class SessionLocks {
     const { turn } = this.#options;
     for (const [session, locks] of this.#bySession) {
       for (const lock of locks.values()) {
-        const { extendedMs, triedMs = this.#nowMs } = lock;
-        const ttlMs = ttlMsOf(lock);
-        if (this.#nowMs - triedMs >= (ttlMs * 2) / 3) {
-          session.destroy('could not extend a lock in time');
+        const isLost = lock.state === 'lost';
+        if (isLost || this.#nowMs >= lock.closeMs) {
+          session.destroy(isLost ? 'lost a lock with SESSION' : 'could not extend a lock in time');
           break;
         }
-        if (lock.isInFlight || this.#nowMs - extendedMs < ttlMs / 3) continue;
-        if (turn.isOver) return turn.enqueue(this.#due);
-        this.#extend(session, lock);
-        turn.readClock();
+        if (lock.isInFlight || !this.#isDue(lock)) continue;
+        if (turn.isOver) {
+          turn.enqueue(this.#due);
+        } else {
+          this.#extend(lock);
+          turn.readClock();
+        }
       }
     }
   }
 
-  #extend(session: SessionPort, lock: SessionLock): void {
+  #isDue(lock: SessionLock): boolean {
+    const ttlMs = Math.min(lock.ttlMs, ttlMsOf(lock));
+    return this.#nowMs - lock.extendedMs >= ttlMs * extensionShare;
+  }
+
+  #extend(lock: SessionLock): void {
     const { context, work } = lock;
     const { db, requestId } = work;
     const [, key = '', owner = ''] = work.args;
     const sentMs = this.#nowMs;
-    lock.triedMs ??= sentMs;
+    const ttlMs = ttlMsOf(lock);
+    // If `max-ttl` has become shorter, the extension shortens the lease, even if its reply is lost.
+    lock.closeMs = Math.min(lock.closeMs, sentMs + ttlMs * trustedShare);
     lock.isInFlight = true;
     const extension: CommandWork = {
       ...{ kind: 'command', sender: NOT_REPORTED, protocol: 2, db, requestId },
-      args: ['KEXTEND', key, owner, `${ttlMsOf(lock)}`],
+      args: ['KEXTEND', key, owner, `${ttlMs}`],
     };
     const policy = { idempotent: true, mutates: true };
     this.#options.submit(context, extension, policy, (reply) => {
+      if (!this.#has(lock)) return;
+      if (reply.kind === 'null') return this.#handleRefusal(lock);
       lock.isInFlight = false;
       // After an error, the next tick tries again.
-      if (reply.kind === 'error' || !this.#has(session, lock)) return;
-      if (reply.kind === 'integer') {
-        lock.extendedMs = sentMs;
-        lock.triedMs = undefined;
-      } else if (this.#nowMs - lock.extendedMs >= ttlMsOf(lock)) {
-        // This process was paused, so the lock has expired.
-        session.destroy('could not extend a lock in time');
-      } else {
-        this.#remove(session, lock);
-      }
+      if (reply.kind !== 'integer') return;
+      Object.assign(lock, timesOf(sentMs, ttlMs));
+      sendToken(lock);
     });
+  }
+
+  /**
+   * The lease no longer has the id of the request. The lock is lost, unless the log shows that its
+   * holder has detached it. A snapshot doesn't show that.
+   */
+  #handleRefusal(lock: SessionLock): void {
+    this.#options.catchUp(lock.context, () => {
+      lock.state = 'lost';
+    });
+  }
+
+  /** Follows the committed changes of a lock, which may arrive before the reply to its request. */
+  #follow(lock: SessionLock): void {
+    const { session, context, work } = lock;
+    this.#requested.set(session, (this.#requested.get(session) ?? new Set()).add(lock));
+    const locks = this.#byId.get(context) ?? new Map<ByteString, SessionLock>();
+    this.#byId.set(context, locks.set(work.requestId, lock));
+    context.partition.onEffect ??= (...change) => this.#noteEffect(locks, ...change);
+  }
+
+  #unfollow({ context, work }: SessionLock): void {
+    const locks = this.#byId.get(context);
+    if (locks?.delete(work.requestId) === true && locks.size === 0) {
+      context.partition.onEffect = undefined;
+    }
+  }
+
+  /** Runs while an entry is applied, so it leaves closing connections to the next tick. */
+  #noteEffect(
+    locks: ReadonlyMap<ByteString, SessionLock>,
+    effect: Effect,
+    previous: Lease | undefined,
+    origin: ByteString,
+  ): void {
+    if (effect.kind === 'flush') {
+      for (const lock of locks.values()) {
+        if (lock.state === 'held' && lock.work.db === effect.db) lock.state = 'lost';
+      }
+    }
+    if (!isKeyEffect(effect)) return;
+    const next = leaseAfter(effect);
+    const held = findLocks(locks, next);
+    for (const lock of held.keys()) if (lock.state === 'requested') lock.state = 'held';
+    for (const [lock, { owner, token }] of findLocks(locks, previous)) {
+      if (held.has(lock) || lock.state === 'lost') continue;
+      const kept = next && findHold(next, owner);
+      const isTakenOver = kept?.token === token;
+      // The connection has repeated its request. The old deadline applies until the reply arrives.
+      if (isTakenOver && locks.get(requestIdOf(kept))?.session === lock.session) continue;
+      const isOwn = effect.kind !== 'expire' && origin !== '' && origin === lock.session.origin;
+      lock.state = isTakenOver || isOwn ? 'detached' : 'lost';
+      if (lock.state === 'detached' && this.#has(lock)) this.#remove(lock);
+    }
   }
 
   /** Has the leader release the lock, unless its owner has used it since then. */
@@ -188,10 +303,15 @@ export class SessionLocks {
     this.#options.submit(context, end, READ_ONLY, () => undefined);
   }
 
-  #add(session: SessionPort, lock: SessionLock): void {
+  #add(lock: SessionLock): void {
+    const { session } = lock;
     const locks = this.#bySession.get(session) ?? new Map<string, SessionLock>();
     const replaced = locks.get(nameOf(lock.work));
-    if (replaced !== undefined) this.#remove(session, replaced);
+    if (replaced !== undefined) {
+      this.#remove(replaced);
+      // The client has relied on the earlier lease without a break.
+      if (replaced.state === 'lost') lock.state = 'lost';
+    }
     locks.set(nameOf(lock.work), lock);
     this.#bySession.set(session, locks);
     this.#count += 1;
@@ -199,19 +319,49 @@ export class SessionLocks {
     this.#rate += rateOf(lock.work);
   }
 
-  #has(session: SessionPort, lock: SessionLock): boolean {
-    return this.#bySession.get(session)?.get(nameOf(lock.work)) === lock;
+  #has(lock: SessionLock): boolean {
+    return this.#bySession.get(lock.session)?.get(nameOf(lock.work)) === lock;
   }
 
-  #remove(session: SessionPort, lock: SessionLock): void {
+  /** Stops extending the lock. A client that still waits for its token gets it now. */
+  #remove(lock: SessionLock): void {
+    const { session } = lock;
+    this.#unfollow(lock);
     const locks = this.#bySession.get(session);
     locks?.delete(nameOf(lock.work));
     if (locks?.size === 0) this.#bySession.delete(session);
     this.#count -= 1;
     this.#bytes -= bytesOfWork(lock.work);
     this.#rate -= rateOf(lock.work);
+    sendToken(lock);
   }
 }
+
+function timesOf(sentMs: number, ttlMs: number) {
+  return { extendedMs: sentMs, ttlMs, closeMs: sentMs + ttlMs * trustedShare };
+}
+
+function sendToken(lock: SessionLock): void {
+  const send = lock.sendToken;
+  lock.sendToken = undefined;
+  send?.();
+}
+
+/** Returns those of the locks whose requests have acquired the lease, each with its hold. */
+function findLocks(
+  locks: ReadonlyMap<ByteString, SessionLock>,
+  lease: Lease | undefined,
+): ReadonlyMap<SessionLock, OwnedHold> {
+  if (lease === undefined || (lease.type !== 'holders' && !isCancellable(lease))) return NO_LOCKS;
+  const found = new Map<SessionLock, OwnedHold>();
+  for (const hold of holdersOf(lease)) {
+    const lock = locks.get(requestIdOf(hold));
+    if (lock !== undefined) found.set(lock, hold);
+  }
+  return found;
+}
+
+const NO_LOCKS: ReadonlyMap<SessionLock, OwnedHold> = new Map();
 
 /** Returns the time to live for the next extension: `max-ttl` may have become shorter. */
 function ttlMsOf({ context, work }: Pick<SessionLock, 'context' | 'work'>): number {

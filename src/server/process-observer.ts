@@ -201,6 +201,7 @@ const suspicious = new Set<CloseReason>([
   'output buffer limit exceeded',
   'evicted because all clients together exceed maxmemory-clients',
   'could not extend a lock in time',
+  'lost a lock with SESSION',
 ]);
 
 const hourMs = 3_600_000;
@@ -288,6 +289,7 @@ export type CloseReason =
   | 'closed by the client'
   | 'closed by a command'
   | 'could not extend a lock in time'
+  | 'lost a lock with SESSION'
   | 'connection error'
   | 'idle timeout'
   | 'not authenticated while maxclients was reached'

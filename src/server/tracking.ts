@@ -94,7 +94,8 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     for (const prefix of session.tracking?.prefixes ?? []) this.#removePrefix(prefix, id);
     for (const prefix of mode?.prefixes ?? []) this.#addPrefix(prefix, id);
     session.tracking = mode;
-    session.origin = mode?.noLoop === true ? `${this.#options.processId}:${id}` : '';
+    // The origin stays after NOLOOP has ended, because locks with SESSION also rely on it.
+    if (mode?.noLoop === true) session.origin = `${this.#options.processId}:${id}`;
     if (mode !== undefined) this.#clients.add(id);
     else this.#clients.delete(id);
     if (!this.isActive) this.#forgetReaders();

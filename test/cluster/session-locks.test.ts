@@ -1,3 +1,7 @@
+import { randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Redis } from 'ioredis';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
@@ -53,4 +57,33 @@ test('a node that stops gracefully releases the locks of its clients', async () 
   await group.end(3, 'SIGTERM');
   await untilFree('stopped');
   expect(await lastEventOf('stopped')).toBe('released');
+});
+
+/** Runs the recipe of docs/use/leader.md against a node. Returns once it has been elected. */
+async function elect(id: number): Promise<{ term: number; signal: AbortSignal }> {
+  const page = readFileSync(new URL('../../docs/use/leader.md', import.meta.url), 'utf8');
+  const [, code] = /## With any Redis client.*?```js\n(.*?)```/s.exec(page) ?? [];
+  const AsyncFunction = Object.getPrototypeOf(async () => {}).constructor;
+  return await new Promise((start, reject) => {
+    const address = { host: '127.0.0.1', port: group.place(id).port };
+    const variables = { Redis, randomUUID, sleep, ttlMs, ...address, scheduler: { start } };
+    new AsyncFunction(...Object.keys(variables), code)(...Object.values(variables)).catch(reject);
+  });
+}
+
+test('the election recipe resigns before the next leader starts if its node freezes', async () => {
+  if (!group.running.includes(3)) await group.start(3);
+  await group.leaders();
+  const first = await elect(3);
+  const elected = elect(2).then((next) => ({ ...next, hadResigned: first.signal.aborted }));
+  group.server(3).signal('SIGSTOP');
+  const second = await elected.finally(() => group.server(3).signal('SIGCONT'));
+  expect(second.hadResigned).toBe(true);
+  expect(second.term).toBeGreaterThan(first.term);
+
+  // The heartbeats keep the second leader in office, until an operator removes it.
+  await sleep(ttlMs);
+  expect(second.signal.aborted).toBe(false);
+  expect(await group.ask(1, 'KFORCE', 'scheduler')).toBe(1);
+  await eventually('the leader resigns', 5 * ttlMs, () => second.signal.aborted || undefined);
 });

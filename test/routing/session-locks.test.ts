@@ -145,7 +145,7 @@ describe('KLOCK with SESSION', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
     askAs(cluster, client, lock);
-    ask(cluster, 'DEL a');
+    askAs(cluster, client, 'DEL a');
     cluster.run(ttlMs);
     expect(ask(cluster, 'GET a')).toBeNull();
     askAs(cluster, client, lock);
@@ -166,13 +166,13 @@ describe('KLOCK with SESSION', () => {
     askAs(cluster, released, `KLOCK b me ${ttlMs} SESSION`);
     askAs(cluster, released, 'KUNLOCK b me');
     cluster.isolate(2);
-    cluster.run(ttlMs - tickMs);
+    cluster.run(0.9 * ttlMs - tickMs);
     expect(client.isOpen).toBe(true);
     cluster.run(tickMs);
     expect(client.isOpen).toBe(false);
     // This client held no lock.
     expect(released.isOpen).toBe(true);
-    cluster.run(2 * tickMs);
+    cluster.run(0.1 * ttlMs + 2 * tickMs);
     expect(ask(cluster, 'KLOCK a you 60000')).toBe(3);
     cluster.heal();
     cluster.run(2 * ttlMs);
@@ -248,5 +248,171 @@ describe('KLOCK with SESSION', () => {
     expect(ask(cluster, 'KLOCK a me 999 SESSION')).toMatch(/must be at least 1000 ms/);
     expect(ask(cluster, 'KLOCK a me 0 SESSION')).toMatch(/invalid expire time/);
     expect(ask(cluster, 'GET a')).toBeNull();
+  });
+});
+
+/** Has another client wait for the lock, and checks that it never holds it beside the first. */
+function expectClosedFirst(cluster: SmallCluster, holder: Client): void {
+  const next = cluster.node(1).open().say('KLOCK a next 60000 WAIT 60000');
+  cluster.settle();
+  while (holder.isOpen) {
+    expect(plainReply(next)).toBe('waits');
+    cluster.run(tickMs);
+  }
+  expect(plainReply(next)).toBe('waits');
+  cluster.run(10_000);
+  expect(plainReply(next)).toBeTypeOf('number');
+}
+
+/** Advances the clock while node 2 neither runs nor receives anything, and then cuts it off. */
+function pauseAndIsolate(cluster: SmallCluster, ms: number): void {
+  cluster.node(2).alive = false;
+  cluster.run(ms);
+  cluster.node(2).alive = true;
+  cluster.isolate(2);
+}
+
+describe('the connection of a lock with SESSION', () => {
+  test.each([1_000, 1_010, 1_049, 3_333])('closes before a lease of %i ms expires', (ms) => {
+    for (const heldMs of [0, 350, 2_000]) {
+      const cluster = new SmallCluster().lead(1);
+      const client = cluster.node(2).open();
+      askAs(cluster, client, `KLOCK a me ${ms} SESSION`);
+      cluster.run(heldMs).isolate(2);
+      expectClosedFirst(cluster, client);
+    }
+  });
+
+  test('closes in time if its node was paused before it tried to extend the lock', () => {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(2).open();
+    askAs(cluster, client, 'KLOCK a me 10000 SESSION');
+    pauseAndIsolate(cluster, 8_000);
+    expectClosedFirst(cluster, client);
+  });
+
+  test('closes in time if an unconfirmed extension has shortened the lease', () => {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(2).open();
+    askAs(cluster, client, 'KLOCK a me 60000 SESSION');
+    cluster.run(1_000);
+    cluster.ttlMsMax = 1_000;
+    cluster.tick();
+    while (cluster.deliver(2, 1));
+    cluster.isolate(2);
+    cluster.run(1_000 - tickMs);
+    expect(ask(cluster, 'GET a')).toBe('me');
+    expect(client.isOpen).toBe(false);
+  });
+
+  test('gets no token after a wait until an extension has confirmed the lease', () => {
+    const cluster = new SmallCluster().lead(1);
+    ask(cluster, 'KLOCK a other 60000');
+    const client = cluster.node(2).open();
+    const outcome = client.say(`${lock} WAIT 60000`);
+    cluster.run(ttlMs);
+    // The grant takes most of the time to live to reach node 2.
+    const slow = cluster.link(1, 2);
+    cluster.node(1).open().say('KUNLOCK a other');
+    cluster.node(1).endTurn();
+    while (cluster.deliver(1, 3) || cluster.deliver(3, 1));
+    const delayed = slow.packets.splice(0);
+    slow.up = false;
+    cluster.run(ttlMs - 4 * tickMs);
+    slow.packets.push(...delayed);
+    while (cluster.deliver(1, 2));
+    cluster.isolate(2);
+    cluster.run(6 * tickMs);
+    expect(ask(cluster, 'KLOCK a next 60000')).toBe(3);
+    expect(plainReply(outcome)).toBe('waits');
+    cluster.run(ttlMs);
+    expect(client.isOpen).toBe(false);
+  });
+
+  describe.each([1, 2])('at node %i', (id) => {
+    describe.each(['', ' SHARED', ' LIMIT 2'])('with%s', (mode) => {
+      const hold = (): readonly [SmallCluster, Client] => {
+        const cluster = new SmallCluster().lead(1);
+        const client = cluster.node(id).open();
+        askAs(cluster, client, lock + mode);
+        return [cluster, client];
+      };
+
+      test.each([
+        ...['KFORCE a', 'KFORCE a OWNER me', 'FLUSHDB', 'FLUSHALL'],
+        ...['DEL a', 'SET a you'],
+        ...(mode === '' ? ['RENAME a b', 'PEXPIRE a 0'] : []),
+      ])('closes promptly after %s by another client', (line) => {
+        const [cluster, client] = hold();
+        const bystander = cluster.node(id).open();
+        bystander.session.db = line === 'FLUSHDB' ? 1 : 0;
+        askAs(cluster, bystander, `KLOCK c other ${ttlMs} SESSION`);
+        expect([1, 'OK']).toContain(ask(cluster, line));
+        // A follower learns of the commit with the next heartbeat.
+        cluster.run(id === 1 ? tickMs : 3 * tickMs);
+        expect([client.isOpen, bystander.isOpen]).toEqual([false, line !== 'FLUSHALL']);
+      });
+
+      test.each([
+        ...['KUNLOCK a me', 'KMUNLOCK 1 a me', 'KEXTEND a me 9000'].flatMap((line) => [
+          [line, 'the same'],
+          [line, 'another'],
+        ]),
+        ['DEL a', 'the same'],
+      ])('stays open after %s on %s connection', (line = '', connection) => {
+        const [cluster, client] = hold();
+        askAs(cluster, connection === 'another' ? cluster.node(3).open() : client, line);
+        cluster.run(4 * ttlMs);
+        expect(client.isOpen).toBe(true);
+        expect(cluster.node(id).router.holdsLocks(client.session)).toBe(false);
+        expect(cluster.node(id).partition(1).onEffect).toBeUndefined();
+      });
+    });
+
+    test.each(['KUNLOCK a me', 'DEL a', 'KEXTEND a me 9000', lock])(
+      'stays open if %s follows the request in a pipeline',
+      (line) => {
+        const cluster = new SmallCluster().lead(1);
+        const client = cluster.node(id).open();
+        client.say(lock);
+        askAs(cluster, client, line);
+        cluster.run(4 * ttlMs);
+        expect(client.isOpen).toBe(true);
+        expect(ask(cluster, 'GET a')).toBe(line === lock ? 'me' : null);
+      },
+    );
+
+    test('stays open if a script or a transaction of its own releases the lock', () => {
+      const cluster = new SmallCluster().lead(1);
+      const client = cluster.node(id).open();
+      askAs(cluster, client, lock);
+      client.run('EVAL', "return redis.call('DEL', KEYS[1])", '1', 'a');
+      expect(askAs(cluster, client, lock)).toBe(2);
+      client.transaction('DEL a');
+      cluster.run(2 * ttlMs);
+      expect([client.isOpen, ask(cluster, 'GET a')]).toEqual([true, null]);
+    });
+
+    test('stays open if the flush that ends another lease grants it the lock', () => {
+      const cluster = new SmallCluster().lead(1);
+      ask(cluster, 'KLOCK a other 60000');
+      const client = cluster.node(id).open();
+      const outcome = client.say(`${lock} WAIT 60000`);
+      cluster.run(ttlMs);
+      ask(cluster, 'FLUSHDB');
+      cluster.run(2 * ttlMs);
+      expect([plainReply(outcome), client.isOpen]).toEqual([2, true]);
+    });
+  });
+
+  test('closes after a refused extension if its replica has not shown the change', () => {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(2).open();
+    askAs(cluster, client, lock);
+    // As if the replica had installed a snapshot.
+    cluster.node(2).partition(1).onEffect = undefined;
+    ask(cluster, 'KFORCE a');
+    cluster.run(ttlMs / 3 + 2 * tickMs);
+    expect(client.isOpen).toBe(false);
   });
 });
