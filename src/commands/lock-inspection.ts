@@ -1,15 +1,9 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
+import { holderOf, isRateLimit } from '../keyspace/grant.ts';
 import { findHold, holdersOf, isLock, modeOf } from '../keyspace/holders.ts';
-import {
-  type Holder,
-  holderOf,
-  isRateLimit,
-  type Lease,
-  NEVER,
-  splitAddress,
-} from '../keyspace/lease.ts';
+import { type Holder, type Lease, NEVER, splitAddress } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import {
   array,

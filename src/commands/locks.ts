@@ -1,6 +1,7 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
+import { isCancellable, isForSession, isSessionId } from '../keyspace/grant.ts';
 import {
   decodeHolders,
   findHold,
@@ -9,7 +10,7 @@ import {
   type LockMode,
   modeOf,
 } from '../keyspace/holders.ts';
-import { isCancellable, isSessionId, type Lease, NEVER, type Token } from '../keyspace/lease.ts';
+import { type Lease, NEVER, type Token } from '../keyspace/lease.ts';
 import {
   array,
   type ErrorReply,
@@ -341,7 +342,7 @@ function release({ keyspace }: KeyContext, lease: Lease, owner: ByteString): boo
   const hold = findHold(lease, owner);
   if (hold === undefined) return false;
   // Take the lease over first. Otherwise its connection would be closed, as it is after DEL.
-  if (isSessionId(hold.grant)) keyspace.extend(lease, owner, hold.expiresAtMs);
+  if (isForSession(hold)) keyspace.extend(lease, owner, hold.expiresAtMs);
   keyspace.release(lease, owner);
   return true;
 }

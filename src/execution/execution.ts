@@ -19,8 +19,8 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { type Account, deletedAccount, UNLIMITED } from '../commands/users.ts';
+import { isGrantOf } from '../keyspace/grant.ts';
 import { holdersOf } from '../keyspace/holders.ts';
-import { isGrantOf } from '../keyspace/lease.ts';
 import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
 import {
   array,

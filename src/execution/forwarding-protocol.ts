@@ -15,7 +15,7 @@ export interface PeerPort {
   /**
    * A value unique to each start of each node. Request ids start with it: if an id were reused, a
    * lease from before a restart could be mistaken for the grant of a later request. Contains no
-   * spaces; see `grantText`.
+   * spaces; see `grant.ts`.
    */
   readonly startId: ByteString;
   /** The node that leads the partition in the local replica's current term, if known. */

@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { checkVersion, effectVersions, leaseVersions } from '../base/versions.ts';
+import { packedGrantOf } from './grant.ts';
 import {
   type Lease,
   leaseOf,
@@ -335,7 +336,7 @@ function readLeaseBody(reader: ByteReader, db: number, key: string, type: ValueT
   const expiresAtMs = reader.varint(timeMsMax);
   const guardMs = reader.varint(timeMsMax);
   const serverExpiresAtMs = expiresAtMs === NEVER ? NEVER : expiresAtMs + guardMs;
-  const grant = reader.string();
+  const grant = packedGrantOf(reader.string());
   return leaseOf({
     db,
     key,

@@ -3,6 +3,7 @@ import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { packStrings, unpackStrings } from './collection.ts';
+import { packedGrantOf } from './grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from './lease.ts';
 
 /*
@@ -138,7 +139,7 @@ export function decodeHolders(lease: Lease): Holders {
       token: tokenOf(Number(strings[at + 1])),
       expiresAtMs: Number(strings[at + 2]),
       serverExpiresAtMs: Number(strings[at + 3]),
-      grant: strings[at + 4] ?? '',
+      grant: packedGrantOf(strings[at + 4] ?? ''),
     });
   }
   const mode = strings[0] === 'shared' ? 'shared' : 'limit';

@@ -12,6 +12,14 @@ import {
   type PublishEffect,
 } from './effect.ts';
 import {
+  encodeClientGrant,
+  encodeGrant,
+  grantAfterUse,
+  isGrantOf,
+  type PackedGrant,
+  RATE_LIMIT,
+} from './grant.ts';
+import {
   decodeHolders,
   findHold,
   type Hold,
@@ -23,15 +31,11 @@ import {
 import {
   addressWithUser,
   type CollectionType,
-  grantAfterUse,
-  grantText,
   type Holder,
   isCollection,
-  isGrantOf,
   type Lease,
   leaseOf,
   NEVER,
-  RATE_LIMIT,
   type Token,
   tokenOf,
 } from './lease.ts';
@@ -689,28 +693,20 @@ export class Keyspace {
     { db, key, type, value, expiresAtMs, serverExpiresAtMs }: Omit<Lease, 'token' | 'grant'>,
     replaced: Lease | undefined,
     // The holds of a lock with several holders have their own.
-    grant = type === 'holders' ? '' : this.#newGrant(),
+    grant: PackedGrant = type === 'holders' ? '' : this.#newGrant(),
   ): Lease {
     const token = tokenOf(this.#lastToken + 1);
-    const lease = leaseOf({
-      db,
-      key,
-      type,
-      value,
-      token,
-      expiresAtMs,
-      serverExpiresAtMs,
-      grant,
-    });
+    const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
     this.#lastToken = token;
     this.#add({ kind: 'put', lease, minted: true }, replaced !== undefined);
     return lease;
   }
 
   /** Returns the `grant` of a lease that the current request acquires. */
-  #newGrant(): ByteString {
+  #newGrant(): PackedGrant {
     const { requestId, client } = this;
-    return client === undefined ? requestId : grantText(requestId, this.#nowMs, client);
+    if (client === undefined) return encodeGrant({ kind: 'anonymous', requestId });
+    return encodeClientGrant(requestId, this.#nowMs, client);
   }
 
   /** Removes the holders whose time is over. Returns undefined if none is left. */

@@ -1,6 +1,7 @@
 import { ByteSlots, IntegerList, offsetOf } from '../base/byte-slots.ts';
 import { type ByteString, writeByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
+import { packedGrantOf } from './grant.ts';
 import { type Lease, NEVER, tokenOf, valueTypes } from './lease.ts';
 
 /**
@@ -183,7 +184,10 @@ export class LeaseRows {
       token: tokenOf(chunk.tokens[at] ?? 0),
       expiresAtMs: chunk.expiries[at] ?? NEVER,
       serverExpiresAtMs: chunk.ends[at] ?? NEVER,
-      grant: grantBytes === 0 ? '' : bytes.toString('latin1', grantStart, grantStart + grantBytes),
+      grant:
+        grantBytes === 0
+          ? ''
+          : packedGrantOf(bytes.toString('latin1', grantStart, grantStart + grantBytes)),
     };
   }
 

@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
+import type { PackedGrant } from './grant.ts';
 
 declare const brand: unique symbol;
 
@@ -44,8 +44,8 @@ export interface Lease {
    * drift (`lease-guard`).
    */
   readonly serverExpiresAtMs: number;
-  /** Describes the request that acquired the lease; see `grantText`. */
-  readonly grant: ByteString;
+  /** The request and the client that acquired the lease. */
+  readonly grant: PackedGrant;
 }
 
 /**
@@ -65,37 +65,6 @@ export function leaseOf(fields: Lease): Lease {
   };
 }
 
-/** A lease, or one of several holds of a lock. */
-type Grant = Pick<Lease, 'grant'>;
-
-/** The ids of requests that their clients can still cancel start with one of these characters. */
-const cancellableMark = 'w';
-const sessionMark = 's';
-
-/**
- * Returns the id of a request that waits for a lock. If its client disconnects before it gets the
- * reply, the lease with this id is released.
- */
-export function cancellableIdOf(requestId: ByteString): ByteString {
-  return cancellableMark + requestId;
-}
-
-/**
- * Returns the id of a request for a lock that is released when the connection closes. The lease
- * keeps the id for as long as only the client's node extends it.
- */
-export function sessionIdOf(requestId: ByteString): ByteString {
-  return sessionMark + requestId;
-}
-
-export function isSessionId(requestId: ByteString): boolean {
-  return requestId.startsWith(sessionMark);
-}
-
-export function isCancellable({ grant }: Grant): boolean {
-  return grant.startsWith(cancellableMark) || isSessionId(grant);
-}
-
 /** The client that acquired a lease. */
 export interface Holder {
   readonly peerAddress: string;
@@ -106,18 +75,6 @@ export interface Holder {
 
 /** The name of the user of clients that send no user name. */
 export const defaultUserName = 'default';
-
-/**
- * Returns the `grant` of a lease: the id of the request that acquired it, and the log time, address
- * (with the user, see `addressWithUser`) and name of its client. They share one string, because
- * they are stored with every lease but rarely read.
- *
- * @param requestId '' if the request can't be retried
- */
-export function grantText(requestId: ByteString, atMs: number, holder: Holder): ByteString {
-  const name = holder.name.slice(0, limits.forwardedNameBytesMax);
-  return `${requestId} ${atMs} ${addressWithUser(holder)} ${name}`;
-}
 
 /**
  * Returns the address of a client. The name of the user precedes it, as in `alice@10.0.0.7:5000`,
@@ -136,61 +93,6 @@ export function splitAddress(text: ByteString): Omit<Holder, 'name'> {
 }
 
 const DEFAULT_USER = { name: defaultUserName };
-
-/** Returns whether this request acquired the lease. */
-export function isGrantOf({ grant }: Grant, requestId: ByteString): boolean {
-  if (requestId === '' || !grant.startsWith(requestId)) return false;
-  return grant.length === requestId.length || grant[requestId.length] === ' ';
-}
-
-/** Returns the id of the request that acquired the lease; '' if it has none. */
-export function requestIdOf({ grant }: Grant): ByteString {
-  const end = grant.indexOf(' ');
-  return end < 0 ? grant : grant.slice(0, end);
-}
-
-/**
- * Returns the `grant` of a lease that its owner has just used with another request. The request
- * that acquired it can then no longer be cancelled. If the lock is now released when the connection
- * of the new request closes, the grant gets the id of the new request.
- */
-export function grantAfterUse(used: Grant, requestId: ByteString): ByteString {
-  const isForSession = isSessionId(requestId);
-  if ((!isCancellable(used) && !isForSession) || isGrantOf(used, requestId)) return used.grant;
-  return (isForSession ? requestId : '') + used.grant.slice(requestIdOf(used).length);
-}
-
-/**
- * The `grant` of a rate limit (CL.THROTTLE). That is a key, but not a lock. No request has this id.
- */
-export const RATE_LIMIT: ByteString = 'rate-limit';
-
-export function isRateLimit({ grant }: Grant): boolean {
-  return grant === RATE_LIMIT;
-}
-
-/**
- * Returns the log time at which the lease was acquired; 0 if unknown. Creates no strings, because
- * this is called at the end of every lease.
- */
-export function grantedAtMs({ grant }: Grant): number {
-  const space = grant.indexOf(' ');
-  if (space < 0) return 0;
-  let ms = 0;
-  for (let at = space + 1; at < grant.length; at += 1) {
-    const digit = grant.charCodeAt(at) - 48;
-    if (digit < 0) break;
-    ms = 10 * ms + digit;
-  }
-  return ms;
-}
-
-/** Returns the client that acquired the lease, and the log time; undefined if unknown. */
-export function holderOf({ grant }: Grant): (Holder & { readonly sinceMs: number }) | undefined {
-  const [, sinceMs, address, ...name] = grant.split(' ');
-  if (sinceMs === undefined || address === undefined) return undefined;
-  return { sinceMs: Number(sinceMs), ...splitAddress(address), name: name.join(' ') };
-}
 
 /**
  * Returns whether the value is a collection or a list of holders. Check this before you use `value`

@@ -3,8 +3,9 @@ import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Effect, type KeyEffect, keyOf, leaseAfter } from './effect.ts';
+import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
 import { type Hold as HoldOfLease, holdersOf } from './holders.ts';
-import { grantedAtMs, holderOf, isRateLimit, type Lease, NEVER, tokenOf } from './lease.ts';
+import { type Lease, NEVER, tokenOf } from './lease.ts';
 
 /** Who holds, or held, a lock. */
 interface Hold extends Pick<Lease, 'db' | 'token' | 'grant'> {
@@ -308,7 +309,7 @@ class EventPage {
         db,
         owner: ownerBytes === unknownOwner ? undefined : owner,
         token: tokenOf(numbers.getFloat64(start + 8)),
-        grant: this.#bytes.toString('latin1', grantStart, end),
+        grant: packedGrantOf(this.#bytes.toString('latin1', grantStart, end)),
         kind: eventKinds[numbers.getUint8(start + 23)] ?? 'granted',
         atMs: numbers.getFloat64(start),
         count: 1,

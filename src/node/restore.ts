@@ -3,21 +3,14 @@ import fs from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
 import path from 'node:path';
 import { ByteReader } from '../base/byte-codec.ts';
-import { assert, FencepostError, messageOf } from '../base/errors.ts';
+import { assert, assertNever, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
+import { decodeGrant, encodeGrant, type Grant } from '../keyspace/grant.ts';
 import { decodeHolders, type Hold, withHolders } from '../keyspace/holders.ts';
-import {
-  grantText,
-  holderOf,
-  type Lease,
-  leaseOf,
-  NEVER,
-  type Token,
-  tokenOf,
-} from '../keyspace/lease.ts';
+import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
 import { hashSeedMax } from '../keyspace/lease-rows.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';
@@ -322,12 +315,24 @@ class NewPartition {
 
 function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
   const shifted = (ms: number): number => (ms === NEVER ? NEVER : ms + shiftMs);
-  const holder = holderOf(hold);
   return {
     token,
     expiresAtMs: shifted(hold.expiresAtMs),
     serverExpiresAtMs: shifted(hold.serverExpiresAtMs),
-    // The request that acquired the lease can no longer be retried or cancelled.
-    grant: holder === undefined ? '' : grantText('', holder.sinceMs + shiftMs, holder),
+    grant: encodeGrant(renewedGrant(decodeGrant(hold.grant), shiftMs)),
   };
+}
+
+/** The request that acquired the lease can no longer be retried or cancelled. */
+function renewedGrant(grant: Grant, shiftMs: number): Grant {
+  switch (grant.kind) {
+    case 'client':
+      return { ...grant, requestId: '', sinceMs: grant.sinceMs + shiftMs };
+    case 'anonymous':
+      return { ...grant, requestId: '' };
+    case 'rate-limit':
+      return grant;
+    default:
+      return assertNever(grant);
+  }
 }

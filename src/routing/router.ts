@@ -33,7 +33,7 @@ import {
 import { RequestReceiver } from '../execution/request-receiver.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
 import type { WaitingRequest } from '../execution/wait-queue.ts';
-import { cancellableIdOf, sessionIdOf } from '../keyspace/lease.ts';
+import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
 import { Outcome, uncertain } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';

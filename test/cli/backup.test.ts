@@ -47,6 +47,12 @@ function writeNumbers(connection: Connection): () => Promise<number> {
   };
 }
 
+/** Returns the pages of KLOCKS. */
+async function listLocks(client: Connection, cursor = '0'): Promise<readonly unknown[]> {
+  const [next, page] = [await client.send('KLOCKS', cursor)].flat();
+  return next === '0' ? [page] : [page, ...(await listLocks(client, String(next)))];
+}
+
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'fencepost-backup-'));
   file = join(folder, 'backup');
@@ -75,6 +81,7 @@ describe('a backup of a running server', () => {
       ['permits', 'KLOCK', 'permits', 'one', '60000', 'LIMIT', '2'],
       ['permits', 'KLOCK', 'permits', 'two', '60000', 'LIMIT', '2'],
       ['hash', 'HSET', 'hash', 'field', 'value'],
+      ['rate limit', 'CL.THROTTLE', 'api', '5', '1', '3600'],
       ['fence', 'KFENCE', 'resource', '77'],
       ['value', 'KWRITE', 'state', 'two\r\nlines'],
     ]) {
@@ -106,6 +113,9 @@ describe('a backup of a running server', () => {
     expect(await client.send('KLOCK', 'held', 'other', '1000')).toBeNull();
     expect(await client.send('PTTL', 'held')).toBeLessThanOrEqual(60_000);
     expect(await client.send('GET', 'forever')).toBe('me');
+    expect(await client.send('EXISTS', 'api')).toBe(1);
+    const locks = JSON.stringify(await listLocks(client));
+    expect([locks.includes('"held"'), locks.includes('"api"')]).toEqual([true, false]);
     expect(await client.send('PTTL', 'forever')).toBe(-1);
     expect(await client.send('KLOCK', 'readers', 'writer', '1000')).toBeNull();
     expect(await client.send('KLOCK', 'permits', 'three', '1000', 'LIMIT', '2')).toBeNull();

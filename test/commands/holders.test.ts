@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { cancellableIdOf } from '../../src/keyspace/grant.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
-import { cancellableIdOf } from '../../src/keyspace/lease.ts';
 import { shownReply } from '../routing/small-cluster.ts';
 import { OnePartition } from './one-partition.ts';
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { cancellableIdOf } from '../../src/keyspace/lease.ts';
+import { cancellableIdOf } from '../../src/keyspace/grant.ts';
 import { encodeReply, type Reply } from '../../src/resp/reply.ts';
 import { OnePartition } from './one-partition.ts';
 

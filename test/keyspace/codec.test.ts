@@ -14,6 +14,7 @@ import {
   type Effect,
   encodeEffects,
 } from '../../src/keyspace/effect.ts';
+import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
 import { seedOf } from '../seed.ts';
@@ -32,7 +33,7 @@ const lease = fc
     type: fc.constantFrom(...valueTypes),
     value: byteString,
     token,
-    grant: byteString,
+    grant: byteString.map(packedGrantOf),
     // Times above 2^53 are rounded, and every replica must round them in the same way.
     expiresAtMs: fc.oneof(
       fc.integer({ min: 1, max: 2 ** 45 }),
@@ -97,7 +98,7 @@ test('every kind of effect is still encoded in the same way in format version 1'
     token: tokenOf(300),
     expiresAtMs: 100_000,
     serverExpiresAtMs: 100_100,
-    grant: 'r1',
+    grant: packedGrantOf('r1'),
   });
   const effects: Effect[] = [
     { kind: 'put', lease, minted: true },

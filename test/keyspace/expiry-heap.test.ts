@@ -6,7 +6,7 @@ import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
 import { seedOf } from '../seed.ts';
 
 const leaseUntil = (serverExpiresAtMs: number): Lease => {
-  const text = { key: 'k', value: 'me', grant: '' };
+  const text = { key: 'k', value: 'me', grant: '' } as const;
   return leaseOf({
     db: 0,
     type: 'string',

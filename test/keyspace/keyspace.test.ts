@@ -383,7 +383,7 @@ test('a flush takes less than 2 ms, however many leases it deletes', () => {
   const times = Array.from({ length: 5 }, () => {
     const base = new Base(databaseCount);
     for (let token = 1; token <= 50_000; token += 1) {
-      const text = { key: `lock:${token}`, value: 'me', grant: '' };
+      const text = { key: `lock:${token}`, value: 'me', grant: '' } as const;
       const end = { expiresAtMs: token, serverExpiresAtMs: token };
       const lease = leaseOf({ db: 0, type: 'string', ...text, ...end, token: tokenOf(token) });
       base.apply({ kind: 'put', lease, minted: true }, 0);

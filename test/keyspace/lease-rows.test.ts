@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
 import { seedOf } from '../seed.ts';
@@ -18,7 +19,7 @@ const fields = fc.record({
   token: fc.maxSafeNat().map(tokenOf),
   expiresAtMs: number,
   serverExpiresAtMs: number,
-  grant: text(40),
+  grant: text(40).map(packedGrantOf),
 });
 
 test('a row stores every field of its lease', () => {

@@ -130,7 +130,12 @@ test('events that cannot be written are counted', async () => {
 test('events that arrive faster than they are written are counted', async () => {
   const file = join(folder, 'audit.json');
   const audit = new AuditLog({ file, log, statistics });
-  const hold = { db: 0, owner: 'x'.repeat(limits.lockBytesMax), token: tokenOf(1), grant: '' };
+  const hold = {
+    db: 0,
+    owner: 'x'.repeat(limits.lockBytesMax),
+    token: tokenOf(1),
+    grant: '',
+  } as const;
   const event = { ...hold, kind: 'granted', atMs: 1, force: undefined } as const;
   const eventCount = Math.ceil(limits.auditQueueBytesMax / hold.owner.length);
   for (let count = 0; count < eventCount; count += 1) audit.add('report', event);

@@ -2,7 +2,8 @@ import { describe, expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/execution/forwarding-protocol.ts';
 import { packStrings } from '../../src/keyspace/collection.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
-import { grantText, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
+import { encodeClientGrant } from '../../src/keyspace/grant.ts';
+import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {
   type Configuration,
@@ -184,7 +185,7 @@ function bookOf(): LeaseBook {
   const book = new LeaseBook(scheduler, 1);
   const commit = (atMs: number, key: string, value: string, token: number): void => {
     while (scheduler.step(atMs * 1_000));
-    const fields = { db: 0, key, value, token: tokenOf(token), grant: '' };
+    const fields = { db: 0, key, value, token: tokenOf(token), grant: '' } as const;
     const lease = leaseOf({
       type: 'string',
       ...fields,
@@ -253,7 +254,7 @@ describe('CollectionChecker', () => {
       while (scheduler.step(timeMs * 1_000));
       const value = packStrings(strings, timeLimitOf());
       const times = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
-      const fields = { db: 0, key, value, token: tokenOf(1), grant: '', ...times };
+      const fields = { db: 0, key, value, token: tokenOf(1), grant: '', ...times } as const;
       const lease = leaseOf({ type: 'list', ...fields });
       const effects = [{ kind: 'put', lease, minted: at === 0 } as const];
       const entry = { ...entryOf(at + 1, final), timeMs };
@@ -329,7 +330,7 @@ describe('QueueChecker', () => {
       type: 'string',
       value: owner,
       token,
-      grant: grantText(requestId, 2, NOT_REPORTED),
+      grant: encodeClientGrant(requestId, 2, NOT_REPORTED),
     } as const;
     const lease = leaseOf({ ...fields, ...times });
     const payload = encodeEffects([{ kind: 'put', lease, minted: true }]);

@@ -45,7 +45,7 @@ class History {
 
 function put(owner: string, token: number, atMs: number): Effect {
   const expiresAtMs = atMs + ttlMs;
-  const fields = { db: 0, key: 'a', value: owner, token: tokenOf(token), grant: '' };
+  const fields = { db: 0, key: 'a', value: owner, token: tokenOf(token), grant: '' } as const;
   return {
     kind: 'put',
     minted: true,

@@ -1,8 +1,9 @@
 import type { Ticket } from '../../src/execution/forwarding-protocol.ts';
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
 import { decodeEffects } from '../../src/keyspace/effect.ts';
+import { holderOf, requestIdOf } from '../../src/keyspace/grant.ts';
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';
-import { holderOf, type Lease, requestIdOf } from '../../src/keyspace/lease.ts';
+import type { Lease } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { check } from './violation.ts';

@@ -1,0 +1,157 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { assertNever } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { addressWithUser, type Holder, splitAddress } from './lease.ts';
+
+/*
+ * How a lease came about. Every lease stores this, but few commands read it, so it stays packed in
+ * one string, in memory as in log entries and checkpoints. Only this file knows the format:
+ *
+ *   client      <request id> <log time> <[user@]address> <client name>
+ *   anonymous   <request id>
+ *   rate-limit  rate-limit
+ *
+ * The request id may be empty, and only the client name may contain spaces. The functions after the
+ * codec run for ordinary commands, so they work on the string without decoding it.
+ */
+
+export type Grant =
+  | {
+      readonly kind: 'client';
+      /** '' if the request can be neither retried nor cancelled. */
+      readonly requestId: ByteString;
+      /** The log time of the grant. */
+      readonly sinceMs: number;
+      readonly holder: Holder;
+    }
+  /** Granted by the server itself, or by a version that didn't record clients. */
+  | { readonly kind: 'anonymous'; readonly requestId: ByteString }
+  /** The state of CL.THROTTLE. That is a key, but not a lock. */
+  | { readonly kind: 'rate-limit' };
+
+declare const brand: unique symbol;
+
+/** An encoded `Grant`. '' is an anonymous one without a request id. */
+export type PackedGrant = '' | (ByteString & { readonly [brand]: 'PackedGrant' });
+
+/** The only cast from a plain string. Callers guarantee that it was stored as a `PackedGrant`. */
+export const packedGrantOf = (stored: ByteString): PackedGrant => stored as PackedGrant;
+
+/** No request has this id. */
+export const RATE_LIMIT = packedGrantOf('rate-limit');
+
+export function encodeGrant(grant: Grant): PackedGrant {
+  switch (grant.kind) {
+    case 'client':
+      return encodeClientGrant(grant.requestId, grant.sinceMs, grant.holder);
+    case 'anonymous':
+      return packedGrantOf(grant.requestId);
+    case 'rate-limit':
+      return RATE_LIMIT;
+    default:
+      return assertNever(grant);
+  }
+}
+
+/** Like `encodeGrant`, but needs no object, because it runs for every acquisition. */
+export function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
+  const name = holder.name.slice(0, limits.forwardedNameBytesMax);
+  return packedGrantOf(`${id} ${sinceMs} ${addressWithUser(holder)} ${name}`);
+}
+
+export function decodeGrant(packed: PackedGrant): Grant {
+  if (packed === RATE_LIMIT) return { kind: 'rate-limit' };
+  const [requestId = '', sinceMs, address, ...name] = packed.split(' ');
+  if (sinceMs === undefined || address === undefined) return { kind: 'anonymous', requestId };
+  const holder = { ...splitAddress(address), name: name.join(' ') };
+  return { kind: 'client', requestId, sinceMs: Number(sinceMs), holder };
+}
+
+/** A lease, or one of several holds of a lock. */
+interface Granted {
+  readonly grant: PackedGrant;
+}
+
+/** Returns the client that acquired the lease, and the log time; undefined if unknown. */
+export function holderOf({ grant }: Granted): (Holder & { readonly sinceMs: number }) | undefined {
+  const decoded = decodeGrant(grant);
+  return decoded.kind === 'client' ? { sinceMs: decoded.sinceMs, ...decoded.holder } : undefined;
+}
+
+export function isRateLimit({ grant }: Granted): boolean {
+  return grant === RATE_LIMIT;
+}
+
+/**
+ * Returns the log time at which the lease was acquired; 0 if unknown. Creates no strings, because
+ * this is called at the end of every lease.
+ */
+export function grantedAtMs({ grant }: Granted): number {
+  const space = grant.indexOf(' ');
+  if (space < 0) return 0;
+  let ms = 0;
+  for (let at = space + 1; at < grant.length; at += 1) {
+    const digit = grant.charCodeAt(at) - 48;
+    if (digit < 0) break;
+    ms = 10 * ms + digit;
+  }
+  return ms;
+}
+
+/** Returns the id of the request that acquired the lease; '' if it has none. */
+export function requestIdOf({ grant }: Granted): ByteString {
+  const end = grant.indexOf(' ');
+  if (end >= 0) return grant.slice(0, end);
+  return grant === RATE_LIMIT ? '' : grant;
+}
+
+/** Returns whether this request acquired the lease. */
+export function isGrantOf({ grant }: Granted, requestId: ByteString): boolean {
+  if (requestId === '' || !grant.startsWith(requestId)) return false;
+  return grant.length === requestId.length || grant[requestId.length] === ' ';
+}
+
+/** The ids of requests that their clients can still cancel start with one of these characters. */
+const cancellableMark = 'w';
+const sessionMark = 's';
+
+/**
+ * Returns the id of a request that waits for a lock. If its client disconnects before it gets the
+ * reply, the lease with this id is released.
+ */
+export function cancellableIdOf(requestId: ByteString): ByteString {
+  return cancellableMark + requestId;
+}
+
+/**
+ * Returns the id of a request for a lock that is released when the connection closes. The lease
+ * keeps the id for as long as only the client's node extends it.
+ */
+export function sessionIdOf(requestId: ByteString): ByteString {
+  return sessionMark + requestId;
+}
+
+export function isSessionId(requestId: ByteString): boolean {
+  return requestId.startsWith(sessionMark);
+}
+
+/** Returns whether the lease is released when the connection of its request closes. */
+export function isForSession({ grant }: Granted): boolean {
+  return grant.startsWith(sessionMark);
+}
+
+export function isCancellable(granted: Granted): boolean {
+  return granted.grant.startsWith(cancellableMark) || isForSession(granted);
+}
+
+/**
+ * Returns the grant of a lease that its owner has just used with another request. The request that
+ * acquired it can then no longer be cancelled. If the lock is now released when the connection of
+ * the new request closes, the grant gets the id of the new request.
+ */
+export function grantAfterUse(used: Granted, requestId: ByteString): PackedGrant {
+  const isSession = isSessionId(requestId);
+  if ((!isCancellable(used) && !isSession) || isGrantOf(used, requestId)) return used.grant;
+  const end = used.grant.indexOf(' ');
+  return packedGrantOf((isSession ? requestId : '') + (end < 0 ? '' : used.grant.slice(end)));
+}
