@@ -340,6 +340,12 @@ export const limits = {
   forwardedNameBytesMax: 64,
   /** Maximum number of requests in flight from one node to one partition. */
   forwardsInFlightMax: 1_024,
+  /** Maximum size of a reply in a receipt. The receipt for a larger one has no reply. */
+  receiptBytesMax: 4 * 1024,
+  /** Maximum number of replies without a receipt that a leader keeps per node and partition. */
+  unloggedReplyCountMax: 2_048,
+  /** Time after which a node repeats a fence that got no answer. */
+  fenceMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */
   holderCountMax: 1_000,
   /** Maximum size of the holders that are kept decoded, over all locks with several holders. */

@@ -11,7 +11,10 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 10, current: 10 };
+export const protocolVersions: VersionRange = { oldest: 10, current: 11 };
+
+/** The first protocol version in which log entries contain receipts. */
+export const receiptsVersion = 11;
 
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };

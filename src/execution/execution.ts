@@ -6,7 +6,6 @@ import {
   isRefused,
   type KeyContext,
   mayAddData,
-  NO_BUFFERS,
   NOTHING_WRITTEN,
   OUT_OF_MEMORY,
   type QueuedCommand,
@@ -18,23 +17,21 @@ import {
   stepsOf,
   timeLimitReply,
 } from '../commands/context.ts';
-import { type Account, deletedAccount, UNLIMITED } from '../commands/users.ts';
 import { isGrantOf } from '../keyspace/grant.ts';
 import { holdersOf } from '../keyspace/holders.ts';
 import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
+import type { ReceiptOrder } from '../partition/receipts.ts';
 import {
   array,
   type ErrorReply,
   error,
   integer,
-  NONE,
   NULL_ARRAY,
   OK,
   type Reply,
   replyBytes,
 } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
-import { commandsOf, type ForwardedCommand, NEW_TICKET, type Work } from './forwarding-protocol.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,
@@ -42,8 +39,10 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
+import { RemoteSession } from './remote-session.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
 import { type Watcher, WatchRegistry } from './watch-registry.ts';
+import { commandsOf, type ForwardedCommand, NEW_TICKET, type Work } from './work.ts';
 
 export interface ExecutionOptions {
   readonly nodeId: number;
@@ -53,6 +52,15 @@ export interface ExecutionOptions {
   readonly turn: Turn;
   /** Starts the node's turn if none is open, and updates the time in every partition. */
   readonly beginTurn: () => void;
+}
+
+/** Work for a client that is connected to this node or another one. */
+export interface Order {
+  /** The client's node. */
+  readonly nodeId: number;
+  readonly work: Work;
+  /** Set if the reply must be recoverable from the log. */
+  readonly receipt?: ReceiptOrder | undefined;
 }
 
 const TOO_LARGE = error(
@@ -124,17 +132,16 @@ export class Execution {
     });
   }
 
-  /**
-   * Runs a request whose session is on another node, or may have sent other commands in the
-   * meantime.
-   * @param nodeId the node of the session
-   */
-  run(context: PartitionContext, nodeId: number, work: Work): Outcome {
+  /** Runs work whose session is on another node, or may have sent other commands meanwhile. */
+  run(context: PartitionContext, order: Order): Outcome {
+    const { work, receipt } = order;
     const { beginTurn, turn } = this.#options;
     beginTurn();
     this.serveFirst(context, commandsOf(work));
     const beganMicros = turn.begin();
-    const outcome = this.#runWork(context, nodeId, work);
+    const { effectCount } = context.keyspace;
+    const outcome = this.#runWork(context, order);
+    if (outcome.ticket === undefined) this.#record(context, receipt, outcome, effectCount);
     const micros = Math.round(turn.readClock() - beganMicros);
     if (this.#server.timeLimit.isSubstantial) outcome.micros += micros;
     if (work.kind === 'command') this.#report(context, work, micros, outcome.reply);
@@ -280,7 +287,20 @@ export class Execution {
     };
   }
 
-  #runWork(context: PartitionContext, nodeId: number, work: Work): Outcome {
+  /** @param effectCount the number of effects in this turn before the request ran */
+  #record(
+    { partition, keyspace }: PartitionContext,
+    receipt: ReceiptOrder | undefined,
+    { reply }: Outcome,
+    effectCount: number,
+  ): void {
+    if (receipt === undefined) return;
+    const hasEffects = keyspace.effectCount > effectCount;
+    const { scriptsIndex } = this.#meta.partition;
+    partition.receipts.record(receipt, { reply, hasEffects, scriptsIndex });
+  }
+
+  #runWork(context: PartitionContext, { nodeId, work, receipt }: Order): Outcome {
     const watches = this.#watches[context.partition.id];
     switch (work.kind) {
       case 'command': {
@@ -289,7 +309,12 @@ export class Execution {
         const session = this.#remoteSession.impersonate(work.sender, work.db, work.protocol);
         return work.ticket === undefined
           ? this.runCommand(context, session, command, work.args, work.requestId, nodeId)
-          : this.#runOrWait(context, { nodeId, work, ticket: work.ticket }, command, session);
+          : this.#runOrWait(
+              context,
+              { nodeId, work, receipt, ticket: work.ticket },
+              command,
+              session,
+            );
       }
       case 'end-wait':
         return this.#endWait(context, work);
@@ -307,7 +332,7 @@ export class Execution {
         watches?.drop({ nodeId, sessionId: work.sessionId });
         return new Outcome(OK);
       case 'read-index':
-        return hold(context, integer(context.partition.raft.lastIndex));
+        return readIndex(context);
       default:
         return assertNever(work);
     }
@@ -316,7 +341,7 @@ export class Execution {
   /** Runs a command. If it returns nil, queues it until its keys change. */
   #runOrWait(
     context: PartitionContext,
-    { nodeId, work, ticket }: Pick<WaitingRequest, 'nodeId' | 'work' | 'ticket'>,
+    { nodeId, work, receipt, ticket }: Omit<WaitingRequest, 'command' | 'outcome'>,
     command: PartitionCommand,
     session: SessionPort,
   ): Outcome {
@@ -327,7 +352,7 @@ export class Execution {
     const { queue } = context;
     const outcome = new Outcome(reply, 1);
     outcome.ticket = ticket.term === NEW_TICKET.term ? queue.nextTicket() : ticket;
-    const request = { nodeId, work, command, ticket: outcome.ticket, outcome };
+    const request = { nodeId, work, receipt, command, ticket: outcome.ticket, outcome };
     return queue.add(request) ? outcome : new Outcome(TOO_MANY_WAITING);
   }
 
@@ -389,11 +414,13 @@ export class Execution {
       // Reads the clock, because the next lease starts now.
       if (turn.readClock() >= untilMicros || partition.full) return false;
       beginTurn();
-      const { work, command, outcome, ticket } = next;
+      const { work, command, outcome, ticket, receipt } = next;
       assert(isPartitionCommand(command), 'commands that wait run in a partition');
       const session = this.#waitingSession.impersonate(work.sender, work.db, work.protocol);
       queue.take(work.requestId);
+      const { effectCount } = context.keyspace;
       outcome.settle(this.#executeAs(work.requestId, context, session, command, work.args));
+      this.#record(context, receipt, outcome, effectCount);
       outcome.isEarly = this.#repliesEarly(context, command);
       partition.hold(outcome);
       const { nowMs, history } = context.keyspace;
@@ -581,6 +608,17 @@ export function hold({ partition }: PartitionContext, reply: Reply, isEarly = fa
   return outcome;
 }
 
+/** Returns the index of an entry that follows or contains everything that has run here so far. */
+function readIndex({ partition }: PartitionContext): Outcome {
+  const outcome = new Outcome(integer(0), 1);
+  partition.hold({
+    // Only now is the index of the current turn's entry known.
+    release: () => outcome.replace(integer(partition.appliedIndex)),
+    lose: (loss, reason) => outcome.lose(loss, reason),
+  });
+  return outcome;
+}
+
 /** Whether a lock command with this reply was refused, because the lock has an owner. */
 function mayBeRefusal(reply: Reply): boolean {
   return reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0);
@@ -589,89 +627,4 @@ function mayBeRefusal(reply: Reply): boolean {
 /** Only a node that runs another version forwards commands that this node doesn't know. */
 function unknownHere([name = '']: readonly ByteString[]): ErrorReply {
   return error(`ERR unknown command '${name.slice(0, 128)}' on the leader of the partition`);
-}
-
-/**
- * Stands in for a session that is on another node, or that may have sent other commands in the
- * meantime. It has the database, protocol and sender of the request. Commands that need more run in
- * the session.
- */
-class RemoteSession implements SessionPort {
-  readonly id = 0;
-  peerAddress = '';
-  readonly localAddress = '';
-  readonly connectedAtMs = 0;
-  readonly lastActiveAtMs = 0;
-  readonly lastCommandName = '';
-  db = 0;
-  protocol: 2 | 3 = 2;
-  authenticated = true;
-  name: ByteString = '';
-  clientLibraryName: ByteString = '';
-  clientLibraryVersion: ByteString = '';
-  noEvict = false;
-  noTouch = false;
-  origin: ByteString = '';
-  readonly tracking = undefined;
-  replyMode: SessionPort['replyMode'] = 'on';
-  transaction: SessionPort['transaction'] = undefined;
-  readonly watchedKeys: SessionPort['watchedKeys'] = [];
-  readonly channels: SessionPort['channels'] = new Set();
-  readonly shardChannels: SessionPort['shardChannels'] = new Set();
-  readonly patterns: SessionPort['patterns'] = new Set();
-  readonly buffers = NO_BUFFERS;
-  readonly isWaiting: boolean;
-  readonly passwordHash = '';
-  account: Account = UNLIMITED;
-  readonly #server: ServerPort;
-
-  constructor(server: ServerPort, isWaiting = false) {
-    this.#server = server;
-    this.isWaiting = isWaiting;
-  }
-
-  impersonate(sender: Sender, db: number, protocol: 2 | 3): this {
-    this.peerAddress = sender.peerAddress;
-    this.name = sender.name;
-    this.noTouch = sender.noTouch;
-    this.origin = sender.origin;
-    this.account = this.#accountOf(sender);
-    this.db = db;
-    this.protocol = protocol;
-    return this;
-  }
-
-  /** `ScriptGate` ensures that this node knows the rules that the client's node knew. */
-  #accountOf({ account: { name }, isRestricted }: Sender): Account {
-    if (isRestricted === true) return this.#server.users.find(name) ?? deletedAccount(name);
-    return name === UNLIMITED.name ? UNLIMITED : { ...UNLIMITED, name };
-  }
-
-  executeTransaction(): Reply {
-    return NONE;
-  }
-
-  watch(): Reply {
-    return NONE;
-  }
-
-  endWait(): boolean {
-    return false;
-  }
-
-  deferReply(): (reply: Reply) => void {
-    return () => undefined;
-  }
-
-  unwatch(): void {}
-
-  push(): void {}
-
-  afterReplies(): void {}
-
-  failLogin(): void {}
-
-  closeAfterReply(): void {}
-
-  destroy(): void {}
 }

@@ -2,9 +2,18 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { protocolVersions } from '../base/versions.ts';
 import type { Sender } from '../commands/context.ts';
-import { addressWithUser, defaultUserName, splitAddress } from '../keyspace/lease.ts';
-import { error, NONE, NULL, NULL_ARRAY, type Reply } from '../resp/reply.ts';
+import { addressWithUser, splitAddress } from '../keyspace/lease.ts';
+import type { Reply } from '../resp/reply.ts';
+import { readReply, writeReply } from '../resp/reply-codec.ts';
+import {
+  type CommandWork,
+  type ForwardedCommand,
+  mayWait,
+  type Ticket,
+  type Work,
+} from './work.ts';
 
 /**
  * Carries requests and replies to other nodes. A link delivers each body at most once and in order
@@ -18,6 +27,8 @@ export interface PeerPort {
    * spaces; see `grant.ts`.
    */
   readonly startId: ByteString;
+  /** The latest protocol version that all members support. */
+  readonly protocolVersion: number;
   /** The node that leads the partition in the local replica's current term, if known. */
   leaderOf(partition: number): number | undefined;
   isReachable(nodeId: number): boolean;
@@ -31,106 +42,14 @@ export interface PeerPort {
 export const NO_PEERS: PeerPort = {
   nodeId: 0,
   startId: '',
+  protocolVersion: protocolVersions.current,
   leaderOf: () => undefined,
   isReachable: () => false,
   sendRequest: () => false,
   sendReply: () => false,
 };
 
-/** A command that another node runs. Its name is the first argument. */
-export interface ForwardedCommand {
-  readonly db: number;
-  readonly args: readonly ByteString[];
-}
-
-/** The sender of commands that the node itself runs. INFO and the slow log omit them. */
-export const NOT_REPORTED: Sender = {
-  ...{ peerAddress: '', name: '', account: { name: defaultUserName } },
-  ...{ noTouch: false, origin: '' },
-};
-
-/**
- * The position of a request in the queue of a key: the term and the order in which a leader first
- * queued it. The next leader restores the order of the queue from these tickets.
- */
-export interface Ticket {
-  readonly term: number;
-  readonly sequence: number;
-  /** The log time at which the first leader queued the request. */
-  readonly sinceMs: number;
-}
-
-/** The ticket of a request that no leader has queued yet. */
-export const NEW_TICKET: Ticket = { term: 0, sequence: 0, sinceMs: 0 };
-
-/** Work that a partition's leader runs for a session on any node. */
-export type Work =
-  /**
-   * `requestId` is '' unless the command acquires a lease, may wait, or extends a lock for a client
-   * (`SessionLocks`). It makes the command safe to retry. `ticket` is set if the command may wait
-   * for its keys to change.
-   */
-  | ({
-      readonly kind: 'command';
-      readonly sender: Sender;
-      readonly protocol: 2 | 3;
-      readonly requestId: ByteString;
-      readonly ticket?: Ticket;
-    } & ForwardedCommand)
-  /**
-   * Ends the wait of an earlier request. `keys` is empty, unless the client has disconnected: if
-   * the request has already acquired one of these locks, the lock is released.
-   */
-  | {
-      readonly kind: 'end-wait';
-      readonly requestId: ByteString;
-      readonly db: number;
-      readonly keys: readonly ByteString[];
-    }
-  /**
-   * EXEC. It runs if the leader has watched exactly `watchedCount` keys for the session in its
-   * current term, and none of them has changed.
-   */
-  | {
-      readonly kind: 'transaction';
-      readonly sender: Sender;
-      readonly protocol: 2 | 3;
-      readonly sessionId: number;
-      readonly watchedCount: number;
-      readonly queue: readonly ForwardedCommand[];
-    }
-  | {
-      readonly kind: 'watch';
-      readonly sessionId: number;
-      readonly db: number;
-      readonly keys: readonly ByteString[];
-    }
-  | { readonly kind: 'unwatch'; readonly sessionId: number }
-  /** Returns the index that a replica must apply to catch up; see `Forwarder.catchUp`. */
-  | { readonly kind: 'read-index' };
-
-export type CommandWork = Extract<Work, { readonly kind: 'command' }>;
-
-/** Whether the work is a command that may wait for its keys to change. */
-export function mayWait(work: Work): boolean {
-  return work.kind === 'command' && work.ticket !== undefined;
-}
-
-/**
- * Whether the work fails if no leader runs it in time. A wait has its own time limit, and its end
- * must reach the leader, however long that takes.
- */
-export function hasDeadline(work: Work): boolean {
-  return !mayWait(work) && work.kind !== 'end-wait';
-}
-
-/** Returns the commands that the work runs. */
-export function commandsOf(work: Work): readonly ForwardedCommand[] {
-  if (work.kind === 'command') return [work];
-  return work.kind === 'transaction' ? work.queue : [];
-}
-
-export interface Request {
+export interface PeerRequest {
   /** See `PeerPort.startId`. */
   readonly startId: ByteString;
   /**
@@ -149,7 +68,19 @@ export interface Request {
   readonly isSlow: boolean;
   /** The receiver must have applied partition 0 up to this index, to know the scripts. */
   readonly scriptsIndex: number;
+  /** Asks the leader for a receipt. Undefined until all members support that. */
+  readonly sequence?: RequestSequence | undefined;
   readonly work: Work;
+}
+
+/** Relates a request to the sender's unanswered requests for the same partition. */
+export interface RequestSequence {
+  /** The id of the unanswered request that precedes it on the client's connection; 0 if none. */
+  readonly previousId: number;
+  /** The sender no longer waits for requests below this id, except those that wait for keys. */
+  readonly oldestId: number;
+  /** Whether no earlier request may run from now on, not even one that waits for keys. */
+  readonly isFence: boolean;
 }
 
 /** The outcome of a request. */
@@ -196,31 +127,55 @@ const workTags = {
   'read-index': 7,
 } as const;
 
+const requestFlags = { isSlow: 1, hasSequence: 2, isFence: 4 } as const;
+
 const writer = new ByteWriter();
 
-export function encodeRequest(request: Request): Buffer {
+export function encodeRequest(request: PeerRequest): Buffer {
   writer.string(request.startId);
   writer.varint(request.id);
   writer.varint(request.partition);
   writer.varint(request.term);
-  writer.u8(request.isSlow ? 1 : 0);
+  const { id, sequence } = request;
+  writer.u8(
+    (request.isSlow ? requestFlags.isSlow : 0) |
+      (sequence === undefined ? 0 : requestFlags.hasSequence) |
+      (sequence?.isFence === true ? requestFlags.isFence : 0),
+  );
   writer.varint(request.scriptsIndex);
+  if (sequence !== undefined) {
+    writer.varint(sequence.previousId === 0 ? 0 : id - sequence.previousId);
+    writer.varint(id - sequence.oldestId);
+  }
   writeWork(request.work);
   return writer.take();
 }
 
 /** @throws FencepostError `DATA_DAMAGED` if the bytes aren't a valid request */
-export function decodeRequest(body: Buffer): Request {
+export function decodeRequest(body: Buffer): PeerRequest {
   const reader = new ByteReader(body);
   const startId = reader.string();
   const id = reader.varint();
   const partition = reader.varint();
   const term = reader.varint();
-  const isSlow = reader.u8() === 1;
+  const flags = reader.u8();
+  const isSlow = (flags & requestFlags.isSlow) !== 0;
   const scriptsIndex = reader.varint();
+  const hasSequence = (flags & requestFlags.hasSequence) !== 0;
+  const sequence = hasSequence ? readSequence(reader, { id, flags }) : undefined;
   const work = readWork(reader);
   if (!reader.done) throw damaged('bytes follow a request');
-  return { startId, id, partition, term, isSlow, scriptsIndex, work };
+  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, work };
+}
+
+function readSequence(
+  reader: ByteReader,
+  { id, flags }: { readonly id: number; readonly flags: number },
+): RequestSequence {
+  const distance = reader.varint(id);
+  const oldestId = id - reader.varint(id);
+  const isFence = (flags & requestFlags.isFence) !== 0;
+  return { previousId: distance === 0 ? 0 : id - distance, oldestId, isFence };
 }
 
 function writeWork(work: Work): void {
@@ -439,219 +394,4 @@ function readAnswer(reader: ByteReader): ResponseBody {
     default:
       throw new FencepostError('DATA_DAMAGED', `unknown answer type ${tag}`);
   }
-}
-
-/**
- * The encoding of replies between nodes. It doesn't depend on the RESP version, because the node
- * that receives a reply encodes it for its own session. An aggregate comes before its elements, so
- * that neither encoding nor decoding needs recursion.
- */
-const replyTags = {
-  simple: 1,
-  error: 2,
-  integer: 3,
-  negative: 4,
-  wide: 5,
-  bulk: 6,
-  null: 7,
-  nullArray: 8,
-  array: 9,
-  map: 10,
-  set: 11,
-  push: 12,
-  true: 13,
-  false: 14,
-  double: 15,
-  bigNumber: 16,
-  verbatim: 17,
-  none: 18,
-  pairs: 19,
-} as const;
-
-function writeReply(writer: ByteWriter, reply: Reply): void {
-  const rest: Reply[] = [reply];
-  for (let next = rest.pop(); next !== undefined; next = rest.pop()) {
-    const inside = writeOne(writer, next);
-    for (let at = inside.length - 1; at >= 0; at -= 1) rest.push(inside[at] ?? NONE);
-  }
-}
-
-const nothing: readonly Reply[] = [];
-
-/** Writes a reply without its nested replies, and returns the nested ones. */
-function writeOne(writer: ByteWriter, reply: Reply): readonly Reply[] {
-  switch (reply.kind) {
-    case 'simple':
-      return writeText(writer, replyTags.simple, reply.text);
-    case 'error':
-      return writeText(writer, replyTags.error, reply.text);
-    case 'integer':
-      return writeInteger(writer, reply.value);
-    case 'bulk':
-      return writeText(writer, replyTags.bulk, reply.value);
-    case 'null':
-      return writeTag(writer, replyTags.null);
-    case 'null-array':
-      return writeTag(writer, replyTags.nullArray);
-    case 'array':
-      return writeItems(writer, replyTags.array, reply.items);
-    case 'map':
-      return writeItems(writer, replyTags.map, reply.entries.flat());
-    case 'pairs':
-      return writeItems(writer, replyTags.pairs, reply.entries.flat());
-    case 'set':
-      return writeItems(writer, replyTags.set, reply.items);
-    case 'push':
-      return writeItems(writer, replyTags.push, reply.items);
-    case 'boolean':
-      return writeTag(writer, reply.value ? replyTags.true : replyTags.false);
-    case 'double':
-      return writeDouble(writer, reply.value);
-    case 'big-number':
-      return writeText(writer, replyTags.bigNumber, reply.digits);
-    case 'verbatim':
-      writeText(writer, replyTags.verbatim, reply.format);
-      writer.string(reply.value);
-      return nothing;
-    case 'none':
-      return writeTag(writer, replyTags.none);
-    case 'several':
-      throw new TypeError('subscription commands run on the node of their session');
-    default:
-      return assertNever(reply);
-  }
-}
-
-function writeTag(writer: ByteWriter, tag: number): readonly Reply[] {
-  writer.u8(tag);
-  return nothing;
-}
-
-function writeText(writer: ByteWriter, tag: number, text: string): readonly Reply[] {
-  writer.u8(tag);
-  writer.string(text);
-  return nothing;
-}
-
-function writeItems(writer: ByteWriter, tag: number, items: readonly Reply[]): readonly Reply[] {
-  writer.u8(tag);
-  writer.varint(items.length);
-  return items;
-}
-
-/** Integers in the safe range are decoded as numbers, larger ones as strings of digits. */
-function writeInteger(writer: ByteWriter, value: number | bigint): readonly Reply[] {
-  if (typeof value === 'bigint' || !Number.isSafeInteger(value)) {
-    return writeText(writer, replyTags.wide, String(BigInt(value)));
-  }
-  writer.u8(value < 0 ? replyTags.negative : replyTags.integer);
-  writer.varint(Math.abs(value));
-  return nothing;
-}
-
-function writeDouble(writer: ByteWriter, value: number): readonly Reply[] {
-  const bytes = Buffer.allocUnsafe(8);
-  bytes.writeDoubleLE(value);
-  writer.u8(replyTags.double);
-  writer.bytes(bytes);
-  return nothing;
-}
-
-/** An aggregate reply whose elements are still being read. */
-interface Open {
-  readonly tag: number;
-  readonly count: number;
-  readonly items: Reply[];
-}
-
-/** @throws FencepostError `DATA_DAMAGED` if the bytes aren't a valid reply */
-function readReply(reader: ByteReader): Reply {
-  const open: Open[] = [];
-  for (;;) {
-    let reply = readOne(reader, open);
-    while (reply !== undefined) {
-      const holder = open.at(-1);
-      if (holder === undefined) return reply;
-      holder.items.push(reply);
-      if (holder.items.length < holder.count) break;
-      open.pop();
-      reply = closed(holder);
-    }
-  }
-}
-
-/** Reads one reply. Returns undefined for an aggregate, whose elements follow. */
-function readOne(reader: ByteReader, open: Open[]): Reply | undefined {
-  const tag = reader.u8();
-  switch (tag) {
-    case replyTags.simple:
-      return { kind: 'simple', text: reader.string() };
-    case replyTags.error:
-      return error(reader.string());
-    case replyTags.integer:
-      return { kind: 'integer', value: reader.varint() };
-    case replyTags.negative:
-      return { kind: 'integer', value: -reader.varint() };
-    case replyTags.wide:
-      return { kind: 'integer', value: readWide(reader) };
-    case replyTags.bulk:
-      return { kind: 'bulk', value: reader.string() };
-    case replyTags.null:
-      return NULL;
-    case replyTags.nullArray:
-      return NULL_ARRAY;
-    case replyTags.true:
-    case replyTags.false:
-      return { kind: 'boolean', value: tag === replyTags.true };
-    case replyTags.double:
-      return { kind: 'double', value: reader.bytes(8).readDoubleLE(0) };
-    case replyTags.bigNumber:
-      return { kind: 'big-number', digits: reader.string() };
-    case replyTags.verbatim:
-      return { kind: 'verbatim', format: reader.string(), value: reader.string() };
-    case replyTags.none:
-      return NONE;
-    case replyTags.array:
-    case replyTags.map:
-    case replyTags.pairs:
-    case replyTags.set:
-    case replyTags.push: {
-      const holder = { tag, count: reader.varint(), items: [] };
-      if (holder.count === 0) return closed(holder);
-      open.push(holder);
-      return undefined;
-    }
-    default:
-      throw new FencepostError('DATA_DAMAGED', `unknown reply type ${tag}`);
-  }
-}
-
-function readWide(reader: ByteReader): bigint {
-  const digits = reader.string();
-  if (/^-?[0-9]{1,4096}$/.test(digits)) return BigInt(digits);
-  throw new FencepostError('DATA_DAMAGED', 'malformed integer');
-}
-
-function closed({ tag, items }: Open): Reply {
-  switch (tag) {
-    case replyTags.map:
-      return { kind: 'map', entries: pairsOf(items) };
-    case replyTags.pairs:
-      return { kind: 'pairs', entries: pairsOf(items) };
-    case replyTags.set:
-      return { kind: 'set', items };
-    case replyTags.push:
-      return { kind: 'push', items };
-    default:
-      return { kind: 'array', items };
-  }
-}
-
-function pairsOf(items: readonly Reply[]): readonly (readonly [Reply, Reply])[] {
-  if (items.length % 2 !== 0) throw new FencepostError('DATA_DAMAGED', 'a pair lacks a value');
-  const pairs: (readonly [Reply, Reply])[] = [];
-  for (let at = 0; at < items.length; at += 2) {
-    pairs.push([items[at] ?? NONE, items[at + 1] ?? NONE]);
-  }
-  return pairs;
 }

@@ -2,18 +2,19 @@ import { limits } from '../base/limits.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { type Loss, NO_LEADER, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
+import { UnloggedReplies } from '../partition/receipts.ts';
 import { error } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
 import type { Execution } from './execution.ts';
 import {
   encodeResponse,
-  hasDeadline,
   type PeerPort,
-  type Request,
+  type PeerRequest,
   type ResponseBody,
 } from './forwarding-protocol.ts';
 import type { PartitionMap } from './partition-map.ts';
 import type { ScriptGate } from './script-gate.ts';
+import { hasDeadline, mayWait } from './work.ts';
 
 export interface RequestReceiverOptions {
   readonly cluster: PeerPort;
@@ -25,13 +26,18 @@ export interface RequestReceiverOptions {
 }
 
 interface WaitingRequest {
-  readonly request: Request;
+  readonly request: PeerRequest;
   readonly sinceMs: number;
 }
 
-/** The requests from one node for one partition that can't run yet, in order. */
+/** The requests from one node for one partition. */
 interface Lane extends Worker {
+  /** The requests that can't run yet, in order. */
   readonly waiting: WaitingRequest[];
+  readonly unlogged: UnloggedReplies;
+  /** The latest `RequestSequence.oldestId`, and the id of the latest fence. */
+  oldestId: number;
+  fenceId: number;
 }
 
 /** The requests and responses exchanged with another node. */
@@ -47,13 +53,15 @@ interface Origin {
    * are.
    */
   forgottenId: number;
-  /** The node no longer waits for responses up to this request id. */
+  /** The node has given up the requests without a receipt up to this id. */
   abandonedId: number;
 }
 
 /**
  * Runs requests from other nodes in the partitions that this node leads. Requests from one node for
  * one partition run in order: while the first one waits, so do the others.
+ *
+ * A broken link leaves no gap: the requests that have arrived still run, until a fence ends them.
  */
 export class RequestReceiver {
   readonly #options: RequestReceiverOptions;
@@ -64,18 +72,30 @@ export class RequestReceiver {
     this.#options = options;
   }
 
-  receive(nodeId: number, request: Request): void {
+  receive(nodeId: number, request: PeerRequest): void {
     const origin = this.#originOf(nodeId, request.startId);
     if (request.id <= origin.lastId) return;
     origin.lastId = request.id;
+    const context = this.#options.partitions.all[request.partition];
+    if (context === undefined) {
+      return this.#answer(origin, request, { kind: 'refused', term: 0, leader: 0 });
+    }
+    const lane = this.#laneOf(origin, request);
+    if (request.sequence !== undefined) {
+      lane.oldestId = request.sequence.oldestId;
+      lane.unlogged.forgetBelow(lane.oldestId);
+      if (request.sequence.isFence) {
+        lane.fenceId = request.id;
+        context.queue.dropNode(nodeId);
+      }
+    }
     if (request.isSlow) return this.#runSlow(origin, request);
-    const waitingCount = origin.lanes.get(request.partition)?.waiting.length ?? 0;
     const { isOpen } = this.#options.turn;
-    if (waitingCount === 0 && isOpen && this.#maybeRun(origin, request)) return;
-    if (waitingCount >= limits.forwardCountMax) {
+    if (lane.waiting.length === 0 && isOpen && this.#maybeRun(origin, request)) return;
+    if (lane.waiting.length >= limits.forwardCountMax) {
       return this.#answer(origin, request, notRun(request));
     }
-    const lane = this.#wait(origin, request);
+    this.#wait(origin, request);
     if (!isOpen) this.#options.turn.enqueue(lane);
   }
 
@@ -110,17 +130,21 @@ export class RequestReceiver {
   #originOf(nodeId: number, startId: string): Origin {
     const known = this.#origins.get(nodeId);
     if (known?.startId === startId) return known;
-    if (known !== undefined) this.#forget(known);
+    if (known !== undefined) {
+      this.#forget(known);
+      for (const { waiting } of known.lanes.values())
+        this.#waitingCount -= waiting.splice(0).length;
+    }
     const origin = { nodeId, startId, lastId: 0, lanes: new Map(), forgottenId: 0, abandonedId: 0 };
     this.#origins.set(nodeId, origin);
     return origin;
   }
 
   /** Runs a slow request at the end of the turn, unless its node has abandoned it by then. */
-  #runSlow(origin: Origin, request: Request): void {
+  #runSlow(origin: Origin, request: PeerRequest): void {
     const sinceMs = this.#options.clock.nowMs;
     const work = (): void => {
-      if (this.#origins.get(origin.nodeId) !== origin || request.id <= origin.abandonedId) return;
+      if (this.#isAbandoned(origin, request)) return;
       if (this.#isLate(sinceMs)) return this.#answer(origin, request, notRun(request));
       if (!this.#maybeRun(origin, request)) this.#wait(origin, request, sinceMs);
     };
@@ -128,13 +152,10 @@ export class RequestReceiver {
   }
 
   /** Runs or refuses the request. Returns false if it has to wait. */
-  #maybeRun(origin: Origin, request: Request): boolean {
+  #maybeRun(origin: Origin, request: PeerRequest): boolean {
     const { partitions, gate, execution } = this.#options;
-    const context = partitions.all[request.partition];
-    if (context === undefined) {
-      this.#answer(origin, request, { kind: 'refused', term: 0, leader: 0 });
-      return true;
-    }
+    if (this.#isAbandoned(origin, request)) return true;
+    const context = partitions.get(request.partition);
     const { partition } = context;
     if (partition.servingTerm !== request.term) {
       if (mayServeLater(partition, request)) return false;
@@ -142,7 +163,10 @@ export class RequestReceiver {
       return true;
     }
     if (!gate.mayRun(request.work, request.scriptsIndex)) return false;
-    const outcome = execution.run(context, origin.nodeId, request.work);
+    const { id, sequence, work } = request;
+    const sender = this.#laneOf(origin, request).unlogged;
+    const receipt = sequence && { sender, id, previousId: sequence.previousId };
+    const outcome = execution.run(context, { nodeId: origin.nodeId, work, receipt });
     const { ticket } = outcome;
     if (ticket !== undefined) this.#answer(origin, request, { kind: 'queued', ticket });
     if (outcome.ready) {
@@ -150,7 +174,6 @@ export class RequestReceiver {
     } else {
       outcome.onReady(() => this.#finish(origin, request, outcome));
       outcome.onLoss((loss) => {
-        const { work } = request;
         // The request keeps its position in the queue of its key.
         const keepsTicket = ticket !== undefined && work.kind === 'command';
         const next = keepsTicket ? { ...request, work: { ...work, ticket } } : request;
@@ -160,7 +183,16 @@ export class RequestReceiver {
     return true;
   }
 
-  #finish(origin: Origin, request: Request, { reply, micros }: Outcome): void {
+  /** Whether the request must not run, because its node may already have sent it again. */
+  #isAbandoned(origin: Origin, request: PeerRequest): boolean {
+    const { id, sequence, work } = request;
+    if (this.#origins.get(origin.nodeId) !== origin) return true;
+    if (sequence === undefined) return id <= origin.abandonedId;
+    const { oldestId, fenceId } = this.#laneOf(origin, request);
+    return id < fenceId || (id < oldestId && !mayWait(work));
+  }
+
+  #finish(origin: Origin, request: PeerRequest, { reply, micros }: Outcome): void {
     const { scriptsIndex } = this.#options.partitions.meta.partition;
     this.#answer(origin, request, { kind: 'done', reply, micros, scriptsIndex });
   }
@@ -169,7 +201,7 @@ export class RequestReceiver {
    * A dropped command never took effect. It runs again if this node still leads in the same term,
    * as it does after a cancelled leadership transfer.
    */
-  #lose(origin: Origin, request: Request, partition: Partition, loss: Loss): void {
+  #lose(origin: Origin, request: PeerRequest, partition: Partition, loss: Loss): void {
     // The origin uses the same deadline, so it has abandoned the request too.
     if (loss === 'late' && hasDeadline(request.work)) return;
     if (loss !== 'dropped') return this.#answer(origin, request, { kind: 'lost' });
@@ -177,26 +209,26 @@ export class RequestReceiver {
     else this.#refuse(origin, request, partition);
   }
 
-  #refuse(origin: Origin, request: Request, { id, raft }: Partition): void {
+  #refuse(origin: Origin, request: PeerRequest, { id, raft }: Partition): void {
     const leader = this.#options.cluster.leaderOf(id) ?? 0;
     this.#answer(origin, request, { kind: 'refused', term: raft.term, leader });
   }
 
   /**
-   * Sends a response. If that fails, the node can't know what happened to its requests, so it is
-   * told to abandon all of them. A reply that is too large affects only its own request.
+   * Sends a response. If that fails, the node is notified that responses are missing.
+   * A reply that is too large affects only its own request.
    */
-  #answer(origin: Origin, { id, partition }: Request, answer: ResponseBody): void {
+  #answer(origin: Origin, { id, partition }: PeerRequest, answer: ResponseBody): void {
     const { startId, nodeId } = origin;
     if (this.#origins.get(nodeId) !== origin) return;
-    // Send this first. Otherwise, earlier requests would seem to have run after the abandoned ones.
+    // Send this first, so that the node knows of the gap before it gets a later response.
     if (origin.forgottenId > 0) this.#reportForgotten(origin);
     if (origin.forgottenId > 0) return this.#forget(origin);
     const { cluster } = this.#options;
     const body = encodeResponse({ startId, id, partition, answer });
     if (cluster.sendReply(nodeId, body)) return;
     if (answer.kind === 'done' && body.length > limits.peerPieceBytesMax) {
-      const short: ResponseBody = { ...answer, reply: TOO_LARGE };
+      const short: ResponseBody = { ...answer, reply: REPLY_TOO_LARGE };
       if (cluster.sendReply(nodeId, encodeResponse({ startId, id, partition, answer: short }))) {
         return;
       }
@@ -205,31 +237,38 @@ export class RequestReceiver {
   }
 
   /** Queues a request in order of ids, so that a retried request runs before later ones. */
-  #wait(origin: Origin, request: Request, sinceMs = this.#options.clock.nowMs): Lane {
-    const lane = origin.lanes.get(request.partition) ?? this.#openLane(origin, request.partition);
-    const { waiting } = lane;
+  #wait(origin: Origin, request: PeerRequest, sinceMs = this.#options.clock.nowMs): void {
+    if (this.#isAbandoned(origin, request)) return;
+    const { waiting } = this.#laneOf(origin, request);
     let at = waiting.length;
     while (at > 0 && (waiting[at - 1]?.request.id ?? 0) > request.id) at -= 1;
     waiting.splice(at, 0, { request, sinceMs });
     this.#waitingCount += 1;
-    return lane;
+  }
+
+  #laneOf(origin: Origin, { partition }: PeerRequest): Lane {
+    return origin.lanes.get(partition) ?? this.#openLane(origin, partition);
   }
 
   #openLane(origin: Origin, partition: number): Lane {
-    const waiting: WaitingRequest[] = [];
-    const lane: Lane = { isQueued: false, waiting, work: () => this.#runLane(origin, lane) };
+    const lane: Lane = {
+      isQueued: false,
+      waiting: [],
+      unlogged: new UnloggedReplies(origin.startId),
+      oldestId: 0,
+      fenceId: 0,
+      work: () => this.#runLane(origin, lane),
+    };
     origin.lanes.set(partition, lane);
     return lane;
   }
 
+  /**
+   * Notes that responses may be lost. The node may be gone, so its clients stop waiting for keys.
+   */
   #forget(origin: Origin): void {
     origin.forgottenId = origin.lastId;
     origin.abandonedId = origin.lastId;
-    for (const { waiting } of origin.lanes.values()) {
-      this.#waitingCount -= waiting.length;
-      waiting.length = 0;
-    }
-    origin.lanes.clear();
     this.#options.execution.forgetNode(origin.nodeId);
   }
 
@@ -257,7 +296,7 @@ export class RequestReceiver {
     while (waiting[0] !== undefined && this.#isLate(waiting[0].sinceMs)) {
       const { request } = waiting[0];
       this.#shift(waiting);
-      this.#answer(origin, request, notRun(request));
+      if (!this.#isAbandoned(origin, request)) this.#answer(origin, request, notRun(request));
     }
   }
 
@@ -275,13 +314,15 @@ export class RequestReceiver {
 const NOT_RUN: ResponseBody = { kind: 'done', reply: NO_LEADER, micros: 0, scriptsIndex: 0 };
 
 /** A request without a deadline is sent again. */
-function notRun({ work }: Request): ResponseBody {
+function notRun({ work }: PeerRequest): ResponseBody {
   return hasDeadline(work) ? NOT_RUN : { kind: 'lost' };
 }
 
-const TOO_LARGE = error('ERR the command ran, but its reply is too large to send between nodes');
+const REPLY_TOO_LARGE = error(
+  'ERR the command ran, but its reply is too large to send between nodes',
+);
 
 /** Whether the replica leads in the request's term but isn't ready yet. */
-function mayServeLater({ raft, failed }: Partition, { term }: Request): boolean {
+function mayServeLater({ raft, failed }: Partition, { term }: PeerRequest): boolean {
   return !failed && raft.isLeader && raft.term === term;
 }

@@ -5,7 +5,7 @@ import { isScriptCached, sha1OfScript } from '../commands/script-sources.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
-import { commandsOf, type ForwardedCommand, type Work } from './forwarding-protocol.ts';
+import { commandsOf, type ForwardedCommand, type Work } from './work.ts';
 
 export interface ScriptGateOptions {
   /** The replica of partition 0, which stores the cluster's scripts. */

@@ -8,13 +8,16 @@ import { holdersOf } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { leaderLost, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
-import { type CommandWork, NEW_TICKET, type Ticket } from './forwarding-protocol.ts';
+import type { ReceiptOrder } from '../partition/receipts.ts';
+import { type CommandWork, NEW_TICKET, type Ticket } from './work.ts';
 
 /** A request whose command returned nil. It runs again when one of its keys changes. */
 export interface WaitingRequest {
   /** The node whose client waits. */
   readonly nodeId: number;
   readonly work: CommandWork;
+  /** See `Order`. */
+  readonly receipt?: ReceiptOrder | undefined;
   readonly command: Command;
   readonly ticket: Ticket;
   /** The outcome with the reply nil. It is held back until the wait ends. */
@@ -258,7 +261,7 @@ export class WaitQueue {
     for (const { outcome } of all) outcome.lose('dropped', leaderLost);
   }
 
-  /** Removes the requests of a node that restarted or disconnected. */
+  /** Removes the requests of a node that restarted or disconnected, or will send them again. */
   dropNode(nodeId: number): void {
     for (const request of this.all) {
       if (request.nodeId === nodeId) this.take(request.work.requestId);

@@ -141,13 +141,24 @@ const kindCodes = {
   origin: 15,
   force: 16,
   'token-ceiling': 17,
+  /** Not an effect: a block that may precede the effects, and changes no state. */
+  receipts: 18,
 } as const;
 
 const writer = new ByteWriter(64 * 1024);
 
-/** Encodes the effects of one turn, in order. */
-export function encodeEffects(effects: readonly Effect[]): Buffer {
+/**
+ * Encodes the effects of one turn, in order.
+ *
+ * @param receipts the replies to forwarded requests, see `partition/receipts.ts`
+ */
+export function encodeEffects(effects: readonly Effect[], receipts?: Buffer): Buffer {
   writer.u8(effectVersions.current);
+  if (receipts !== undefined) {
+    writer.u8(kindCodes.receipts);
+    writer.varint(receipts.length);
+    writer.bytes(receipts);
+  }
   for (const effect of effects) encodeEffect(effect);
   return writer.take();
 }
@@ -160,9 +171,20 @@ export function encodeEffects(effects: readonly Effect[]): Buffer {
 export function decodeEffects(payload: Buffer): Effect[] {
   const reader = new ByteReader(payload);
   checkVersion('a log entry', reader.u8(), effectVersions);
+  if (payload[1] === kindCodes.receipts) readReceipts(reader);
   const effects: Effect[] = [];
   while (!reader.done) effects.push(decodeEffect(reader));
   return effects;
+}
+
+/** Returns the receipts that were passed to `encodeEffects`, if any. */
+export function findReceipts(payload: Buffer): Buffer | undefined {
+  return payload[1] === kindCodes.receipts ? readReceipts(new ByteReader(payload, 1)) : undefined;
+}
+
+function readReceipts(reader: ByteReader): Buffer {
+  reader.u8();
+  return reader.bytes(reader.varint());
 }
 
 /**

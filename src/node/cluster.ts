@@ -114,11 +114,15 @@ export class Cluster {
   /** Returns the hello that this node sends to its peers. */
   hello(): PeerHello {
     const { clusterId, nodeId, incarnation, partitions, ...options } = this.#options;
+    const { oldest, current } = protocolVersions;
+    const [meta] = partitions;
+    const recorded = (meta && findProtocolVersion(meta.keyspace.base)) ?? oldest;
     return {
       clusterId,
       nodeId,
       incarnation,
-      protocolVersions,
+      // Once all members have had a version, the log may contain entries that need it.
+      protocolVersions: { oldest: Math.max(oldest, Math.min(recorded, current)), current },
       partitionCount: partitions.length - 1,
       peers: sortedPeers(this.#peers).slice(0, limits.peerCountMax),
       clientAddress: options.clientAddress(),

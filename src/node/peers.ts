@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { protocolVersions } from '../base/versions.ts';
 import type { ClusterView } from '../commands/cluster-view.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
@@ -229,6 +230,10 @@ export class Peers implements PeerPort {
 
   setPeers(peers: ReadonlyMap<number, string>): void {
     this.#transport?.setPeers(sortedPeers(peers).filter(({ nodeId }) => nodeId !== this.nodeId));
+  }
+
+  get protocolVersion(): number {
+    return this.#parts?.cluster.protocolVersion ?? protocolVersions.oldest;
   }
 
   /** Undefined until `open` has been called. */

@@ -1,9 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { assert, assertNever, FencepostError } from '../base/errors.ts';
+import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import {
-  decodeEffects,
   type Effect,
   encodeEffects,
   type KeyEffect,
@@ -18,14 +17,17 @@ import {
   type Configuration,
   type Entry,
   type Index,
-  indexOf,
   type SnapshotMetadata,
   type Term,
   termOf,
 } from '../raft/types.ts';
+import { Compaction } from './compaction.ts';
+import { DecodedEffects } from './decoded-effects.ts';
+import { HeldOutcomes } from './held-outcomes.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
-import { HeldOutcomes, leaderLost, loseAll, type Waiter } from './outcome.ts';
+import { leaderLost, loseAll, type Waiter } from './outcome.ts';
+import { type Receipt, ReceiptWriter } from './receipts.ts';
 
 /** Receives the changes that clients must learn about if they cache keys (CLIENT TRACKING). */
 export interface Invalidations {
@@ -89,6 +91,10 @@ export class Partition {
   };
   /** Receives each applied effect, and the `SessionPort.origin` of the client that caused it. */
   onEffect: ((effect: Effect, previous: Lease | undefined, origin: ByteString) => void) | undefined;
+  /** The receipts for the entry of the current turn. */
+  readonly receipts = new ReceiptWriter();
+  /** Receives the receipts of committed entries that other leaders have written. */
+  onReceipt: (receipt: Receipt) => void = () => undefined;
   readonly #clock: LogClock;
   readonly #graceMs: number;
   readonly #onPublish: PartitionOptions['onPublish'];
@@ -168,6 +174,14 @@ export class Partition {
   /** The term in which commands may run here now, or 0 if they can't. */
   get servingTerm(): number {
     return this.#ready && this.#leadsStill() ? this.#ledTerm : 0;
+  }
+
+  /**
+   * Whether commands that ran here may still have to run again. Until that is known, later ones
+   * must not be sent to another leader.
+   */
+  get mayReturnCommands(): boolean {
+    return this.#ledTerm !== NO_TERM || this.#held.isInDoubt;
   }
 
   /** Whether the disk failed. If so, this replica never runs a command again. */
@@ -252,7 +266,7 @@ export class Partition {
 
   /** Whether the turn's effects have reached the size limit of one entry. */
   get full(): boolean {
-    return this.#keyspace.effectBytes > limits.entryBytesMax;
+    return this.#keyspace.effectBytes + this.receipts.bytes > limits.entryBytesMax;
   }
 
   /**
@@ -291,7 +305,8 @@ export class Partition {
     if (this.#keyspace.effectCount > 0) {
       if (!mayWrite) return this.#held.keepOpen(this.#waitClock.nowMs);
       if (this.#held.isTurnEarly) this.#maybeRaiseTokenCeiling();
-      const index = this.#propose('effects', encodeEffects(this.#keyspace.effects), isEarly);
+      const payload = encodeEffects(this.#keyspace.effects, this.receipts.encode());
+      const index = this.#propose('effects', payload, isEarly);
       if (index === undefined) return this.#dropTurn();
       this.#keyspace.seal(index);
       this.#expiredCount = 0;
@@ -299,6 +314,7 @@ export class Partition {
       readId = this.#leadsStill() ? this.raft.readIndex() : undefined;
       if (readId === undefined) return this.#dropTurn();
     }
+    if (!this.#held.turnIsEmpty || this.receipts.bytes > 0) this.receipts.seal();
     const { nowMs: sinceMs } = this.#waitClock;
     this.#held.seal({ index: this.raft.lastIndex, readId, sinceMs, isEarly });
   }
@@ -311,7 +327,6 @@ export class Partition {
     this.#held.release(this.#appliedIndex);
     if (this.#leadsStill()) this.#held.releaseEarly(this.raft.writtenIndex);
     this.#followRole();
-    for (const id of output.lostReads) this.#held.loseRead(id, leaderLost);
   }
 
   /**
@@ -362,6 +377,8 @@ export class Partition {
     assert(!this.raft.isLeader, 'a leader never installs a snapshot');
     assert(place.index >= this.#appliedIndex, 'a snapshot is never older than the applied state');
     if (this.#ledTerm !== NO_TERM) this.#stopLeading();
+    // A snapshot doesn't show which entries it contains.
+    this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
     this.#keyspace = this.#keyspace.withBase(base);
     this.#appliedIndex = place.index;
@@ -391,9 +408,7 @@ export class Partition {
   giveUp(reason: string): void {
     this.#failed = true;
     this.#ready = false;
-    const turn = this.#held.takeTurn();
-    this.#held.loseEarlier('failed', reason);
-    loseAll(turn, 'failed', reason);
+    this.#held.fail(reason);
   }
 
   #leadsStill(): boolean {
@@ -453,18 +468,25 @@ export class Partition {
       this.#held.release(this.#appliedIndex);
       this.#stopLeading();
     }
+    if (entry.term > this.#appliedTerm) this.#held.decide(this.#appliedIndex);
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => this.#tell(effect, previous, entry.index);
       this.#origin = '';
       if (own) this.#keyspace.commit(entry.index, entry.timeMs, tell);
-      else this.#keyspace.apply(this.#foreign.take(entry), entry.timeMs, tell);
+      else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;
     }
     this.#appliedIndex = entry.index;
     this.#appliedTerm = entry.term;
     this.#appliedTimeMs = entry.timeMs;
     if (entry.kind === 'effects') this.#onMetaChange?.(this.#keyspace.base);
+  }
+
+  #applyForeign(entry: Entry, tell: EffectListener): void {
+    const { effects, receipts } = this.#foreign.take(entry);
+    this.#keyspace.apply(effects, entry.timeMs, tell);
+    for (const receipt of receipts) this.onReceipt(receipt);
   }
 
   /** Passes on a committed effect after it is applied. */
@@ -562,12 +584,9 @@ export class Partition {
   /** Restarts the clock, so that log time is correct if this replica is elected again. */
   #stopLeading(): void {
     this.#ledTerm = NO_TERM;
-    this.#ready = false;
     this.#clock.release(this.#monotonicMs);
-    const turn = this.#held.takeTurn();
-    this.#keyspace.drop();
-    this.#held.loseEarlier('unknown', leaderLost);
-    loseAll(turn, 'dropped', leaderLost);
+    this.#held.doubt();
+    this.#dropTurn();
   }
 
   /** Discards a turn that can't be proposed. */
@@ -575,137 +594,7 @@ export class Partition {
     this.#ready = false;
     const turn = this.#held.takeTurn();
     this.#keyspace.drop();
+    this.receipts.drop();
     loseAll(turn, 'dropped', leaderLost);
-  }
-}
-
-interface Decoded {
-  readonly entry: Entry;
-  readonly effects: readonly Effect[];
-}
-
-/** Usually enough for all uncommitted entries. */
-const keptCount = 256;
-
-/**
- * Decodes entries from another leader on arrival, because invalid ones can't be rejected once they
- * are committed. A ring buffer keeps the decoded effects by index. Entries that were overwritten
- * there are decoded again.
- */
-export class DecodedEffects {
-  readonly #databaseCount: number;
-  readonly #ring = new Array<Decoded | undefined>(keptCount).fill(undefined);
-
-  constructor(databaseCount: number) {
-    this.#databaseCount = databaseCount;
-  }
-
-  /** @throws FencepostError if an entry is invalid */
-  admit(entries: readonly Entry[]): void {
-    for (const entry of entries) {
-      if (entry.kind !== 'effects') continue;
-      const effects = decodeEffects(entry.payload);
-      for (const effect of effects) this.#checkDatabase(effect);
-      this.#ring[entry.index % keptCount] = { entry, effects };
-    }
-  }
-
-  /**
-   * Returns the effects of a committed entry, and decodes them if they aren't in the ring buffer.
-   */
-  take(entry: Entry): readonly Effect[] {
-    const place = entry.index % keptCount;
-    const decoded = this.#ring[place];
-    if (decoded?.entry !== entry) return decodeEffects(entry.payload);
-    this.#ring[place] = undefined;
-    return decoded.effects;
-  }
-
-  #checkDatabase(effect: Effect): void {
-    const db = databaseOf(effect);
-    if (db === undefined || db < this.#databaseCount) return;
-    throw new FencepostError('PEER_PROTOCOL', `an effect in database ${db}`);
-  }
-}
-
-function databaseOf(effect: Effect): number | undefined {
-  switch (effect.kind) {
-    case 'put':
-    case 'set-expiry':
-      return effect.lease.db;
-    case 'delete':
-    case 'expire':
-    case 'flush':
-      return effect.db;
-    case 'raise-token':
-    case 'token-ceiling':
-    case 'publish':
-    case 'spublish':
-    case 'origin':
-    case 'force':
-    case 'script':
-    case 'flush-scripts':
-      return undefined;
-    default:
-      return assertNever(effect);
-  }
-}
-
-/** Decides how much of the applied log a replica keeps in memory (thesis 5). */
-export class Compaction {
-  readonly #raft: Raft;
-  #compactedIndex: Index;
-  /**
-   * The indexes of the latest checkpoints. Once the list is full, entries before the oldest one
-   * aren't kept for any follower.
-   */
-  readonly #checkpoints: Index[] = [];
-
-  /** @param compactedIndex the index of the last entry that is no longer in memory */
-  constructor(raft: Raft, compactedIndex: Index) {
-    this.#raft = raft;
-    this.#compactedIndex = compactedIndex;
-  }
-
-  /** Starts over after a snapshot up to `index` has replaced the log. */
-  restart(index: Index): void {
-    this.#compactedIndex = index;
-    this.#checkpoints.length = 0;
-  }
-
-  /**
-   * Compacts the log after a checkpoint up to `index` is durable. Keeps the entries that slightly
-   * lagging followers still need. A follower whose disk or link can't keep up with the writes gets
-   * a snapshot instead; otherwise, the leader's memory would fill up.
-   */
-  upTo(index: Index, appliedIndex: Index): void {
-    let keepAfter = Math.min(index, appliedIndex);
-    this.#checkpoints.push(indexOf(keepAfter));
-    if (this.#checkpoints.length > limits.lagCheckpointCountMax) this.#checkpoints.shift();
-    const [oldest = 0] = this.#checkpoints;
-    const isFull = this.#checkpoints.length === limits.lagCheckpointCountMax;
-    const neededMin = isFull ? Math.min(oldest, keepAfter) : 0;
-    for (const { state, isActive, matchIndex } of this.#raft.progress()) {
-      if (!isActive || state !== 'replicate') continue;
-      keepAfter = Math.min(keepAfter, Math.max(matchIndex, neededMin));
-    }
-    if (keepAfter > this.#compactedIndex) this.#compact(indexOf(keepAfter));
-  }
-
-  /**
-   * Removes the applied entries from memory on a single node. A cluster must keep them even while
-   * it has only one member: a new member continues from a checkpoint, so it needs all later
-   * entries.
-   */
-  maybeDropApplied(appliedIndex: Index): void {
-    const count = appliedIndex - this.#compactedIndex;
-    const isShort = this.#raft.logBytes < limits.appliedEntryBytesMax;
-    if (count === 0 || (count < limits.appliedEntryCountMax && isShort)) return;
-    this.#compact(appliedIndex);
-  }
-
-  #compact(index: Index): void {
-    this.#raft.compact(index);
-    this.#compactedIndex = index;
   }
 }

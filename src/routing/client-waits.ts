@@ -1,31 +1,22 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { CommandWork, Work } from '../execution/forwarding-protocol.ts';
-import type { PartitionContext } from '../execution/partition-map.ts';
+import type { CommandWork } from '../execution/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { WaitControl } from '../partition/outcome.ts';
 import { error, type Reply } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
-import { bytesOfWork, type Pending, READ_ONLY, type RetryPolicy } from './forward-queue.ts';
+import type { Pending } from './pending.ts';
+import { bytesOfWork, IDEMPOTENT_WRITE, type Request } from './request.ts';
 
 export interface ClientWaitsOptions {
   readonly clock: WaitClock;
   readonly turn: Turn;
   /** Has the leader run the work. Returns undefined if the work was refused. */
-  readonly enqueue: (request: WaitRequest<Work>) => Pending | undefined;
-}
-
-export interface WaitRequest<Kind extends Work = CommandWork> {
-  readonly context: PartitionContext;
-  readonly work: Kind;
-  readonly policy: RetryPolicy;
-  /** By default, the request is slow if a slow command is running. */
-  readonly isSlow?: boolean;
-  readonly complete: (reply: Reply) => void;
+  readonly enqueue: (request: Request) => Pending | undefined;
 }
 
 interface Wait {
-  readonly request: WaitRequest;
+  readonly request: Request<CommandWork>;
   readonly keys: readonly ByteString[];
   readonly msMax: number;
   /** Undefined if the command was refused. */
@@ -73,7 +64,11 @@ export class ClientWaits {
    * @param keys the keys that the command waits for
    * @param msMax how long it may wait
    */
-  add(request: WaitRequest, keys: readonly ByteString[], msMax: number): WaitControl | undefined {
+  add(
+    request: Request<CommandWork>,
+    keys: readonly ByteString[],
+    msMax: number,
+  ): WaitControl | undefined {
     const bytes = bytesOfWait({ request, keys });
     if (keys.length > limits.waitedKeyCountMax) {
       request.complete(TOO_MANY_KEYS);
@@ -165,7 +160,7 @@ export class ClientWaits {
     this.#options.enqueue({
       context,
       work: { kind: 'end-wait', requestId, db, keys },
-      policy: READ_ONLY,
+      policy: IDEMPOTENT_WRITE,
       // With the same priority, it can't overtake the request.
       isSlow: pending?.isSlow === true,
       complete: () => undefined,

@@ -3,32 +3,26 @@ import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Execution } from '../execution/execution.ts';
 import {
-  commandsOf,
   decodeResponse,
   encodeRequest,
-  mayWait,
-  NOT_REPORTED,
   type PeerPort,
-  type Work,
+  type PeerRequest,
+  type ResponseBody,
 } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext, PartitionMap } from '../execution/partition-map.ts';
 import type { ScriptGate } from '../execution/script-gate.ts';
+import { commandsOf, mayWait, NOT_REPORTED, type Work } from '../execution/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import { type Loss, leaderLost, NO_LEADER } from '../partition/outcome.ts';
+import { type Loss, NO_LEADER } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
 import { type ErrorReply, error, NONE, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import { ClientWaits, type WaitRequest } from './client-waits.ts';
-import {
-  type Arrival,
-  type Backlog,
-  ForwardQueue,
-  Pending,
-  type PendingOptions,
-  READ_ONLY,
-  type RetryPolicy,
-  type Route,
-} from './forward-queue.ts';
+import { ClientWaits } from './client-waits.ts';
+import { ForwardQueue } from './forward-queue.ts';
+import { LeaderRoutes, type Route } from './leader-routes.ts';
+import { type Arrival, type Backlog, Pending } from './pending.ts';
+import { supportsReceipts } from './protocol-10.ts';
+import { IDEMPOTENT_WRITE, READ_ONLY, type Request } from './request.ts';
 
 export interface ForwarderOptions {
   readonly cluster: PeerPort;
@@ -60,6 +54,8 @@ export class Forwarder {
   readonly #queues: readonly ForwardQueue[];
   readonly #backlog: Backlog = { count: 0, bytes: 0 };
   readonly waits: ClientWaits;
+  readonly #isReachable = (nodeId: number): boolean => this.#cluster.isReachable(nodeId);
+  #usesReceipts = false;
   #sequence = 0;
   #lastRequestId = 0;
   #pumping = false;
@@ -72,8 +68,19 @@ export class Forwarder {
     this.#queues = options.partitions.all.map(
       (context) => new ForwardQueue(context, this.#backlog, (queue) => this.#pump([queue])),
     );
+    for (const { context, inFlight } of this.#queues) {
+      context.partition.onReceipt = (receipt) => {
+        const isOwn = receipt.startId === this.#cluster.startId && inFlight.noteReceipt(receipt);
+        if (isOwn) options.gate.noteIndex(receipt.scriptsIndex);
+      };
+    }
     const { clock, turn } = options;
     this.waits = new ClientWaits({ clock, turn, enqueue: (request) => this.#enqueue(request) });
+  }
+
+  /** Whether leaders are asked for receipts. Updated on every tick. */
+  get usesReceipts(): boolean {
+    return this.#usesReceipts;
   }
 
   /** Whether this node leads the partition and the partition's queue is empty. */
@@ -91,22 +98,17 @@ export class Forwarder {
   }
 
   /**
-   * Has the leader run the work. Also loads the scripts that the cluster doesn't know yet.
-   *
-   * @param complete called once, possibly within this call
+   * Has the leader run the work. Also loads the scripts that the cluster doesn't know yet. The
+   * request may complete within this call.
    */
-  submit(
-    context: PartitionContext,
-    work: Work,
-    policy: RetryPolicy,
-    complete: (reply: Reply) => void,
-  ): void {
+  submit(request: Request): void {
+    const { context, work, complete } = request;
     const { gate, partitions } = this.#options;
     // If this node also leads partition 0, running the work stores its scripts.
     const storesScripts = partitions.meta.partition.ready && this.mayRunAtOnce(context);
     const sources = storesScripts ? [] : gate.findUnknownSources(work);
     if (sources.length === 0) {
-      this.#enqueue({ context, work, policy, complete });
+      this.#enqueue(request);
       return;
     }
     let result: Reply = NONE;
@@ -117,9 +119,7 @@ export class Forwarder {
     };
     for (const source of sources) gate.load(source, finishOne);
     this.#enqueue({
-      context,
-      work,
-      policy,
+      ...request,
       complete: (reply) => {
         result = reply;
         finishOne();
@@ -132,7 +132,7 @@ export class Forwarder {
     const sender = NOT_REPORTED;
     const work: Work = { kind: 'command', sender, db: 0, protocol: 2, requestId: '', args };
     const context = this.#options.partitions.meta;
-    this.#enqueue({ context, work, policy: { idempotent: true, mutates: true }, complete });
+    this.#enqueue({ context, work, policy: IDEMPOTENT_WRITE, complete });
   }
 
   /**
@@ -151,92 +151,102 @@ export class Forwarder {
     this.#enqueue({ context, work: { kind: 'read-index' }, policy: READ_ONLY, complete });
   }
 
-  /** Retries or answers a command that ran here immediately, but whose outcome was lost. */
-  recover(
-    { partition }: PartitionContext,
-    command: Omit<PendingOptions, 'isSlow'>,
-    { loss, reason }: { readonly loss: Loss; readonly reason: string },
-  ): void {
-    const isSlow = this.#options.turn.isRunningSlow;
-    new Pending(this.#getQueue(partition), { ...command, isSlow }).lose(loss, reason);
+  /** Retries or answers a request that ran here immediately, but whose outcome was lost. */
+  recover(request: Request, arrival: Arrival, loss: Loss, reason: string): void {
+    new Pending(this.#getQueue(request.context.partition), request, arrival).lose(loss, reason);
   }
 
   /** Handles a response from another node. */
   receive(fromNodeId: number, body: Buffer): void {
     const { startId, id, partition, answer } = decodeResponse(body);
     if (startId !== this.#cluster.startId) return;
-    const { gate, turn, clock } = this.#options;
-    this.#answerAll(() => {
-      if (answer.kind === 'forgotten') {
-        for (const queue of this.#queues) queue.lose(fromNodeId, id);
-        return;
-      }
-      if (answer.kind === 'done') gate.noteIndex(answer.scriptsIndex);
-      const queue = this.#queues[partition];
-      const pending = queue?.takeAnswered(id);
-      if (queue === undefined || pending === undefined) return;
-      const { route } = pending;
-      switch (answer.kind) {
-        case 'done':
-          turn.runTimes.note(commandsOf(pending.work), answer.micros, answer.reply);
-          return pending.finish(answer.reply);
-        case 'refused':
-          this.#routes.noteRefusal(partition, route.term, {
-            nodeId: answer.leader,
-            term: answer.term,
-          });
-          queue.retire(route, clock.nowMs);
-          return pending.didNotRun();
-        case 'queued':
-          return queue.park(id, pending, answer.ticket);
-        case 'lost':
-          // The partition may have kept its leader, because a transaction can also change partition
-          // 0. If it hasn't, the leader refuses the next request.
-          queue.retire(route, clock.nowMs);
-          return pending.unknown(leaderLost);
-        default:
-          return assertNever(answer);
-      }
-    });
+    if (answer.kind === 'forgotten') return this.linkDown(fromNodeId, id);
+    const queue = this.#queues[partition];
+    if (queue !== undefined) this.#answerAll(() => this.#receiveAnswer(queue, id, answer));
   }
 
-  linkDown(nodeId: number): void {
-    this.#answerAll(() => {
-      for (const queue of this.#queues) queue.lose(nodeId);
-    });
+  /** Called if a node's answers to the requests up to `lastId` may be lost. */
+  linkDown(nodeId: number, lastId = this.#lastRequestId): void {
+    const { nowMs } = this.#options.clock;
+    for (const { inFlight } of this.#queues) inFlight.noteGap(nodeId, lastId, nowMs);
   }
 
-  /** Fails every command whose deadline has passed. */
+  /** Fails every request whose deadline has passed. */
   tick(): void {
     const { clock, partitions } = this.#options;
+    this.#usesReceipts = supportsReceipts(this.#cluster);
     this.#answerAll(() => {
       for (const { partition } of partitions.all) partition.giveUpOlderThan(limits.leaderWaitMs);
-      for (const queue of this.#queues) {
-        queue.tick(clock.nowMs, (nodeId) => this.#cluster.isReachable(nodeId));
-      }
+      for (const queue of this.#queues) queue.tick(clock.nowMs);
     });
   }
 
-  /** Runs or sends the commands that no longer have to wait. */
+  /** Resolves the requests that are in doubt, and runs or sends those that needn't wait anymore. */
   pump(): void {
+    const outer = this.#pumping;
+    this.#pumping = true;
+    for (const queue of this.#queues) if (queue.inFlight.size > 0) this.#followLeader(queue);
+    this.#pumping = outer;
     this.#pump(this.#queues);
   }
 
-  #enqueue({
-    context,
-    work,
-    policy,
-    isSlow = this.#options.turn.isRunningSlow,
-    complete,
-  }: WaitRequest<Work>): Pending | undefined {
+  #receiveAnswer(
+    { context: { partition }, inFlight }: ForwardQueue,
+    id: number,
+    answer: Exclude<ResponseBody, { readonly kind: 'forgotten' }>,
+  ): void {
+    const { gate, turn, clock } = this.#options;
+    const pending = inFlight.findPending(id);
+    const route = pending === undefined ? inFlight.findFenceRoute(id) : inFlight.route;
+    if (answer.kind === 'done') gate.noteIndex(answer.scriptsIndex);
+    if (route === undefined) return;
+    if (answer.kind === 'refused') {
+      const leader = { nodeId: answer.leader, term: answer.term };
+      this.#routes.noteRefusal(partition.id, route.term, leader);
+    }
+    if (pending === undefined) {
+      const reply = answer.kind === 'done' ? answer.reply : NONE;
+      return inFlight.answerFence(id, reply.kind === 'integer' ? Number(reply.value) : undefined);
+    }
+    switch (answer.kind) {
+      case 'done':
+        turn.runTimes.note(commandsOf(pending.work), answer.micros, answer.reply);
+        return inFlight.answer(id, answer.reply);
+      case 'queued':
+        return inFlight.park(id, answer.ticket);
+      case 'refused':
+        return inFlight.noteFailure(id, 'refused', clock.nowMs);
+      case 'lost':
+        return inFlight.noteFailure(id, 'silent', clock.nowMs);
+      default:
+        return assertNever(answer);
+    }
+  }
+
+  /** Finds out what became of the requests in flight, if their answers may never arrive. */
+  #followLeader({ context: { partition }, inFlight }: ForwardQueue): void {
+    const { nowMs } = this.#options.clock;
+    const route = this.#routes.find(partition);
+    inFlight.noteLeader(route, nowMs);
+    inFlight.maybeResolve(nowMs, this.#isReachable);
+    if (route === undefined || !inFlight.needsFence(route, nowMs)) return;
+    const id = this.#lastRequestId + 1;
+    const sequence = { previousId: 0, oldestId: id, isFence: true };
+    const work: Work = { kind: 'read-index' };
+    const fence = { id, partition: partition.id, isSlow: false, sequence, work };
+    if (this.#send(route, fence)) inFlight.noteFence(id, route, nowMs);
+  }
+
+  #enqueue(request: Request): Pending | undefined {
+    const { context, work, isSlow = this.#options.turn.isRunningSlow } = request;
     const { partition } = context;
     const runsAtOnce = this.mayRunAtOnce(context);
     if (partition.failed || (!runsAtOnce && this.#isFullFor(work))) {
-      complete(partition.failed ? NO_LEADER : TOO_MANY);
+      request.complete(partition.failed ? NO_LEADER : TOO_MANY);
       return undefined;
     }
     const queue = this.#getQueue(partition);
-    const pending = new Pending(queue, { work, policy, arrival: this.arrive(), isSlow, complete });
+    const pending = new Pending(queue, request, this.arrive(), isSlow);
     if (pending.bytes > limits.forwardedBytesMax && !partition.ready) {
       pending.finish(TOO_LARGE);
       return undefined;
@@ -269,7 +279,7 @@ export class Forwarder {
     this.#pumping = true;
     act();
     this.#pumping = outer;
-    this.pump();
+    this.#pump(this.#queues);
   }
 
   /**
@@ -280,20 +290,22 @@ export class Forwarder {
     if (this.#pumping) return;
     this.#pumping = true;
     this.#pumpAgain = false;
-    for (const queue of queues) if (!queue.idle) this.#pumpOne(queue, admitted);
+    for (const queue of queues) if (queue.hasWaiting) this.#pumpOne(queue, admitted);
     while (this.#pumpAgain) {
       this.#pumpAgain = false;
-      for (const queue of this.#queues) if (!queue.idle) this.#pumpOne(queue);
+      for (const queue of this.#queues) if (queue.hasWaiting) this.#pumpOne(queue);
     }
     this.#pumping = false;
   }
 
   #pumpOne(queue: ForwardQueue, admitted?: Pending): void {
     if (queue.isQueued) return;
-    const { turn, clock } = this.#options;
+    const { turn } = this.#options;
     const { partition } = queue.context;
+    // Earlier requests may still have to run again.
+    if (partition.ready ? queue.inFlight.size > 0 : partition.mayReturnCommands) return;
     const route = partition.ready ? undefined : this.#routes.find(partition);
-    if (!queue.switchLeader(route, clock.nowMs)) return;
+    queue.restoreOrder();
     for (let pending = queue.first; pending !== undefined; pending = queue.first) {
       if (!pending.done) {
         if (partition.ready) {
@@ -311,7 +323,7 @@ export class Forwarder {
     const { work } = pending;
     if (!gate.mayRun(work, 0)) return false;
     pending.wasTried = true;
-    const outcome = execution.run(context, this.#cluster.nodeId, work);
+    const outcome = execution.run(context, { nodeId: this.#cluster.nodeId, work });
     turn.runTimes.note(commandsOf(work), outcome.micros, outcome.reply);
     if (outcome.ticket !== undefined) pending.queuedAs(outcome.ticket);
     if (outcome.ready) {
@@ -324,64 +336,37 @@ export class Forwarder {
   }
 
   /** Sends a command to its leader. Returns false if the leader is unknown or unreachable. */
-  #maybeSend(queue: ForwardQueue, route: Route, pending: Pending): boolean {
-    if (!queue.maySend) return false;
+  #maybeSend({ context, inFlight }: ForwardQueue, route: Route, pending: Pending): boolean {
+    if (!inFlight.accepts(route)) return false;
     const { work, isSlow } = pending;
-    this.#lastRequestId += 1;
-    const id = this.#lastRequestId;
-    const body = encodeRequest({
-      startId: this.#cluster.startId,
-      id,
-      partition: queue.context.partition.id,
-      term: route.term,
-      isSlow,
-      scriptsIndex: this.#options.gate.indexFor(work),
-      work,
-    });
-    if (!this.#cluster.sendRequest(route.nodeId, body)) return false;
-    queue.noteSent(id, route, pending);
+    const id = this.#lastRequestId + 1;
+    const sequence = this.#usesReceipts ? inFlight.sequenceOf(id, pending) : undefined;
+    const request = { id, partition: context.partition.id, isSlow, sequence, work };
+    if (!this.#send(route, request)) return false;
+    inFlight.add(pending, id, route, sequence !== undefined);
     return true;
+  }
+
+  #send(
+    { nodeId, term }: Route,
+    {
+      id,
+      partition,
+      isSlow,
+      sequence,
+      work,
+    }: Omit<PeerRequest, 'startId' | 'term' | 'scriptsIndex'>,
+  ): boolean {
+    const { startId } = this.#cluster;
+    const scriptsIndex = this.#options.gate.indexFor(work);
+    const request = { startId, id, partition, term, isSlow, scriptsIndex, sequence, work };
+    this.#lastRequestId = id;
+    return this.#cluster.sendRequest(nodeId, encodeRequest(request));
   }
 
   #getQueue({ id }: Partition): ForwardQueue {
     const queue = this.#queues[id];
     assert(queue !== undefined, 'every partition has a queue');
     return queue;
-  }
-}
-
-interface KnownLeader {
-  /** The latest leader that another node named when it refused a request. */
-  route: Route;
-  /** The last term in which a leader refused a request. It never leads in that term again. */
-  endedTerm: number;
-}
-
-/** Finds leaders, using this node's replicas and the refusals from other nodes. */
-class LeaderRoutes {
-  readonly #cluster: PeerPort;
-  readonly #known = new Map<number, KnownLeader>();
-
-  constructor(cluster: PeerPort) {
-    this.#cluster = cluster;
-  }
-
-  /** Returns the other node that leads the partition; undefined if none is known. */
-  find({ id, raft }: Partition): Route | undefined {
-    const known = this.#known.get(id);
-    let nodeId = this.#cluster.leaderOf(id) ?? 0;
-    let term: number = raft.term;
-    if (known !== undefined && known.route.term > term) ({ nodeId, term } = known.route);
-    if (nodeId === 0 || nodeId === this.#cluster.nodeId) return undefined;
-    if (known !== undefined && term <= known.endedTerm) return undefined;
-    return { nodeId, term };
-  }
-
-  /** @param route the leader according to the node that refused the request */
-  noteRefusal(partition: number, endedTerm: number, route: Route): void {
-    const known = this.#known.get(partition) ?? { route: { nodeId: 0, term: 0 }, endedTerm: 0 };
-    known.endedTerm = Math.max(known.endedTerm, endedTerm);
-    if (route.term > known.route.term) known.route = route;
-    this.#known.set(partition, known);
   }
 }

@@ -3,28 +3,11 @@ import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { isLongKey } from '../commands/arguments.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
-import { selectDatabase } from '../commands/connection.ts';
-import {
-  NOTHING_WRITTEN,
-  type QueuedCommand,
-  type Sender,
-  type ServerPort,
-  type SessionPort,
-  stepsOf,
-  timeLimitReply,
-} from '../commands/context.ts';
+import type { QueuedCommand, Sender, ServerPort, SessionPort } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys.ts';
 import { isSessionLock } from '../commands/locks.ts';
-import { Execution, hold, replyTooLong } from '../execution/execution.ts';
-import {
-  type CommandWork,
-  decodeRequest,
-  type ForwardedCommand,
-  NEW_TICKET,
-  NO_PEERS,
-  type PeerPort,
-  type Work,
-} from '../execution/forwarding-protocol.ts';
+import { Execution } from '../execution/execution.ts';
+import { decodeRequest, NO_PEERS, type PeerPort } from '../execution/forwarding-protocol.ts';
 import {
   type PartitionCommand,
   type PartitionContext,
@@ -33,31 +16,19 @@ import {
 import { RequestReceiver } from '../execution/request-receiver.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
 import type { WaitingRequest } from '../execution/wait-queue.ts';
+import { type CommandWork, NEW_TICKET, type Work } from '../execution/work.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
 import { Outcome, uncertain } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
-import {
-  array,
-  type ErrorReply,
-  error,
-  NONE,
-  NULL,
-  NULL_ARRAY,
-  OK,
-  type Reply,
-  replyBytes,
-} from '../resp/reply.ts';
+import { type ErrorReply, error, NONE, OK, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import {
-  isAcquisition,
-  READ_ONLY,
-  type RetryPolicy,
-  retryPolicyOf,
-  retryPolicyOfQueue,
-} from './forward-queue.ts';
 import { Forwarder } from './forwarder.ts';
+import { chooseReply, findOwnReplies } from './own-replies.ts';
+import { isAcquisition } from './protocol-10.ts';
+import { READ_ONLY, type Request, type RetryPolicy, retryPolicyOf } from './request.ts';
 import { SessionLocks } from './session-locks.ts';
+import { Transaction } from './transaction.ts';
 
 /** Runs the commands of sessions. Some outcomes become ready only later. */
 export interface RouterPort {
@@ -111,7 +82,7 @@ export class Router implements RouterPort {
   readonly #receiver: RequestReceiver;
   readonly #sessionLocks: SessionLocks;
   readonly #clock = new WaitClock();
-  /** Empty on a node without peers, which never retries a command. */
+  /** Empty on a node without peers, which never repeats a command. */
   readonly #requestIdPrefix: ByteString;
   /** A node without peers only has ids for requests that wait. */
   #waitIdPrefix: ByteString | undefined;
@@ -139,7 +110,7 @@ export class Router implements RouterPort {
     this.#receiver = new RequestReceiver(parts);
     this.#sessionLocks = new SessionLocks({
       turn,
-      submit: (...request) => this.#forwarder.submit(...request),
+      submit: (request) => this.#forwarder.submit(request),
       catchUp: (...request) => this.#forwarder.catchUp(...request),
       isOpen: ({ id }) => server.sessions.find(id) !== undefined,
     });
@@ -149,17 +120,17 @@ export class Router implements RouterPort {
   execute(session: SessionPort, command: PartitionCommand, args: readonly ByteString[]): Outcome {
     switch (command.runs) {
       case 'every': {
-        const work = this.#workOf(session, args, '');
-        const requests = this.#partitions.data.map((context) => ({ context, work }));
-        return this.#submitAll(requests, retryPolicyOf(command, ''), command.merge);
+        const work = this.#workOf(session, args);
+        const parts = this.#partitions.data.map((context) => ({ context, work }));
+        return this.#submitAll(session, parts, retryPolicyOf(command), command.merge);
       }
       case 'cursor': {
         // SCAN visits the partitions one after another. The cursor identifies the next one.
         const count = this.#partitions.data.length;
         const next = cursorPartition(args, count);
         const context = this.#partitions.get(next.partition + 1);
-        const work = this.#workOf(session, next.args, '');
-        return this.#submit(context, work, retryPolicyOf(command, ''), (reply) =>
+        const work = this.#workOf(session, next.args);
+        return this.#submit(session, { context, work, policy: retryPolicyOf(command) }, (reply) =>
           cursorReply(reply, next.partition, count),
         );
       }
@@ -195,9 +166,27 @@ export class Router implements RouterPort {
       return new Outcome(CROSSSLOT);
     }
     this.#options.beginTurn();
-    return this.#mayRunAtOnce(context, queue)
-      ? this.#runQueueHere(context, session, queue)
-      : this.#forwardQueue(context, session, queue);
+    const transaction = new Transaction({
+      context,
+      session,
+      queue,
+      sender: this.#senderOf(session),
+      execution: this.#execution,
+      endWatches: () => this.#endWatches(context, session),
+    });
+    if (!this.#mayRunAtOnce(context, queue)) {
+      const reply = transaction.prepareToForward();
+      if (reply !== undefined) return new Outcome(reply);
+      const outcome = new Outcome(NONE, 1);
+      this.#forwarder.submit(transaction.requestFor(outcome));
+      return outcome;
+    }
+    const outcome = transaction.runHere(this.#cluster.nodeId);
+    const arrival = this.#forwarder.arrive();
+    outcome.onLoss((loss, reason) =>
+      this.#forwarder.recover(transaction.requestFor(outcome), arrival, loss, reason),
+    );
+    return outcome;
   }
 
   watch(session: SessionPort, keys: readonly ByteString[]): Outcome {
@@ -221,11 +210,11 @@ export class Router implements RouterPort {
       else others.push(key);
     }
     if (byPartition.size === 0) return new Outcome(OK);
-    const requests = [...byPartition].map(([context, added]) => {
+    const parts = [...byPartition].map(([context, added]) => {
       const work: Work = { kind: 'watch', sessionId, db, keys: added };
       return { context, work };
     });
-    return this.#submitAll(requests, READ_ONLY, () => OK);
+    return this.#submitAll(session, parts, READ_ONLY, () => OK);
   }
 
   unwatch(session: SessionPort): void {
@@ -234,7 +223,7 @@ export class Router implements RouterPort {
     );
     session.watchedKeys.length = 0;
     for (const context of contexts) {
-      if (context !== undefined) this.#endWatches(context, session.id);
+      if (context !== undefined) this.#endWatches(context, session);
     }
   }
 
@@ -319,12 +308,11 @@ export class Router implements RouterPort {
       this.#forwarder.mayRunAtOnce(context) &&
       (command.group !== 'scripting' || this.#gate.isOpen(command.name, args));
     if (!runsAtOnce) {
-      const own = this.#findOwnReplies(session, [{ command, args }]);
+      const own = findOwnReplies(this.#execution, session, [{ command, args }]);
       if ('kind' in own) return new Outcome(own);
       const work = this.#workOf(session, args, requestId);
-      return this.#submit(context, work, retryPolicyOf(command, requestId), (reply) =>
-        chooseReply(own[0], reply),
-      );
+      const request = { context, work, policy: retryPolicyOf(command, requestId) };
+      return this.#submit(session, request, (reply) => chooseReply(own[0], reply));
     }
     if (context.queue.size > 0) this.#execution.serveFirst(context, [{ db: session.db, args }]);
     const outcome = this.#execution.runCommand(context, session, command, args, requestId);
@@ -389,22 +377,18 @@ export class Router implements RouterPort {
     const send = (reply: Reply): void => outcome.replace(reply);
     const complete = isForSession ? this.#sessionLocks.request(session, context, work, send) : send;
     if (typeof complete === 'object') return new Outcome(complete);
-    const policy = { idempotent: isAcquisition(command, args), mutates: true };
+    // A lock stores the id, so a second attempt recognizes it. A list element doesn't.
+    const isLock = command.name === 'klock' || command.name === 'kmlock';
+    const policy = retryPolicyOf(command, isLock ? requestId : '');
     beginTurn();
-    if (msMax === undefined) {
-      this.#forwarder.submit(context, work, policy, complete);
-    } else {
-      outcome.wait = this.#forwarder.waits.add(
-        { context, work, policy, complete },
-        keysOf(command, args) ?? [],
-        msMax,
-      );
-    }
+    const request = { context, work, policy, connectionId: session.id, complete };
+    if (msMax === undefined) this.#forwarder.submit(request);
+    else outcome.wait = this.#forwarder.waits.add(request, keysOf(command, args) ?? [], msMax);
     return outcome;
   }
 
   /**
-   * Forwards the command if its outcome is lost. Allocates little, because this is called for
+   * Queues the command again if its outcome is lost. Allocates little, because this is called for
    * almost every command, but few outcomes are lost.
    */
   #recoverIfLost(
@@ -419,210 +403,51 @@ export class Router implements RouterPort {
     const arrival = this.#forwarder.arrive();
     const ownReply = command.runs === 'channel' ? outcome.reply : undefined;
     outcome.onLoss((loss, reason) => {
-      const sender = this.#senderOf(session);
-      const work: Work = { kind: 'command', sender, db, protocol, requestId, args };
+      const work = { ...this.#workOf(session, args, requestId), db, protocol };
       const policy = retryPolicyOf(command, requestId);
       const complete = (reply: Reply): void => outcome.replace(chooseReply(ownReply, reply));
-      this.#forwarder.recover(context, { work, policy, arrival, complete }, { loss, reason });
+      const request = { context, work, policy, connectionId: session.id, complete };
+      this.#forwarder.recover(request, arrival, loss, reason);
     });
   }
 
-  /**
-   * Runs a transaction here at once: all of its commands in order, including those that affect only
-   * the session.
-   */
-  #runQueueHere(
-    context: PartitionContext,
-    session: SessionPort,
-    queue: readonly QueuedCommand[],
-  ): Outcome {
-    const { db, protocol, id: sessionId } = session;
-    const watchedCount = session.watchedKeys.length;
-    session.watchedKeys.length = 0;
-    const { nodeId } = this.#cluster;
-    if (context.queue.size > 0) {
-      this.#execution.serveFirst(context, splitQueue(queue, db).forwarded);
-    }
-    if (!this.#execution.takeWatches(context, { nodeId, sessionId }, watchedCount)) {
-      return hold(context, NULL_ARRAY);
-    }
-    this.#showQueue(session, queue);
-    const outcome = this.#execution.runTransaction(context, queue, () => session);
-    const first = outcome.reply;
-    if (first.kind !== 'array') {
-      session.db = db;
-      return outcome;
-    }
-    const selectedDb = session.db;
-    const arrival = this.#forwarder.arrive();
-    const sender = this.#senderOf(session);
-    outcome.onLoss((loss, reason) => {
-      // The commands that affect only the session don't run again.
-      const { forwarded, local } = splitQueue(queue, db);
-      const localReplies = new Map([...local.keys()].map((at) => [at, first.items[at] ?? NULL]));
-      const own = queue.map(({ command }, at) =>
-        command.runs === 'channel' ? first.items[at] : undefined,
-      );
-      const kind = 'transaction';
-      const work: Work = { kind, sender, protocol, sessionId, watchedCount, queue: forwarded };
-      const policy = retryPolicyOfQueue(queue, watchedCount);
-      const complete = (reply: Reply): void => {
-        if (reply.kind !== 'array' && session.db === selectedDb) session.db = db;
-        outcome.replace(chooseReplies(own, joinReplies(reply, localReplies)));
-      };
-      this.#forwarder.recover(context, { work, policy, arrival, complete }, { loss, reason });
-    });
-    return outcome;
+  #endWatches(context: PartitionContext, { id }: SessionPort): void {
+    const work: Work = { kind: 'unwatch', sessionId: id };
+    const complete = (): void => undefined;
+    this.#forwarder.submit({ context, work, policy: READ_ONLY, connectionId: id, complete });
   }
 
-  /** Has the leader run a transaction, except for the commands that affect only the session. */
-  #forwardQueue(
-    context: PartitionContext,
-    session: SessionPort,
-    queue: readonly QueuedCommand[],
-  ): Outcome {
-    this.#showQueue(session, queue);
-    const { db, protocol, id: sessionId } = session;
-    const watchedCount = session.watchedKeys.length;
-    session.watchedKeys.length = 0;
-    const { forwarded, local } = splitQueue(queue, db);
-    const localReplies = new Map<number, Reply>();
-    // Without watched keys, the transaction runs unless it fails as a whole. Apply its effects on
-    // the session now, because the session's next commands depend on them.
-    if (watchedCount === 0) {
-      const refusal = this.#runLocal(session, local, localReplies, NOTHING_WRITTEN);
-      if (refusal !== undefined) {
-        session.db = db;
-        return new Outcome(refusal);
-      }
-    }
-    const selectedDb = session.db;
-    if (forwarded.length === 0 && watchedCount === 0) {
-      return new Outcome(joinReplies(array([]), localReplies));
-    }
-    const ownReplies = this.#findOwnReplies(session, queue);
-    if ('kind' in ownReplies) {
-      session.db = db;
-      if (watchedCount > 0) this.#endWatches(context, sessionId);
-      return new Outcome(ownReplies);
-    }
-    const sender = this.#senderOf(session);
-    const kind = 'transaction';
-    const work: Work = { kind, sender, protocol, sessionId, watchedCount, queue: forwarded };
-    const policy = retryPolicyOfQueue(queue, watchedCount);
-    return this.#submit(context, work, policy, (reply) => {
-      // The session may have selected another database in the meantime.
-      if (reply.kind === 'error' && session.db === selectedDb) session.db = db;
-      if (watchedCount > 0 && reply.kind === 'error') this.#endWatches(context, sessionId);
-      const isOpen = this.#options.server.sessions.find(sessionId) !== undefined;
-      if (watchedCount > 0 && reply.kind === 'array' && isOpen) {
-        const refusal = this.#runLocal(session, local, localReplies, WRITTEN);
-        if (refusal !== undefined) return refusal;
-      }
-      return chooseReplies(ownReplies, joinReplies(reply, localReplies));
-    });
-  }
-
-  /** Shows a transaction to monitoring clients, before the commands that its scripts run. */
-  #showQueue({ db, peerAddress }: SessionPort, queue: readonly QueuedCommand[]): void {
-    const { monitors } = this.#options.server.observer;
-    if (!monitors.isActive) return;
-    const source = { db, peerAddress };
-    for (const { command, args } of queue) {
-      if (command.name === 'select') selectDatabase(source, args[1] ?? '');
-      monitors.show(source, command, args);
-    }
-  }
-
-  /**
-   * Runs the commands of a transaction that affect only its session, with their own time limit.
-   *
-   * @param replies receives their replies, by position in the transaction
-   * @param consequence what happened to the other commands, for the error message
-   * @returns the error that stopped them, if any
-   */
-  #runLocal(
-    session: SessionPort,
-    queue: SplitQueue['local'],
-    replies: Map<number, Reply>,
-    consequence: string,
-  ): ErrorReply | undefined {
-    const context = this.#execution.sessionContext(session, 'transaction');
-    const { timeLimit } = context.server;
-    let bytes = 0;
-    timeLimit.begin();
-    try {
-      const run = this.#execution.observed();
-      for (const [at, queued] of queue) {
-        const { command, args } = queued;
-        if (command.runs !== 'session') continue;
-        timeLimit.step(stepsOf(command));
-        const reply = run(session, queued, () => command.execute(context, args));
-        replies.set(at, reply);
-        bytes += replyBytes(reply);
-        if (bytes > limits.replyBytesMax) return replyTooLong(consequence);
-      }
-    } catch (thrown) {
-      return timeLimitReply(thrown, consequence);
-    }
-    return undefined;
-  }
-
-  /**
-   * Returns the replies that only this node can compute, by position in the queue: PUBLISH returns
-   * the number of subscribers on this node. Returns an error if that takes too long.
-   */
-  #findOwnReplies(
-    session: SessionPort,
-    queue: readonly QueuedCommand[],
-  ): readonly (Reply | undefined)[] | ErrorReply {
-    const context = this.#execution.sessionContext(session, 'nothing');
-    context.server.timeLimit.begin();
-    try {
-      return queue.map(({ command, args }) =>
-        command.runs === 'channel' ? command.localReply(context, args) : undefined,
-      );
-    } catch (thrown) {
-      return timeLimitReply(thrown);
-    }
-  }
-
-  #endWatches(context: PartitionContext, sessionId: number): void {
-    this.#forwarder.submit(context, { kind: 'unwatch', sessionId }, READ_ONLY, () => undefined);
-  }
-
-  /**
-   * Forwards the work to its leader. `convert` turns the leader's reply into the session's reply.
-   */
+  /** Has the leader run the work. `convert` turns its reply into the session's reply. */
   #submit(
-    context: PartitionContext,
-    work: Work,
-    policy: RetryPolicy,
+    { id: connectionId }: SessionPort,
+    { context, work, policy }: Pick<Request, 'context' | 'work' | 'policy'>,
     convert: (reply: Reply) => Reply,
   ): Outcome {
     const outcome = new Outcome(NONE, 1);
+    const complete = (reply: Reply): void => outcome.replace(convert(reply));
     this.#options.beginTurn();
-    this.#forwarder.submit(context, work, policy, (reply) => outcome.replace(convert(reply)));
+    this.#forwarder.submit({ context, work, policy, connectionId, complete });
     return outcome;
   }
 
-  /** Forwards work to several leaders and merges their replies in the order of the requests. */
+  /** Has several leaders run work, and merges their replies in the order of the parts. */
   #submitAll(
-    requests: readonly { readonly context: PartitionContext; readonly work: Work }[],
+    { id: connectionId }: SessionPort,
+    parts: readonly Pick<Request, 'context' | 'work'>[],
     policy: RetryPolicy,
     merge: (replies: readonly Reply[]) => Reply,
   ): Outcome {
     const outcome = new Outcome(NONE, 1);
-    const replies: Reply[] = requests.map(() => NONE);
-    let missingCount = requests.length;
+    const replies: Reply[] = parts.map(() => NONE);
+    let missingCount = parts.length;
     this.#options.beginTurn();
-    for (const [at, { context, work }] of requests.entries()) {
-      this.#forwarder.submit(context, work, policy, (reply) => {
+    for (const [at, { context, work }] of parts.entries()) {
+      const complete = (reply: Reply): void => {
         replies[at] = reply;
         missingCount -= 1;
-        if (missingCount > 0) return;
-        outcome.replace(findError(replies, policy) ?? merge(replies));
-      });
+        if (missingCount === 0) outcome.replace(findError(replies, policy) ?? merge(replies));
+      };
+      this.#forwarder.submit({ context, work, policy, connectionId, complete });
     }
     return outcome;
   }
@@ -634,7 +459,7 @@ export class Router implements RouterPort {
     );
   }
 
-  #workOf(session: SessionPort, args: readonly ByteString[], requestId: ByteString): CommandWork {
+  #workOf(session: SessionPort, args: readonly ByteString[], requestId = ''): CommandWork {
     const { db, protocol } = session;
     return { kind: 'command', sender: this.#senderOf(session), db, protocol, requestId, args };
   }
@@ -652,65 +477,13 @@ export class Router implements RouterPort {
     };
   }
 
-  /** Returns '' for a command that can't be retried after its outcome is lost. */
+  /** Returns '' unless the command needs an id because the cluster has no receipts yet. */
   #createRequestId(command: Command, args: readonly ByteString[]): ByteString {
-    if (this.#requestIdPrefix === '' || !isAcquisition(command, args)) return '';
+    if (this.#requestIdPrefix === '' || this.#forwarder.usesReceipts) return '';
+    if (!isAcquisition(command, args)) return '';
     this.#requestCount += 1;
     return this.#requestIdPrefix + this.#requestCount.toString(36);
   }
-}
-
-/**
- * Added to the error message if a transaction's session commands fail after its partition has run
- * the others.
- */
-const WRITTEN = 'its writes were applied';
-
-/** The queue of a transaction, split by where its commands run. */
-interface SplitQueue {
-  /**
-   * The partition's commands, in order, each with the database that a preceding SELECT has chosen.
-   */
-  readonly forwarded: readonly ForwardedCommand[];
-  /** The session's own commands (SELECT, PING, CLIENT…), by position in the queue. */
-  readonly local: ReadonlyMap<number, QueuedCommand>;
-}
-
-function splitQueue(queue: readonly QueuedCommand[], db: number): SplitQueue {
-  const forwarded: ForwardedCommand[] = [];
-  const local = new Map<number, QueuedCommand>();
-  const selecting = { db };
-  for (const [at, queued] of queue.entries()) {
-    const { command, args } = queued;
-    if (command.runs !== 'session') {
-      forwarded.push({ db: selecting.db, args });
-      continue;
-    }
-    if (command.name === 'select') selectDatabase(selecting, args[1] ?? '');
-    local.set(at, queued);
-  }
-  return { forwarded, local };
-}
-
-/** Inserts the replies to the session's own commands into those from the partition. */
-function joinReplies(reply: Reply, localReplies: ReadonlyMap<number, Reply>): Reply {
-  if (reply.kind !== 'array' || localReplies.size === 0) return reply;
-  const items: Reply[] = [];
-  const remaining = reply.items[Symbol.iterator]();
-  for (let at = 0; at < reply.items.length + localReplies.size; at += 1) {
-    items.push(localReplies.get(at) ?? remaining.next().value ?? NULL);
-  }
-  return array(items);
-}
-
-/** Returns this node's own reply, unless it has none or the leader returned an error. */
-function chooseReply(own: Reply | undefined, reply: Reply): Reply {
-  return own === undefined || reply.kind === 'error' ? reply : own;
-}
-
-function chooseReplies(own: readonly (Reply | undefined)[], reply: Reply): Reply {
-  if (reply.kind !== 'array' || own.every((each) => each === undefined)) return reply;
-  return array(reply.items.map((item, at) => chooseReply(own[at], item)));
 }
 
 /**

@@ -1,8 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
-import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
+import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/work.ts';
 import { type Effect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
 import { isCancellable, requestIdOf } from '../keyspace/grant.ts';
 import { findHold, holdersOf, type OwnedHold } from '../keyspace/holders.ts';
@@ -10,8 +10,8 @@ import type { Lease } from '../keyspace/lease.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
-import { bytesOfWork, READ_ONLY } from './forward-queue.ts';
 import type { Forwarder } from './forwarder.ts';
+import { bytesOfWork, IDEMPOTENT_WRITE } from './request.ts';
 
 export interface SessionLocksOptions {
   readonly turn: Turn;
@@ -230,8 +230,7 @@ export class SessionLocks {
       ...{ kind: 'command', sender: NOT_REPORTED, protocol: 2, db, requestId },
       args: ['KEXTEND', key, owner, `${ttlMs}`],
     };
-    const policy = { idempotent: true, mutates: true };
-    this.#options.submit(context, extension, policy, (reply) => {
+    const complete = (reply: Reply): void => {
       if (!this.#has(lock)) return;
       if (reply.kind === 'null') return this.#handleRefusal(lock);
       lock.isInFlight = false;
@@ -239,7 +238,8 @@ export class SessionLocks {
       if (reply.kind !== 'integer') return;
       Object.assign(lock, timesOf(sentMs, ttlMs));
       sendToken(lock);
-    });
+    };
+    this.#options.submit({ context, work: extension, policy: IDEMPOTENT_WRITE, complete });
   }
 
   /**
@@ -301,7 +301,12 @@ export class SessionLocks {
     const { requestId, db, args } = work;
     const keys = args.slice(1, 2);
     const end = { kind: 'end-wait', requestId, db, keys } as const;
-    this.#options.submit(context, end, READ_ONLY, () => undefined);
+    this.#options.submit({
+      context,
+      work: end,
+      policy: IDEMPOTENT_WRITE,
+      complete: () => undefined,
+    });
   }
 
   #add(lock: SessionLock): void {

@@ -6,11 +6,12 @@ import {
   decodeResponse,
   encodeRequest,
   encodeResponse,
-  type Request,
+  type PeerRequest,
   type ResponseBody,
-  type Work,
 } from '../../src/execution/forwarding-protocol.ts';
-import { encodeEffects } from '../../src/keyspace/effect.ts';
+import type { Work } from '../../src/execution/work.ts';
+import { decodeEffects, encodeEffects, findReceipts } from '../../src/keyspace/effect.ts';
+import { decodeReceipts, encodeReceipts } from '../../src/partition/receipts.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { collectGarbage } from '../harness/garbage.ts';
 import { seedOf } from '../seed.ts';
@@ -53,7 +54,7 @@ const work: fc.Arbitrary<Work> = fc.oneof(
   fc.constant<Work>({ kind: 'read-index' }),
 );
 
-const request: fc.Arbitrary<Request> = fc.record({
+const request: fc.Arbitrary<PeerRequest> = fc.record({
   startId: text,
   id: count,
   partition: count,
@@ -100,6 +101,37 @@ test('a decoded request equals the encoded one', () => {
   fc.assert(
     fc.property(request, (each) => {
       expect(decodeRequest(encodeRequest(each))).toEqual(each);
+    }),
+  );
+});
+
+test('a request keeps its sequence', () => {
+  const step = fc.nat(100_000);
+  fc.assert(
+    fc.property(request, step, step, fc.boolean(), (each, previous, oldest, isFence) => {
+      const id = 100_001;
+      const sequence = { previousId: previous, oldestId: id - oldest, isFence };
+      const sent = { ...each, id, sequence };
+      expect(decodeRequest(encodeRequest(sent))).toEqual(sent);
+    }),
+  );
+});
+
+test('a log entry keeps its effects and its receipts', () => {
+  const ids = fc.uniqueArray(count, { minLength: 1 }).map((all) => all.sort((a, b) => a - b));
+  const kept = fc.option(
+    reply.filter(({ kind }) => kind !== 'none'),
+    { nil: undefined },
+  );
+  fc.assert(
+    fc.property(ids, kept, count, (all, reply, scriptsIndex) => {
+      const receipts = ['one', 'other'].flatMap((startId) =>
+        all.map((id) => ({ startId, id, reply, scriptsIndex })),
+      );
+      const effects = [{ kind: 'flush', db: 1 }] as const;
+      const payload = encodeEffects(effects, encodeReceipts(receipts));
+      expect(decodeEffects(payload)).toEqual(effects);
+      expect(decodeReceipts(findReceipts(payload) ?? Buffer.alloc(0))).toEqual(receipts);
     }),
   );
 });

@@ -35,7 +35,7 @@ function leader() {
   // The cast is safe: the receiver uses only these properties of its dependencies.
   const receiver = new RequestReceiver({
     cluster: cluster as unknown as PeerPort,
-    partitions: { all: [meta, context], meta } as unknown as PartitionMap,
+    partitions: { all: [meta, context], meta, get: () => context } as unknown as PartitionMap,
     execution: execution as unknown as Execution,
     gate: { mayRun: () => true } as unknown as ScriptGate,
     turn,
@@ -67,7 +67,7 @@ test('a slow request runs at the end of the turn, and does not delay later ones'
   expect(outcomes.length).toBe(2);
 });
 
-test('a slow request does not run after its link has broken', () => {
+test('a slow request without a receipt does not run after its link has broken', () => {
   const { ask, outcomes, receiver, turn } = leader();
   ask(1, true);
   receiver.linkDown(2);
@@ -123,13 +123,13 @@ describe('a reply that is too large for a link', () => {
     expect(outcomes.map(plainReply)).toEqual([1, tooLarge, '1', tooLarge, 'small']);
   });
 
-  test('is lost like any other if the link is down', () => {
+  test('is recovered like any other if the link is down', () => {
     const cluster = new SmallCluster().lead(1);
     cluster.replyBytesMax = 0;
     const outcome = cluster.node(2).open().say('APPEND k 1');
     cluster.settle();
     cluster.replyBytesMax = Number.POSITIVE_INFINITY;
     cluster.run(4 * tickMs);
-    expect(plainReply(outcome)).toMatch(/^UNCERTAIN /);
+    expect(plainReply(outcome)).toBe(1);
   });
 });

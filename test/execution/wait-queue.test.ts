@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { allCommands } from '../../src/commands/table.ts';
-import { NOT_REPORTED } from '../../src/execution/forwarding-protocol.ts';
 import { WaitQueue } from '../../src/execution/wait-queue.ts';
+import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Outcome } from '../../src/partition/outcome.ts';

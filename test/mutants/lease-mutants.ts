@@ -38,8 +38,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: "this.#keyspace.drop();\n        this.#held.loseEarlier('unknown', leaderLost);",
-        to: "this.#held.loseEarlier('unknown', leaderLost);",
+        from: 'this.#keyspace.drop();\n        this.receipts.drop();',
+        to: 'this.receipts.drop();',
       },
       {
         file: 'src/partition/partition.ts',
@@ -55,9 +55,9 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/partition.ts',
-        from: "this.#held.loseEarlier('unknown', leaderLost);",
-        to: '',
+        file: 'src/partition/held-outcomes.ts',
+        from: 'neededIndex > lastIndex',
+        to: 'neededIndex < 0 * lastIndex',
       },
     ],
   },
@@ -87,7 +87,7 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/outcome.ts',
+        file: 'src/partition/held-outcomes.ts',
         from: 'held.index > appliedIndex',
         to: 'held.index < 0 * appliedIndex',
       },
@@ -166,16 +166,13 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'B34',
     classId: 'B34',
-    breaks: 'scripts and changes of lists are retried although their outcome is unknown',
+    breaks: 'a forwarded write has no receipt, so it runs again after a failover',
     nodes: 3,
-    seed: 335,
     edits: [
       {
-        file: 'src/routing/forward-queue.ts',
-        from: "requestId !== '' || isIdempotent(command)",
-        to:
-          "requestId !== '' || isIdempotent(command) || " +
-          "['scripting', 'list'].includes(command.group)",
+        file: 'src/partition/receipts.ts',
+        from: 'if (!ran.hasEffects)',
+        to: 'if (ran !== undefined)',
       },
     ],
   },
@@ -231,7 +228,7 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/outcome.ts',
+        file: 'src/partition/held-outcomes.ts',
         from: 'held.index > appliedIndex',
         to: 'held.index > appliedIndex + 1',
       },

@@ -87,11 +87,9 @@ export const nodeMutants: readonly Mutant[] = [
     needs: ['link-reset'],
     edits: [
       {
-        file: 'src/routing/forward-queue.ts',
-        from: 'const pending = this.#sent.get(id) ?? this.#parked.get(id);',
-        to:
-          'const [first] = this.#sent;\n        ' +
-          'const pending = first?.[1];\n        id = first?.[0];',
+        file: 'src/routing/in-flight.ts',
+        from: 'answer(id, reply) {\n        const attempt = this.#find(id);',
+        to: 'answer(id, reply) {\n        const [attempt] = this.#sent.values();',
       },
     ],
   },

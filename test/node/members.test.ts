@@ -110,6 +110,8 @@ test('a restarted node knows the protocol version although another member is dow
   commit();
   const cluster = clusterOf([meta], undefined, { peers });
   expect(cluster.protocolVersion).toBe(current);
+  // Older builds couldn't apply the log, so the handshake refuses them.
+  expect(cluster.hello().protocolVersions).toEqual({ oldest: current, current });
   // A member that was downgraded in the meantime counts with its actual version.
   cluster.linkUp({ ...hello(2, 1), protocolVersions: { oldest: 1, current: current - 1 } });
   expect(cluster.protocolVersion).toBe(current - 1);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { Compaction } from '../../src/partition/partition.ts';
+import { Compaction } from '../../src/partition/compaction.ts';
 import type { PeerProgress } from '../../src/raft/progress.ts';
 import type { Raft } from '../../src/raft/raft.ts';
 import { indexOf, replicaOf } from '../../src/raft/types.ts';

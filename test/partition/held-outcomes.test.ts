@@ -1,5 +1,6 @@
-import { expect, test } from 'vitest';
-import { HeldOutcomes, Outcome } from '../../src/partition/outcome.ts';
+import { describe, expect, test } from 'vitest';
+import { HeldOutcomes } from '../../src/partition/held-outcomes.ts';
+import { Outcome } from '../../src/partition/outcome.ts';
 import { integer } from '../../src/resp/reply.ts';
 
 /** Adds a turn with one read, which saw the log up to index 5. */
@@ -50,26 +51,43 @@ test('outcomes of a turn that a busy disk keeps open are lost after their own de
   expect(late?.reply).toMatchObject({ kind: 'error' });
 });
 
-test('a read is repeated after a loss, unless a later command already has an early reply', () => {
-  const held = new HeldOutcomes();
-  const lossesOf = (outcome: Outcome): string[] => {
-    const losses: string[] = [];
-    outcome.onLoss((loss) => losses.push(loss));
-    return losses;
-  };
-  const before = lossesOf(readIn(held, 1));
-  const early = new Outcome(integer(1), 1);
-  early.isEarly = true;
-  held.add(early);
-  held.seal({ index: 6, readId: undefined, sinceMs: 0, isEarly: true });
-  held.releaseEarly(6);
-  expect(early.ready).toBe(true);
-  held.loseEarlier('unknown', 'the leader was lost');
-  expect(before).toEqual(['unknown']);
-  const after = new Outcome(integer(1), 1);
-  const lossesAfter = lossesOf(after);
-  held.add(after);
-  held.seal({ index: 6, readId: 2, sinceMs: 0, isEarly: false });
-  held.loseEarlier('unknown', 'the leader was lost');
-  expect(lossesAfter).toEqual(['dropped']);
+describe('after the term has ended', () => {
+  /** Holds a read after entry 5, entry 6, a read, entry 7 and a read. Returns their fates. */
+  function fatesAfter(end: (held: HeldOutcomes) => void, confirmedReadId = 0): string {
+    const held = new HeldOutcomes();
+    const turns = [[5, 1], [6], [6, 2], [7], [7, 3]];
+    const fates = turns.map(() => 'waits');
+    for (const [at, [index = 0, readId]] of turns.entries()) {
+      held.add({
+        release: () => fates.splice(at, 1, 'ok'),
+        lose: (loss) => fates.splice(at, 1, loss),
+      });
+      held.seal({ index, readId, sinceMs: 0, isEarly: false });
+    }
+    held.confirmRead(confirmedReadId);
+    held.doubt();
+    end(held);
+    return fates.join(' ');
+  }
+
+  test('only the reads after the last entry can run again at once', () => {
+    expect(fatesAfter(() => undefined)).toBe('waits waits waits waits dropped');
+  });
+
+  test.each([
+    [5, 'dropped dropped dropped dropped dropped'],
+    [6, 'ok ok dropped dropped dropped'],
+    [7, 'ok ok ok ok dropped'],
+  ])('replies up to the last surviving entry %i are released', (lastIndex, fates) => {
+    expect(fatesAfter((held) => held.decide(lastIndex))).toBe(fates);
+  });
+
+  test('a confirmed read needs no later entry, because an early reply may have followed it', () => {
+    expect(fatesAfter((held) => held.decide(7), 3)).toBe('ok ok ok ok ok');
+  });
+
+  test('a snapshot leaves the outcomes unknown', () => {
+    const fates = fatesAfter((held) => held.loseDoubted('unknown', 'the leader was lost'));
+    expect(fates).toBe('unknown unknown unknown unknown dropped');
+  });
 });

@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest';
-import { NEW_TICKET, NOT_REPORTED, type Work } from '../../src/execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../../src/execution/partition-map.ts';
-import { ForwardQueue, Pending, READ_ONLY } from '../../src/routing/forward-queue.ts';
+import { NEW_TICKET, NOT_REPORTED, type Work } from '../../src/execution/work.ts';
+import { ForwardQueue } from '../../src/routing/forward-queue.ts';
+import { Pending } from '../../src/routing/pending.ts';
+import { READ_ONLY } from '../../src/routing/request.ts';
 
 test('a cancelled wait leaves the queue while an earlier one stays', () => {
   // The cast is safe: a queue without a leader doesn't use its partition.
@@ -16,15 +18,13 @@ test('a cancelled wait leaves the queue while an earlier one stays', () => {
     };
     const arrival = { sequence, deadlineMs: 0 };
     const complete = (): void => undefined;
-    const pending = new Pending(queue, {
-      ...{ work, policy: READ_ONLY, arrival, isSlow: false, complete },
-    });
+    const pending = new Pending(queue, { context, work, policy: READ_ONLY, complete }, arrival);
     queue.add(pending);
     return pending;
   };
   const first = add(1);
   add(2).abandon();
-  queue.tick(1, () => true);
+  queue.tick(1);
   expect(queue.first === first).toBe(true);
   queue.removeFirst();
   expect(queue.idle).toBe(true);

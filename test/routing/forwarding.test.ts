@@ -263,20 +263,6 @@ describe('when the leader dies', () => {
     expect(outcomes.map(plainReply)).toEqual(['OK', null, 0]);
   });
 
-  test('other writes return UNCERTAIN', () => {
-    const cluster = new SmallCluster().lead(1);
-    const client = cluster.node(2).open();
-    const outcomes = ['SET k me', 'DEL k', 'KEXTEND k me 1000', 'SET k me XX'].map((line) =>
-      client.say(line),
-    );
-    outcomes.push(client.transaction('SET k 1', 'GET k'));
-    outcomes.push(client.run('EVAL', "return redis.call('get', KEYS[1])", '1', 'k'));
-    while (cluster.deliver(2, 1));
-    cluster.kill(1);
-    cluster.run(2_000);
-    expect(outcomes.map(plainReply)).toEqual(Array(6).fill(uncertain));
-  });
-
   test('commands that have not been sent yet run on the next leader', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
@@ -286,16 +272,16 @@ describe('when the leader dies', () => {
     expect(outcomes.map(plainReply)).toEqual(['OK', 3, 'me!']);
   });
 
-  test('lost commands from its own clients run again or return UNCERTAIN', () => {
+  test('lost commands from its own clients run again', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(1).open();
     cluster.isolate(1);
     const outcomes = ['SET k me NX', 'INCR n', 'GET k'].map((line) => client.say(line));
     cluster.run(1_500);
-    expect(outcomes.map(plainReply)).toEqual(['waits', uncertain, 'waits']);
+    expect(outcomes.map(plainReply)).toEqual(['waits', 'waits', 'waits']);
     cluster.heal();
     cluster.run(1_500);
-    expect(outcomes.map(plainReply)).toEqual(['OK', uncertain, 'me']);
+    expect(outcomes.map(plainReply)).toEqual(['OK', 1, 'me']);
     // The lease names its client, even though another node granted it.
     const lease = cluster.node(2).partition(1).keyspace.base.find(0, 'k');
     expect(lease && holderOf(lease)?.peerAddress).toBe(client.session.peerAddress);
@@ -396,26 +382,8 @@ describe('if only the meta group loses its leader', () => {
   });
 });
 
-describe('a former leader', () => {
-  test.each([
-    [false, limits.formerLeaderMs],
-    [true, limits.formerLeaderReachableMs],
-  ])('gets time to reply (reachable: %s)', (isReachable, ms) => {
-    const cluster = new SmallCluster().lead(1);
-    cluster.isReachable = isReachable;
-    const outcome = cluster.node(2).open().say('INCR n');
-    cluster.link(2, 1).packets = [];
-    cluster.leadOne(3, 1);
-    const ranMs = 6 * tickMs;
-    cluster.run(ms - ranMs - tickMs);
-    expect(plainReply(outcome)).toBe('waits');
-    cluster.run(ranMs + tickMs);
-    expect(plainReply(outcome)).toBe(uncertain);
-  });
-});
-
 describe('when a link breaks', () => {
-  test('requests whose replies were lost soon run again or return UNCERTAIN', () => {
+  test('requests whose replies were lost get them from the log', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
     const outcomes = ['SET k me NX', 'INCR n'].map((line) => client.say(line));
@@ -426,7 +394,7 @@ describe('when a link breaks', () => {
     cluster.run(4 * tickMs);
     cluster.heal();
     cluster.run(4 * tickMs);
-    expect(outcomes.map(plainReply)).toEqual(['OK', uncertain]);
+    expect(outcomes.map(plainReply)).toEqual(['OK', 1]);
   });
 
   test.each([
@@ -447,8 +415,8 @@ describe('when a link breaks', () => {
     const released = early ?? release();
     cluster.settle();
     cluster.run(4 * tickMs);
-    expect([taken, released].map(plainReply)).toEqual(['OK', uncertain]);
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')?.value).toBe('me');
+    expect([taken, released].map(plainReply)).toEqual(['OK', 1]);
+    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')).toBeUndefined();
   });
 
   test('an old request does not run after a request from a newer link', () => {
@@ -509,12 +477,10 @@ describe('when a former leader is elected again', () => {
     const sent = client.say('SET k first NX');
     cluster.link(2, 1).packets = [];
     cluster.node(1).raft(1).transferLeadership(cluster.node(2).raft(1).self);
-    cluster.settle();
-    expect(cluster.node(2).leads(1)).toBe(true);
+    while (cluster.deliver(1, 2));
     const own = client.say('SET k second NX');
-    cluster.settle();
-    expect([sent, own].map(plainReply)).toEqual(['waits', 'waits']);
-    cluster.run(limits.formerLeaderMs + 2 * tickMs);
+    cluster.run(2 * tickMs);
+    expect(cluster.node(2).leads(1)).toBe(true);
     expect([sent, own].map(plainReply)).toEqual(['OK', null]);
   });
 });

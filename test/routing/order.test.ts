@@ -56,9 +56,10 @@ class Run {
   leaderChanges = 0;
   readonly #leaders = new Map<number, number>();
 
-  constructor(seed: number) {
+  constructor(seed: number, protocolVersion?: number) {
     this.#prng = new Prng(seed);
     this.cluster = new SmallCluster({ nodeCount, partitionCount, seed });
+    this.cluster.protocolVersion = protocolVersion ?? this.cluster.protocolVersion;
     this.#hasSlow = seed % 2 === 0;
     // Some commands take so long that others wait for the next turn.
     for (const { clock } of this.#hasSlow ? this.cluster.nodes : []) {
@@ -197,6 +198,8 @@ function findFault(
       const seen = String(reply ?? '');
       if (seen !== 'null' && !(heldBy(key) ?? '').startsWith(seen))
         return `read ${number}: ${seen}`;
+      const future = seen.split(';').find((each) => Number(each) > number);
+      if (future !== undefined) return `read ${number} came after append ${future}`;
       const missing = writer.sent.find(
         (earlier) =>
           earlier.kind === 'append' &&
@@ -214,13 +217,14 @@ function findFault(
   return undefined;
 }
 
-test('commands from one connection run in order and at most once, whatever fails', () => {
+/** Checks all runs, and returns the number of error replies. */
+function countErrors(step: (run: Run, at: number) => void, protocolVersion?: number): number {
   let answeredCount = 0;
-  let uncertainCount = 0;
+  let errorCount = 0;
   let leaderChanges = 0;
   for (let seed = firstSeed; seed < firstSeed + runCount; seed += 1) {
-    const run = new Run(seed);
-    for (let step = 0; step < stepCount; step += 1) run.step();
+    const run = new Run(seed, protocolVersion);
+    for (let at = 0; at < stepCount; at += 1) step(run, at);
     run.end();
     leaderChanges += run.leaderChanges;
     const bases = run.cluster.nodes.map((node) =>
@@ -237,17 +241,42 @@ test('commands from one connection run in order and at most once, whatever fails
     for (const writer of run.writers) {
       expect(findFault(writer, heldBy), `seed ${seed}`).toBeUndefined();
       for (const { outcome } of writer.sent) {
-        if (/^UNCERTAIN /.test(String(plainReply(outcome)))) uncertainCount += 1;
-        else if (!/^CLUSTERDOWN /.test(String(plainReply(outcome)))) answeredCount += 1;
+        if (outcome.reply.kind === 'error') errorCount += 1;
+        else answeredCount += 1;
       }
     }
   }
-  const told = `${answeredCount} answered, ${uncertainCount} uncertain, ${leaderChanges} leaders`;
+  const told = `${answeredCount} answered, ${errorCount} errors, ${leaderChanges} leaders`;
   console.log(told);
   // Runs without leader changes or without successful replies would prove nothing.
   expect(answeredCount, told).toBeGreaterThan(runCount * 20);
-  expect(uncertainCount, told).toBeGreaterThan(0);
   expect(leaderChanges, told).toBeGreaterThan(runCount * (partitionCount + 1));
+  return errorCount;
+}
+
+test.each([10, 11])(
+  'commands run in order and at most once, whatever fails (protocol %i)',
+  (version) => {
+    expect(countErrors((run) => run.step(), version)).toBeGreaterThan(0);
+  },
+);
+
+/** Lets the cluster recover often enough that no command reaches its deadline. */
+function stepAndRecover(run: Run, at: number): void {
+  run.step();
+  if (at % 8 === 7) run.cluster.settle();
+  if (at % 40 < 39) return;
+  run.cluster.heal();
+  const isAnswered = ({ sent }: Writer) => sent.every(({ outcome }) => outcome.ready);
+  while (!run.writers.every(isAnswered)) run.cluster.run(tickMs);
+}
+
+test('every command gets its real reply if a leader is reachable before the deadline', () => {
+  expect(countErrors(stepAndRecover)).toBe(0);
+});
+
+test('negative control: without receipts, the same faults cause errors', () => {
+  expect(countErrors(stepAndRecover, 10)).toBeGreaterThan(0);
 });
 
 test('the checker finds appends that ran out of order, twice or not at all', () => {
@@ -264,6 +293,13 @@ test('the checker finds appends that ran out of order, twice or not at all', () 
   expect(findFault(writer, () => '2;1;')).toMatch(/out of order/);
   expect(findFault(writer, () => '1;2;2;')).toMatch(/2 times/);
   expect(findFault(writer, () => '1;')).toMatch(/lost/);
+  const read = writer.client.say('GET k');
+  run.cluster.run(4 * tickMs);
+  const early = {
+    ...writer,
+    sent: [{ kind: 'read', number: 1, outcome: read, key: 'k' } as const],
+  };
+  expect(findFault(early, () => '1;2;')).toMatch(/came after append 2/);
   const outcome = writer.client.say('DEL lock:3');
   run.cluster.run(4 * tickMs);
   writer.sent.push({ kind: 'release', number: 3, outcome, key: 'k' });

@@ -3,6 +3,7 @@ import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import type { Meter } from '../../src/base/meter.ts';
 import { Prng } from '../../src/base/prng.ts';
+import { protocolVersions } from '../../src/base/versions.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
@@ -72,6 +73,9 @@ export class SmallCluster {
 
   /** Whether nodes count as reachable, even if their requests and replies are lost. */
   isReachable = false;
+
+  /** The latest protocol version that all nodes support. */
+  protocolVersion = protocolVersions.current;
 
   /** The longest time to live of a lease; 0 allows any. */
   ttlMsMax = 0;
@@ -243,6 +247,9 @@ export class SmallNode {
       cluster: {
         nodeId: id,
         startId: `start-of-${id}`,
+        get protocolVersion() {
+          return cluster.protocolVersion;
+        },
         isReachable: () => this.#cluster.isReachable,
         leaderOf: (number) => nodeOf(this.raft(number).leader),
         sendRequest: (to, body) => cluster.send(id, to, { kind: 'request', body }),

@@ -536,12 +536,12 @@ describe('BLPOP', () => {
     cluster.cut(1, 2);
     cluster.heal();
     cluster.run(1_000);
-    expect(plainReply(outcome)).toMatch(/^UNBLOCKED /);
+    expect(plainReply(outcome)).toBe('waits');
     const client = cluster.node(1).open();
-    client.say('RPUSH q x');
-    const length = client.say('LLEN q');
+    client.say('RPUSH q x y');
+    const rest = client.say('LRANGE q 0 -1');
     cluster.settle();
-    expect(plainReply(length)).toBe(1);
+    expect([outcome, rest].map(plainReply)).toEqual([['q', 'x'], ['y']]);
   });
 
   test("doesn't keep clients behind it from getting the key as a lock", () => {
@@ -569,11 +569,14 @@ describe('BLPOP', () => {
     expect(cluster.node(2).turn.runTimes.paceOf([{ args }])).toBe('slow');
   });
 
-  test('reports an error if the leader is lost, because it might remove a second element', () => {
+  test('keeps waiting at the next leader', () => {
     const cluster = new SmallCluster().lead(3);
     const outcome = cluster.node(1).open().say('BLPOP q 0');
     cluster.settle();
     cluster.kill(3);
-    expect(plainReply(outcome)).toMatch(/^UNBLOCKED /);
+    cluster.run(2_000);
+    cluster.node(2).open().say('RPUSH q x');
+    cluster.settle();
+    expect(plainReply(outcome)).toEqual(['q', 'x']);
   });
 });

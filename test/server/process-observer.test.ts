@@ -4,7 +4,7 @@ import { limits } from '../../src/base/limits.ts';
 import { keys } from '../../src/commands/keys.ts';
 import { Monitors } from '../../src/commands/monitor.ts';
 import { exec } from '../../src/commands/transactions.ts';
-import { NOT_REPORTED } from '../../src/execution/forwarding-protocol.ts';
+import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { OK } from '../../src/resp/reply.ts';
 import { Statistics } from '../../src/server/info.ts';
 import { createLogger } from '../../src/server/logging.ts';

@@ -1,5 +1,5 @@
-import type { Ticket } from '../../src/execution/forwarding-protocol.ts';
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
+import type { Ticket } from '../../src/execution/work.ts';
 import { decodeEffects } from '../../src/keyspace/effect.ts';
 import { holderOf, requestIdOf } from '../../src/keyspace/grant.ts';
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';

@@ -1,0 +1,285 @@
+import { describe, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { findReceipts } from '../../src/keyspace/effect.ts';
+import { decodeReceipts } from '../../src/partition/receipts.ts';
+import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+
+/* Node 1 leads, and the client is connected to node 2, unless a test says otherwise. */
+
+const uncertain = expect.stringMatching(/^UNCERTAIN /);
+const down = expect.stringMatching(/^CLUSTERDOWN /);
+
+function start(protocolVersion?: number): { cluster: SmallCluster; client: Client } {
+  const cluster = new SmallCluster();
+  cluster.protocolVersion = protocolVersion ?? cluster.protocolVersion;
+  return { cluster: cluster.lead(1), client: cluster.node(2).open() };
+}
+
+/** Has the leader run the requests and commit them with node 3. Node 2 hears nothing. */
+function commitUnheard(cluster: SmallCluster): void {
+  while (cluster.deliver(2, 1) || cluster.deliver(1, 3) || cluster.deliver(3, 1));
+  cluster.link(1, 2).packets = [];
+}
+
+/** Has the leader run the requests. No other node hears of them. */
+function runUnheard(cluster: SmallCluster): void {
+  while (cluster.deliver(2, 1));
+  for (const to of [2, 3]) cluster.link(1, to).packets = [];
+}
+
+function ask(cluster: SmallCluster, line: string): unknown {
+  const outcome = cluster.node(3).open().say(line);
+  cluster.run(2 * tickMs);
+  return plainReply(outcome);
+}
+
+const faults: Record<string, (cluster: SmallCluster) => void> = {
+  'the leader dies': (cluster) => cluster.kill(1),
+  'the leader freezes': (cluster) => {
+    cluster.node(1).alive = false;
+  },
+  'the links break without an election': (cluster) => {
+    cluster.cut(1, 2);
+    cluster.cut(2, 1);
+    cluster.heal();
+  },
+};
+
+const moments: Record<string, (cluster: SmallCluster) => void> = {
+  'before they arrive': (cluster) => {
+    cluster.link(2, 1).packets = [];
+  },
+  'after they have run': runUnheard,
+  'after they are committed': commitUnheard,
+};
+
+describe.each(Object.entries(faults))('if %s', (_, fault) => {
+  test.each(Object.entries(moments))('%s, commands run once and in order', (_, moment) => {
+    const { cluster, client } = start();
+    const script = "return redis.call('incr', KEYS[1])";
+    client.run('SCRIPT', 'LOAD', script);
+    client.say('SET taken other');
+    cluster.run(4 * tickMs);
+    const outcomes = [
+      ...['GET k', 'SET k x', 'SET taken me NX', 'DEL taken', 'INCR n'].map((it) => client.say(it)),
+      client.run('EVAL', script, '1', 'n'),
+      client.transaction('INCR n', 'PING', 'GET k'),
+      ...['KLOCK a me 60000', 'KUNLOCK a me', 'GET n'].map((line) => client.say(line)),
+    ];
+    moment(cluster);
+    fault(cluster);
+    cluster.run(2_000);
+    const token = expect.any(Number);
+    const replies = [null, 'OK', null, 1, 1, 2, [3, 'PONG', 'x'], token, 1, '3'];
+    expect(outcomes.map(plainReply)).toEqual(replies);
+    expect(ask(cluster, 'MGET n a taken')).toEqual(['3', null, null]);
+  });
+
+  test('a waiting client gets the element that was removed for it, and no second one', () => {
+    const { cluster, client } = start();
+    const popped = client.say('BLPOP q 0');
+    cluster.settle();
+    cluster.node(1).open().say('RPUSH q x y');
+    cluster.node(1).endTurn();
+    commitUnheard(cluster);
+    fault(cluster);
+    cluster.run(2_000);
+    expect(plainReply(popped)).toEqual(['q', 'x']);
+    expect(ask(cluster, 'LRANGE q 0 -1')).toEqual(['y']);
+  });
+
+  test('a write with a large reply runs once, and says that its reply was lost', () => {
+    const { cluster, client } = start();
+    const large = 'v'.repeat(limits.receiptBytesMax);
+    client.say(`MSET k ${large} other ${large}`);
+    cluster.settle();
+    const outcomes = ['GETSET k small', 'GET other'].map((line) => client.say(line));
+    commitUnheard(cluster);
+    fault(cluster);
+    cluster.run(2_000);
+    const lost = expect.stringMatching(/^ERR the command ran, but its reply was lost/);
+    expect(outcomes.map(plainReply)).toEqual([lost, large]);
+  });
+});
+
+test('the log has receipts only for writes, and for what precedes them on a connection', () => {
+  const { cluster, client } = start();
+  const countAfter = (send: () => void): number => {
+    send();
+    while (cluster.deliver(2, 1));
+    cluster.node(1).endTurn();
+    const entries = cluster
+      .link(1, 3)
+      .packets.flatMap((packet) =>
+        'message' in packet && 'entries' in packet.message ? packet.message.entries : [],
+      );
+    cluster.settle();
+    const blocks = entries.flatMap(({ payload }) => findReceipts(payload) ?? []);
+    return blocks.flatMap(decodeReceipts).length;
+  };
+  expect(countAfter(() => client.say('GET k'))).toBe(0);
+  expect(countAfter(() => client.say('INCR n'))).toBe(1);
+  expect(countAfter(() => [cluster.node(2).open().say('GET k'), client.say('INCR n')])).toBe(1);
+  expect(countAfter(() => ['GET k', 'INCR n', 'INCR n', 'GET k'].map((it) => client.say(it)))).toBe(
+    3,
+  );
+  expect(countAfter(() => cluster.node(1).open().say('INCR n'))).toBe(0);
+});
+
+test('a former leader that is still reachable delivers a large reply', () => {
+  const { cluster, client } = start();
+  cluster.isReachable = true;
+  const large = 'v'.repeat(limits.receiptBytesMax);
+  client.say(`SET k ${large}`);
+  cluster.settle();
+  const outcome = client.say('GETSET k small');
+  while (cluster.deliver(2, 1) || cluster.deliver(1, 3) || cluster.deliver(3, 1));
+  const link = cluster.link(1, 2);
+  const late = link.packets.filter(({ kind }) => kind === 'reply');
+  link.packets = link.packets.filter(({ kind }) => kind !== 'reply');
+  cluster.leadOne(3, 1).run(500);
+  expect(plainReply(outcome)).toBe('waits');
+  link.packets.push(...late);
+  cluster.settle();
+  expect(plainReply(outcome)).toBe(large);
+});
+
+test('an answer is discarded if an earlier command of its connection has to run again', () => {
+  const { cluster, client } = start();
+  cluster.node(1).open().say('SET k other');
+  cluster.settle();
+  const outcomes = ['SET k me NX', 'GET k'].map((line) => client.say(line));
+  while (cluster.deliver(2, 1) || cluster.deliver(1, 3) || cluster.deliver(3, 1));
+  const link = cluster.link(1, 2);
+  link.packets.splice(
+    link.packets.findIndex(({ kind }) => kind === 'reply'),
+    1,
+  );
+  cluster.settle();
+  expect(ask(cluster, 'DEL k')).toBe(1);
+  cluster.kill(1);
+  cluster.run(2_000);
+  expect(outcomes.map(plainReply)).toEqual(['OK', 'me']);
+});
+
+test('a fence ends a wait at the leader, so that it never takes a second element', () => {
+  const { cluster, client } = start();
+  const popped = client.say('BLPOP q 0');
+  cluster.settle();
+  // Only the client's node notices the break.
+  cluster.cut(2, 1);
+  cluster.heal();
+  cluster.node(2).endTurn();
+  while (cluster.deliver(2, 1) || cluster.deliver(1, 3) || cluster.deliver(3, 1));
+  cluster.node(1).open().say('RPUSH q x y');
+  cluster.node(1).endTurn();
+  // The answer to a wait that is still queued would be lost.
+  const link = cluster.link(1, 2);
+  const packets = link.packets.splice(0);
+  while (cluster.deliver(1, 3) || cluster.deliver(3, 1));
+  link.packets = packets;
+  cluster.run(1_000);
+  expect(plainReply(popped)).toEqual(['q', 'x']);
+  expect(ask(cluster, 'LRANGE q 0 -1')).toEqual(['y']);
+});
+
+describe("a deposed leader's own clients", () => {
+  test.each([
+    ['survives', [1]],
+    ['is lost', []],
+  ])('get their replies if the entry %s', (_, receivers) => {
+    const { cluster } = start();
+    const client = cluster.node(1).open();
+    const outcomes = ['GET n', 'INCR n', 'GET n'].map((line) => {
+      const outcome = client.say(line);
+      cluster.node(1).endTurn();
+      return outcome;
+    });
+    outcomes.push(client.transaction('INCR n', 'PING'));
+    cluster.node(1).endTurn();
+    if (receivers.length > 0) while (cluster.deliver(1, 3));
+    cluster.isolate(1);
+    cluster.run(1_500);
+    outcomes.push(client.say('INCR n'));
+    cluster.heal();
+    cluster.run(1_500);
+    expect(outcomes.map(plainReply)).toEqual([null, 1, '1', [2, 'PONG'], 3]);
+  });
+});
+
+test('after a snapshot, writes are uncertain, and no read runs again after one of them', () => {
+  const { cluster, client } = start();
+  const outcomes = ['GET k', 'SET k x', 'GET k'].map((line) => client.say(line));
+  runUnheard(cluster);
+  const partition = cluster.node(2).partition(1);
+  const { appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = partition;
+  partition.replaceBase(partition.keyspace.base, { index, term, timeMs });
+  cluster.kill(1);
+  cluster.run(2_000);
+  expect(outcomes.map(plainReply)).toEqual([down, uncertain, null]);
+});
+
+describe('while a member speaks protocol 10', () => {
+  test('the log has no receipts', () => {
+    const { cluster, client } = start(10);
+    client.say('INCR n');
+    cluster.deliver(2, 1);
+    const entries = cluster
+      .link(1, 3)
+      .packets.flatMap((packet) =>
+        'message' in packet && 'entries' in packet.message ? packet.message.entries : [],
+      );
+    expect(entries.map(({ payload }) => findReceipts(payload))).toEqual([undefined]);
+  });
+
+  test('acquisitions and reads are repeated, and other writes are uncertain', () => {
+    const { cluster } = start(10);
+    const lines = ['SET k me NX', 'KLOCK a me 60000', 'GET k', 'INCR n', 'BLPOP q 0'];
+    const outcomes = lines.map((line) => cluster.node(2).open().say(line));
+    commitUnheard(cluster);
+    cluster.kill(1);
+    cluster.run(2_000);
+    const unblocked = expect.stringMatching(/^UNBLOCKED /);
+    expect(outcomes.map(plainReply)).toEqual(['OK', 2, 'me', uncertain, unblocked]);
+  });
+
+  test('nothing is repeated after a later write of its connection', () => {
+    const { cluster, client } = start(10);
+    const lines = ['GET k', 'SET k x', 'KLOCK a me 60000', 'KUNLOCK a me'];
+    const outcomes = lines.map((line) => client.say(line));
+    commitUnheard(cluster);
+    cluster.kill(1);
+    cluster.run(2_000);
+    expect(outcomes.map(plainReply)).toEqual([down, uncertain, uncertain, uncertain]);
+    expect(ask(cluster, 'GET a')).toBeNull();
+  });
+
+  test.each([
+    [false, limits.formerLeaderMs],
+    [true, limits.formerLeaderReachableMs],
+  ])('a former leader gets time to reply (reachable: %s)', (isReachable, ms) => {
+    const { cluster, client } = start(10);
+    cluster.isReachable = isReachable;
+    const outcome = client.say('INCR n');
+    cluster.link(2, 1).packets = [];
+    cluster.leadOne(3, 1);
+    const ranMs = 6 * tickMs;
+    cluster.run(ms - ranMs - tickMs);
+    expect(plainReply(outcome)).toBe('waits');
+    cluster.run(ranMs + tickMs);
+    expect(plainReply(outcome)).toEqual(uncertain);
+  });
+
+  test('a request that was sent before the last upgrade is never taken for not run', () => {
+    const { cluster, client } = start(10);
+    const before = client.say('INCR n');
+    commitUnheard(cluster);
+    cluster.protocolVersion = 11;
+    cluster.node(2).tick();
+    const after = client.say('INCR n');
+    commitUnheard(cluster);
+    cluster.kill(1);
+    cluster.run(2_000);
+    expect([before, after].map(plainReply)).toEqual([uncertain, 2]);
+  });
+});
