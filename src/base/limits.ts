@@ -294,6 +294,8 @@ export const limits = {
    */
   peerBackoffMsMin: 50,
   peerBackoffMsMax: 1_000,
+  /** After a peer wrongly seemed to have crashed, it is not reported again for this long. */
+  falseAlarmMs: 60_000,
   /** Maximum size of a frame. Sending one takes less than 10 ms on a gigabit network. */
   peerFrameBytesMax: 1024 * 1024,
   /** Maximum size of a packet that is sent in one piece. Larger ones are split. */

@@ -4,7 +4,7 @@ import { performance } from 'node:perf_hooks';
 export const timing = {
   tickMs: 50,
   /**
-   * Followers start an election after 0.5 s to 1 s without a message from the leader (thesis 9.3).
+   * Followers start an election if the leader is silent for 0.5 s to 0.8 s (thesis 9.3).
    */
   electionTimeoutTicks: 10,
   /** Three heartbeats fit into an election timeout, so two may be lost. */

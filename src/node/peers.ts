@@ -209,11 +209,13 @@ export class Peers implements PeerPort {
         if (state === 'up' && hello !== undefined) {
           this.#refusals.linked(nodeId);
           cluster.linkUp(hello);
+          this.#sendHeartbeats(nodeId);
         } else {
           this.#refusals.unlinked(nodeId);
           this.#linkDown(parts, nodeId, 'dialled');
         }
       },
+      onCrashed: (nodeId) => this.#suspect(nodeId),
       onWritable: (nodeId) => this.#sender.writable(nodeId),
       onIncoming: (hello, state) => {
         if (state === 'up') cluster.addCaller(hello);
@@ -328,6 +330,22 @@ export class Peers implements PeerPort {
       default:
         return assertNever(packet);
     }
+  }
+
+  /** Tells a peer at once that this node still leads, before it starts an election. */
+  #sendHeartbeats(nodeId: number): void {
+    this.#options.beginTurn();
+    for (const { raft } of this.#options.partitions) raft.sendHeartbeatTo(nodeId);
+  }
+
+  /** Replaces a crashed leader without waiting for the election timeout. */
+  #suspect(nodeId: number): void {
+    const { partitions, beginTurn, log } = this.#options;
+    const led = partitions.filter(({ id }) => this.leaderOf(id) === nodeId);
+    if (led.length === 0) return;
+    beginTurn();
+    log('info', 'a leader has closed its connections, starting an election', { peer: nodeId });
+    for (const { id, raft } of led) raft.suspectLeader(id);
   }
 
   #linkDown({ cluster, router }: Parts, nodeId: number, direction: LinkDirection): void {

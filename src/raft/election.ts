@@ -25,7 +25,20 @@ export function tickElection(replica: Replica, isDiskStalled: boolean): void {
   // Don't start an election while the disk is stalled: a candidate must write its own vote (thesis
   // 3.8).
   if (isDiskStalled) return;
-  if (replica.electionTicks >= replica.randomizedElectionTicks) startElection(replica);
+  if (replica.electionTicks >= timeoutOf(replica)) startElection(replica);
+}
+
+/**
+ * Treats the minimum election timeout as over, because the leader seems to have crashed. This
+ * replica then grants pre-votes, and the voters start elections one tick apart. The leader's next
+ * message undoes this. Safety never depends on the timer.
+ *
+ * @param rotation selects the voter that goes first
+ */
+export function suspectLeader(replica: Replica, rotation: number): void {
+  if (replica.role !== 'follower' || replica.leader === NO_REPLICA) return;
+  replica.electionTicks = Math.max(replica.electionTicks, replica.electionTimeoutTicks);
+  campaignWithin(replica, 1 + rankOf(replica, rotation));
 }
 
 /** Requests pre-votes. Does nothing on learners and replicas outside the group. */
@@ -54,16 +67,37 @@ export function hasActiveLeader(replica: Replica): boolean {
 }
 
 /**
- * Replies to a pre-vote (thesis 9.6). A pre-vote isn't binding, so term, vote and election timer
- * stay as they are.
+ * Replies to a pre-vote (thesis 9.6). A pre-vote isn't binding, so term and vote stay as they are.
  */
 export function receivePreVote(replica: Replica, from: ReplicaId, message: PreVote): void {
-  const granted =
-    message.term >= replica.term &&
-    !hasActiveLeader(replica) &&
-    replica.log.isUpToDate(message.lastIndex, message.lastTerm);
+  const isOpen = message.term >= replica.term && !hasActiveLeader(replica);
+  const granted = isOpen && replica.log.isUpToDate(message.lastIndex, message.lastTerm);
   const term = termOf(Math.max(message.term, replica.term));
   replica.send(from, { kind: 'pre-vote-reply', term, granted });
+  if (granted) giveWay(replica, from, message);
+  else if (isOpen) overtake(replica);
+}
+
+/**
+ * Avoids a split vote with a pre-candidate that can win. Of two pre-candidates, the one with the
+ * longer log continues, or else the one with the lower id.
+ */
+function giveWay(replica: Replica, from: ReplicaId, { lastIndex, lastTerm }: PreVote): void {
+  const { role, log, self } = replica;
+  if (role === 'follower') {
+    waitForRound(replica);
+  } else if (role === 'pre-candidate') {
+    const isTie = lastIndex === log.lastIndex && lastTerm === log.lastTerm;
+    if (!isTie || from < self) becomeFollower(replica, replica.term, NO_REPLICA);
+  }
+}
+
+/** Starts an election soon, in place of a pre-candidate whose log is behind. */
+function overtake(replica: Replica): void {
+  const { role, electionTicks, electionTimeoutTicks } = replica;
+  // A replica that has voted only recently waits for the result.
+  const hasWaited = role === 'follower' && electionTicks >= electionTimeoutTicks;
+  if (hasWaited || role === 'pre-candidate') campaignWithin(replica, 1);
 }
 
 export function receivePreVoteReply(
@@ -85,7 +119,10 @@ export function receiveRequestVote(replica: Replica, from: ReplicaId, message: R
   const granted = isFree && replica.log.isUpToDate(message.lastIndex, message.lastTerm);
   if (granted) {
     replica.hardState.voteFor(from);
-    replica.electionTicks = 0;
+    restartElectionTimer(replica);
+  } else if (replica.role === 'candidate') {
+    // The vote may be split. A voter that is down never replies, so neither candidate would lose.
+    campaignWithin(replica, roundTicks + rankOf(replica, 0));
   }
   replica.send(from, { kind: 'request-vote-reply', term: replica.term, granted });
 }
@@ -147,6 +184,7 @@ export function becomeFollower(replica: Replica, term: Term, leader: ReplicaId):
   // Seeing a newer term doesn't reset a follower's election timer (thesis 3.4). Otherwise a
   // candidate that can't win would keep delaying those that can.
   if (replica.role !== 'follower') resetElectionTimer(replica);
+  else if (term > replica.term) waitForRound(replica);
   leaveRole(replica);
   if (term > replica.term) enterTerm(replica, term);
   replica.role = 'follower';
@@ -224,11 +262,47 @@ function becomeLeader(replica: Replica): void {
 /** Resets the election timer and randomizes the timeout. */
 export function resetElectionTimer(replica: Replica): void {
   const { electionTimeoutTicks: base, prng } = replica;
-  replica.electionTicks = 0;
+  restartElectionTimer(replica);
   // Between one and two times the minimum, exclusive. Voters reject candidates for `base` ticks
   // after their last contact with the leader. If all candidates retried after exactly `base` ticks,
   // they could be rejected forever.
   replica.randomizedElectionTicks = base + 1 + prng.below(base - 1);
+}
+
+/** Restarts the election timer with its random timeout. */
+export function restartElectionTimer(replica: Replica): void {
+  replica.electionTicks = 0;
+  replica.adjustedElectionTicks = undefined;
+}
+
+/** The ticks that a round of votes usually takes at most. */
+const roundTicks = 2;
+
+/**
+ * Returns the value of `electionTicks` that starts an election. A silent leader must be replaced
+ * within twice the minimum timeout, so its followers leave time for the election itself.
+ */
+function timeoutOf(replica: Replica): number {
+  const { adjustedElectionTicks, randomizedElectionTicks, electionTimeoutTicks } = replica;
+  if (adjustedElectionTicks !== undefined) return adjustedElectionTicks;
+  if (replica.leader === NO_REPLICA) return randomizedElectionTicks;
+  return Math.min(randomizedElectionTicks, Math.ceil(1.6 * electionTimeoutTicks));
+}
+
+/** Leaves time for the election of another candidate. */
+function waitForRound(replica: Replica): void {
+  replica.adjustedElectionTicks = Math.max(timeoutOf(replica), replica.electionTicks + roundTicks);
+}
+
+function campaignWithin(replica: Replica, ticks: number): void {
+  replica.adjustedElectionTicks = Math.min(timeoutOf(replica), replica.electionTicks + ticks);
+}
+
+/** Returns this replica's position among the voters other than the leader, starting at 0. */
+function rankOf({ configuration, leader, self }: Replica, rotation: number): number {
+  const others = configuration.voters.filter((id) => id !== leader && id !== self);
+  const position = others.filter((id) => id < self).length;
+  return (position + rotation) % (others.length + 1);
 }
 
 function enterTerm(replica: Replica, term: Term): void {

@@ -7,7 +7,7 @@ import { confirmReads } from './reads.ts';
 import type { Leadership, Replica } from './replica.ts';
 import { resendAppend } from './replication.ts';
 import { maybeAbandonStalledLeadership, maybeSendTimeoutNow, tickTransfer } from './transfer.ts';
-import { indexOf, NO_REPLICA, type ReplicaId } from './types.ts';
+import { indexOf, NO_REPLICA, nodeOf, type ReplicaId } from './types.ts';
 
 /**
  * The leader's periodic work: heartbeats (thesis 3.4), stepping down without a majority (6.2), and
@@ -76,6 +76,29 @@ export function startReadRound(replica: Replica, leadership: Leadership): void {
     if (!peer.isLearner) sendHeartbeat(replica, leadership, peer);
   }
   confirmReads(replica, leadership);
+}
+
+/**
+ * Tells each follower that the no-op of this term is committed, as soon as it has the entry. Its
+ * node needs that to find out which requests to the previous leader took effect.
+ */
+export function announceFirstCommit(replica: Replica, leadership: Leadership): void {
+  const { noopIndex } = leadership;
+  if (!leadership.isSendDue || replica.commitIndex < noopIndex) return;
+  for (const peer of leadership.peers.values()) {
+    if (peer.isToldFirstCommit || peer.matchIndex < noopIndex) continue;
+    peer.isToldFirstCommit = true;
+    sendHeartbeat(replica, leadership, peer);
+  }
+}
+
+/** Sends an extra heartbeat to the replicas on one node, if this replica is the leader. */
+export function sendHeartbeatTo(replica: Replica, nodeId: number): void {
+  const { leadership } = replica;
+  if (leadership === undefined) return;
+  for (const peer of leadership.peers.values()) {
+    if (nodeOf(peer.id) === nodeId) sendHeartbeat(replica, leadership, peer);
+  }
 }
 
 function sendHeartbeat(replica: Replica, leadership: Leadership, peer: Progress): void {

@@ -9,9 +9,16 @@ import {
   receiveRequestVoteReply,
   resetElectionTimer,
   startElection,
+  suspectLeader,
   tickElection,
 } from './election.ts';
-import { receiveHeartbeatReply, startReadRound, tickLeader } from './heartbeat.ts';
+import {
+  announceFirstCommit,
+  receiveHeartbeatReply,
+  sendHeartbeatTo,
+  startReadRound,
+  tickLeader,
+} from './heartbeat.ts';
 import {
   advanceMembershipChange,
   isChanging,
@@ -201,6 +208,20 @@ export class Raft {
   }
 
   /**
+   * Reports that the leader seems to have crashed, so that an election starts within a few ticks.
+   *
+   * @param rotation selects the first candidate, so that groups elect different leaders
+   */
+  suspectLeader(rotation = 0): void {
+    suspectLeader(this.#replica, rotation);
+  }
+
+  /** Sends a heartbeat to a node that has become reachable, if this replica is the leader. */
+  sendHeartbeatTo(nodeId: number): void {
+    sendHeartbeatTo(this.#replica, nodeId);
+  }
+
+  /**
    * Processes a message from another replica.
    *
    * @throws FencepostError `PEER_PROTOCOL` if the message is invalid; the replica is then unchanged
@@ -386,6 +407,7 @@ export class Raft {
     const { leadership } = replica;
     if (leadership !== undefined) {
       leadership.isWrittenDue = false;
+      announceFirstCommit(replica, leadership);
       sendDueAppends(replica, leadership);
       startReadRound(replica, leadership);
     }

@@ -104,6 +104,8 @@ export class Replica {
   electionTicks = 0;
   /** The value of `electionTicks` that starts an election; randomized after every reset. */
   randomizedElectionTicks = 0;
+  /** Replaces `randomizedElectionTicks` until `electionTicks` is reset. */
+  adjustedElectionTicks: number | undefined;
   votes: Votes | undefined;
   leadership: Leadership | undefined;
   following: Following | undefined;

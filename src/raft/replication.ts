@@ -1,6 +1,6 @@
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { becomeFollower } from './election.ts';
+import { becomeFollower, restartElectionTimer } from './election.ts';
 import type {
   AppendAccepted,
   AppendEntries,
@@ -240,7 +240,7 @@ export function acceptLeader(replica: Replica, from: ReplicaId): void {
   assert(replica.leader === NO_REPLICA || replica.leader === from, 'a term has one leader');
   if (replica.role !== 'follower') becomeFollower(replica, replica.term, from);
   replica.leader = from;
-  replica.electionTicks = 0;
+  restartElectionTimer(replica);
 }
 
 function followSession(replica: Replica, leader: ReplicaId, session: number): Following {

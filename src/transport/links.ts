@@ -6,6 +6,7 @@ import { connect as connectTls, TLSSocket } from 'node:tls';
 import { ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { CrashDetector } from './crash-detector.ts';
 import {
   AcceptorHandshake,
   type AcceptorOptions,
@@ -16,7 +17,6 @@ import {
   nonceBytes,
   type Peer,
   type PeerAddress,
-  type PeerHello,
   type PeerHost,
   parsePeerAddress,
   refusalCodes,
@@ -51,6 +51,13 @@ interface Established {
    * before it.
    */
   probe: { readonly atMs: number; readonly sentBytes: number; isAnswered: boolean };
+}
+
+/** How a dialled connection ended. */
+interface Ending {
+  /** Whether the peer or the network closed it. */
+  readonly isLost: boolean;
+  readonly wasRefused: () => boolean;
 }
 
 /** How often the round trip to a peer is measured. */
@@ -141,6 +148,7 @@ export class DialledLink {
       return this.#failed('connections to other machines need a cluster secret');
     }
     const socket = this.#connect({ host, port });
+    const wasRefused = watchRefusal(socket);
     const handshake = new DiallerHandshake({
       ...this.#context.newHandshake(this.#refusedSecretCount),
       keyingMaterial: keyingMaterialOf(socket),
@@ -151,7 +159,7 @@ export class DialledLink {
       counts: this.#context.counts,
       onHeard: (nowMs) => this.#heard(nowMs),
       onFrame: (body) => this.#receive(connection, handshake, body),
-      onEnd: (reason) => this.#ended(connection, reason),
+      onEnd: (reason, isLost) => this.#ended(connection, reason, { isLost, wasRefused }),
     });
     this.#connection = connection;
     if (!this.#context.hasSecret) refuseForeignAddress(socket, connection);
@@ -204,7 +212,7 @@ export class DialledLink {
       case 'done': {
         const { nodeId, address } = this.peer;
         const refusal = this.#context.checkDialled(step.peer, nodeId, address);
-        if (refusal === undefined) return this.#establish(connection, step.peer.hello);
+        if (refusal === undefined) return this.#establish(connection, step.peer);
         return this.#refused(connection, { ...refusal, proven: false });
       }
       default:
@@ -212,13 +220,14 @@ export class DialledLink {
     }
   }
 
-  #establish(connection: PeerConnection, hello: PeerHello): void {
+  #establish(connection: PeerConnection, { hello, instance }: Peer): void {
     connection.handshakeDone();
     const probe = { atMs: Number.NEGATIVE_INFINITY, sentBytes: 0, isAnswered: true };
     this.#established = { connection, queue: new SendQueue(connection), probe };
     this.#backoffMs = this.#context.timings.backoffMsMin;
     this.#heard(this.#context.monotonicMs());
     this.#logUp();
+    this.#context.crashes.linkUp(this.peer.nodeId, instance, 'dialled');
     this.#context.events.onLink(this.peer.nodeId, 'up', hello);
   }
 
@@ -266,13 +275,17 @@ export class DialledLink {
     this.#context.events.onRefused(this.peer.nodeId, refusal);
   }
 
-  #ended(connection: PeerConnection, reason: string): void {
+  #ended(connection: PeerConnection, reason: string, { isLost, wasRefused }: Ending): void {
     if (connection !== this.#connection) return;
     const wasUp = this.up;
     this.#connection = undefined;
     this.#established = undefined;
     this.#failed(reason);
-    if (wasUp) this.#context.events.onLink(this.peer.nodeId, 'down');
+    const { crashes, events, monotonicMs, timings } = this.#context;
+    if (!wasUp) return crashes.dialFailed(this.peer.nodeId, isLost && wasRefused());
+    events.onLink(this.peer.nodeId, 'down');
+    // Find out at once whether the peer has crashed, unless its connections keep closing.
+    if (isLost && monotonicMs() - connection.startedAtMs >= timings.pingMs) this.redialNow();
   }
 
   /** Schedules the next attempt, with jitter so that nodes don't dial each other in lockstep. */
@@ -288,6 +301,25 @@ export class DialledLink {
     return `${this.peer.nodeId}=${this.peer.address}`;
   }
 }
+
+/**
+ * Returns a function that reports whether the socket closed without any sign of a live peer: the
+ * port refused it, or a proxy accepted and closed it. A TLS error is such a sign.
+ */
+function watchRefusal(socket: Socket): () => boolean {
+  let isRefused = true;
+  const answered = (): void => {
+    isRefused = false;
+  };
+  socket.once('data', answered).once('secureConnect', answered);
+  socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => {
+    isRefused &&= refusalErrors.has(code);
+  });
+  return () => isRefused;
+}
+
+/** A container that has ended takes its address and host name with it. */
+const refusalErrors = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'EHOSTUNREACH', 'ENOTFOUND']);
 
 /** Returns the channel binding of a TLS connection (RFC 9266). */
 function keyingMaterialOf(stream: Duplex): HandshakeOptions['keyingMaterial'] {
@@ -321,6 +353,7 @@ const defaultTimings: LinkTimings = {
 /** Settings and state that all links of a node share. */
 export class LinkContext {
   readonly counts = new PeerCounts();
+  readonly crashes: CrashDetector;
   readonly events: TransportEvents;
   readonly timings: LinkTimings;
   readonly monotonicMs: () => number;
@@ -336,6 +369,10 @@ export class LinkContext {
     this.events = options;
     this.timings = { ...defaultTimings, ...options.timings };
     this.monotonicMs = options.monotonicMs ?? (() => performance.now());
+    this.crashes = new CrashDetector({
+      monotonicMs: this.monotonicMs,
+      onCrashed: (nodeId) => options.onCrashed?.(nodeId),
+    });
     this.hasSecret = options.secret !== undefined;
     this.#options = options;
     this.tls = options.tls;
@@ -494,9 +531,12 @@ export class IncomingLinks {
     return this.#context.checkIncoming(peer);
   }
 
-  #establish(link: IncomingLink, { hello }: Peer): void {
+  #establish(link: IncomingLink, { hello, instance }: Peer): void {
     this.#pendingHandshakes.delete(link);
+    // The handshake shows that the peer is alive, so the end of its old link is no sign of a crash.
+    this.#context.crashes.dialFailed(hello.nodeId, false);
     this.#established.get(hello.nodeId)?.end('the peer has reconnected');
+    this.#context.crashes.linkUp(hello.nodeId, instance, 'incoming');
     this.#established.set(hello.nodeId, link);
     this.#context.events.onIncoming?.(hello, 'up');
     this.#onPeerHeard(hello.nodeId);
@@ -508,6 +548,7 @@ export class IncomingLinks {
     if (peer === undefined || this.#established.get(peer.hello.nodeId) !== link) return;
     this.#established.delete(peer.hello.nodeId);
     this.#context.events.onIncoming?.(peer.hello, 'down');
+    this.#context.crashes.incomingDown(peer.hello.nodeId);
   }
 }
 

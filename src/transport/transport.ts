@@ -174,6 +174,7 @@ export class Transport implements TransportPort {
       onFrameEnd: whileOpen((from) => events.onFrameEnd(from)),
       onLink: whileOpen((nodeId, state, hello) => events.onLink(nodeId, state, hello)),
       onIncoming: whileOpen((from, state) => events.onIncoming?.(from, state)),
+      onCrashed: whileOpen((nodeId) => events.onCrashed?.(nodeId)),
       onWritable: whileOpen((nodeId) => events.onWritable?.(nodeId)),
       onRefused: whileOpen((nodeId, refusal) => events.onRefused(nodeId, refusal)),
     };
@@ -254,6 +255,8 @@ export interface TransportEvents {
   onLink(nodeId: number, state: 'up' | 'down', hello?: PeerHello): void;
   /** Reports the link on which the peer sends packets. When it goes down, replies may be lost. */
   onIncoming?(from: PeerHello, state: 'up' | 'down'): void;
+  /** Called when the process of a peer seems to have ended; see `CrashDetector`. */
+  onCrashed?(nodeId: number): void;
   /** Called when a queue has room again, after `send` returned false because it was full. */
   onWritable?(nodeId: number): void;
   /** Called when this node dialled a peer and either side refused the link. */

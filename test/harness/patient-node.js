@@ -25,6 +25,8 @@ change(timing, { electionTimeoutTicks: 300, diskStallTicks: 300 });
 // A replica that knows no leader, as in a new cluster, starts an election after the usual time.
 const { Raft } = await load('raft/raft.js');
 const { nodeOf } = await load('raft/types.js');
+// Closed connections start no election either.
+Raft.prototype.suspectLeader = () => undefined;
 const { tick } = Raft.prototype;
 const ticksWithoutLeader = new WeakMap();
 Raft.prototype.tick = function (...args) {

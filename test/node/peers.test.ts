@@ -29,7 +29,13 @@ async function linked() {
   const { port } = place.transport.address;
   const foreign = new DecodedEffects(limits.databaseCount);
   // Incoming messages use only these properties of a group.
-  const partition = { admit: (entries: readonly Entry[]) => foreign.admit(entries) };
+  const calls: string[] = [];
+  const raft = {
+    leader: replicaOf(2, 1),
+    sendHeartbeatTo: (nodeId: number) => calls.push(`heartbeat to ${nodeId}`),
+    suspectLeader: () => calls.push('suspect'),
+  };
+  const partition = { id: 0, raft, admit: (entries: readonly Entry[]) => foreign.admit(entries) };
   await place.transport.close();
   const peers = new Peers({
     nodeId: 1,
@@ -68,7 +74,7 @@ async function linked() {
     peer.transport.send(1, { kind: 'snapshot', body: encodeSnapshotPart(part) });
     peer.transport.flush();
   };
-  return { peers, peer, received, send, sendPart };
+  return { peers, peer, received, calls, send, sendPart };
 }
 
 async function until(holds: () => boolean): Promise<void> {
@@ -82,6 +88,14 @@ test("accepts messages from a peer's own replicas", async () => {
   const { received, send } = await linked();
   send(heartbeatReply);
   await until(() => received.length === 1);
+});
+
+test('sends heartbeats when a link comes up, and suspects a leader that has crashed', async () => {
+  const { peer, calls } = await linked();
+  await until(() => calls.length === 1);
+  await peer.close();
+  await until(() => calls.length === 2);
+  expect(calls).toEqual(['heartbeat to 2', 'suspect']);
 });
 
 test.each([

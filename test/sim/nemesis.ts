@@ -120,14 +120,8 @@ export class Nemesis {
       case 'one-way':
       case 'ring':
         return this.#partition(kind);
-      case 'link-reset': {
-        const { prng, network } = this.#options;
-        const [from, to] = [this.#pickNode().nodeId, this.#pickNode().nodeId];
-        this.#tell(`link ${from}-${to} is reset`);
-        network.reset(from, to);
-        if (prng.oneIn(2)) network.reset(to, from);
-        return;
-      }
+      case 'link-reset':
+        return this.#resetLinks();
       case 'slow-disk':
       case 'stuck-disk':
       case 'disk-error':
@@ -149,6 +143,18 @@ export class Nemesis {
     const { least, most } = outageMs;
     const ms = prng.oneIn(2) ? prng.between(least, 2_000) : prng.between(least, most);
     scheduler.after(ms * 1_000, () => node.start());
+  }
+
+  #resetLinks(): void {
+    const { prng, network } = this.#options;
+    const [from, to] = [this.#pickNode().nodeId, this.#pickNode().nodeId];
+    if (from === to) {
+      this.#tell(`all links of node ${from} are reset and refused`);
+      return network.restartProxy(from);
+    }
+    this.#tell(`link ${from}-${to} is reset`);
+    network.reset(from, to);
+    if (prng.oneIn(2)) network.reset(to, from);
   }
 
   #pause(node: SimNode): void {

@@ -13,6 +13,8 @@ export interface NetworkPort<Frame> {
   shakeHands(from: number, to: number): boolean;
   /** Called at both ends when the connection from `from` to `to` is established or lost. */
   linkChanged(from: number, to: number, up: boolean): void;
+  /** Called when the port of `to` refuses a connection from `from`. */
+  dialRefused(from: number, to: number): void;
   /** Returns whether the node has a process that can receive packets. */
   isUp(nodeId: number): boolean;
   /** Returns whether the process is running and sends pings. */
@@ -107,7 +109,9 @@ export class Network<Frame> {
       this.#forget(link);
       const { epoch } = link;
       this.#scheduler.after(silently ? silenceMicros : this.#prng.below(1_000), () => {
-        if (link.epoch === epoch && link.up) this.#break(link);
+        if (link.epoch !== epoch || !link.up) return;
+        this.#break(link);
+        if (!silently) this.#refuseRedial(link);
       });
     }
   }
@@ -189,6 +193,18 @@ export class Network<Frame> {
     if (link.up) this.#break(link);
   }
 
+  /**
+   * Closes all connections of a live node and refuses new ones for a moment, as a proxy does while
+   * it restarts. To the peers, this looks like a crash.
+   */
+  restartProxy(nodeId: number): void {
+    for (const link of this.#links.values()) {
+      if ((link.from !== nodeId && link.to !== nodeId) || !link.up) continue;
+      this.#break(link);
+      this.#refuseRedial(link);
+    }
+  }
+
   /** Ends all faults. From now on, packets arrive once, in order and quickly. */
   heal(): void {
     this.#profile = { delayMicrosMax: 300, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
@@ -216,6 +232,13 @@ export class Network<Frame> {
     this.#forget(link);
     if (was) this.#port.linkChanged(link.from, link.to, false);
     this.#connectLater(link);
+  }
+
+  #refuseRedial(link: Link): void {
+    this.#scheduler.after(this.#delay() + this.#delay(), () => {
+      const { from, to, dialled, up } = link;
+      if (dialled && !up && this.isOpen(from, to)) this.#port.dialRefused(from, to);
+    });
   }
 
   #forget(link: Link): void {

@@ -54,6 +54,7 @@ describe('gapsOf', () => {
     checkpoints: 1,
     installs: 0,
     handovers: 0,
+    crashReports: 0,
     starts: 3,
     requests: 10,
     done: 5,

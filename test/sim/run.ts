@@ -16,6 +16,8 @@ export interface RunCounts {
   readonly installs: number;
   /** Leadership transfers by leaders with a stalled disk. */
   readonly handovers: number;
+  /** Peers that seemed to have crashed, because their connections closed. */
+  readonly crashReports: number;
   readonly starts: number;
   readonly requests: number;
   readonly done: number;
@@ -128,6 +130,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     checkpoints: sum(nodes.map((node) => node.checkpointCount)),
     installs: world.installCount,
     handovers: world.handoverCount,
+    crashReports: world.crashReportCount,
     starts: world.restartCount,
     requests: clientCounts.sent,
     done: clientCounts.done,

@@ -23,6 +23,8 @@ export interface NodeObserver {
   snapshotInstalling(nodeId: number, partition: number, index: number): void;
   snapshotInstalled(nodeId: number, partition: number, index: number): void;
   handedOver(nodeId: number): void;
+  /** Called when a node concludes from closed connections that a peer has crashed. */
+  crashReported(): void;
   recovered(nodeId: number, partition: number, log: RecoveredLog): void;
   /** Called when a machine has lost power, and with it unsynced data. */
   powerLost(): void;
@@ -113,6 +115,7 @@ export class SimNode {
         clock: this.clock,
         scheduler,
         encodesMessages: profile.encodesMessages,
+        onCrashReported: () => this.#options.observer.crashReported(),
         onClosed: () => {
           if (this.transport === transport) this.transport = undefined;
         },

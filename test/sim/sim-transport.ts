@@ -1,3 +1,4 @@
+import { CrashDetector } from '../../src/transport/crash-detector.ts';
 import type { PeerAddress, PeerHello } from '../../src/transport/handshake.ts';
 import {
   decodeMessage,
@@ -23,12 +24,16 @@ export interface SimTransportOptions {
   readonly scheduler: Scheduler;
   readonly encodesMessages: boolean;
   readonly onClosed: () => void;
+  readonly onCrashReported: () => void;
 }
 
 /** The connections of one simulated process. It replaces `Transport`. */
 export class SimTransport implements TransportPort {
   readonly events: TransportOptions;
   readonly #options: SimTransportOptions;
+  /** Identifies this process to its peers. */
+  readonly #instance: string;
+  readonly #crashes: CrashDetector;
   readonly #queued = new Map<number, RaftPacket[]>();
   /** The latest handshake data of each peer. */
   readonly #hellos = new Map<number, PeerHello>();
@@ -36,6 +41,14 @@ export class SimTransport implements TransportPort {
   constructor(events: TransportOptions, options: SimTransportOptions) {
     this.events = events;
     this.#options = options;
+    this.#instance = `${options.scheduler.nowMicros}`;
+    this.#crashes = new CrashDetector({
+      monotonicMs: () => options.clock.monotonicMs,
+      onCrashed: (nodeId) => {
+        options.onCrashReported();
+        events.onCrashed?.(nodeId);
+      },
+    });
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
@@ -101,6 +114,7 @@ export class SimTransport implements TransportPort {
   linkUp(peer: SimTransport, direction: 'dialled' | 'incoming'): void {
     const hello = peer.events.hello();
     this.#hellos.set(hello.nodeId, hello);
+    this.#crashes.linkUp(hello.nodeId, peer.#instance, direction);
     if (direction === 'dialled') this.events.onLink(hello.nodeId, 'up', hello);
     else this.events.onIncoming?.(hello, 'up');
   }
@@ -109,6 +123,11 @@ export class SimTransport implements TransportPort {
     const hello = this.#hellos.get(nodeId);
     if (direction === 'dialled') this.events.onLink(nodeId, 'down', hello);
     else if (hello !== undefined) this.events.onIncoming?.(hello, 'down');
+    if (direction === 'incoming') this.#crashes.incomingDown(nodeId);
+  }
+
+  dialRefused(nodeId: number): void {
+    this.#crashes.dialFailed(nodeId, true);
   }
 
   close(): Promise<void> {

@@ -90,6 +90,7 @@ export class World {
   restartCount = 0;
   installCount = 0;
   handoverCount = 0;
+  crashReportCount = 0;
   readonly #trust: TrustBook;
   readonly #clients: readonly SimClient[];
   readonly #others: readonly OtherClient[];
@@ -387,6 +388,10 @@ export class World {
           deliver(to, () => listener?.linkDown(from, 'incoming'));
         }
       },
+      dialRefused: (from, to) => {
+        const { transport } = up(from);
+        deliver(from, () => transport?.dialRefused(to));
+      },
       isUp: (nodeId) => up(nodeId).transport !== undefined,
       isActive: (nodeId) => {
         const { process, transport } = up(nodeId);
@@ -417,6 +422,9 @@ export class World {
       handedOver: (nodeId) => {
         this.handoverCount += 1;
         this.#trace?.tell(`node ${nodeId} transfers leadership, because its disk is stalled`);
+      },
+      crashReported: () => {
+        this.crashReportCount += 1;
       },
       recovered: (nodeId, partition, log) => group(partition)?.started(nodeId, log),
       powerLost: () => this.#trust.powerLost(),

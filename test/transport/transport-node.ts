@@ -12,7 +12,15 @@ import {
 export const secret = Buffer.from('a secret that all nodes of the cluster know');
 
 interface Happening {
-  readonly what: 'packet' | 'frame-end' | 'link' | 'incoming' | 'writable' | 'refused' | 'log';
+  readonly what:
+    | 'packet'
+    | 'frame-end'
+    | 'link'
+    | 'incoming'
+    | 'crashed'
+    | 'writable'
+    | 'refused'
+    | 'log';
   readonly text: string;
   readonly packet?: Packet;
   readonly refusal?: ReceivedRefusal;
@@ -51,6 +59,7 @@ export class TransportNode {
       onLink: (peer, state) => node.#note({ what: 'link', text: `${peer} ${state}` }),
       onIncoming: (from, state) =>
         node.#note({ what: 'incoming', text: `${from.nodeId} ${state}` }),
+      onCrashed: (peer) => node.#note({ what: 'crashed', text: `${peer}` }),
       onWritable: (peer) => node.#note({ what: 'writable', text: `${peer}` }),
       onRefused: (peer, refusal) =>
         node.#note({ what: 'refused', text: `${peer} ${refusal.code}`, refusal }),
