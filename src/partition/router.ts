@@ -442,7 +442,10 @@ export class Router implements RouterPort {
       this.#execution.serveFirst(context, splitQueue(queue, db).forwarded);
     }
     if (!this.#execution.takeWatches(context, { nodeId, sessionId }, watchedCount)) {
-      return hold(context, NULL_ARRAY);
+      const aborted = hold(context, NULL_ARRAY);
+      // Nothing has run, so the reply is still true if this node stops leading.
+      aborted.onLoss(() => aborted.replace(NULL_ARRAY));
+      return aborted;
     }
     this.#showQueue(session, queue);
     const outcome = this.#execution.runTransaction(context, queue, () => session);

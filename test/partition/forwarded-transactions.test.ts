@@ -41,6 +41,25 @@ describe('transactions', () => {
     expect(plainReply(again)).toEqual(['OK']);
   });
 
+  test.each([1, 2])('stay aborted during a leadership transfer (client on node %i)', (id) => {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(id).open();
+    client.watch('k');
+    cluster.settle();
+    cluster.node(3).open().say('SET k me');
+    cluster.settle();
+    const outcome = client.transaction('SET other 1');
+    while (cluster.deliver(id, 1));
+    cluster.node(1).endTurn();
+    // The leader steps down before a majority has confirmed that it still leads.
+    for (const to of [2, 3]) cluster.link(1, to).packets = [];
+    cluster.node(1).raft(1).transferLeadership(cluster.node(2).raft(1).self);
+    cluster.run(1_000);
+    expect(cluster.node(2).leads(1)).toBe(true);
+    expect(outcome.ready).toBe(true);
+    expect(plainReply(outcome)).toBe(null);
+  });
+
   test('run if nothing has changed, even when WATCH and EXEC are pipelined', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
