@@ -238,6 +238,11 @@ function stateOfCluster(cluster: {
     if (hasNoData(groups)) return noDataText(self);
     return `${leaderlessCount} of ${groups.length} partitions have no leader`;
   }
+  // The node hears from the leaders before it has their snapshots, and knows no voters until then.
+  const emptyCount = groups.filter(({ voters }) => voters.length === 0).length;
+  if (emptyCount > 0) {
+    return `degraded: node ${self} has no data yet in ${emptyCount} of ${groups.length} partitions`;
+  }
   const { voterCount, reachableCount } = redundancyOf(groups);
   if (reachableCount < voterCount) {
     return `degraded: ${reachableCount} of ${voterCount} voters reachable`;

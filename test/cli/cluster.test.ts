@@ -144,6 +144,12 @@ describe('fencepost cluster status', () => {
     expect(code).toBe(3);
   });
 
+  test('returns exit code 3 on a node that knows the leaders but has no data yet', async () => {
+    const { code, text } = await run(['status'], viewOf(groupsOf([2, 2], { voters: [] })));
+    expect(text).toContain('degraded: node 1 has no data yet in 2 of 2 partitions');
+    expect(code).toBe(3);
+  });
+
   test("shows a node that isn't part of a cluster", async () => {
     const { code, text } = await run(['status'], undefined);
     expect(text).toMatch(/^no cluster: ok, as seen by node 1\n/);
