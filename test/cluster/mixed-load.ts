@@ -8,12 +8,14 @@ import { releaseScript, sha1Hex } from '../harness/request.ts';
 /** Long enough that no lease expires, and no client gives up waiting, during a test. */
 const longMs = '600000';
 const replyMsMax = 30_000;
-const pauseMs = 5;
+const pauseMs = 10;
 
 /** One connection of the load. */
 interface Client {
   /** A new owner for each round. */
   readonly owner: string;
+  /** Whether its node runs the release. */
+  readonly isOld: boolean;
   /** @throws Error if the reply is an error */
   send(...args: readonly string[]): Promise<PlainReply>;
   /** @throws Error if the reply is a different one */
@@ -83,7 +85,7 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
     return true;
   },
 
-  async 'a permit, and a watched key'({ owner, send, expect, hold }) {
+  async 'a permit, and a watched key'({ owner, isOld, send, expect, hold }) {
     const token = await send('KLOCK', 'permit', owner, longMs, 'LIMIT', '1', 'WAIT', longMs);
     await hold('permit', token, async () => {
       // A change of leaders aborts the transaction, which then must have had no effect.
@@ -91,7 +93,12 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
       const before = await send('GET', 'watched');
       await expect('OK', 'MULTI');
       await expect('QUEUED', 'SET', 'watched', owner);
-      await expect((await send('EXEC')) === null ? before : owner, 'GET', 'watched');
+      const replies = await send('EXEC').catch((failure) => {
+        // A leader of 16c10793 that aborts it just before a transfer replies with UNCERTAIN.
+        if (isOld && String(failure).includes('UNCERTAIN')) return null;
+        throw failure;
+      });
+      await expect(replies === null ? before : owner, 'GET', 'watched');
     });
     await expect(1, 'KUNLOCK', 'permit', owner);
     return true;
@@ -109,8 +116,10 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
 interface Worker {
   readonly name: string;
   readonly port: number;
+  readonly isOld: boolean;
   done: Promise<void>;
-  grantCount: number;
+  /** The number of the last round in which it got its lock. */
+  grantedRound: number;
   isStopped: boolean;
 }
 
@@ -137,10 +146,17 @@ export class MixedLoad {
   }
 
   /** Starts one worker for each style on a node. */
-  attach(port: number): void {
+  attach(port: number, { isOld }: Pick<Worker, 'isOld'>): void {
     for (const [style, round] of Object.entries(styles)) {
       const name = `${style} on port ${port}`;
-      const worker = { name, port, done: Promise.resolve(), grantCount: 0, isStopped: false };
+      const worker = {
+        name,
+        port,
+        isOld,
+        done: Promise.resolve(),
+        grantedRound: 0,
+        isStopped: false,
+      };
       worker.done = this.#work(worker, round);
       this.#workers.push(worker);
     }
@@ -159,13 +175,13 @@ export class MixedLoad {
     await Promise.all([...ports].map((port) => this.detach(port)));
   }
 
-  /** Waits until every worker has held its lock `count` more times. Rejects on a problem. */
-  async progress(count: number): Promise<void> {
-    const goals = this.#workers.map((worker) => ({ worker, goal: worker.grantCount + count }));
-    for (const { worker, goal } of goals) {
+  /** Waits until every worker has acquired and released its lock again. Rejects on a problem. */
+  async progress(): Promise<void> {
+    const lastRound = this.#roundCount;
+    for (const worker of this.#workers) {
       await eventually(`${worker.name} gets its lock`, 2 * replyMsMax, () => {
         if (this.problems.length > 0) throw new Error(this.problems.join('\n'));
-        return worker.grantCount >= goal ? true : undefined;
+        return worker.grantedRound > lastRound ? true : undefined;
       });
     }
   }
@@ -175,10 +191,12 @@ export class MixedLoad {
     try {
       connection = await Connection.open(worker.port);
       while (!worker.isStopped) {
-        const wasGranted = await round(this.#clientOf(connection));
-        if (wasGranted) worker.grantCount += 1;
+        this.#roundCount += 1;
+        const number = this.#roundCount;
+        const wasGranted = await round(this.#clientOf(connection, worker, `owner-${number}`));
+        if (wasGranted) worker.grantedRound = number;
         // The last holder pauses for longer, so that the workers that poll take turns.
-        await elapse(wasGranted ? 8 * pauseMs : pauseMs);
+        await elapse(wasGranted ? 6 * pauseMs : pauseMs);
       }
     } catch (failure) {
       this.#errors.push(`${worker.name}: ${failure}`);
@@ -187,9 +205,7 @@ export class MixedLoad {
     }
   }
 
-  #clientOf(connection: Connection): Client {
-    this.#roundCount += 1;
-    const owner = `owner-${this.#roundCount}`;
+  #clientOf(connection: Connection, { isOld }: Worker, owner: string): Client {
     const send: Client['send'] = async (...args) => {
       const reply = await connection.ask(args, replyMsMax);
       const failure = [reply].flat().find((part) => part instanceof Error);
@@ -198,6 +214,7 @@ export class MixedLoad {
     };
     return {
       owner,
+      isOld,
       send,
       async expect(expected, ...args) {
         const reply = await send(...args);

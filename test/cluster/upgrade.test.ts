@@ -12,8 +12,6 @@ const release = '16c10793';
 const releaseProtocolVersion = 10;
 const ids = [1, 2, 3];
 const settleMsMax = 60_000;
-/** How often each worker gets its lock in each state of the cluster. */
-const grantCount = 2;
 
 test(`replacing the nodes of ${release} one by one causes no client error`, async ({ skip }) => {
   if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
@@ -30,8 +28,8 @@ test(`replacing the nodes of ${release} one by one causes no client error`, asyn
     await Promise.all([load.stop(), group.stop()]);
   });
   const stored = await storeLastingData(group);
-  for (const id of ids) load.attach(group.place(id).port);
-  await load.progress(grantCount);
+  for (const id of ids) load.attach(group.place(id).port, { isOld: true });
+  await load.progress();
 
   for (const id of [1, 2]) {
     await restart(group, load, { id, build: repositoryFolder() });
@@ -54,7 +52,7 @@ test(`replacing the nodes of ${release} one by one causes no client error`, asyn
     );
   }
   // The formats that the new protocol version allows must survive a restart, too.
-  await load.progress(grantCount);
+  await load.progress();
   await restart(group, load, { id: 1, build: repositoryFolder() });
   for (const id of ids) {
     await lead(group, load, id);
@@ -80,16 +78,19 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   const stopped = await group.end(id, 'SIGTERM');
   expect(await stopped.ended(), stopped.output).toEqual({ code: 0, signal: null });
   if (losesData) await rm(folder, { recursive: true });
-  await load.progress(grantCount);
+  await load.progress();
   group.useBuild(build);
   const started = await group.start(id);
-  await eventually('"cluster status" exits with 0', settleMsMax, async () =>
-    (await group.runClusterCommand(id, 'status')).code === 0 ? true : undefined,
-  );
+  // The release reports success before it has received its data, so ask another node first.
+  for (const asked of losesData ? [1, id] : [id]) {
+    await eventually(`"cluster status" succeeds on node ${asked}`, settleMsMax, async () =>
+      (await group.runClusterCommand(asked, 'status')).code === 0 ? true : undefined,
+    );
+  }
   // A node that can't read its folder would hide that by copying the data from the others.
   expect(started.output).not.toContain('the data folder is not usable');
-  load.attach(port);
-  await load.progress(grantCount);
+  load.attach(port, { isOld: build !== repositoryFolder() });
+  await load.progress();
 }
 
 /** Lets one node lead all partitions while the load runs. */
@@ -97,7 +98,7 @@ async function lead(group: NodeGroup, load: MixedLoad, id: number): Promise<void
   for (let partition = 0; partition <= group.partitionCount; partition += 1) {
     expect(await group.ask(id, 'FENCEPOST', 'TRANSFER', `${partition}`, `${id}`)).toBe('OK');
   }
-  await load.progress(grantCount);
+  await load.progress();
   expect(new Set(await group.leaders())).toEqual(new Set([id]));
 }
 

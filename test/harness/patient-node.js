@@ -2,8 +2,9 @@
  * Loaded into a server with `node --import`, for tests that a busy machine must not disturb. No
  * setting changes these timeouts, so this file changes them in the build that is about to start.
  *
- * Replicas give a silent leader 15 s instead of half a second. So leadership only changes when it
- * is transferred, and a node that stops without a transfer causes errors for the clients.
+ * Replicas give a silent leader 5 s instead of half a second, so leadership only changes when it is
+ * transferred. A transfer to a node that has just stopped now takes as long to be aborted, so
+ * requests wait longer for a leader, too.
  */
 import assert from 'node:assert';
 import { pathToFileURL } from 'node:url';
@@ -16,11 +17,11 @@ function change(constants, values) {
 }
 
 const { limits } = await load('base/limits.js');
-change(limits, { leaderWaitMs: 10_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
+change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
 
 const { timing } = await load('node/clock.js');
 const usualTicks = timing.electionTimeoutTicks;
-change(timing, { electionTimeoutTicks: 300, diskStallTicks: 300 });
+change(timing, { electionTimeoutTicks: 100, diskStallTicks: 300 });
 
 // A replica that knows no leader, as in a new cluster, starts an election after the usual time.
 const { Raft } = await load('raft/raft.js');
