@@ -11,7 +11,7 @@ const slow = [
   'test/{bench,cli,faults,mutants,sim}/**/*.test.ts',
   'test/client/failover.test.ts',
   'test/raft/{any-message,randomized}.test.ts',
-  'test/store/{crash,damage,failure,install-crash}.test.ts',
+  'test/store/{crash,damage,failure,install-crash,release-data}.test.ts',
 ];
 
 /** Tests that need more than `npm install`: the packages in `compat`, or other programs. */

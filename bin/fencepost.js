@@ -16,7 +16,7 @@ import('../dist/cli/main.js').then(
   (failure) => {
     // Without a build, the import above fails, and the message ends with the name of this file.
     if (!/fencepost\.js$/.test(failure.message)) throw failure;
-    process.stderr.write('fencepost: not built yet; run "npm run build" in the package folder\n');
+    process.stderr.write('fencepost: not built yet; run "npm install" in the package folder\n');
     process.exit(1);
   },
 );

@@ -11,8 +11,10 @@ const isGlobal = env.npm_config_global === 'true' || env.npm_config_location ===
 const hasCompiler = () => existsSync('node_modules/typescript');
 
 if (existsSync('src')) {
-  // With `-g`, npm links to the clone without installing any dependencies in it.
-  if (isGlobal && !hasCompiler()) npm('ci --include=dev --ignore-scripts');
+  // With `-g`, or from another project, npm links to the clone without installing anything in it.
+  const isLinked =
+    isGlobal || realpathSync(env.npm_config_local_prefix ?? '.') !== realpathSync('.');
+  if (isLinked && !hasCompiler()) npm('ci --include=dev --ignore-scripts');
   // `npm ci --omit=dev` has no compiler, and keeps the existing build.
   if (hasCompiler()) npm('run --silent build');
   if (isGlobal && isPackingGitUrl()) removeLinkToClone();

@@ -54,11 +54,17 @@ function toJson(result: object): string {
   });
 }
 
+/** A longer cell overflows. Otherwise, one long name would add its length to every row. */
+const columnWidthMax = 80;
+
 /** Formats a table with aligned columns. */
 export function formatTable(heads: readonly string[], rows: readonly (readonly Cell[])[]): string {
   const filled = [heads, ...rows].map((row) => row.map(formatCell));
   const widths = heads.map((_head, at) =>
-    filled.reduce((width, row) => Math.max(width, row[at]?.length ?? 0), 0),
+    filled.reduce(
+      (width, row) => Math.max(width, Math.min(row[at]?.length ?? 0, columnWidthMax)),
+      0,
+    ),
   );
   const lines = filled.map((row) => row.map((cell, at) => cell.padEnd(widths[at] ?? 0)));
   return lines.map((cells) => `${cells.join('  ').trimEnd()}\n`).join('');

@@ -29,6 +29,7 @@ const fixedFlags: readonly string[] = [
   'announce',
   'data',
   'node-id',
+  'join',
   'peers',
   'peer-host',
   'peer-port',

@@ -5,6 +5,7 @@ import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
+import { checksRealTime } from '../harness/real-time.ts';
 import { buildRelease, isInHistory, missingHistoryText } from '../harness/release-build.ts';
 import { MixedLoad } from './mixed-load.ts';
 
@@ -13,6 +14,8 @@ const releaseProtocolVersion = 10;
 const ids = [1, 2, 3];
 const settleMsMax = 60_000;
 
+const patientNode = new URL('../harness/patient-node.js', import.meta.url);
+
 test(`replacing the nodes of ${release} one by one causes no client error`, async ({ skip }) => {
   if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
   const oldBuild = await buildRelease(release);
@@ -20,7 +23,8 @@ test(`replacing the nodes of ${release} one by one causes no client error`, asyn
     build: oldBuild,
     partitionCount: 2,
     args: ['--command-time-limit', '1000'],
-    env: { NODE_OPTIONS: `--import=${new URL('../harness/patient-node.js', import.meta.url)}` },
+    // On an idle machine, the nodes keep the timeouts that users have.
+    env: checksRealTime ? {} : { NODE_OPTIONS: `--import=${patientNode}` },
   });
   const load = new MixedLoad();
   onTestFinished(async ({ task }) => {
