@@ -1,5 +1,6 @@
 import { classes } from './classes.ts';
 import { electionMutants } from './election-mutants.ts';
+import { forwardingMutants } from './forwarding-mutants.ts';
 import { leaseMutants } from './lease-mutants.ts';
 import { logMutants } from './log-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
@@ -12,6 +13,7 @@ export const mutants: readonly Mutant[] = [
   ...membershipMutants,
   ...leaseMutants,
   ...nodeMutants,
+  ...forwardingMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

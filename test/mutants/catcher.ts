@@ -9,6 +9,7 @@ export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs'>;
 
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
+  if (options.catcher === 'routing') return openRouting();
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
 
@@ -24,6 +25,15 @@ async function openSimulator({ nodes, needs = [] }: CatcherOptions): Promise<Run
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };
     const { invariant, message } = violation;
     return { invariant: namedInvariant(invariant, message), message, simulatedMs };
+  };
+}
+
+async function openRouting(): Promise<RunSeed> {
+  const { runRandomly } = await import('../routing/random-run.ts');
+  return async (seed) => {
+    const { fault, errors } = runRandomly({ seed, recovers: true });
+    const invariant = fault ?? errors[0] ?? runRandomly({ seed, recovers: false }).fault;
+    return { invariant, message: invariant ?? '', simulatedMs: 0 };
   };
 }
 

@@ -9,8 +9,11 @@ export interface Edit {
   readonly to: string;
 }
 
-/** The program that searches for the bug: the simulator, or random tests of the Raft core alone. */
-export type Catcher = 'simulator' | 'core';
+/**
+ * The program that searches for the bug: the simulator, or random tests of the Raft core alone, or
+ * of routing on nodes whose disks never fail.
+ */
+export type Catcher = 'simulator' | 'core' | 'routing';
 
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {

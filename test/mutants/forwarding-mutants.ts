@@ -1,0 +1,166 @@
+import type { Mutant } from './mutant.ts';
+
+/** One mutant for each rule of docs/design/forwarding.md. */
+export const forwardingMutants: readonly Mutant[] = [
+  {
+    name: 'no-receipt',
+    breaks: 'a forwarded write has no receipt',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/partition/receipts.ts',
+        from: 'if (!ran.hasEffects)',
+        to: 'if (ran !== undefined)',
+      },
+    ],
+  },
+  {
+    name: 'unlogged-read',
+    breaks: 'a read has no receipt although a later write of its connection has',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/partition/receipts.ts',
+        from: 'next = sender.find(next.previousId);',
+        to: 'next = undefined;',
+      },
+    ],
+  },
+  {
+    name: 'dropped-receipt',
+    breaks: 'the receipt of a read is not written again after its turn was dropped',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/partition/receipts.ts',
+        from: '(loggedIn === undefined || loggedIn.isDropped)',
+        to: 'loggedIn === undefined',
+      },
+    ],
+  },
+  {
+    name: 'unlogged-waiter',
+    breaks: 'a waiting client is served without a receipt',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/execution/execution.ts',
+        from: 'work.args));\n            this.#record(context, receipt, outcome, effectCount);',
+        to: 'work.args));',
+      },
+    ],
+  },
+  {
+    name: 'sent-in-doubt',
+    breaks: 'new requests are sent while earlier ones are in doubt',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/routing/in-flight.ts',
+        from: 'this.#doubt === undefined && isSameRoute(route, this.#route)',
+        to: 'route !== undefined',
+      },
+    ],
+  },
+  {
+    name: 'term-seen',
+    breaks: 'the doubt ends when a later term is seen, before it is applied',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/routing/in-flight.ts',
+        from: 'if (appliedTerm > this.#route.term ||',
+        to: 'if (this.#partition.raft.term > this.#route.term ||',
+      },
+    ],
+  },
+  {
+    name: 'fence-unapplied',
+    breaks: 'the doubt ends when the fence is answered, before its index is applied',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/routing/in-flight.ts',
+        from: 'appliedIndex >= lastIndex',
+        to: 'Number.isFinite(lastIndex)',
+      },
+    ],
+  },
+  {
+    name: 'fence-index',
+    breaks: 'the answer to a fence leaves out the entries that are not applied when it runs',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/execution/execution.ts',
+        from: 'partition.hold({\n        // Only now',
+        to: 'const { appliedIndex } = partition;\n    partition.hold({\n        // Only now',
+      },
+      {
+        file: 'src/execution/execution.ts',
+        from: 'integer(partition.appliedIndex)',
+        to: 'integer(appliedIndex)',
+      },
+    ],
+  },
+  {
+    name: 'fence-passed',
+    breaks: 'a request runs after the fence that has ended it',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/execution/request-receiver.ts',
+        from: 'return id < fenceId || (id < oldestId && !mayWait(work));',
+        to: 'return false;',
+      },
+    ],
+  },
+  {
+    name: 'fence-keeps-waiters',
+    breaks: 'a fence leaves the waiting requests of its node in their queues',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/execution/request-receiver.ts',
+        from: 'context.queue.dropNode(nodeId);',
+        to: '',
+      },
+    ],
+  },
+  {
+    name: 'lane-gap',
+    breaks: 'a leader drops the queued requests of a node when its link breaks',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/execution/request-receiver.ts',
+        from: 'if (sequence === undefined)\n            return id <=',
+        to: 'if (sequence === undefined || id <= origin.abandonedId)\n            return id <=',
+      },
+    ],
+  },
+  {
+    name: 'deposed-retries',
+    breaks: 'a deposed leader repeats its own commands although their entry has survived',
+    catcher: 'routing',
+    edits: [
+      {
+        file: 'src/partition/held-outcomes.ts',
+        from: 'neededIndex > lastIndex',
+        to: 'neededIndex >= 0 * lastIndex',
+      },
+    ],
+  },
+  {
+    name: 'deposed-overtakes',
+    breaks: 'a deposed leader forwards commands before it knows the fate of earlier ones',
+    catcher: 'routing',
+    edits: [{ file: 'src/routing/forwarder.ts', from: 'partition.mayReturnCommands', to: 'false' }],
+  },
+  {
+    name: 'snapshot-gap',
+    breaks: 'a request whose receipt a snapshot may have skipped runs again',
+    nodes: 3,
+    edits: [{ file: 'src/routing/in-flight.ts', from: 'isDecided && sawLog', to: 'isDecided' }],
+  },
+];
