@@ -392,6 +392,11 @@ export const limits = {
   refusedLockCountMax: 256,
   /** Maximum number of keys that a leader watches for the clients of each other node. */
   forwardedWatchCountMax: 65_536,
+  /**
+   * After a failover, EXEC looks for changes of this many watched keys, in this much of the log.
+   */
+  recheckedWatchCountMax: 64,
+  recheckedLogBytesMax: 1024 * 1024,
   /** How long a command waits for partition 0 to catch up before it fails with NOSCRIPT. */
   scriptCheckMs: 1_000,
 

@@ -104,6 +104,8 @@ export interface Transaction {
 export interface WatchedKey {
   readonly db: number;
   readonly key: ByteString;
+  /** The last log entry before the watch began, once the leader has confirmed it. */
+  sinceIndex?: number;
 }
 
 /** The current size of a session's buffers. */

@@ -41,7 +41,7 @@ import {
 import { RedlockDetector } from './redlock-detector.ts';
 import { RemoteSession } from './remote-session.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
-import { type Watcher, WatchRegistry } from './watch-registry.ts';
+import { type Watched, type Watcher, WatchRegistry } from './watch-registry.ts';
 import { commandsOf, type ForwardedCommand, NEW_TICKET, type Work } from './work.ts';
 
 export interface ExecutionOptions {
@@ -241,9 +241,9 @@ export class Execution {
     }
   }
 
-  /** Removes a session's watches. Returns whether all of its `count` watched keys are unchanged. */
-  takeWatches({ partition }: PartitionContext, watcher: Watcher, count: number): boolean {
-    return this.#watches[partition.id]?.take(watcher, count) === true;
+  /** Removes a session's watches. Returns whether all of its watched keys are unchanged. */
+  takeWatches({ partition }: PartitionContext, watcher: Watcher, watched: Watched): boolean {
+    return this.#watches[partition.id]?.take(watcher, watched) === true;
   }
 
   /** Removes all watches of a node that restarted or disconnected. */
@@ -319,13 +319,13 @@ export class Execution {
       case 'end-wait':
         return this.#endWait(context, work);
       case 'transaction':
-        if (this.takeWatches(context, { nodeId, sessionId: work.sessionId }, work.watchedCount)) {
+        if (this.takeWatches(context, { nodeId, sessionId: work.sessionId }, work)) {
           return this.#runForwardedQueue(context, work);
         }
         return hold(context, NULL_ARRAY);
       case 'watch':
         if (watches?.add({ nodeId, sessionId: work.sessionId }, work.db, work.keys) === true) {
-          return hold(context, OK);
+          return hold(context, integer(context.partition.raft.lastIndex));
         }
         return new Outcome(TOO_MANY_WATCHED);
       case 'unwatch':

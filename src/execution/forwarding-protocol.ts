@@ -3,7 +3,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { protocolVersions } from '../base/versions.ts';
-import type { Sender } from '../commands/context.ts';
+import type { Sender, WatchedKey } from '../commands/context.ts';
 import { addressWithUser, splitAddress } from '../keyspace/lease.ts';
 import type { Reply } from '../resp/reply.ts';
 import { readReply, writeReply } from '../resp/reply-codec.ts';
@@ -148,6 +148,8 @@ export function encodeRequest(request: PeerRequest): Buffer {
     writer.varint(id - sequence.oldestId);
   }
   writeWork(request.work);
+  if (sequence !== undefined && request.work.kind === 'transaction')
+    writeWatched(request.work.watched);
   return writer.take();
 }
 
@@ -163,7 +165,9 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const scriptsIndex = reader.varint();
   const hasSequence = (flags & requestFlags.hasSequence) !== 0;
   const sequence = hasSequence ? readSequence(reader, { id, flags }) : undefined;
-  const work = readWork(reader);
+  let work = readWork(reader);
+  if (hasSequence && work.kind === 'transaction')
+    work = { ...work, watched: readMany(reader, readWatched) };
   if (!reader.done) throw damaged('bytes follow a request');
   return { startId, id, partition, term, isSlow, scriptsIndex, sequence, work };
 }
@@ -210,6 +214,20 @@ function writeWork(work: Work): void {
     default:
       return assertNever(work);
   }
+}
+
+/** An index of 0 means that the watch isn't confirmed: a leader's log is never empty. */
+function writeWatched(watched: readonly WatchedKey[]): void {
+  writer.varint(watched.length);
+  for (const { db, key, sinceIndex = 0 } of watched) {
+    writer.varint(db);
+    writer.string(key);
+    writer.varint(sinceIndex);
+  }
+}
+
+function readWatched(reader: ByteReader): WatchedKey {
+  return { db: readDb(reader), key: reader.string(), sinceIndex: reader.varint() };
 }
 
 function writeTicket(writer: ByteWriter, { term, sequence, sinceMs }: Ticket): void {
@@ -262,7 +280,7 @@ function readWork(reader: ByteReader): Work {
       const sessionId = reader.varint();
       const watchedCount = reader.varint();
       const queue = readMany(reader, readCommand);
-      return { kind: 'transaction', sender, protocol, sessionId, watchedCount, queue };
+      return { kind: 'transaction', sender, protocol, sessionId, watchedCount, watched: [], queue };
     }
     case workTags.watch: {
       const sessionId = reader.varint();

@@ -1,6 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { WatchedKey } from '../commands/context.ts';
+import { decodeEffects, type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import type { Partition } from '../partition/partition.ts';
+import { indexOf } from '../raft/types.ts';
 
 /** A session on any node. */
 export interface Watcher {
@@ -8,15 +11,21 @@ export interface Watcher {
   readonly sessionId: number;
 }
 
-interface WatchedKey {
+interface KeyVersion {
   readonly db: number;
   readonly key: ByteString;
   readonly version: number;
 }
 
+/** The watches that an EXEC depends on; see `Work`. */
+export interface Watched {
+  readonly watchedCount: number;
+  readonly watched: readonly WatchedKey[];
+}
+
 interface Registration {
   readonly term: number;
-  readonly keys: WatchedKey[];
+  readonly keys: KeyVersion[];
 }
 
 /** The watches of one node's sessions. */
@@ -26,9 +35,8 @@ interface NodeWatches {
 }
 
 /**
- * The keys in one partition that its leader watches for sessions on all nodes (WATCH). A watch is
- * valid only in the term in which it started, because a new leader doesn't know about earlier
- * changes.
+ * The keys in one partition that its leader watches for sessions on all nodes (WATCH). A new
+ * leader hasn't watched them, so it looks for changes in its log.
  */
 export class WatchRegistry {
   readonly #partition: Partition;
@@ -69,23 +77,18 @@ export class WatchRegistry {
     return true;
   }
 
-  /**
-   * Ends the watches of a session.
-   *
-   * @returns whether it watched exactly `count` keys, all in this term, and none has changed
-   */
-  take(watcher: Watcher, count: number): boolean {
+  /** Ends the watches of a session. Returns whether all of its keys are known to be unchanged. */
+  take(watcher: Watcher, { watchedCount, watched }: Watched): boolean {
     const registration = this.#nodes.get(watcher.nodeId)?.sessions.get(watcher.sessionId);
-    if (registration === undefined) return count === 0;
     const { keyspace, servingTerm } = this.#partition;
-    const unchanged =
-      registration.term === servingTerm &&
-      registration.keys.length === count &&
-      registration.keys.every(({ db, key, version }) => {
-        return keyspace.watchedVersion(db, key) === version;
-      });
+    const isUnchanged =
+      registration?.term === servingTerm && registration.keys.length === watchedCount
+        ? registration.keys.every(
+            ({ db, key, version }) => keyspace.watchedVersion(db, key) === version,
+          )
+        : watched.length === watchedCount && this.#isUnchangedInLog(watched);
     this.drop(watcher);
-    return unchanged || count === 0;
+    return isUnchanged || watchedCount === 0;
   }
 
   drop({ nodeId, sessionId }: Watcher): void {
@@ -111,8 +114,34 @@ export class WatchRegistry {
     for (const nodeId of [...this.#nodes.keys()]) this.dropNode(nodeId);
   }
 
+  /** Returns false if a key has changed, or if the log in memory doesn't reach back far enough. */
+  #isUnchangedInLog(watched: readonly WatchedKey[]): boolean {
+    if (watched.length === 0) return true;
+    const { keyspace, raft } = this.#partition;
+    const firstIndex = Math.min(...watched.map(({ sinceIndex = 0 }) => sinceIndex));
+    if (firstIndex === 0) return false;
+    const entries = raft.findEntriesAfter(indexOf(firstIndex), limits.recheckedLogBytesMax);
+    if (entries === undefined) return false;
+    // Expires the leases that are due.
+    for (const { db, key } of watched) keyspace.peek(db, key);
+    if (changesAny(keyspace.effects, watched)) return false;
+    return !entries.some(({ kind, index, payload }) => {
+      const earlier = watched.filter(({ sinceIndex = 0 }) => sinceIndex < index);
+      return kind === 'effects' && changesAny(decodeEffects(payload), earlier);
+    });
+  }
+
   #release(node: NodeWatches, { keys }: Registration): void {
     for (const { db, key } of keys) this.#partition.keyspace.unwatch(db, key);
     node.keyCount -= keys.length;
   }
+}
+
+function changesAny(effects: readonly Effect[], watched: readonly WatchedKey[]): boolean {
+  return effects.some((effect) => {
+    if (effect.kind === 'flush') return watched.some(({ db }) => db === effect.db);
+    if (!isKeyEffect(effect)) return false;
+    const changed = keyOf(effect);
+    return watched.some(({ db, key }) => db === changed.db && key === changed.key);
+  });
 }

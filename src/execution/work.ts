@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Sender } from '../commands/context.ts';
+import type { Sender, WatchedKey } from '../commands/context.ts';
 import { defaultUserName } from '../keyspace/lease.ts';
 import type { Ticket } from '../partition/outcome.ts';
 
@@ -44,8 +44,8 @@ export type Work =
       readonly keys: readonly ByteString[];
     }
   /**
-   * EXEC. It runs if the leader has watched exactly `watchedCount` keys for the session in its
-   * current term, and none of them has changed.
+   * EXEC. It runs if none of the session's `watchedCount` keys has changed. `watched` lists them
+   * for a leader that hasn't watched them itself; it is empty if there are too many.
    */
   | {
       readonly kind: 'transaction';
@@ -53,8 +53,10 @@ export type Work =
       readonly protocol: 2 | 3;
       readonly sessionId: number;
       readonly watchedCount: number;
+      readonly watched: readonly WatchedKey[];
       readonly queue: readonly ForwardedCommand[];
     }
+  /** Returns `WatchedKey.sinceIndex`. A leader that speaks protocol 10 returns OK. */
   | {
       readonly kind: 'watch';
       readonly sessionId: number;

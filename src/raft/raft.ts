@@ -141,6 +141,14 @@ export class Raft {
     return this.#replica.log.byteCount;
   }
 
+  /** Returns the entries after `index`; undefined if they are compacted or too large. */
+  findEntriesAfter(index: Index, bytesMax: number): readonly Entry[] | undefined {
+    const { log } = this.#replica;
+    if (index < log.baseIndex || index > log.lastIndex) return undefined;
+    const entries = log.sliceBytes(indexOf(index + 1), bytesMax);
+    return entries.length === log.lastIndex - index ? entries : undefined;
+  }
+
   get lastIndex(): Index {
     return this.#replica.log.lastIndex;
   }

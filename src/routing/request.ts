@@ -55,7 +55,10 @@ export function bytesOfWork(work: Work): number {
     case 'command':
       return overheadBytes + lengthOf(work.args);
     case 'transaction':
-      return work.queue.reduce((sum, { args }) => sum + lengthOf(args), overheadBytes);
+      return work.queue.reduce(
+        (sum, { args }) => sum + lengthOf(args),
+        overheadBytes + lengthOf(work.watched.map(({ key }) => key)),
+      );
     case 'watch':
       return overheadBytes + lengthOf(work.keys);
     case 'end-wait':

@@ -3,7 +3,13 @@ import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { isLongKey } from '../commands/arguments.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
-import type { QueuedCommand, Sender, ServerPort, SessionPort } from '../commands/context.ts';
+import type {
+  QueuedCommand,
+  Sender,
+  ServerPort,
+  SessionPort,
+  WatchedKey,
+} from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys.ts';
 import { isSessionLock } from '../commands/locks.ts';
 import { Execution } from '../execution/execution.ts';
@@ -199,22 +205,30 @@ export class Router implements RouterPort {
       return new Outcome(TOO_MANY_LONG_WATCHED);
     }
     const known = new Set(watchedKeys.filter((each) => each.db === db).map(({ key }) => key));
-    const byPartition = new Map<PartitionContext, ByteString[]>();
+    const byPartition = new Map<PartitionContext, WatchedKey[]>();
     for (const key of keys) {
       const context = this.#partitions.findForKeys([key]);
       if (context === undefined || known.has(key)) continue;
       known.add(key);
-      watchedKeys.push({ db, key });
+      const watched = { db, key };
+      watchedKeys.push(watched);
       const others = byPartition.get(context);
-      if (others === undefined) byPartition.set(context, [key]);
-      else others.push(key);
+      if (others === undefined) byPartition.set(context, [watched]);
+      else others.push(watched);
     }
     if (byPartition.size === 0) return new Outcome(OK);
     const parts = [...byPartition].map(([context, added]) => {
-      const work: Work = { kind: 'watch', sessionId, db, keys: added };
+      const work: Work = { kind: 'watch', sessionId, db, keys: added.map(({ key }) => key) };
       return { context, work };
     });
-    return this.#submitAll(session, parts, READ_ONLY, () => OK);
+    return this.#submitAll(session, parts, READ_ONLY, (replies) => {
+      for (const [at, added] of [...byPartition.values()].entries()) {
+        const reply = replies[at];
+        if (reply?.kind === 'integer')
+          for (const each of added) each.sinceIndex = Number(reply.value);
+      }
+      return OK;
+    });
   }
 
   unwatch(session: SessionPort): void {

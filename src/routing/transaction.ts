@@ -7,6 +7,7 @@ import {
   type SessionPort,
   stepsOf,
   timeLimitReply,
+  type WatchedKey,
 } from '../commands/context.ts';
 import { type Execution, hold, replyTooLong } from '../execution/execution.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
@@ -39,6 +40,7 @@ export class Transaction {
   readonly #db: number;
   readonly #protocol: 2 | 3;
   readonly #watchedCount: number;
+  readonly #watched: readonly WatchedKey[];
   /** The replies that this node provides, by position in the queue. */
   #ownReplies: (Reply | undefined)[] = [];
   /** The database that the session's commands have selected; undefined until they have run. */
@@ -51,6 +53,7 @@ export class Transaction {
     this.#db = db;
     this.#protocol = protocol;
     this.#watchedCount = watchedKeys.length;
+    this.#watched = watchedKeys.length > limits.recheckedWatchCountMax ? [] : [...watchedKeys];
     watchedKeys.length = 0;
   }
 
@@ -58,7 +61,8 @@ export class Transaction {
   runHere(nodeId: number): Outcome {
     const { context, session, queue, execution } = this.#options;
     if (context.queue.size > 0) execution.serveFirst(context, this.#partitionCommands());
-    if (!execution.takeWatches(context, { nodeId, sessionId: session.id }, this.#watchedCount)) {
+    const watched = { watchedCount: this.#watchedCount, watched: this.#watched };
+    if (!execution.takeWatches(context, { nodeId, sessionId: session.id }, watched)) {
       return hold(context, NULL_ARRAY);
     }
     this.#show();
@@ -103,6 +107,7 @@ export class Transaction {
       protocol: this.#protocol,
       sessionId: session.id,
       watchedCount: this.#watchedCount,
+      watched: this.#watched,
       queue: this.#partitionCommands(),
     };
     const policy = {

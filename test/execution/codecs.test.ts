@@ -47,6 +47,7 @@ const work: fc.Arbitrary<Work> = fc.oneof(
     protocol,
     sessionId: count,
     watchedCount: count,
+    watched: fc.constant([]),
     queue: fc.array(command),
   }),
   fc.record({ kind: fc.constant('watch' as const), sessionId: count, db, keys: fc.array(text) }),
@@ -111,7 +112,9 @@ test('a request keeps its sequence', () => {
     fc.property(request, step, step, fc.boolean(), (each, previous, oldest, isFence) => {
       const id = 100_001;
       const sequence = { previousId: previous, oldestId: id - oldest, isFence };
-      const sent = { ...each, id, sequence };
+      const watched = [{ db: 1, key: each.startId, sinceIndex: previous }];
+      const work = each.work.kind === 'transaction' ? { ...each.work, watched } : each.work;
+      const sent = { ...each, id, sequence, work };
       expect(decodeRequest(encodeRequest(sent))).toEqual(sent);
     }),
   );

@@ -1,7 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import type { Execution } from '../../src/execution/execution.ts';
-import { decodeResponse, type PeerPort } from '../../src/execution/forwarding-protocol.ts';
+import {
+  decodeResponse,
+  type PeerPort,
+  type RequestSequence,
+} from '../../src/execution/forwarding-protocol.ts';
 import type { PartitionMap } from '../../src/execution/partition-map.ts';
 import { RequestReceiver } from '../../src/execution/request-receiver.ts';
 import type { ScriptGate } from '../../src/execution/script-gate.ts';
@@ -18,7 +22,10 @@ function leader() {
   const turn = turnBy(new StillClock());
   const clock = new WaitClock();
   const raft = { isLeader: true, term: 7 };
-  const context = { partition: { id: 1, servingTerm: 7, raft } };
+  const context = {
+    partition: { id: 1, servingTerm: 7, raft },
+    queue: { dropNode: () => undefined },
+  };
   const meta = { partition: { scriptsIndex: 0 } };
   const cluster = {
     leaderOf: () => 1,
@@ -41,7 +48,7 @@ function leader() {
     turn,
     clock,
   });
-  const ask = (id: number, isSlow = false): Outcome | undefined => {
+  const ask = (id: number, isSlow = false, sequence?: RequestSequence): Outcome | undefined => {
     const work = { kind: 'unwatch', sessionId: 1 } as const;
     receiver.receive(2, {
       startId: 'one',
@@ -50,6 +57,7 @@ function leader() {
       term: 7,
       isSlow,
       scriptsIndex: 0,
+      sequence,
       work,
     });
     return outcomes.at(-1);
@@ -74,6 +82,19 @@ test('a slow request without a receipt does not run after its link has broken', 
   ask(2, true);
   turn.runWaiting();
   expect(outcomes.length).toBe(1);
+});
+
+test.each([
+  ['still runs after its link has broken', { oldestId: 1, isFence: false }, 2],
+  ['does not run after a fence', { oldestId: 1, isFence: true }, 1],
+  ['does not run once its node has given it up', { oldestId: 2, isFence: false }, 1],
+])('a slow request with a receipt %s', (_, next, count) => {
+  const { ask, outcomes, receiver, turn } = leader();
+  ask(1, true, { previousId: 0, oldestId: 1, isFence: false });
+  receiver.linkDown(2);
+  ask(2, false, { previousId: 0, ...next });
+  turn.runWaiting();
+  expect(outcomes.length).toBe(count);
 });
 
 test('a slow request that has waited too long is refused', () => {

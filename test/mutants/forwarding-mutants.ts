@@ -158,6 +158,18 @@ export const forwardingMutants: readonly Mutant[] = [
     edits: [{ file: 'src/routing/forwarder.ts', from: 'partition.mayReturnCommands', to: 'false' }],
   },
   {
+    name: 'blind-rewatch',
+    breaks: 'after a failover, EXEC runs although a watched key has changed',
+    nodes: 3,
+    edits: [
+      {
+        file: 'src/execution/watch-registry.ts',
+        from: 'this.#isUnchangedInLog(watched);',
+        to: 'true;',
+      },
+    ],
+  },
+  {
     name: 'snapshot-gap',
     breaks: 'a request whose receipt a snapshot may have skipped runs again',
     nodes: 3,

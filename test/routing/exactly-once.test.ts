@@ -88,6 +88,24 @@ describe.each(Object.entries(faults))('if %s', (_, fault) => {
     expect(ask(cluster, 'LRANGE q 0 -1')).toEqual(['y']);
   });
 
+  test.each([
+    ['runs if no watched key has changed', 'SET other x', [1]],
+    ['is aborted if a watched key has changed', 'PEXPIRE k 60000', null],
+    ['is aborted if a watched key was created and deleted', 'RENAME spare absent', null],
+    ['is aborted after a flush', 'FLUSHDB', null],
+  ])('EXEC %s', (_, change, reply) => {
+    const { cluster, client } = start();
+    client.say('MSET k me spare x');
+    cluster.settle();
+    client.watch('k', 'absent');
+    cluster.settle();
+    for (const line of [change, 'DEL absent']) ask(cluster, line);
+    fault(cluster);
+    const executed = client.transaction('DEL k');
+    cluster.run(2_000);
+    expect(plainReply(executed)).toEqual(reply);
+  });
+
   test('a write with a large reply runs once, and says that its reply was lost', () => {
     const { cluster, client } = start();
     const large = 'v'.repeat(limits.receiptBytesMax);

@@ -103,7 +103,7 @@ describe('transactions', () => {
     expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')?.value).toBe('1');
   });
 
-  test('do nothing if the leader has changed since WATCH, or some watches are lost', () => {
+  test('do nothing after a change of leaders if a WATCH is not confirmed yet', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
     client.watch('k');
@@ -115,7 +115,7 @@ describe('transactions', () => {
     expect(plainReply(outcome)).toBe(null);
   });
 
-  test('watches end on UNWATCH and when the link breaks', () => {
+  test('the leader forgets watches on UNWATCH and when the link breaks', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
     client.watch('k');
@@ -128,6 +128,7 @@ describe('transactions', () => {
     cluster.cut(1, 2);
     expect(cluster.node(1).partition(1).keyspace.watchedVersion(0, 'k')).toBe(-1);
     cluster.heal();
+    cluster.node(1).open().say('SET k 0');
     const outcome = client.transaction('SET k 1');
     cluster.run(4 * tickMs);
     expect(plainReply(outcome)).toBe(null);
