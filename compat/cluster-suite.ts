@@ -3,6 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { partitionOfSlot, slotOf } from '../src/keyspace/slot.ts';
 import { CriticalSection } from '../test/checker/critical-section.ts';
+import { CuttableGroup, canCutLinks, type NodeFault } from '../test/harness/cuttable-group.ts';
 import { eventually } from '../test/harness/eventually.ts';
 import { type GroupOptions, NodeGroup } from '../test/harness/node-group.ts';
 import {
@@ -11,13 +12,14 @@ import {
   type ContractContext,
   contractOf,
 } from './contract.ts';
+import { survivesFault } from './failover-contract.ts';
 import { type Endpoint, type LockClient, type LockSession, pollMs } from './lock-client.ts';
 import { openObserver } from './lock-observer.ts';
 import { targetKind } from './target.ts';
 
 /*
  * Tests clients against a cluster of three nodes: with the shared contract, while leaders move, and
- * when the leader of all partitions crashes. The observer connects to a different node than the
+ * when the leader of all partitions fails. The observer connects to a different node than the
  * client.
  */
 
@@ -31,6 +33,17 @@ const crashVisits = 10;
 /** Short, because a lock with an unknown outcome is only free when it expires. */
 const crashTtlMs = 2_000;
 const crashMsMax = 40_000;
+const failoverMsMax = 180_000;
+
+/** Set by `npm run compat`. Without it, the slower faults run only for a few clients. */
+export const runsAllFaults = process.env.COMPAT_ALL_FAULTS === '1';
+
+/** The kill comes last, because the node stays down. */
+export const leaderFaults: readonly NodeFault[] = [
+  'frozen',
+  ...(canCutLinks ? (['cut off'] as const) : []),
+  'killed',
+];
 
 /**
  * Tests a client in cluster mode, which must send each command directly to the leader.
@@ -49,12 +62,29 @@ export function describeClusterClient(client: LockClient, args: readonly string[
   });
 }
 
-/** Tests a client that knows the address of only one node, which forwards its commands. */
-export function describeForwardedClient(client: LockClient): void {
-  describeOnCluster(
-    { ...client, name: `${client.name} with one address of a cluster,` },
-    { checks: forwardedChecks() },
-  );
+/**
+ * Tests a client that knows the address of only one node, which forwards its commands.
+ *
+ * @param faults what happens to the leader
+ */
+export function describeForwardedClient(
+  client: LockClient,
+  faults: readonly NodeFault[] = runsAllFaults ? leaderFaults : ['killed'],
+): void {
+  describeOnCluster(withOneAddress(client), {
+    isCuttable: faults.includes('cut off'),
+    checks: [transferCheck, ...faults.map(failoverCheck)],
+  });
+}
+
+/** Tests only failovers, for locks that can't fulfil the rest of the contract. */
+export function describeFailover(client: LockClient): void {
+  const checks = leaderFaults.map(failoverCheck);
+  describeOnCluster(withOneAddress(client), { isCuttable: canCutLinks, contract: [], checks });
+}
+
+function withOneAddress(client: LockClient): LockClient {
+  return { ...client, name: `${client.name} with one address of a cluster,` };
 }
 
 /**
@@ -64,14 +94,10 @@ export function describeForwardedClient(client: LockClient): void {
  */
 export function describeRedlock(
   client: LockClient,
-  checks: readonly ClusterCheck[] = forwardedChecks(),
+  checks: readonly ClusterCheck[] = [transferCheck, crashCheck],
 ): void {
   const name = `${client.name} with an address and a database per node,`;
   describeOnCluster({ ...client, name }, { isRedlock: true, checks });
-}
-
-function forwardedChecks(): readonly ClusterCheck[] {
-  return [{ name: 'works while leaders move', run: survivesTransfers }, crashCheck];
 }
 
 /** The negative control for the crash check, which must fail for this client. */
@@ -82,22 +108,35 @@ export function describeBrokenOnCluster(client: LockClient): void {
   describeOnCluster(client, { contract: [], checks: [{ name: 'fails the crash check', run }] });
 }
 
+/** The negative control for the failover contract, which must report this failure. */
+export function describeBrokenInFailover(client: LockClient, failure: string): void {
+  const run = async (context: ClusterContext): Promise<void> => {
+    const nothing = async (): Promise<void> => undefined;
+    await expect(survivesFault(context, { inject: nothing, end: nothing })).rejects.toMatchObject({
+      actual: expect.arrayContaining([expect.stringContaining(failure)]),
+    });
+  };
+  describeOnCluster(client, { contract: [], checks: [{ name: `fails with "${failure}"`, run }] });
+}
+
 interface ClusterSuite {
   readonly checks: readonly ClusterCheck[];
   readonly args?: readonly string[];
   /** By default, there is one, so that scripts can use any keys. */
   readonly partitionCount?: number;
   readonly isRedlock?: boolean;
+  /** Puts proxies between the nodes. */
+  readonly isCuttable?: boolean;
   readonly contract?: readonly ContractCheck[];
 }
 
 function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
-  const { checks, args = [], partitionCount = 1, isRedlock = false } = suite;
+  const { checks, args = [], partitionCount = 1, isRedlock = false, isCuttable = false } = suite;
   describe.skipIf(targetKind !== 'fencepost')(`${client.name} ${client.version}`, () => {
     let context: ClusterContext | undefined;
 
     beforeAll(async () => {
-      const group = await startCluster({ partitionCount, args });
+      const { group, cuttable } = await startCluster({ partitionCount, args }, isCuttable);
       const { host, port } = group.server(1);
       const others = isRedlock
         ? [2, 3].map((id) => ({ host, port: group.place(id).port, db: id }))
@@ -110,6 +149,7 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
         observer: await openObserver(observe(endpoint), others.map(observe)),
         isRedlock,
         group,
+        cuttable,
       };
     });
 
@@ -128,45 +168,78 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
       );
     }
 
-    for (const { name, run } of checks) {
-      test(name, () => run(started()));
+    for (const { name, run, msMax } of checks) {
+      test(name, () => run(started()), msMax);
     }
   });
   afterAll(stopCluster);
 }
 
-/** All suites of a test file use the same cluster, unless they need different options. */
-let cluster: { readonly options: string; readonly group: NodeGroup } | undefined;
+interface Cluster {
+  readonly group: NodeGroup;
+  /** The same nodes, if their links can be cut. */
+  readonly cuttable: CuttableGroup | undefined;
+}
 
-async function startCluster(options: GroupOptions): Promise<NodeGroup> {
-  const key = JSON.stringify(options);
+/** All suites of a test file use the same cluster, unless they need different options. */
+let cluster: (Cluster & { readonly options: string }) | undefined;
+
+async function startCluster(options: GroupOptions, isCuttable: boolean): Promise<Cluster> {
+  const key = JSON.stringify({ ...options, isCuttable });
   if (cluster?.options !== key) {
     await stopCluster();
-    cluster = { options: key, group: await NodeGroup.start(options) };
+    const cuttable = isCuttable ? await CuttableGroup.start(options) : undefined;
+    cluster = {
+      options: key,
+      cuttable,
+      group: cuttable?.nodes ?? (await NodeGroup.start(options)),
+    };
   }
-  const { group } = cluster;
+  const { group, cuttable } = cluster;
+  await cuttable?.heal();
   const crashed = nodeIds.filter((id) => !group.running.includes(id));
   await Promise.all(crashed.map((id) => group.start(id)));
   await spreadLeaders(group);
-  return group;
+  return { group, cuttable };
 }
 
 async function stopCluster(): Promise<void> {
-  const stopping = cluster?.group;
+  const stopping = cluster?.cuttable ?? cluster?.group;
   cluster = undefined;
   await stopping?.stop();
 }
 
-interface ClusterContext extends ContractContext {
-  readonly group: NodeGroup;
-}
+interface ClusterContext extends ContractContext, Cluster {}
 
 interface ClusterCheck {
   readonly name: string;
+  readonly msMax?: number;
   run(context: ClusterContext): Promise<void>;
 }
 
-/** Must be the last check, because it kills a node. */
+const transferCheck: ClusterCheck = { name: 'works while leaders move', run: survivesTransfers };
+
+/** The client uses node 1, and node 3 leads all partitions until it fails. */
+function failoverCheck(fault: NodeFault): ClusterCheck {
+  const run = async (context: ClusterContext): Promise<void> => {
+    const { group, cuttable, observer } = context;
+    const inject = async (): Promise<void> => {
+      if (cuttable !== undefined) await cuttable.inject(fault, 3);
+      else if (fault === 'killed') await group.end(3, 'SIGKILL');
+      else throw new Error(`this cluster's leader can't be ${fault}`);
+    };
+    const end = async (): Promise<void> => {
+      const [, { leader } = { leader: 3 }] = await group.replicas(1);
+      if (fault !== 'killed') await cuttable?.heal();
+      expect(leader, 'the leader during the fault').not.toBe(3);
+    };
+    await observer.call('FENCEPOST', 'TRANSFER', 'ALL', '3');
+    await survivesFault(context, { inject, end });
+  };
+  return { name: `notices nothing when the leader is ${fault}`, msMax: failoverMsMax, run };
+}
+
+/** For clients that use the crashing node themselves. Must be the last check: it kills a node. */
 const crashCheck: ClusterCheck = {
   name: 'excludes other clients and recovers when the leader of all partitions crashes',
   run: survivesCrash,

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { CriticalSection } from '../../test/checker/critical-section.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { describeBrokenOnCluster } from '../cluster-suite.ts';
+import { describeBrokenInFailover, describeBrokenOnCluster } from '../cluster-suite.ts';
 import { type ContractContext, contractOf } from '../contract.ts';
 import type { Endpoint } from '../lock-client.ts';
 import { type LockObserver, openObserver } from '../lock-observer.ts';
@@ -102,6 +102,14 @@ describe('the contract', () => {
 });
 
 describeBrokenOnCluster(brokenClient('a client that overwrites held locks', { overwrites: true }));
+describeBrokenInFailover(
+  brokenClient('a client that overwrites held locks', { overwrites: true }),
+  'two holders',
+);
+describeBrokenInFailover(
+  brokenClient('a client that does not release', { keepsLock: true }),
+  'a lock was left behind',
+);
 
 async function failedChecks(
   context: ContractContext,

@@ -1,5 +1,5 @@
 import { Redis } from 'ioredis6';
-import { describeForwardedClient } from '../cluster-suite.ts';
+import { describeForwardedClient, leaderFaults } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -12,5 +12,5 @@ const ioredis6: IoredisVersion = {
 };
 
 describeLockClient(ioredisLocks(ioredis6), import.meta.url);
-describeForwardedClient(ioredisLocks(ioredis6));
+describeForwardedClient(ioredisLocks(ioredis6), leaderFaults);
 describeConnection(ioredisConnection(ioredis6));

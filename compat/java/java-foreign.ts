@@ -4,7 +4,11 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
-import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
+import {
+  describeClusterClient,
+  describeFailover,
+  describeForwardedClient,
+} from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
@@ -15,7 +19,7 @@ import { startTarget, targetKind } from '../target.ts';
  * packages. The tests start Java themselves.
  */
 
-interface JavaLibrary extends Pick<LockClient, 'name' | 'protocol' | 'storedKey'> {
+interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
   /** The name in Library.java. */
   readonly id: string;
   /** The name of its package without the group. */
@@ -24,6 +28,8 @@ interface JavaLibrary extends Pick<LockClient, 'name' | 'protocol' | 'storedKey'
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 const classpathFile = `${folder}target/classpath`;
+/** The same packages, but with Redisson 3, whose watchdog stops after the first error. */
+const redisson3ClasspathFile = `${folder}target/classpath-redisson-3`;
 const junitMsMax = 300_000;
 
 const skipped = build();
@@ -32,6 +38,7 @@ test.skipIf(skipped !== undefined)('the Java project builds', () => {
 });
 if (skipped === undefined) {
   describeLibraries();
+  describeRedissonFailover();
   describeRedisson();
 } else {
   console.warn(`the Java clients are skipped: ${skipped}`);
@@ -41,11 +48,15 @@ if (skipped === undefined) {
 function build(): string | undefined {
   const missing = ['java', 'mvn'].filter((tool) => spawnSync(tool, ['-version']).status !== 0);
   if (missing.length > 0) return `${missing.join(' and ')} is not installed`;
-  const goals = [
-    'test-compile',
-    'dependency:build-classpath',
-    `-Dmdep.outputFile=${classpathFile}`,
-  ];
+  const listTo = (file: string) => ['dependency:build-classpath', `-Dmdep.outputFile=${file}`];
+  return (
+    runMaven(['test-compile', ...listTo(classpathFile)]) ??
+    runMaven(['-Dredisson.version=3.27.2', ...listTo(redisson3ClasspathFile)])
+  );
+}
+
+/** Returns a reason if a package is not available. */
+function runMaven(goals: readonly string[]): string | undefined {
   const { status, stdout } = spawnSync('mvn', ['--batch-mode', '--quiet', ...goals], {
     cwd: folder,
     encoding: 'utf8',
@@ -89,11 +100,22 @@ function describeLibraries(): void {
   describeClusterClient(javaClient({ id: 'LETTUCE_CLUSTER', ...lettuce }));
 }
 
-function javaClient({ id, artifact, ...client }: JavaLibrary): LockClient {
+function describeRedissonFailover(): void {
+  const redisson = { artifact: 'redisson', protocol: 2 } as const;
+  const libraries: readonly JavaLibrary[] = [
+    { id: 'REDISSON_LOCK', name: 'Redisson (RLock)', extendsAutomatically: true, ...redisson },
+    { id: 'REDISSON_SEMAPHORE', name: 'Redisson (RSemaphore)', lacksExtension: true, ...redisson },
+  ];
+  for (const file of [redisson3ClasspathFile, classpathFile]) {
+    for (const library of libraries) describeFailover(javaClient(library, file));
+  }
+}
+
+function javaClient({ id, artifact, ...client }: JavaLibrary, file = classpathFile): LockClient {
   return drivenClient({
     ...client,
-    version: new RegExp(`/${artifact}-(\\d[^/]*)\\.jar`).exec(classpath())?.[1] ?? 'unknown',
-    command: ['java', ...javaArgs(), 'fencepost.LockDriver', id],
+    version: new RegExp(`/${artifact}-(\\d[^/]*)\\.jar`).exec(classpath(file))?.[1] ?? 'unknown',
+    command: ['java', ...javaArgs(file), 'fencepost.LockDriver', id],
   });
 }
 
@@ -170,12 +192,12 @@ async function runJunit(
   expect(failure).toBeUndefined();
 }
 
-function javaArgs(): readonly string[] {
-  const classes = [`${folder}target/classes`, `${folder}target/test-classes`, classpath()];
+function javaArgs(file = classpathFile): readonly string[] {
+  const classes = [`${folder}target/classes`, `${folder}target/test-classes`, classpath(file)];
   const quiet = '-Dorg.slf4j.simpleLogger.defaultLogLevel=error';
   return ['-XX:+UseSerialGC', quiet, '-cp', classes.join(':')];
 }
 
-function classpath(): string {
-  return readFileSync(classpathFile, 'utf8').trim();
+function classpath(file: string): string {
+  return readFileSync(file, 'utf8').trim();
 }

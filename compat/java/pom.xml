@@ -9,6 +9,7 @@
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <junit.version>6.1.3</junit.version>
+    <redisson.version>4.8.0</redisson.version>
   </properties>
 
   <dependencies>
@@ -20,7 +21,7 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>4.8.0</version>
+      <version>${redisson.version}</version>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>

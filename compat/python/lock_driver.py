@@ -66,6 +66,13 @@ class RedisPy:
             self.client.connection_pool.disconnect()
 
 
+class RedisPyWithoutTimeout(RedisPy):
+    """redis-py's Lock with its default: it never expires."""
+
+    def acquire(self, name, ttl, wait):
+        return super().acquire(name, None, wait)
+
+
 class Redlock:
     """The connections of a Redlock library, which must notice quickly that a server is down."""
 
@@ -120,12 +127,12 @@ class RedlockPy(Redlock):
 class PythonRedisLock(RedisPy):
     """python-redis-lock, which supports only whole seconds."""
 
-    def __init__(self, servers):
+    def __init__(self, servers, **lock_options):
         import redis_lock
 
         # By default, redis-py 8 waits only 5 seconds for the reply to BLPOP.
         super().__init__(redis.Redis, servers, socket_timeout=None)
-        self.lock_class = redis_lock.Lock
+        self.lock_class = partial(redis_lock.Lock, **lock_options)
         self.lost = redis_lock.NotAcquired
 
     def acquire(self, name, ttl, wait):
@@ -147,9 +154,11 @@ LIBRARIES = {
     "redis-py-asyncio": partial(RedisPy, redis.asyncio.Redis),
     "redis-py-cluster": partial(RedisPy, redis.RedisCluster),
     "redis-py-asyncio-cluster": partial(RedisPy, redis.asyncio.RedisCluster),
+    "redis-py-without-timeout": partial(RedisPyWithoutTimeout, redis.Redis),
     "pottery": Pottery,
     "redlock-py": RedlockPy,
     "python-redis-lock": PythonRedisLock,
+    "python-redis-lock-auto-renewal": partial(PythonRedisLock, auto_renewal=True),
 }
 open_session = LIBRARIES[sys.argv[1]]
 

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 import {
   describeClusterClient,
+  describeFailover,
   describeForwardedClient,
   describeRedlock,
 } from '../cluster-suite.ts';
@@ -46,6 +47,10 @@ if (redisPy8 !== undefined) {
   const redisLockKey = (name: string): string => `lock:{${name}}`;
   const pythonRedisLock = pythonClient(redisPy8, 'python-redis-lock', { storedKey: redisLockKey });
   describeOneAddress(pythonRedisLock, 'python-redis-lock');
+
+  const renewing = { storedKey: redisLockKey, extendsAutomatically: true };
+  describeFailover(pythonClient(redisPy8, 'python-redis-lock-auto-renewal', renewing));
+  describeFailover(pythonClient(redisPy8, 'redis-py-without-timeout', { lacksExtension: true }));
 }
 
 /**
@@ -88,7 +93,8 @@ function prepareEnvironment(
   return undefined;
 }
 
-interface PythonOptions extends Pick<LockClient, 'lacksExtension' | 'storedKey'> {
+interface PythonOptions
+  extends Pick<LockClient, 'extendsAutomatically' | 'lacksExtension' | 'storedKey'> {
   /** The protocol version, unless it is the default one. */
   readonly resp?: 2 | 3;
 }
@@ -99,7 +105,9 @@ function pythonClient(
   library: string,
   { resp, ...options }: PythonOptions = {},
 ): LockClient {
-  const packageName = library.startsWith('redis-py') ? 'redis' : library;
+  const packageName = library.startsWith('redis-py')
+    ? 'redis'
+    : library.replace('-auto-renewal', '');
   return drivenClient({
     ...options,
     name: resp === undefined ? library : `${library} over RESP${resp},`,

@@ -1,6 +1,12 @@
 import { Redis } from 'ioredis';
 import { type LockOptions, Mutex, RedlockMutex } from 'redis-semaphore';
-import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
+import {
+  describeFailover,
+  describeForwardedClient,
+  describeRedlock,
+  leaderFaults,
+  runsAllFaults,
+} from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
@@ -90,5 +96,6 @@ describeLockClient(redisSemaphore, import.meta.url);
 describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
   listing: 'refreshing-commands.txt',
 });
-describeForwardedClient(redisSemaphore);
+describeForwardedClient(redisSemaphore, leaderFaults);
+if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 describeRedlock({ ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' });

@@ -1,6 +1,6 @@
 import { Redis } from 'ioredis5';
 import Redlock, { ExecutionError } from 'redlock5';
-import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
+import { describeForwardedClient, describeRedlock, leaderFaults } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { redlockClient } from '../redlock.ts';
@@ -14,5 +14,5 @@ const redlock5 = redlockClient({
 });
 
 describeLockClient(redlock5, import.meta.url);
-describeForwardedClient(redlock5);
+describeForwardedClient(redlock5, leaderFaults);
 describeRedlock(redlock5);

@@ -51,6 +51,16 @@ enum Library {
       return new SpringSession(connect(host, port), RedisLockType.PUB_SUB_LOCK);
     }
   },
+  REDISSON_LOCK {
+    LockSession open(String host, int port) {
+      return new RedissonSession(host, port, false);
+    }
+  },
+  REDISSON_SEMAPHORE {
+    LockSession open(String host, int port) {
+      return new RedissonSession(host, port, true);
+    }
+  },
   SHEDLOCK {
     LockSession open(String host, int port) {
       return new ShedLockSession(connect(host, port));
