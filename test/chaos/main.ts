@@ -11,7 +11,7 @@ import {
   type SoakOptions,
   usage,
 } from './options.ts';
-import { runChaos, runHostile, runSoak } from './run.ts';
+import { runChaos, runHostile, runPorcupineChaos, runSoak } from './run.ts';
 import { describeSoak, findGrowth } from './soak.ts';
 import { concludeFrom, describeVerdict } from './verdict.ts';
 
@@ -35,6 +35,8 @@ async function run({ kind, options }: Options): Promise<boolean> {
   switch (kind) {
     case 'faults':
       return await causeFaults(options);
+    case 'porcupine':
+      return await runPorcupineChaos(options, print);
     case 'hostile':
       return await compareHostile(options);
     case 'soak':

@@ -39,7 +39,7 @@ export interface SoakOptions extends ClusterChoice {
 }
 
 export type Options =
-  | { readonly kind: 'faults'; readonly options: ChaosOptions }
+  | { readonly kind: 'faults' | 'porcupine'; readonly options: ChaosOptions }
   | { readonly kind: 'hostile'; readonly options: HostileOptions }
   | { readonly kind: 'soak'; readonly options: SoakOptions };
 
@@ -59,6 +59,7 @@ faults under load:
   --rounds N        stop after this many rounds of faults
   --lanes N         number of clients, each with one command in flight (24)
   --faults A,B,…    inject only these faults
+  --porcupine       check the history with Porcupine, which needs Go
 
 hostile clients, each attack compared with a control run:
   --hostile A,B,…   these attacks, or \`all\` (except in-turn, which repeats the others)
@@ -91,6 +92,7 @@ export function parseOptions(args: readonly string[], randomSeed: number): Optio
       loopback: { type: 'boolean', default: false },
       build: { type: 'string' },
       hostile: { type: 'string' },
+      porcupine: { type: 'boolean', default: false },
       soak: { type: 'boolean', default: false },
       seconds: { type: 'string', default: '25' },
     },
@@ -129,7 +131,7 @@ export function parseOptions(args: readonly string[], randomSeed: number): Optio
     lanes: numberOf('lanes', values.lanes, { min: 1, isWhole: true }),
     faults: names.map(getFault),
   };
-  return { kind: 'faults', options };
+  return { kind: values.porcupine ? 'porcupine' : 'faults', options };
 }
 
 /** Returns the faults that the machine supports, and a message for each one that it doesn't. */

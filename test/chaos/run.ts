@@ -1,6 +1,6 @@
 import { Prng } from '../../src/base/prng.ts';
 import { type Capabilities, findAbilities } from './abilities.ts';
-import { Campaign } from './campaign.ts';
+import { Campaign, type CampaignOptions } from './campaign.ts';
 import { Cluster, type ClusterOptions } from './cluster.ts';
 import { runTrial, type Trial } from './isolation.ts';
 import {
@@ -10,6 +10,7 @@ import {
   permittedFaults,
   type SoakOptions,
 } from './options.ts';
+import { runPorcupineCampaign } from './porcupine/campaign.ts';
 import { untilServed } from './recovery.ts';
 import { type SoakResult, soak } from './soak.ts';
 import type { Verdict } from './verdict.ts';
@@ -22,6 +23,19 @@ type Tell = (line: string) => void;
  * @throws Error if the machine supports none of the faults, or the cluster can't be set up
  */
 export async function runChaos(options: ChaosOptions, tell: Tell): Promise<Verdict> {
+  return await withFaults(options, tell, (campaign) => new Campaign(campaign).run());
+}
+
+/** Like `runChaos`, but Porcupine checks the history. Returns whether it passed. */
+export async function runPorcupineChaos(options: ChaosOptions, tell: Tell): Promise<boolean> {
+  return await withFaults(options, tell, runPorcupineCampaign);
+}
+
+async function withFaults<Result>(
+  options: ChaosOptions,
+  tell: Tell,
+  run: (campaign: CampaignOptions) => Promise<Result>,
+): Promise<Result> {
   const abilities = abilitiesFor(options, tell);
   const { permitted, skipped } = permittedFaults(options.faults, abilities);
   for (const line of skipped) tell(line);
@@ -36,7 +50,7 @@ export async function runChaos(options: ChaosOptions, tell: Tell): Promise<Verdi
     cutLinks: true,
   };
   return await withCluster({ choice: options, abilities, needs, tell }, async (cluster) => {
-    const campaign = new Campaign({
+    return await run({
       cluster,
       partitionCount: options.partitions,
       faults: permitted,
@@ -46,7 +60,6 @@ export async function runChaos(options: ChaosOptions, tell: Tell): Promise<Verdi
       lanes: options.lanes,
       tell,
     });
-    return await campaign.run();
   });
 }
 

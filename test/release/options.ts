@@ -9,7 +9,7 @@ export const usage = `usage: npm run test:release -- [stage ...] [options]
 Without a stage, all of them run:
 ${stages.map(({ name, summary }) => `  ${name.padEnd(15)}${summary}`).join('\n')}
 Options:
-  --minutes M    the length of the stages sim and chaos (30)
+  --minutes M    the length of the stages sim, chaos and porcupine (30)
   --node FOLDER  test the node program in this folder, instead of installing versions
                  from conda-forge with micromamba; can be repeated
 `;

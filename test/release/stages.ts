@@ -15,7 +15,7 @@ export interface Stage {
 }
 
 export interface StageOptions {
-  /** The length of the stages `sim` and `chaos`. */
+  /** The length of the stages `sim`, `chaos` and `porcupine`. */
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
@@ -61,6 +61,14 @@ export const stages: readonly Stage[] = [
       program('chaos', '--nodes=5', `--minutes=${minutes / 2}`),
       program('chaos', '--hostile=all'),
     ],
+  },
+  {
+    name: 'porcupine',
+    summary: 'histories of real nodes under faults, checked by Porcupine; needs Go',
+    steps: ({ minutes }) =>
+      [3, 5].map((count) =>
+        program('chaos', '--porcupine', `--nodes=${count}`, `--minutes=${minutes / 2}`),
+      ),
   },
   {
     name: 'compat',
