@@ -1,6 +1,7 @@
 import { clusterReferenceName, measureClusters } from './cluster-throughput.ts';
 import type { Row } from './contender.ts';
 import { type FailoverResult, measureFailover } from './failover.ts';
+import { failoverContenders } from './failover-clusters.ts';
 import { type IdleResult, measureIdle } from './idle.ts';
 import type { LoadClient } from './load-client.ts';
 import type { BenchOptions } from './options.ts';
@@ -11,7 +12,7 @@ export interface ClusterResult {
   readonly reference: string;
   readonly ratios: readonly Ratios[];
   readonly rows: readonly Row[];
-  readonly failover: FailoverResult | undefined;
+  readonly failover: readonly FailoverResult[];
   readonly idle: IdleResult | undefined;
 }
 
@@ -35,12 +36,22 @@ export async function runClusterParts(
       'ratios to a bare\nRedlock loop in the same round; server CPU is that of all three\n\n' +
       `${throughputTable(rows, clusterReferenceName)}\n`,
   );
-  const { kills, idleSeconds } = options;
-  const failover = kills === 0 ? undefined : await measureFailover(kills, folder, progress);
-  if (failover !== undefined) print(`\n${failoverTable(failover)}\n`);
+  const { idleSeconds } = options;
+  const failover = await runFailoverPart(options, { folder, print, progress });
   const idle =
     idleSeconds === 0 ? undefined : await measureIdle(idleSeconds, folder, client, progress);
   if (idle !== undefined) print(`\n${idleTable(idle)}\n`);
   const ratios = ratiosOf(rows, clusterReferenceName);
   return { reference: clusterReferenceName, ratios, rows, failover, idle };
+}
+
+export async function runFailoverPart(
+  { kills, freezes, compared }: BenchOptions,
+  { folder, print, progress }: Pick<ClusterPartsContext, 'folder' | 'print' | 'progress'>,
+): Promise<readonly FailoverResult[]> {
+  if (kills + freezes === 0) return [];
+  const contenders = failoverContenders(folder, compared);
+  const results = await measureFailover(contenders, { kill: kills, freeze: freezes }, progress);
+  print(`\n${failoverTable(results)}\n`);
+  return results;
 }

@@ -71,8 +71,16 @@ export function findEtcdVersion(): string | undefined {
   return /etcd Version: (\S+)/.exec(stdout ?? '')?.[1];
 }
 
+/** The nodes are numbered from 0. */
+interface EtcdGroup extends TargetGroup {
+  process(node: number): RunningProcess;
+  /** Starts a node again after it has ended. */
+  launch(node: number): void;
+  untilHealthy(): Promise<void>;
+}
+
 /** Starts a three-node etcd cluster. By default, etcd fsyncs every entry. */
-export async function startEtcdGroup(folder: string): Promise<TargetGroup> {
+export async function startEtcdGroup(folder: string): Promise<EtcdGroup> {
   const ports: number[] = [];
   const peerPorts: number[] = [];
   for (let number = 1; number <= memberCount; number += 1) {
@@ -90,16 +98,39 @@ export async function startEtcdGroup(folder: string): Promise<TargetGroup> {
     const quiet = ['--logger', 'zap', '--log-level', 'error'];
     const where = ['--name', name, '--data-dir', join(folder, `etcd-${name}`)];
     const command = ['etcd', ...where, ...client, ...peer, ...cluster, ...quiet];
-    return { child: new RunningProcess({ command }), port };
+    return { child: new RunningProcess({ command }), command, port };
   });
-  for (const { child, port } of started) {
-    await eventually(`etcd serves on port ${port}`, startMsMax, async () => {
-      if (!child.isRunning) throw new Error(`etcd exited during its start:\n${child.output}`);
-      return (await isHealthy(port)) ? true : undefined;
-    });
-  }
-  const members = started.map(({ child: { pid }, port }) => ({ pid, port }));
-  return { members, stop: () => endAll(started.map(({ child }) => child)) };
+  const getNode = (node: number) => {
+    const found = started[node];
+    if (found === undefined) throw new RangeError(`there is no node ${node}`);
+    return found;
+  };
+  const untilHealthy = async (): Promise<void> => {
+    for (const { child, port } of started) {
+      await eventually(`etcd serves on port ${port}`, startMsMax, async () => {
+        if (!child.isRunning) throw new Error(`etcd exited during its start:\n${child.output}`);
+        return (await isHealthy(port)) ? true : undefined;
+      });
+    }
+  };
+  await untilHealthy();
+  return {
+    members: started.map(({ child: { pid }, port }) => ({ pid, port })),
+    process: (node) => getNode(node).child,
+    launch: (node) => {
+      getNode(node).child = new RunningProcess({ command: getNode(node).command });
+    },
+    untilHealthy,
+    stop: () => endAll(started.map(({ child }) => child)),
+  };
+}
+
+/** Reads a Prometheus metric that has one value. */
+export async function readMetric(port: number, name: string): Promise<number> {
+  const text = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
+  const value = new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'm').exec(text)?.[1];
+  if (value === undefined) throw new Error(`port ${port} has no metric ${name}`);
+  return Number(value);
 }
 
 /** Checks etcd's `/health` endpoint, which reports true if the node knows a leader. */

@@ -75,12 +75,20 @@ test('options select which benchmarks run', () => {
   expect(parseOptions([]).parts).toBe('both');
   expect(parseOptions(['--recovery']).parts).toBe('single');
   expect(parseOptions(['--cluster', '--kills', '0'])).toMatchObject({ parts: 'cluster', kills: 0 });
+  expect(parseOptions(['--failover'])).toMatchObject({ parts: 'failover', kills: 30, freezes: 30 });
+  expect(() => parseOptions(['--forwarded'])).toThrow('--forwarded needs --compare');
   expect(() => parseOptions(['--kills=-1'])).toThrow('invalid --kills: -1');
 });
 
 test('the tables for failover and idle clusters include units', () => {
-  const failover = { kills: 30, medianMs: 640.4, worstMs: 1_234, allMs: [] };
-  expect(failoverTable(failover)).toMatch(/worst +1234 ms$/);
+  const samples = Array.from({ length: 30 }, (_, at) => ({
+    gapMs: 10 * (30 - at),
+    errorCount: 2,
+    leftCount: at % 2,
+  }));
+  expect(failoverTable([{ contender: 'etcd', fault: 'kill', samples }])).toMatch(
+    /median ms +p95 ms +max ms +errors +locks left\n+.*etcd +30 × kill +155 +290 +300 +60 +15$/s,
+  );
   const load = { partitions: 64, leases: 10_000, seconds: 20 };
   const idle = { ...load, nodeCpuFirst: [0.0234, undefined], nodeCpu: [0.0123, undefined] };
   expect(idleTable(idle)).toMatch(/node 1 +2\.34 % of a core +1\.23 % of a core\nnode 2 +- +-$/);

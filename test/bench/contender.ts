@@ -98,7 +98,7 @@ async function measureOnce(
 }
 
 /** Returns the CPU time of all members in ms; undefined without /proc. */
-async function cpuMsOfAll(members: readonly Target[]): Promise<number | undefined> {
+export async function cpuMsOfAll(members: readonly Target[]): Promise<number | undefined> {
   let sum = 0;
   for (const member of members) {
     const cpuMs = await cpuMsOf(member);

@@ -1,12 +1,16 @@
+import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Prng } from '../../src/base/prng.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { findFreePort } from '../harness/free-port.ts';
+import { NodeGroup } from '../harness/node-group.ts';
 import { median } from '../harness/statistics.ts';
+import { readMetric, type TargetGroup } from './cluster-target.ts';
+import { cpuMsOfAll } from './contender.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { LoadClient } from './load-client.ts';
 import type { Dialect } from './requests.ts';
-import { cpuMsOf, loadScripts, startTarget, type Target } from './target.ts';
+import { loadScripts, startTarget } from './target.ts';
 
 /** The CPU time that each of two builds needs to acquire and release a lock. */
 export interface CostResult {
@@ -16,6 +20,8 @@ export interface CostResult {
   /** The median ratio of new to old, and its 95 % confidence interval. */
   readonly ratio: number;
   readonly interval: Interval;
+  /** The median of the bytes that one node writes to its log; only for forwarded pairs. */
+  readonly pairBytes?: readonly [old: number, new: number];
 }
 
 export interface Interval {
@@ -28,6 +34,8 @@ export interface CostOptions {
   readonly builds: readonly [old: string, new: string];
   /** Whether the clients of the new build use TLS. */
   readonly usesTls: boolean;
+  /** Whether each build runs as a cluster of three, with the clients on the followers. */
+  readonly isForwarded: boolean;
   readonly rounds: number;
   readonly seconds: number;
   readonly folder: string;
@@ -35,6 +43,24 @@ export interface CostOptions {
 
 /** Older builds may not support the others. */
 const comparedDialects: readonly Dialect[] = ['set', 'custom', 'klock'];
+
+const forwardedDialects: readonly Dialect[] = ['set', 'klock'];
+
+/** The servers of one build. */
+interface Servers extends TargetGroup {
+  /** The ports for the clients. */
+  readonly ports: readonly number[];
+  readonly usesTls: boolean;
+  /** The leader's HTTP port, in a cluster. */
+  readonly metricsPort?: number;
+}
+
+interface PairCost {
+  readonly micros: number;
+  readonly bytes: number;
+}
+
+const UNMEASURED: PairCost = { micros: Number.NaN, bytes: Number.NaN };
 
 const connections = 50;
 const resampleCount = 5_000;
@@ -48,50 +74,85 @@ const resampleCount = 5_000;
  * compiler and the allocator make different decisions, and that difference lasts until they exit.
  */
 export async function measureCpuCost(
-  { builds, usesTls, rounds, seconds, folder }: CostOptions,
+  { builds, usesTls, isForwarded, rounds, seconds, folder }: CostOptions,
   client: LoadClient,
   progress: (line: string) => void,
 ): Promise<readonly CostResult[]> {
   const authority = usesTls ? new TestAuthority() : undefined;
-  const measured = comparedDialects.map((dialect) => ({
+  const measured = (isForwarded ? forwardedDialects : comparedDialects).map((dialect) => ({
     dialect,
-    pairs: [] as [number, number][],
+    pairs: [] as [PairCost, PairCost][],
   }));
   for (let round = 1; round <= rounds; round += 1) {
     progress(`CPU time, round ${round} of ${rounds}`);
     const servers = await Promise.all(
-      builds.map(async (build, at) => {
+      builds.map((build, at) => {
         const dataFolder = join(folder, `${round}-${at}`);
-        const tls = at === 1 && authority !== undefined ? await tlsTarget(authority) : undefined;
-        const args = tls?.args ?? [];
-        const server = await startTarget({ kind: 'fencepost', folder: dataFolder, build, args });
-        await loadScripts(server);
-        return { server, tlsPort: tls?.port };
+        if (isForwarded) return startCluster(build, dataFolder);
+        return startSingle(build, dataFolder, at === 1 ? authority : undefined);
       }),
     );
-    for (const { dialect, pairs } of measured) {
-      // Ignore the first measurement of each server, in which it warms up.
-      const [[, oldMicros = Number.NaN] = [], [, newMicros = Number.NaN] = []] =
-        await measureInRotation(servers, 2, ({ server, tlsPort }) =>
-          measurePairMicros(server, { dialect, seconds, tlsPort }, client),
-        );
-      pairs.push([oldMicros, newMicros]);
+    try {
+      for (const { dialect, pairs } of measured) {
+        // Ignore the first measurement of each server, in which it warms up.
+        const [[, oldCost = UNMEASURED] = [], [, newCost = UNMEASURED] = []] =
+          await measureInRotation(servers, 2, (each) =>
+            measurePair(each, { dialect, seconds }, client),
+          );
+        pairs.push([oldCost, newCost]);
+      }
+    } finally {
+      await Promise.all(servers.map((each) => each.stop()));
     }
-    await Promise.all(servers.map(({ server }) => server.end('SIGTERM')));
   }
   authority?.remove();
   return measured.map(({ dialect, pairs }) => {
-    const ratios = pairs.map(([oldMicros, newMicros]) => newMicros / oldMicros);
+    const ratios = pairs.map(([oldCost, newCost]) => newCost.micros / oldCost.micros);
+    const mediansOf = (name: keyof PairCost): readonly [number, number] => [
+      median(pairs.map(([cost]) => cost[name])),
+      median(pairs.map(([, cost]) => cost[name])),
+    ];
     return {
       dialect,
-      pairMicros: [
-        median(pairs.map(([micros]) => micros)),
-        median(pairs.map(([, micros]) => micros)),
-      ],
+      pairMicros: mediansOf('micros'),
       ratio: median(ratios),
       interval: intervalOfMedian(ratios),
+      ...(isForwarded && { pairBytes: mediansOf('bytes') }),
     };
   });
+}
+
+/** @param authority if set, the clients use TLS */
+async function startSingle(
+  build: string,
+  folder: string,
+  authority: TestAuthority | undefined,
+): Promise<Servers> {
+  const tls = authority && (await tlsTarget(authority));
+  const server = await startTarget({ kind: 'fencepost', folder, build, args: tls?.args ?? [] });
+  await loadScripts(server);
+  const stop = async (): Promise<void> => void (await server.end('SIGTERM'));
+  return { members: [server], ports: [tls?.port ?? server.port], usesTls: tls !== undefined, stop };
+}
+
+/** Starts three nodes, of which the first one leads. */
+async function startCluster(build: string, folder: string): Promise<Servers> {
+  await mkdir(folder, { recursive: true });
+  const group = await NodeGroup.choose({ partitionCount: 1, folder, build });
+  const metricsPort = await findFreePort();
+  const leader = group.start(1, [...group.foundingFlags(1), '--http-port', `${metricsPort}`]);
+  await Promise.all([leader, group.start(2), group.start(3), group.init(1)]);
+  await group.leaders();
+  const reply = await group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', '1');
+  if (reply !== 'OK') throw new Error(`FENCEPOST TRANSFER replied ${reply}`);
+  await loadScripts(group.place(1));
+  return {
+    members: group.running.map((id) => group.server(id)),
+    ports: [2, 3].map((id) => group.place(id).port),
+    usesTls: false,
+    metricsPort,
+    stop: async () => void (await Promise.all(group.running.map((id) => group.end(id, 'SIGKILL')))),
+  };
 }
 
 async function tlsTarget(
@@ -113,27 +174,28 @@ export function intervalOfMedian(values: readonly number[]): Interval {
   return { low: at(0.025), high: at(0.975) };
 }
 
-async function measurePairMicros(
-  server: Target & { readonly port: number },
-  {
-    dialect,
-    seconds,
-    tlsPort,
-  }: Pick<CostOptions, 'seconds'> & {
-    readonly dialect: Dialect;
-    readonly tlsPort: number | undefined;
-  },
+async function measurePair(
+  { members, ports, usesTls, metricsPort }: Servers,
+  { dialect, seconds }: { readonly dialect: Dialect; readonly seconds: number },
   client: LoadClient,
-): Promise<number> {
-  const measureMs = seconds * 1_000;
-  const port = tlsPort ?? server.port;
-  const usesTls = tlsPort !== undefined;
-  const job = { port, usesTls, dialect, connections, depth: 1, warmupMs: 0, measureMs };
-  const cpuMsBefore = await cpuMsOf(server);
+): Promise<PairCost> {
+  const times = { warmupMs: 0, measureMs: seconds * 1_000 };
+  const job = { port: ports[0] ?? 0, ports, usesTls, dialect, connections, depth: 1, ...times };
+  const readLogBytes = async (): Promise<number> =>
+    metricsPort === undefined
+      ? Number.NaN
+      : await readMetric(metricsPort, 'fencepost_disk_wal_write_bytes_total');
+  const bytesBefore = await readLogBytes();
+  const cpuMsBefore = await cpuMsOfAll(members);
   const { pairsPerSecond } = await client.measure({ kind: 'load', job });
-  const cpuMsAfter = await cpuMsOf(server);
+  const cpuMsAfter = await cpuMsOfAll(members);
   if (cpuMsBefore === undefined || cpuMsAfter === undefined) {
     throw new Error('measuring CPU time requires /proc');
   }
-  return ((cpuMsAfter - cpuMsBefore) * 1_000) / (pairsPerSecond * seconds);
+  // After the measurement, each connection completes one or both commands of its last pair.
+  const pairCount = pairsPerSecond * seconds + 0.75 * connections;
+  return {
+    micros: ((cpuMsAfter - cpuMsBefore) * 1_000) / pairCount,
+    bytes: ((await readLogBytes()) - bytesBefore) / pairCount,
+  };
 }

@@ -1,83 +1,115 @@
-import { mkdir } from 'node:fs/promises';
-import { join } from 'node:path';
-import { Connection } from '../harness/connection.ts';
-import type { NodeGroup } from '../harness/node-group.ts';
-import { median } from '../harness/statistics.ts';
-import { startFencepostGroup } from './cluster-target.ts';
+import { elapse, monotonicMs } from '../harness/elapse.ts';
+import { eventually } from '../harness/eventually.ts';
+import type { FailingCluster, FailoverContender, Fault } from './failover-clusters.ts';
+
+/** What the clients of the healthy nodes observed during one fault. */
+export interface FaultSample {
+  /** The longest time between two successful replies on any connection. */
+  readonly gapMs: number;
+  readonly errorCount: number;
+  /** Locks that still existed after all clients had stopped. */
+  readonly leftCount: number;
+}
 
 export interface FailoverResult {
-  readonly kills: number;
-  /** Time from `kill -9` of a leader until another node grants a lock. */
-  readonly medianMs: number;
-  readonly worstMs: number;
-  readonly allMs: readonly number[];
+  readonly contender: string;
+  readonly fault: Fault;
+  readonly samples: readonly FaultSample[];
 }
 
-const partitions = 8;
-/** A grant that takes longer is a failure. */
-const grantMsMax = 30_000;
-/**
- * Each kill follows a random pause, because the time until the next heartbeat affects the result.
- */
-const pauseMsMax = 1_000;
+const connectionCount = 20;
+const servedMsMax = 60_000;
+/** The load runs for this long before a fault, plus a random part of it for the heartbeat's phase. */
+const calmMs = 200;
+/** Keeps a client whose commands fail at once from counting thousands of errors. */
+const pauseAfterErrorMs = 20;
 
-/** Repeatedly kills the leader of a partition, without any other load. */
+/** Kills and freezes the leader of each contender, while connections to the other nodes are busy. */
 export async function measureFailover(
-  kills: number,
-  folder: string,
+  contenders: readonly FailoverContender[],
+  counts: Readonly<Record<Fault, number>>,
   progress: (line: string) => void,
-): Promise<FailoverResult> {
-  const root = join(folder, 'failover');
-  await mkdir(root, { recursive: true });
-  const group = await startFencepostGroup(root, partitions);
-  const allMs: number[] = [];
-  try {
-    progress(`failover: ${kills} kills of a leader`);
-    for (let kill = 0; kill < kills; kill += 1) allMs.push(await killOnce(group, kill));
-  } finally {
-    await group.stop();
-  }
-  return { kills, medianMs: median(allMs), worstMs: Math.max(...allMs), allMs };
-}
-
-async function killOnce(group: NodeGroup, kill: number): Promise<number> {
-  const partition = (kill % partitions) + 1;
-  const leader = (await group.leaders())[partition] ?? 0;
-  const others = group.running.filter((id) => id !== leader);
-  const { port } = group.place(others[kill % others.length] ?? 0);
-  await new Promise((resolve) => setTimeout(resolve, Math.random() * pauseMsMax));
-  // Acquire a lock first to check that the node and the partition are available.
-  await grant(port, keyOf(partition, kill, 'before'));
-  const killedAtMs = performance.now();
-  const ended = group.end(leader, 'SIGKILL');
-  await grant(port, keyOf(partition, kill, 'after'));
-  const tookMs = performance.now() - killedAtMs;
-  await ended;
-  await group.start(leader);
-  await group.leaders();
-  return tookMs;
-}
-
-/** One hash tag for each of eight equal slot ranges, in order. */
-const tags = ['3', '43', '2', '42', '1', '41', '0', '40'];
-
-function keyOf(partition: number, kill: number, when: string): string {
-  return `{${tags[partition - 1] ?? ''}}:${kill}:${when}`;
-}
-
-/** Acquires the lock through the node. Retries while there is no leader. */
-async function grant(port: number, key: string): Promise<void> {
-  const deadlineMs = performance.now() + grantMsMax;
-  const connection = await Connection.open(port);
-  try {
-    for (;;) {
-      const reply = await connection.send('KLOCK', key, 'bench', '60000');
-      if (typeof reply === 'number') return;
-      const isRefusal =
-        reply instanceof Error && /^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN)/.test(reply.message);
-      if (!isRefusal || performance.now() > deadlineMs) throw new Error(`KLOCK replied ${reply}`);
+): Promise<readonly FailoverResult[]> {
+  const faults = (['kill', 'freeze'] as const).filter((fault) => counts[fault] > 0);
+  const results: FailoverResult[] = [];
+  for (const { name, clusterCount, start } of contenders) {
+    progress(`failover, ${name}: ${counts.kill} kills and ${counts.freeze} freezes of the leader`);
+    const own = faults.map((fault) => ({ contender: name, fault, samples: [] as FaultSample[] }));
+    const open = own.flatMap((result) =>
+      Array.from({ length: counts[result.fault] }, () => result),
+    );
+    const work = async (number: number): Promise<void> => {
+      const cluster = await start(number);
+      try {
+        for (let next = open.shift(); next !== undefined; next = open.shift()) {
+          next.samples.push(await measureFault(cluster, next.fault, `bench:${open.length}:`));
+        }
+      } finally {
+        await cluster.stop();
+      }
+    };
+    const workers = Array.from({ length: Math.min(clusterCount, open.length) }, (_, at) =>
+      work(at),
+    );
+    for (const ended of await Promise.allSettled(workers)) {
+      if (ended.status === 'rejected') throw ended.reason;
     }
-  } finally {
-    connection.close();
+    results.push(...own);
   }
+  return results;
+}
+
+/** Like most lock libraries, the clients never retry: after an error, they take the next lock. */
+export async function measureFault(
+  cluster: FailingCluster,
+  fault: Fault,
+  prefix: string,
+): Promise<FaultSample> {
+  const [leader = 0, ...healthy] = await cluster.roles();
+  const clients = await Promise.all(
+    Array.from({ length: connectionCount }, (_, at) => cluster.open(healthy[at % 2] ?? 0)),
+  );
+  /** When each connection began the last pair that succeeded. */
+  const servedAtMs = clients.map(() => 0);
+  let [gapMs, errorCount, faultAtMs, isStopping] = [0, 0, Number.POSITIVE_INFINITY, false];
+  const loops = clients.map(async (client, at) => {
+    let repliedAtMs = monotonicMs();
+    const noteReply = (): void => {
+      const nowMs = monotonicMs();
+      if (nowMs > faultAtMs) gapMs = Math.max(gapMs, nowMs - repliedAtMs);
+      repliedAtMs = nowMs;
+    };
+    for (let count = 0; !isStopping; count += 1) {
+      const beganMs = monotonicMs();
+      try {
+        const release = await client.acquire(`${prefix}${at}:${count}`);
+        noteReply();
+        await release();
+        noteReply();
+        servedAtMs[at] = beganMs;
+      } catch {
+        errorCount += 1;
+        await elapse(pauseAfterErrorMs);
+      }
+    }
+  });
+  const untilServed = async (sinceMs = monotonicMs()): Promise<void> => {
+    const isServed = () => servedAtMs.every((ms) => ms > sinceMs) || undefined;
+    await eventually('every connection is served', servedMsMax, isServed);
+  };
+  try {
+    await untilServed();
+    await elapse(calmMs * (1 + Math.random()));
+    faultAtMs = monotonicMs();
+    await cluster.inject(fault, leader);
+    await untilServed();
+    isStopping = true;
+    await Promise.all(loops);
+  } finally {
+    isStopping = true;
+    for (const client of clients) client.close();
+  }
+  const leftCount = await cluster.countLocks(healthy[0] ?? 0, prefix);
+  await cluster.recover(fault, leader);
+  return { gapMs, errorCount, leftCount };
 }

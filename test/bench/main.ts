@@ -3,7 +3,7 @@ import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/server-process.ts';
-import { type ClusterResult, runClusterParts } from './cluster-parts.ts';
+import { type ClusterResult, runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
 import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
@@ -34,13 +34,15 @@ async function run(options: BenchOptions): Promise<boolean> {
   const client = new LoadClient();
   const hasRedis = redisVersion !== undefined;
   try {
+    if (options.parts === 'failover') {
+      const failover = await runFailoverPart(options, { folder, print, progress });
+      const { jsonFile } = options;
+      if (jsonFile !== undefined) await writeFile(jsonFile, JSON.stringify({ options, failover }));
+      return true;
+    }
     if (options.compared !== undefined) {
-      const { compared: builds, usesTls, rounds, seconds } = options;
-      const costs = await measureCpuCost(
-        { builds, usesTls, rounds, seconds, folder },
-        client,
-        progress,
-      );
+      const costOptions = { ...options, builds: options.compared, folder };
+      const costs = await measureCpuCost(costOptions, client, progress);
       print(`\n${costTable(costs)}\n`);
       return true;
     }

@@ -15,16 +15,19 @@ export interface BenchOptions {
   readonly jsonFile: string | undefined;
   /** Skips the throughput measurement. */
   readonly recoveryOnly: boolean;
-  /** Measures a single server, clusters of three, or both; or only clients that wait for a lock. */
-  readonly parts: 'both' | 'single' | 'cluster' | 'waiting';
-  /** Number of leaders killed in the failover measurement; 0 skips it. */
+  /** Measures a single server, clusters of three, or both; or only waiting clients or failovers. */
+  readonly parts: 'both' | 'single' | 'cluster' | 'waiting' | 'failover';
+  /** Number of leaders that are killed, and frozen, in the failover measurement. */
   readonly kills: number;
+  readonly freezes: number;
   /** How long to measure an idle cluster; 0 skips it. */
   readonly idleSeconds: number;
   /** Two checkouts. If set, the benchmark compares only the CPU time of their builds. */
   readonly compared: readonly [old: string, new: string] | undefined;
   /** Whether the clients of the second checkout use TLS. */
   readonly usesTls: boolean;
+  /** Whether the comparison uses clusters of three, with the clients on the followers. */
+  readonly isForwarded: boolean;
 }
 
 export const usage = `npm run bench -- [options]
@@ -38,10 +41,15 @@ export const usage = `npm run bench -- [options]
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --waiting            measure only clients that wait for a lock
-  --kills N            leaders killed in the failover measurement, 0 skips it (30)
+  --failover           measure only errors and gaps between replies while leaders fail;
+                       with --compare, for both builds
+  --kills N            leaders killed in the failover measurement (30)
+  --freezes N          leaders frozen in the failover measurement (as many as --kills)
   --idle N             seconds to measure an idle cluster, 0 skips it (20)
   --compare OLD,NEW    compare only the CPU time per pair of the builds in two checkouts;
                        NEW defaults to this checkout (30 rounds)
+  --forwarded          with --compare: CPU time and log bytes of three nodes, with the
+                       clients on the followers (10 rounds of 1 s)
   --tls                compare the CPU time per pair with and without TLS
   --quick              a short run to check that everything works; ignore its numbers
 `;
@@ -60,14 +68,21 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       single: { type: 'boolean', default: false },
       cluster: { type: 'boolean', default: false },
       waiting: { type: 'boolean', default: false },
+      failover: { type: 'boolean', default: false },
+      forwarded: { type: 'boolean', default: false },
       kills: { type: 'string' },
+      freezes: { type: 'string' },
       idle: { type: 'string' },
       compare: { type: 'string' },
       tls: { type: 'boolean', default: false },
       quick: { type: 'boolean', default: false },
     },
   });
-  const fallback = values.quick ? quick : full;
+  if (values.forwarded && (values.compare === undefined || values.tls)) {
+    throw new Error('--forwarded needs --compare, and excludes --tls');
+  }
+  const fallback = values.quick ? quick : values.forwarded ? forwarded : full;
+  const kills = numberOf('kills', values.kills, fallback.kills, 0);
   const compare = values.compare ?? (values.tls ? repositoryFolder() : undefined);
   return {
     seconds: numberOf('seconds', values.seconds, fallback.seconds, 0.1),
@@ -80,16 +95,19 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     jsonFile: values.json,
     recoveryOnly: values.recovery,
     parts: partsOf(values),
-    kills: numberOf('kills', values.kills, fallback.kills, 0),
+    kills,
+    freezes: numberOf('freezes', values.freezes, kills, 0),
     idleSeconds: numberOf('idle', values.idle, fallback.idleSeconds, 0),
     compared: compare === undefined ? undefined : checkoutsOf(compare),
     usesTls: values.tls,
+    isForwarded: values.forwarded,
   };
 }
 
 function partsOf(
-  values: Readonly<Record<'single' | 'recovery' | 'cluster' | 'waiting', boolean>>,
+  values: Readonly<Record<'single' | 'recovery' | 'cluster' | 'waiting' | 'failover', boolean>>,
 ): BenchOptions['parts'] {
+  if (values.failover) return 'failover';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
@@ -113,6 +131,7 @@ const full = {
   kills: 30,
   idleSeconds: 20,
 };
+const forwarded = { ...full, seconds: 1, rounds: 10 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',

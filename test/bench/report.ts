@@ -1,3 +1,4 @@
+import { median as medianOf } from '../harness/statistics.ts';
 import { table } from '../harness/text-table.ts';
 import type { Measurement, Row } from './contender.ts';
 import type { CostResult } from './cpu-cost.ts';
@@ -87,12 +88,31 @@ export function recoveryTable(result: RecoveryResult): string {
   ]);
 }
 
-export function failoverTable({ kills, medianMs, worstMs }: FailoverResult): string {
-  return table([
-    ['failover', `kill -9 of ${kills} leaders`],
-    ['time until a grant through another node, median', `${Math.round(medianMs)} ms`],
-    ['time until a grant through another node, worst', `${Math.round(worstMs)} ms`],
-  ]);
+export function failoverTable(results: readonly FailoverResult[]): string {
+  const header = [
+    'servers',
+    'faults',
+    'gap: median ms',
+    'p95 ms',
+    'max ms',
+    'errors',
+    'locks left',
+  ];
+  const rows = results.map(({ contender, fault, samples }) => {
+    const gaps = samples.map(({ gapMs }) => gapMs).sort((a, b) => a - b);
+    const p95 = gaps[Math.ceil(0.95 * gaps.length) - 1] ?? Number.NaN;
+    const total = (name: 'errorCount' | 'leftCount'): number =>
+      samples.reduce((sum, sample) => sum + sample[name], 0);
+    const numbers = [
+      medianOf(gaps),
+      p95,
+      Math.max(...gaps),
+      total('errorCount'),
+      total('leftCount'),
+    ];
+    return [contender, `${samples.length} × ${fault}`, ...numbers.map((each) => each.toFixed(0))];
+  });
+  return table([header, ...rows]);
 }
 
 export function idleTable(idle: IdleResult): string {
@@ -119,12 +139,14 @@ export function waitingTable({ handovers, costs }: WaitingResult): string {
 
 export function costTable(costs: readonly CostResult[]): string {
   const header = ['server CPU time per pair', 'old µs', 'new µs', 'new / old', '95 % interval'];
-  const rows = costs.map(({ dialect, pairMicros, ratio, interval: { low, high } }) => [
+  const rows = costs.map(({ dialect, pairMicros, ratio, interval: { low, high }, pairBytes }) => [
     dialect,
     ...pairMicros.map((micros) => micros.toFixed(1)),
     ratio.toFixed(3),
     `${low.toFixed(3)} to ${high.toFixed(3)}`,
+    ...(pairBytes ?? []).map((bytes) => bytes.toFixed(1)),
   ]);
+  if (costs[0]?.pairBytes !== undefined) header.push('old log bytes', 'new log bytes');
   return table([header, ...rows]);
 }
 
