@@ -228,13 +228,14 @@ function failoverCheck(fault: NodeFault): ClusterCheck {
       else if (fault === 'killed') await group.end(3, 'SIGKILL');
       else throw new Error(`this cluster's leader can't be ${fault}`);
     };
+    let leader: number | undefined;
     const end = async (): Promise<void> => {
-      const [, { leader } = { leader: 3 }] = await group.replicas(1);
+      leader = (await group.replicas(1))[1]?.leader;
       if (fault !== 'killed') await cuttable?.heal();
-      expect(leader, 'the leader during the fault').not.toBe(3);
     };
     await observer.call('FENCEPOST', 'TRANSFER', 'ALL', '3');
     await survivesFault(context, { inject, end });
+    expect(leader, 'the leader during the fault').toBeOneOf([1, 2]);
   };
   return { name: `notices nothing when the leader is ${fault}`, msMax: failoverMsMax, run };
 }

@@ -49,17 +49,6 @@ describe('the checker accepts', () => {
     expect(checked(...history)).toBe('');
   });
 
-  test('a refusal because an unanswered request had acquired the lock', () => {
-    const slow = { operation: lock('a', 1_000), sentAtMs: 0, answeredAtMs: 3_000, outcome: no };
-    const history = [
-      slow,
-      event(500, set('b'), no),
-      event(1_500, set('c'), yes()),
-      event(3_100, read, held('c', 2, dayMs - 1_600)),
-    ];
-    expect(checked(...history)).toBe('');
-  });
-
   test('a lease that expires late by the duration of a fault', () => {
     const checker = new Checker(partitionCount);
     const late = [event(0, lock('a', 1_000), yes(1)), event(9_000, read, held('a', 1, 500))];
@@ -90,6 +79,17 @@ describe('the checker finds', () => {
   test('two holders at the same time', () => {
     const found = checked(event(0, lock('a'), yes(1)), event(100, set('b'), yes()));
     expect(found).toContain('nothing explains');
+  });
+
+  test('an acquisition that ran twice: first with an effect, then with a refusal', () => {
+    const slow = { operation: lock('a', 1_000), sentAtMs: 0, answeredAtMs: 3_000, outcome: no };
+    const history = [
+      slow,
+      event(500, set('b'), no),
+      event(1_500, set('c'), yes()),
+      event(3_100, read, held('c', 2, dayMs - 1_600)),
+    ];
+    expect(checked(...history)).toContain('nothing explains');
   });
 
   test('a lost grant', () => {

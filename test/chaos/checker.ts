@@ -3,7 +3,6 @@ import { describeEvent, type HistoryEvent } from '../checker/history.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { TokenGapChecker } from './density.ts';
 import { checkLateness, type LateBetween } from './lateness.ts';
-import { withEarlierRuns } from './repetition.ts';
 
 /** Returns the number of the partition that owns a key. The first partition is 1. */
 export function partitionOfKey(key: string, partitionCount: number): number {
@@ -64,7 +63,7 @@ export class Checker {
    */
   addRound(events: readonly HistoryEvent[], lateBetween: LateBetween): void {
     const { violations, events: onTime } = checkLateness(
-      untilTheEnd(withEarlierRuns(events)),
+      untilTheEnd(events),
       lateBetween,
     );
     this.#violations.push(...violations);

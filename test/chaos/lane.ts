@@ -6,7 +6,6 @@ import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
 import type { KeyPool } from './key-pool.ts';
 import type { NodePlace } from './network.ts';
-import { mayHaveRunTwice } from './repetition.ts';
 
 /** Objects and callbacks that all lanes of a workload share. */
 export interface LaneContext {
@@ -118,7 +117,6 @@ export class Lane {
   async #step(connection: Connection): Promise<void> {
     const { prng, note, noteRefusal, noteViolation } = this.#context;
     const operation = this.#nextOperation();
-    const { key } = operation;
     const commandSet = prng.pick(commandSets);
     const sentAtMs = monotonicMs();
     try {
@@ -134,7 +132,6 @@ export class Lane {
       const event: HistoryEvent = { operation, sentAtMs, answeredAtMs, outcome };
       if (outcome.kind === 'unknown') this.#noteUnknown(event);
       else note(event);
-      if (mayHaveRunTwice(event)) this.#maybeRetireKey(key);
       recordHolder(this.#holds, event);
       if (operation.kind === 'release' && outcome.kind !== 'unknown') this.#turn = undefined;
     } catch (failure) {

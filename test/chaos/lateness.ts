@@ -92,6 +92,5 @@ function findSetting(
     return isLateEnough && shownMostMs >= setting.sentAtMs + setting.ttlMs;
   });
   const endOf = (setting: Setting): number => setting.sentAtMs + setting.ttlMs;
-  // An acquisition that may have run twice is listed twice. Prefer the one with a reply.
-  return fitting.sort((a, b) => endOf(b) - endOf(a) || a.answeredAtMs - b.answeredAtMs)[0];
+  return fitting.sort((a, b) => endOf(b) - endOf(a))[0];
 }
