@@ -19,12 +19,12 @@ export interface FailoverResult {
 
 const connectionCount = 20;
 const servedMsMax = 60_000;
-/** The load runs for this long before a fault, plus a random part of it for the heartbeat's phase. */
+/** The load runs for one to two times this long, so that faults fall between any heartbeats. */
 const calmMs = 200;
 /** Keeps a client whose commands fail at once from counting thousands of errors. */
 const pauseAfterErrorMs = 20;
 
-/** Kills and freezes the leader of each contender, while connections to the other nodes are busy. */
+/** Kills and freezes each contender's leader, while connections to the other nodes are busy. */
 export async function measureFailover(
   contenders: readonly FailoverContender[],
   counts: Readonly<Record<Fault, number>>,

@@ -62,10 +62,7 @@ export class Checker {
    * @param lateBetween returns how late the leases may expire
    */
   addRound(events: readonly HistoryEvent[], lateBetween: LateBetween): void {
-    const { violations, events: onTime } = checkLateness(
-      untilTheEnd(events),
-      lateBetween,
-    );
+    const { violations, events: onTime } = checkLateness(untilTheEnd(events), lateBetween);
     this.#violations.push(...violations);
     for (const event of events) this.#count(event);
     const byPartition = new Map<number, HistoryEvent[]>();
