@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
 import { type Command, Option } from 'commander';
+import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { splitAddress } from '../client/address.ts';
 import type { ClientOptions } from '../client/client.ts';
 import { Config, readSettings } from '../server/config.ts';
 import { variableOf } from '../server/config-table.ts';

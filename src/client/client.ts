@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
+import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { splitAddress } from './address.ts';
 import type { Login } from './connection.ts';
 import { type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError } from './errors.ts';

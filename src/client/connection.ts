@@ -1,7 +1,7 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Redis, type RedisOptions } from 'ioredis';
+import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { splitAddress } from './address.ts';
 import { failureOf, findHttpProblem } from './errors.ts';
 
 /** How to log in to every node. */

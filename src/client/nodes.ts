@@ -43,7 +43,14 @@ export interface Node {
   readonly idle: Connection[];
   /** Until then, prefer other nodes, because this one failed. */
   avoidUntilMs: number;
+  standing: (typeof standings)[number];
 }
+
+/**
+ * How promising a node is, best first. An `announced` address has never replied, and behind NAT it
+ * never will. A `doubtful` one was configured or has replied, but not since its last failure.
+ */
+const standings = ['working', 'doubtful', 'announced'] as const;
 
 interface SlotRange {
   readonly first: number;
@@ -150,7 +157,7 @@ export class Nodes {
         }, patienceMs);
         try {
           const reply = await this.#connectionTo(node).send(args);
-          node.avoidUntilMs = 0;
+          trust(node);
           if (isSettled) return onLateReply?.();
           settle(() => resolve({ reply, sentAtMs, isRepeated: sentCount > 1 }));
         } catch (failure) {
@@ -220,15 +227,11 @@ export class Nodes {
 
   #choose(key: string, first?: Node): Node {
     this.#refreshSlots();
-    const nowMs = performance.now();
     // In JavaScript, the name of a lock can be a number.
     const slot = slotOf(Buffer.from(String(key)).toString('latin1'));
     const range = this.#slots.find(({ first, last }) => first <= slot && slot <= last);
-    const preferred = [first, range?.leader].filter((node) => node !== undefined);
-    const delayOf = (node: Node) => Math.max(0, node.avoidUntilMs - nowMs);
-    return [...preferred, ...this.#nodes.values()].reduce((best, node) =>
-      delayOf(node) < delayOf(best) ? node : best,
-    );
+    if (first !== undefined && first.avoidUntilMs <= performance.now()) return first;
+    return bestOf([...(range === undefined ? [] : [range.leader]), ...this.#nodes.values()]);
   }
 
   #connectionTo(node: Node): Connection {
@@ -249,6 +252,7 @@ export class Nodes {
   #avoid(node: Node): void {
     const nowMs = performance.now();
     node.avoidUntilMs = nowMs + avoidMs;
+    if (node.standing === 'working') node.standing = 'doubtful';
     this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + refreshMs.afterFailure);
   }
 
@@ -256,14 +260,15 @@ export class Nodes {
   #refreshSlots(): void {
     if (performance.now() < this.#refreshAtMs) return;
     this.#refreshAtMs = performance.now() + refreshMs.usual;
-    const nodes = [...this.#nodes.values()];
-    const first = nodes.find(({ avoidUntilMs }) => avoidUntilMs <= performance.now());
-    if (first === undefined) return;
-    this.#connectionTo(first)
+    const source = bestOf([...this.#nodes.values()]);
+    if (source.avoidUntilMs > performance.now()) return;
+    this.#connectionTo(source)
       .send(['CLUSTER', 'SLOTS'])
-      .then((reply) => this.#readSlots(reply, first))
-      // A single node has no slots.
-      .catch(() => undefined);
+      .then((reply) => this.#readSlots(reply, source))
+      .catch((failure) => {
+        // Other errors say nothing about the node: a single one has no slots, for example.
+        if (failure instanceof ClusterDownError) this.#avoid(source);
+      });
   }
 
   #readSlots(reply: unknown, source: Node): void {
@@ -279,14 +284,49 @@ export class Nodes {
     for (const address of this.#nodes.keys()) {
       if (!listed.has(address)) this.#nodes.delete(address);
     }
+    for (const leader of new Set(this.#slots.map(({ leader }) => leader))) {
+      if (leader.standing !== 'working') void this.#probe(leader);
+    }
+  }
+
+  /** Finds out whether a leader's address works, so that no command has to wait for that. */
+  async #probe(node: Node): Promise<void> {
+    const connection = this.#connect(node);
+    // A pending reply would keep the process alive.
+    const timer = setTimeout(() => connection.close(), patienceMsMax);
+    const reply = await connection.send(['CLUSTER', 'SLOTS']).catch(() => undefined);
+    clearTimeout(timer);
+    if (reply === undefined) return connection.close();
+    trust(node);
+    if (node.connection?.isOpen) connection.close();
+    else node.connection = connection;
   }
 
   #nodeAt(address: string): Node {
     const known = this.#nodes.get(address);
-    const node = known ?? { address, connection: undefined, idle: [], avoidUntilMs: 0 };
+    const standing = this.#configured.includes(address) ? 'doubtful' : 'announced';
+    const node = known ?? { address, connection: undefined, idle: [], avoidUntilMs: 0, standing };
     this.#nodes.set(address, node);
     return node;
   }
+}
+
+function trust(node: Node): void {
+  node.avoidUntilMs = 0;
+  node.standing = 'working';
+}
+
+/** Returns the first of the nodes that are most likely to reply. */
+function bestOf(nodes: readonly Node[]): Node {
+  const nowMs = performance.now();
+  const delayOf = (node: Node) => Math.max(0, node.avoidUntilMs - nowMs);
+  return nodes.reduce((best, node) => {
+    const difference =
+      delayOf(node) - delayOf(best) ||
+      standings.indexOf(node.standing) - standings.indexOf(best.standing) ||
+      node.avoidUntilMs - best.avoidUntilMs;
+    return difference < 0 ? node : best;
+  });
 }
 
 /** Returns whether another attempt, perhaps through another node, can succeed. */
