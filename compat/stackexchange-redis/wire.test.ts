@@ -63,8 +63,10 @@ describe('commands of StackExchange.Redis', () => {
       const replies = await send(connection, ...handshake);
       // The library closes the connection if the tracer is not returned as a bulk string.
       expect(replies.endsWith(`\r\n$-1\r\n$16\r\n${tracer}\r\n`)).toBe(true);
-      // Without these errors, the library would take the server for a Sentinel or a cluster node.
-      expect(replies).toContain("-ERR unknown command 'SENTINEL'");
+      // Only an error or an array keeps the library from taking the server for a Sentinel.
+      const [masters] = await connection.ask([['SENTINEL', 'MASTERS']]);
+      expect(String(masters)).toMatch(/^[-*]/);
+      // Without this error, it would take the server for a cluster node.
       expect(replies).toContain('-ERR This instance has cluster support disabled\r\n');
       expect(replies).toContain('$7\r\ntimeout\r\n$1\r\n0\r\n');
       expect(replies).toContain('$9\r\ndatabases\r\n$2\r\n16\r\n');

@@ -324,6 +324,17 @@ export const limits = {
    */
   logLineCountMax: 256,
 
+  // Discovery
+  /**
+   * Time without a reachable leader after which a node leads its clients away. Noticing the loss
+   * takes up to a second, so an outage that commands can wait for (`leaderWaitMs`) stays below it.
+   */
+  strandedMs: 3_500,
+  /** Maximum number of master names that a node remembers from the requests of Sentinel clients. */
+  masterNameCountMax: 64,
+  /** Maximum length of such a name. */
+  masterNameBytesMax: 128,
+
   // Forwarding
   /** Time that a command waits for its partition to elect a leader. */
   leaderWaitMs: 4_000,

@@ -93,14 +93,14 @@ export function categoriesOf(command: Command): readonly Category[] {
  */
 function isForLocks({ name, group, runs }: Command, found: ReadonlySet<Category>): boolean {
   if (runs === 'container') return false;
-  if (neededAtConnect.has(name)) return true;
+  if (neededAtConnect.has(name) || name.startsWith('sentinel|')) return true;
   if (found.has('dangerous') || ignoresKeyPatterns.has(name)) return false;
   return group !== 'server' && group !== 'cluster';
 }
 
 /** Commands that client libraries send when they connect. */
 const neededAtConnect: ReadonlySet<string> = new Set([
-  ...['command', 'command|count', 'command|docs', 'command|info', 'info', 'time'],
+  ...['command', 'command|count', 'command|docs', 'command|info', 'info', 'role', 'time'],
   ...['cluster|info', 'cluster|nodes', 'cluster|shards', 'cluster|slots', 'readonly'],
 ]);
 

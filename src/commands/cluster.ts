@@ -17,7 +17,6 @@ import {
   type ClusterNode,
   type ClusterView,
   clusterOf,
-  portFor,
 } from './cluster-view.ts';
 import {
   type ArgumentDoc,
@@ -30,6 +29,7 @@ import {
   NO_KEYS,
 } from './command.ts';
 import type { KeyContext, ServerPort, SessionContext } from './context.ts';
+import { discoveryOf } from './discovery.ts';
 
 /*
  * Redis Cluster clients request the slot map and send each command to the node that serves its
@@ -111,7 +111,7 @@ function slotsByNode(view: ClusterView): ReadonlyMap<number, readonly SlotRange[
 }
 
 /** Returns the node ID that clients see: 40 hexadecimal digits that are the same on every node. */
-function redisNodeId(server: ServerPort, view: ClusterView, nodeId: number): ByteString {
+export function redisNodeId(server: ServerPort, view: ClusterView, nodeId: number): ByteString {
   return server.sha1Hex(`${view.clusterId}:${nodeId}`);
 }
 
@@ -163,8 +163,16 @@ function clusterCommand(
   };
 }
 
+/** Creates a command from which clients learn the nodes. After an error, they ask another node. */
+const topologyCommand: typeof clusterCommand = (info, execute) =>
+  clusterCommand(
+    info,
+    (view, context, args) =>
+      discoveryOf(context.server).findRefusal() ?? execute(view, context, args),
+  );
+
 /** redis.io/commands/cluster-slots */
-const clusterSlots = clusterCommand(
+const clusterSlots = topologyCommand(
   {
     name: 'cluster|slots',
     flags: ['stale'],
@@ -175,7 +183,8 @@ const clusterSlots = clusterCommand(
   (view, { server, session }) => {
     const nodeReply = (node: ClusterNode): Reply => {
       const id = redisNodeId(server, view, node.nodeId);
-      return array([bulk(node.clientHost), integer(portFor(session, node)), bulk(id), map({})]);
+      const { host, port } = discoveryOf(server).addressOf(node, session);
+      return array([bulk(host), integer(port), bulk(id), map({})]);
     };
     return array(
       slotMapOf(view).map(({ first, last, owner, replicas }) =>
@@ -189,7 +198,7 @@ const clusterSlots = clusterCommand(
  * redis.io/commands/cluster-shards. A shard is the set of slots that one node owns. Its replicas
  * are the nodes that store all of these slots and own none.
  */
-const clusterShards = clusterCommand(
+const clusterShards = topologyCommand(
   {
     name: 'cluster|shards',
     flags: ['stale'],
@@ -204,16 +213,18 @@ const clusterShards = clusterCommand(
       const master = nodes.get(nodeId);
       if (master === undefined) continue;
       const offset = offsetOf(view, ranges);
-      const nodeReply = (node: ClusterNode, role: ByteString): Reply =>
-        map({
+      const nodeReply = (node: ClusterNode, role: ByteString): Reply => {
+        const { host, port } = discoveryOf(server).addressOf(node, session);
+        return map({
           id: bulk(redisNodeId(server, view, node.nodeId)),
-          port: integer(portFor(session, node)),
-          ip: bulk(node.clientHost),
-          endpoint: bulk(node.clientHost),
+          port: integer(port),
+          ip: bulk(host),
+          endpoint: bulk(host),
           role: bulk(role),
           'replication-offset': integer(offset),
           health: bulk(healthOf(node)),
         });
+      };
       const replicas = commonReplicas(ranges).map((node) => nodeReply(node, 'replica'));
       shards.push(
         map({
@@ -250,7 +261,7 @@ function commonReplicas([range, ...others]: readonly SlotRange[]): readonly Clus
  * such as Redisson ignore masters without slots, and would know no other node if the only leader
  * crashed.
  */
-const clusterNodes = clusterCommand(
+const clusterNodes = topologyCommand(
   {
     name: 'cluster|nodes',
     flags: ['stale'],
@@ -262,7 +273,8 @@ const clusterNodes = clusterCommand(
     const slots = slotsByNode(view);
     const map = slotMapOf(view);
     const lines = view.nodes().map((node) => {
-      const { nodeId, clientHost, peerAddress, alive, linked } = node;
+      const { nodeId, peerAddress, alive, linked } = node;
+      const { host, port } = discoveryOf(server).addressOf(node, session);
       const peerPort = peerAddress.slice(peerAddress.lastIndexOf(':') + 1) || 0;
       const ranges = slots.get(nodeId) ?? [];
       const master = map.find((range) =>
@@ -270,7 +282,7 @@ const clusterNodes = clusterCommand(
       )?.owner;
       const fields = [
         redisNodeId(server, view, nodeId),
-        `${clientHost}:${portFor(session, node)}@${peerPort}`,
+        `${host}:${port}@${peerPort}`,
         flagsOf(view, node, master === undefined ? 'master' : 'slave'),
         master === undefined ? '-' : redisNodeId(server, view, master.nodeId),
         0, // last ping

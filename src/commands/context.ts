@@ -6,6 +6,7 @@ import type { Holder } from '../keyspace/lease.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { AdminRequest, ClusterView } from './cluster-view.ts';
 import type { Command, CommandTable } from './command.ts';
+import type { DiscoveryPort } from './discovery.ts';
 import type { Monitors } from './monitor.ts';
 import type { Account, Users } from './users.ts';
 
@@ -368,6 +369,8 @@ export interface ServerPort {
 
   /** Missing only in tests. Use `clusterOf` to read it. */
   readonly cluster?: ClusterView;
+  /** Missing only in tests. Use `discoveryOf` to read it. */
+  readonly discovery?: DiscoveryPort;
   /**
    * Starts a cluster change (FENCEPOST). Calls `done` when the change is complete or has failed.
    * This can happen before the function returns, or much later.

@@ -4,6 +4,7 @@ import type { Meter } from '../base/meter.ts';
 import { type Category, categoriesOf } from './categories.ts';
 import { invalidationChannel } from './client-tracking.ts';
 import { type Command, type KeyUse, keysOf, keyUsesOf } from './command.ts';
+import { switchMasterChannel } from './discovery.ts';
 import { hasAllKeys, type Selector, type User } from './user.ts';
 
 /** Why a user may not run a command. */
@@ -54,7 +55,7 @@ export class Permissions {
 
   /** @param isPattern whether `name` is a pattern for PSUBSCRIBE */
   allowsSubscription(name: ByteString, isPattern: boolean): boolean {
-    if (name === invalidationChannel && !isPattern) return true;
+    if (openChannels.has(name) && !isPattern) return true;
     return this.#selectors.some((selector) => selector.allowsChannel(name, isPattern));
   }
 }
@@ -171,16 +172,19 @@ function accessOf(use: KeyUse = 'RW access update'): Access {
 }
 
 /**
- * Returns the channels or patterns that the command publishes to or subscribes to. Every user may
- * subscribe to invalidations, because they only name keys that the user may read.
+ * Every user may subscribe to these channels. Invalidations only name keys that the user may read,
+ * and Sentinel clients need to learn of a new master.
  */
+const openChannels: ReadonlySet<ByteString> = new Set([invalidationChannel, switchMasterChannel]);
+
+/** Returns the channels or patterns of the command for which the user needs a permission. */
 function channelsOf({ name }: Command, args: readonly ByteString[]): readonly ByteString[] {
   switch (name) {
     case 'publish':
     case 'spublish':
       return args.slice(1, 2);
     case 'subscribe':
-      return args.slice(1).filter((channel) => channel !== invalidationChannel);
+      return args.slice(1).filter((channel) => !openChannels.has(channel));
     case 'ssubscribe':
     case 'psubscribe':
       return args.slice(1);

@@ -12,6 +12,7 @@ import {
   ONE_KEY,
 } from './command.ts';
 import { type SessionContext, type SessionPort, subscriptionCount } from './context.ts';
+import { switchMasterChannel } from './discovery.ts';
 
 /**
  * redis.io/commands/publish. The message goes through the log, and subscribers on all nodes receive
@@ -35,11 +36,15 @@ export const publish: Command = {
   runs: 'channel',
   execute(context, args) {
     const [, channel = '', message = ''] = args;
+    if (channel === switchMasterChannel) return RESERVED_CHANNEL;
     context.keyspace.publish(channel, message);
     return countReceivers(context, args);
   },
   localReply: countReceivers,
 };
+
+/** A forged message would send Sentinel clients, and their passwords, to any address. */
+const RESERVED_CHANNEL = error(`ERR only the server may publish on ${switchMasterChannel}`);
 
 function countReceivers(
   { server, meter }: SessionContext,

@@ -16,6 +16,7 @@ import { lockCommands } from './locks.ts';
 import { monitor } from './monitor.ts';
 import { pubsubCommands } from './pubsub.ts';
 import { scriptCommands } from './scripts.ts';
+import { createSentinel } from './sentinel.ts';
 import { serverCommands } from './server.ts';
 import { setCommands } from './sets.ts';
 import { sortedSetCommands } from './sorted-sets.ts';
@@ -47,5 +48,6 @@ export const allCommands: readonly Command[] = [
   ...introspectionCommands,
   acl,
   ...clusterCommands,
+  createSentinel(0),
   fencepost,
 ];

@@ -22,7 +22,7 @@ export interface ClusterOptions {
   /** Undefined if connections between nodes don't use TLS. */
   readonly tls?: PeerTls | undefined;
   /** The `host:port` that other nodes tell clients to connect to. */
-  readonly clientAddress: () => string;
+  readonly clientAddress: (peerAddress?: string) => string;
   /** The port for clients that use TLS, if there is another one for those that don't. */
   readonly clientTlsPort?: number | undefined;
 }

@@ -125,7 +125,7 @@ export class Cluster {
       protocolVersions: { oldest: Math.max(oldest, Math.min(recorded, current)), current },
       partitionCount: partitions.length - 1,
       peers: sortedPeers(this.#peers).slice(0, limits.peerCountMax),
-      clientAddress: options.clientAddress(),
+      clientAddress: options.clientAddress(this.#peers.get(nodeId)),
       clientTlsPort: options.clientTlsPort,
     };
   }
@@ -475,7 +475,7 @@ export interface ClusterStart {
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];
-  readonly clientAddress: () => string;
+  readonly clientAddress: (peerAddress?: string) => string;
   readonly clientTlsPort?: number | undefined;
 }
 
@@ -488,7 +488,7 @@ export interface ClusterDependencies {
   /** The stored `host:port` of each node, including this one. */
   readonly peers: ReadonlyMap<number, string>;
   /** The `host:port` that clients connect to. */
-  readonly clientAddress: () => string;
+  readonly clientAddress: (peerAddress?: string) => string;
   readonly clientTlsPort?: number | undefined;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;

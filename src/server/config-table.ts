@@ -226,7 +226,29 @@ const configurable = [
     requirement: 'argument must be a host and a port such as 10.0.0.1:7379',
     initial: '',
     changes: 'start',
-    summary: 'Address announced to cluster clients; empty: the address this node listens on',
+    summary:
+      'Address announced to cluster and Sentinel clients; empty: the address this node listens on',
+  },
+  {
+    name: 'sentinel-port',
+    flag: 'sentinel-port',
+    placeholder: 'number',
+    kind: 'integer',
+    min: 0,
+    max: 65_535,
+    initial: '0',
+    changes: 'start',
+    summary: 'Port on which Sentinel clients find the nodes without a password; 0: none',
+  },
+  {
+    name: 'sentinel-masters',
+    flag: 'sentinel-masters',
+    placeholder: 'names',
+    kind: 'text',
+    initial: 'mymaster',
+    changes: 'live',
+    summary:
+      'Names that `SENTINEL MASTERS` lists, separated by commas; redis-py needs its name here',
   },
   {
     name: 'requirepass',

@@ -1,3 +1,4 @@
+import { splitAddress } from '../base/address.ts';
 import { asciiLower, type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { assert, FencepostError, messageOf } from '../base/errors.ts';
 import { Glob } from '../base/glob.ts';
@@ -18,6 +19,7 @@ import {
   variableOf,
   type YesNoName,
 } from './config-table.ts';
+import { isLoopback } from './discovery.ts';
 
 /** Values of settings, keyed by the names that CONFIG GET and SET use. */
 type SettingTexts = ReadonlyMap<string, string>;
@@ -340,21 +342,27 @@ export function clusterSettings(
     peerHost: config.text('peer-bind'),
     secret: readSecret(config.text('cluster-secret-file'), readFile),
     tls,
-    clientAddress: () => announcedAddress(config, peers.get(nodeId)),
+    clientAddress: (peerAddress) => announcedAddress(config, peerAddress ?? peers.get(nodeId)),
     clientTlsPort: config.number('tls-port') || undefined,
   };
 }
 
 /**
  * Returns the address that other nodes give to clients: the configured one, or otherwise the one
- * that this node listens on. If it listens on all addresses, the host from `--peers` is used.
+ * that this node listens on. If it listens on all addresses, the host of its peer address is used.
+ * Loopback is the last choice, unless the cluster runs on one machine; see `Discovery.addressOf`.
  */
 function announcedAddress(config: Config, peerAddress: string | undefined): string {
   const announced = config.text('announce');
   if (announced !== '') return announced;
-  const [bound = ''] = config.text('bind').split(/[\s,]+/);
+  const peerHost = splitAddress(peerAddress ?? '127.0.0.1').host;
+  // A host with a dash is optional, so the node may not listen on it.
+  const required = config.hosts.filter((host) => !host.startsWith('-'));
+  const hosts = [...required, ...config.hosts.map((host) => host.replace(/^-/, ''))];
+  const remote = isLoopback(peerHost) ? undefined : hosts.find((host) => !isLoopback(host));
+  const bound = remote ?? hosts[0] ?? '';
   const isWildcard = bound === '*' || bound === '0.0.0.0' || bound === '::';
-  const host = isWildcard ? (peerAddress?.replace(/:[0-9]+$/, '') ?? '127.0.0.1') : bound;
+  const host = isWildcard ? peerHost : bound;
   const bracketed = host.includes(':') && !host.startsWith('[') ? `[${host}]` : host;
   return `${bracketed}:${config.number('port') || config.number('tls-port')}`;
 }

@@ -49,7 +49,7 @@ interface TlsPort extends Pick<TlsAcceptorOptions, 'certificates' | 'clientCerti
   readonly port: number;
 }
 
-interface ListenerOptions extends ListenerPorts {
+export interface ListenerOptions extends ListenerPorts {
   readonly settings: ListenerSettings;
   readonly services: SessionServices;
 }

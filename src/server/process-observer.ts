@@ -292,6 +292,7 @@ export type CloseReason =
   | 'lost a lock with SESSION'
   | 'connection error'
   | 'idle timeout'
+  | 'this node reaches no leader'
   | 'not authenticated while maxclients was reached'
   | 'too many requests before authentication'
   | 'the client sent HTTP, not the Redis protocol'

@@ -32,6 +32,7 @@ import type { RouterPort } from '../routing/router.ts';
 import { RunTimes, type Turn, type Worker } from '../scheduler/turn.ts';
 import { AuditLog } from './audit-log.ts';
 import { type Config, clusterSettings } from './config.ts';
+import { type Clients, Discovery, lookMs } from './discovery.ts';
 import { Dispatcher } from './dispatch.ts';
 import { HttpPort, readinessOf } from './http-port.ts';
 import { type InfoSources, infoText, Statistics, sampleMs } from './info.ts';
@@ -43,6 +44,7 @@ import {
 } from './listener.ts';
 import { levelOfRedis } from './logging.ts';
 import { ProcessObserver } from './process-observer.ts';
+import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
 import { SlowRequests } from './slow-requests.ts';
@@ -81,6 +83,7 @@ export class Server implements ServerPort {
   readonly config: ServerPort['config'];
   readonly redisVersion: ByteString;
   readonly users: Users;
+  readonly discovery: Discovery;
   isEphemeral = false;
   /** What INFO and `/metrics` read. */
   readonly infoSources: InfoSources;
@@ -106,6 +109,8 @@ export class Server implements ServerPort {
       this.isEphemeral = config.text('durability') === 'ephemeral';
     });
     this.users = createUsers(config);
+    const monotonicMs = (): number => performance.now();
+    this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
     this.config = {
       match: (patterns, meter) => config.match(patterns, meter).map((pair) => this.#resolve(pair)),
       set: (pairs) => this.#refusePassword(pairs) ?? config.set(pairs),
@@ -293,7 +298,7 @@ async function start(options: Opened): Promise<RunningServer> {
     server,
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
     tokensAbove: config.number('tokens-above'),
-    checkAddresses: () => Listener.check(portsOf(config, certificates)),
+    checkAddresses: () => checkPorts(config, certificates),
     serveWaiting: (waiting) => serveWaiting(waiting, options),
     log: (message, details, level = 'info') => log[level](details, message),
     onPublish: (channel, message, scope) => subscriptions.deliver(channel, message, scope),
@@ -310,14 +315,14 @@ async function start(options: Opened): Promise<RunningServer> {
     slowRequests: slowRequestsOf(node),
     wallMs: () => node.wallMs,
   });
-  const listener = await listen(node, options, portsOf(config, certificates), services);
+  const listeners = await listen(node, options, services);
   const checks = readinessOf(node);
-  http?.serve(listener, server.infoSources, checks);
+  http?.serve(listeners.main, server.infoSources, checks);
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => node.fail(failure) });
   const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);
   return {
-    addresses: listener.addresses,
+    addresses: listeners.main.addresses,
     nodeId: node.view?.self,
     leaseCount,
     isReady: () => Object.values(checks()).every((problem) => problem === ''),
@@ -325,7 +330,7 @@ async function start(options: Opened): Promise<RunningServer> {
       clearInterval(sampler);
       folderWatch.stop();
       certificates?.stop();
-      await Promise.all([http?.stop(stopGraceMs), listener.stop(stopGraceMs)]);
+      await Promise.all([http?.stop(stopGraceMs), listeners.stop()]);
       await node.stop();
       await audit?.flush();
     },
@@ -496,21 +501,44 @@ function resolvePort(config: Config, { addresses }: Listener): void {
   if (plain !== undefined) config.resolve('port', plain.port);
 }
 
-/** Opens the port. If that fails, stops the node, so that the caller can try again. */
+/** @throws FencepostError if a port for clients can't be used */
+async function checkPorts(config: Config, certificates: Opened['certificates']): Promise<void> {
+  const ports = portsOf(config, certificates);
+  const sentinelPorts = findSentinelPorts(config, ports);
+  await Listener.check(ports);
+  if (sentinelPorts !== undefined) await Listener.check(sentinelPorts);
+}
+
+/** Opens the ports. If that fails, stops the node, so that the caller can try again. */
 async function listen(
   node: Node,
-  { config, log }: StartOptions,
-  ports: ListenerPorts,
-  services: SessionServices,
-): Promise<Listener> {
+  { config, log, certificates }: Opened,
+  services: SessionServices & { readonly server: Server },
+): Promise<{ readonly main: Listener; stop(): Promise<unknown> }> {
   config.resolve('partitions', node.partitions.length - 1);
+  const listeners: Listener[] = [];
+  const clients: Clients[] = [services];
+  const timer = setInterval(() => services.server.discovery.look(clients), lookMs).unref();
+  const stop = (): Promise<unknown> => {
+    clearInterval(timer);
+    return Promise.all(listeners.map((each) => each.stop(stopGraceMs)));
+  };
   try {
     await followUsers(node, services, { loadsFile: config.yes('aclfile-at-start'), log });
+    const ports = portsOf(config, certificates);
+    const sentinelPorts = findSentinelPorts(config, ports);
     const settings = listenerSettings(config, services.server.users);
     const listener = await Listener.open({ ...ports, settings, services });
+    listeners.push(listener);
     resolvePort(config, listener);
-    return listener;
+    if (sentinelPorts !== undefined) {
+      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, settings, services });
+      listeners.push(await Listener.open(sentinel));
+      clients.push(sentinel.services);
+    }
+    return { main: listener, stop };
   } catch (failure) {
+    await stop();
     await node.stop();
     throw failure;
   }
@@ -521,7 +549,7 @@ type CreatedServices = 'dispatcher' | 'observer' | 'unauthenticated' | 'failedLo
 function servicesOf(
   config: Config,
   given: Omit<SessionServices, CreatedServices> & { readonly server: Server },
-): SessionServices {
+): SessionServices & { readonly server: Server } {
   const { commands, router, turn } = given;
   const { observer } = given.server;
   return {

@@ -139,7 +139,7 @@ describe('CLUSTER in a cluster', () => {
     expect(info).toContain('cluster_state:fail\r\n');
     const empty = viewOf(groups, { nodes: [] });
     const lines = ['SLOTS', 'NODES', 'INFO', 'SHARDS'].map((each) => `CLUSTER ${each}`);
-    expect((await ask(empty, ...lines))[0]).toBe('*0\r\n');
+    expect((await ask(empty, ...lines))[0]).toMatch(/^-CLUSTERDOWN /);
   });
 
   test('NODES lists every node with its slots, state and latest term as leader', async () => {

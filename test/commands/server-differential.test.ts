@@ -101,7 +101,6 @@ const cases: Readonly<Record<string, readonly string[]>> = {
     'READONLY',
     'READWRITE',
     'ASKING',
-    'SENTINEL MASTERS',
   ],
   LATENCY: ['LATENCY LATEST', 'LATENCY RESET', 'LATENCY HISTORY x', 'LATENCY FOO'],
   ACL: ['ACL WHOAMI', 'ACL USERS', 'ACL CAT transaction x', 'ACL CAT nothing', 'ACL FOO'],

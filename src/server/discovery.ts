@@ -1,0 +1,234 @@
+import type { Logger } from 'pino';
+import { splitAddress } from '../base/address.ts';
+import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import {
+  type ClusterGroup,
+  type ClusterNode,
+  type ClusterView,
+  portFor,
+} from '../commands/cluster-view.ts';
+import type { CommandTable } from '../commands/command.ts';
+import { type SessionPort, subscriptionCount } from '../commands/context.ts';
+import {
+  type ClientAddress,
+  type ClientRoute,
+  type DiscoveryPort,
+  switchMasterChannel,
+} from '../commands/discovery.ts';
+import { bulk, type ErrorReply, error } from '../resp/reply.ts';
+import { isLoopbackAddress } from '../transport/handshake.ts';
+import type { Config } from './config.ts';
+import type { Session } from './session.ts';
+
+interface DiscoveryOptions {
+  readonly config: Config;
+  readonly log: Pick<Logger, 'warn'>;
+  readonly view: () => ClusterView;
+  readonly monotonicMs: () => number;
+}
+
+/** The connections of one port. */
+export interface Clients {
+  readonly registry: { all(): Iterable<Session> };
+  readonly commands: CommandTable;
+  readonly wallMs: () => number;
+}
+
+/** The interval between calls of `Discovery.look`. */
+export const lookMs = 100;
+
+/**
+ * Tells clients which nodes to use, and leads them away from this one while it can't serve them.
+ *
+ * A node can't tell whether it is cut off or the whole cluster has lost its majority. So it never
+ * replaces a client's list of nodes with its own view, and only sends the client to ask elsewhere.
+ */
+export class Discovery implements DiscoveryPort {
+  masterNames: readonly ByteString[] = [];
+  readonly #options: DiscoveryOptions;
+  /** The master names that clients have asked for, the most recent one last. */
+  readonly #askedNames = new Set<ByteString>();
+  /** Since when each partition has had no reachable leader. */
+  readonly #leaderlessSinceMs = new Map<number, number>();
+  #strandedShare: 'none' | 'some' | 'all' = 'none';
+  /** The ID of the master. It stays during an election; 0 before the first one. */
+  #masterId = 0;
+  /** The master that subscribers know. */
+  #publishedMaster: ClusterNode | undefined;
+
+  constructor(options: DiscoveryOptions) {
+    this.#options = options;
+    const { config } = options;
+    config.onChange('sentinel-masters', () => {
+      const names = byteStringOfText(config.text('sentinel-masters')).split(/[ ,]+/);
+      this.masterNames = [...new Set(names)].filter((name) => name !== '');
+    });
+  }
+
+  findRefusal(): ErrorReply | undefined {
+    const view = this.#options.view();
+    if (!view.enabled) return undefined;
+    // No delay here: a client that got a single map without the other nodes would forget them.
+    if (!reachesMajority(view)) return NO_MAJORITY;
+    return this.#strandedShare === 'none' ? undefined : NO_LEADER;
+  }
+
+  addressOf(node: ClusterNode, client: ClientRoute): ClientAddress {
+    const { config, view } = this.#options;
+    const announced = config.text('announce');
+    if (!view().enabled) return singleNodeAddress(config, client);
+    const port = portFor(client, node);
+    // With forwarded ports, as in Docker, the operator announces loopback on purpose.
+    if (announced !== '' || !isLoopback(node.clientHost)) return { host: node.clientHost, port };
+    const localHost = hostOf(client.localAddress);
+    if (localHost === '' || isLoopback(localHost)) return { host: node.clientHost, port };
+    // A peer on loopback runs on this machine, which the client has reached at `localHost`.
+    const peerHost = hostOf(node.peerAddress);
+    return { host: isLoopback(peerHost) ? localHost : peerHost, port };
+  }
+
+  findMaster(): ClusterNode | undefined {
+    const view = this.#options.view();
+    return this.#followMaster(view.nodes(), view.groups());
+  }
+
+  addMasterName(name: ByteString): void {
+    const names = this.#askedNames;
+    names.delete(name);
+    names.add(name);
+    const [oldest = ''] = names;
+    if (names.size > limits.masterNameCountMax) names.delete(oldest);
+  }
+
+  /** Announces a new master, and closes the connections that this node can't serve. */
+  look(ports: readonly Clients[]): void {
+    const view = this.#options.view();
+    if (!view.enabled) return;
+    const [nodes, groups] = [view.nodes(), view.groups()];
+    this.#lookForLeaders(nodes, groups);
+    if (this.#strandedShare === 'all') for (const clients of ports) closeStranded(clients);
+    const master = this.#followMaster(nodes, groups);
+    const previous = this.#publishedMaster ?? master;
+    this.#publishedMaster = master ?? previous;
+    if (master === undefined || previous === undefined || master.nodeId === previous.nodeId) return;
+    for (const { registry } of ports) {
+      for (const session of registry.all()) this.#publishSwitch(session, { previous, master });
+    }
+  }
+
+  #lookForLeaders(nodes: readonly ClusterNode[], groups: readonly ClusterGroup[]): void {
+    const nowMs = this.#options.monotonicMs();
+    const alive = aliveIdsOf(nodes);
+    let strandedCount = 0;
+    // Partition 0 has no keys.
+    for (const { partition, leader } of groups.slice(1)) {
+      const sinceMs = this.#leaderlessSinceMs.get(partition) ?? nowMs;
+      if (alive.has(leader)) {
+        this.#leaderlessSinceMs.delete(partition);
+      } else {
+        this.#leaderlessSinceMs.set(partition, sinceMs);
+        if (nowMs - sinceMs >= limits.strandedMs) strandedCount += 1;
+      }
+    }
+    const partial = strandedCount === groups.length - 1 ? 'all' : 'some';
+    const share = strandedCount === 0 ? 'none' : partial;
+    if (share === 'all' && this.#strandedShare !== 'all') {
+      this.#options.log.warn(
+        'this node reaches no leader; closing client connections so that they use other nodes',
+      );
+    }
+    this.#strandedShare = share;
+  }
+
+  #followMaster(
+    nodes: readonly ClusterNode[],
+    groups: readonly ClusterGroup[],
+  ): ClusterNode | undefined {
+    const ownerId = groups[1]?.owner;
+    const owner = nodes.find(({ nodeId }) => nodeId === ownerId);
+    // A single node has no announced address; see `addressOf`.
+    const hasAddress = owner?.clientPort !== 0 || !this.#options.view().enabled;
+    if (owner?.alive === true && hasAddress) this.#masterId = owner.nodeId;
+    return nodes.find(({ nodeId }) => nodeId === this.#masterId);
+  }
+
+  /** Bypasses `Subscriptions`, because the addresses in the message depend on the subscriber. */
+  #publishSwitch(
+    session: SessionPort,
+    { previous, master }: Readonly<Record<'previous' | 'master', ClusterNode>>,
+  ): void {
+    const isSubscribed = session.channels.has(switchMasterChannel);
+    const hasPattern = session.patterns.has('*');
+    if (!isSubscribed && !hasPattern) return;
+    const push = (...items: readonly ByteString[]): void =>
+      session.push({ kind: 'push', items: items.map(bulk) });
+    const [from, to] = [this.addressOf(previous, session), this.addressOf(master, session)];
+    for (const name of new Set([...this.masterNames, ...this.#askedNames])) {
+      const message = `${name} ${from.host} ${from.port} ${to.host} ${to.port}`;
+      if (isSubscribed) push('message', switchMasterChannel, message);
+      if (hasPattern) push('pmessage', '*', switchMasterChannel, message);
+    }
+    // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
+    if (hasPattern && /lettuce/i.test(session.clientLibraryName)) {
+      push('pmessage', '*', 'failover-end', `master - ${from.host} ${from.port}`);
+    }
+  }
+}
+
+const advice = 'ask another node, or run "fencepost cluster status"';
+const NO_MAJORITY = error(`CLUSTERDOWN this node does not reach a majority; ${advice}`);
+const NO_LEADER = error(`CLUSTERDOWN this node does not reach every leader; ${advice}`);
+
+function aliveIdsOf(nodes: readonly ClusterNode[]): ReadonlySet<number> {
+  return new Set(nodes.filter(({ alive }) => alive).map(({ nodeId }) => nodeId));
+}
+
+/** A node that has just joined knows no voters yet. It has no reason to doubt its peers. */
+function reachesMajority(view: ClusterView): boolean {
+  const alive = aliveIdsOf(view.nodes());
+  return view.groups().every(({ voters }) => {
+    const aliveCount = voters.filter((nodeId) => alive.has(nodeId)).length;
+    return voters.length === 0 || 2 * aliveCount > voters.length;
+  });
+}
+
+/**
+ * Closes the connections that need a leader, because many clients look for another node only when
+ * they reconnect. Subscribers and waiting clients would otherwise never learn of the problem.
+ * Connections that only inspect the node stay open, and so do those of HTTP requests.
+ */
+function closeStranded({ registry, commands, wallMs }: Clients): void {
+  const nowMs = wallMs();
+  for (const session of registry.all()) {
+    // A new connection may wait for a leader as long as a command does.
+    if (session.isInternal || nowMs - session.connectedAtMs < limits.leaderWaitMs) continue;
+    if (session.isWaiting) session.close('this node reaches no leader');
+    else if (needsLeader(session, commands)) session.closeAfterReply();
+  }
+}
+
+function needsLeader(session: SessionPort, commands: CommandTable): boolean {
+  if (subscriptionCount(session) > 0 || session.tracking !== undefined) return true;
+  const last = commands.find(session.lastCommandName.split('|'));
+  return last !== undefined && (last.runs !== 'session' || last.group === 'transactions');
+}
+
+/** Returns the announced address, or otherwise the one at which the client has reached the node. */
+function singleNodeAddress(config: Config, client: ClientRoute): ClientAddress {
+  const announced = config.text('announce');
+  const { host, port } =
+    announced === ''
+      ? { host: hostOf(client.localAddress), port: config.number('port') }
+      : splitAddress(announced);
+  return { host, port: client.usesTls ? config.number('tls-port') : port };
+}
+
+/** A socket that listens on `::` reports an IPv4 address with a prefix. */
+function hostOf(address: string): string {
+  return splitAddress(address).host.replace(/^::ffff:(?=\d+\.)/, '');
+}
+
+export function isLoopback(host: string): boolean {
+  return host === 'localhost' || isLoopbackAddress(host);
+}

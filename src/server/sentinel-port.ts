@@ -1,0 +1,122 @@
+import { asciiUpper, type ByteString } from '../base/byte-string.ts';
+import { FencepostError } from '../base/errors.ts';
+import { type Command, createCommandTable } from '../commands/command.ts';
+import { discoveryOf } from '../commands/discovery.ts';
+import { createSentinel } from '../commands/sentinel.ts';
+import { allCommands } from '../commands/table.ts';
+import { array, bulk, bulks, OK } from '../resp/reply.ts';
+import { Config } from './config.ts';
+import { Dispatcher } from './dispatch.ts';
+import type { ListenerOptions, ListenerPorts } from './listener.ts';
+import { type SessionLimits, sessionLimits } from './session.ts';
+import { SessionRegistry } from './session-registry.ts';
+import { Subscriptions } from './subscriptions.ts';
+import { createUsers } from './users.ts';
+
+/*
+ * The port for Sentinel clients (`--sentinel-port`). The port for clients answers SENTINEL too, but
+ * only after a login. Most applications send their Sentinels no password, or another one than
+ * their master. So this port accepts every login, and offers only the addresses of the nodes.
+ */
+
+/**
+ * Returns where to listen, or undefined if the port is off. It uses TLS if the node does.
+ *
+ * @throws FencepostError `BAD_OPTION`
+ */
+export function findSentinelPorts(
+  config: Config,
+  { hosts, port: plainPort, tls }: ListenerPorts,
+): ListenerPorts | undefined {
+  const port = config.number('sentinel-port');
+  if (port === 0) return undefined;
+  if (port === plainPort || port === tls?.port) {
+    const problem = `--sentinel-port ${port} is also the port for clients; choose another one`;
+    throw new FencepostError('BAD_OPTION', problem);
+  }
+  return tls === undefined ? { hosts, port } : { hosts, port: 0, tls: { ...tls, port } };
+}
+
+/**
+ * Derives the options of this port from those of the port for clients. Its sessions have their own
+ * registry, subscriptions and user, so they see nothing of the applications.
+ */
+export function sentinelPortOptions(
+  config: Config,
+  { settings, services, ...ports }: ListenerOptions,
+): ListenerOptions {
+  const { server: main, router, observer, turn } = services;
+  const clientPort = config.number('tls-port') || config.number('port');
+  const sentinel = createSentinel(config.number('sentinel-port') - clientPort);
+  const commands = createCommandTable([sentinel, ...allCommands.flatMap(forSentinelPort)]);
+  const registry = new SessionRegistry();
+  const subscriptions = new Subscriptions({ wait: () => undefined, onDropped: () => undefined });
+  const users = createUsers(new Config(new Map()));
+  const server = replacing(main, { sessions: registry, subscriptions, users });
+  const dispatcher = new Dispatcher({ commands, router, observer, turn });
+  return {
+    ...ports,
+    settings: replacing(settings, {
+      passwordRequired: false,
+      certificateUsers: false,
+      get protectedMode() {
+        return settings.protectedMode && !settings.passwordRequired;
+      },
+    }),
+    services: { ...services, server, commands, registry, subscriptions, dispatcher, limits },
+  };
+}
+
+/** Returns a view of `original` in which some properties differ. The others stay up to date. */
+function replacing<Original extends object>(
+  original: Original,
+  changes: Partial<Original>,
+): Original {
+  return new Proxy(original, {
+    get: (_target, name) => {
+      const value: unknown = Reflect.get(Object.hasOwn(changes, name) ? changes : original, name);
+      return typeof value === 'function' ? value.bind(original) : value;
+    },
+  });
+}
+
+/** Anyone may connect, so requests and replies must be as small as before a login. */
+const limits: SessionLimits = {
+  ...sessionLimits,
+  parser: sessionLimits.unauthenticatedParser,
+  queryBytesMax: sessionLimits.unauthenticatedParser.requestBytesMax,
+  outputBytesMax: sessionLimits.unauthenticatedOutputBytesMax,
+};
+
+const unchangedCommands: ReadonlySet<string> = new Set([
+  ...['ping', 'echo', 'quit', 'subscribe', 'unsubscribe', 'psubscribe', 'punsubscribe'],
+  ...['client|id', 'client|getname', 'client|setname', 'client|setinfo'],
+]);
+
+/** Returns the variant of a command for this port, if it has one. */
+function forSentinelPort(command: Command): readonly Command[] {
+  if (unchangedCommands.has(command.name)) return [command];
+  if (command.runs === 'container') {
+    const subcommands = command.subcommands?.flatMap(forSentinelPort) ?? [];
+    return subcommands.length === 0 ? [] : [{ ...command, subcommands }];
+  }
+  if (command.runs !== 'session') return [];
+  const variants: Readonly<Record<string, typeof command.execute>> = {
+    auth: () => OK,
+    hello: (context, args) => command.execute(context, withoutLogin(args)),
+    role: ({ server }) => array([bulk('sentinel'), bulks(discoveryOf(server).masterNames)]),
+    info: ({ server }) => {
+      const value = `# Server\r\nredis_version:${server.redisVersion}\r\nredis_mode:sentinel\r\n`;
+      return { kind: 'verbatim', format: 'txt', value };
+    },
+  };
+  const execute = variants[command.name];
+  return execute === undefined ? [] : [{ ...command, execute }];
+}
+
+/** Removes `AUTH username password` from the arguments of HELLO. */
+function withoutLogin(args: readonly ByteString[]): readonly ByteString[] {
+  // The only other option, SETNAME, has one argument.
+  const at = args.findIndex((arg, index) => index % 2 === 0 && asciiUpper(arg) === 'AUTH');
+  return at === -1 || at + 3 > args.length ? args : [...args.slice(0, at), ...args.slice(at + 3)];
+}

@@ -1,0 +1,142 @@
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Cluster, Redis } from 'ioredis';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { Connection } from '../harness/connection.ts';
+import { CuttableGroup, canCutLinks } from '../harness/cuttable-group.ts';
+import { monotonicMs } from '../harness/elapse.ts';
+import { eventually } from '../harness/eventually.ts';
+import { findFreePort } from '../harness/free-port.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { RunningProcess } from '../harness/running-process.ts';
+
+const host = '127.0.0.1';
+const hasHaproxy = spawnSync('haproxy', ['-v']).status === 0;
+if (!hasHaproxy)
+  console.warn('the test of deploy/haproxy.cfg is skipped: haproxy is not installed');
+
+/* The leader loses its peers once, while clients still reach it. The tests look at the result. */
+describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
+  let group: CuttableGroup;
+  let cutId: number;
+  let cutAtMs: number;
+  let balancer: Balancer | undefined;
+  const clients: (Redis | Cluster)[] = [];
+  let clusterClients: readonly Cluster[];
+  let operator: Connection;
+  let subscriber: Connection;
+  let waited: Promise<unknown>;
+
+  beforeAll(async () => {
+    const flagsOf = (port: number) => ['--http-port', String(port)];
+    group = await CuttableGroup.start({ partitionCount: 1, flagsOf });
+    if (hasHaproxy) balancer = await startHaproxy(group);
+    cutId = await group.leader();
+    const seeds = group.ids.map((id) => ({ host, port: group.portOf(id) }));
+    clusterClients = group.ids.map(() => new Cluster(seeds).on('error', () => {}));
+    clients.push(...clusterClients);
+    for (const client of clusterClients) await client.get('x');
+    operator = await group.nodes.connect(cutId);
+    subscriber = await group.nodes.connect(cutId);
+    await subscriber.send('SUBSCRIBE', 'released');
+    const waiter = await group.nodes.connect(cutId);
+    await waiter.send('SET', 'held', 'other');
+    waited = waiter.send('KLOCK', 'held', 'me', '1000', 'WAIT', '600000').catch(() => 'closed');
+    await eventually('the client waits', 30_000, async () => {
+      return String(await operator.send('INFO')).includes('blocked_clients:1') || undefined;
+    });
+    await group.inject('cut off', cutId);
+    cutAtMs = monotonicMs();
+  });
+
+  afterAll(async () => {
+    for (const client of clients) client.disconnect();
+    await balancer?.process.end('SIGKILL');
+    await group?.stop();
+  });
+
+  test('loses its cluster clients to the majority', async () => {
+    const writes = clusterClients.map((client) =>
+      expect.poll(() => client.set('x', 'y').catch(String)).toBe('OK'),
+    );
+    await Promise.all(writes);
+    expectRealTimeBelow(monotonicMs() - cutAtMs, 10_000);
+  });
+
+  test('closes the connections of subscribers and waiting clients', async () => {
+    await expect.poll(() => subscriber.isOpen).toBe(false);
+    expect(await waited).toBe('closed');
+  });
+
+  test('describes the cluster only to operators, whose connections stay open', async () => {
+    await expect.poll(() => subscriber.isOpen).toBe(false);
+    for (const request of [
+      'CLUSTER SLOTS',
+      'CLUSTER SHARDS',
+      'CLUSTER NODES',
+      'SENTINEL MASTERS',
+    ]) {
+      const reply = await operator.send(...request.split(' '));
+      expect(reply).toMatchObject({ message: expect.stringMatching(/^CLUSTERDOWN .* majority/) });
+    }
+    expect(await operator.send('PING')).toBe('PONG');
+    expect(await operator.send('CLUSTER', 'INFO')).toContain('cluster_state:fail');
+    const { stdout } = await group.nodes.runClusterCommand(cutId, 'status');
+    expect(stdout).toContain('2 of 2 partitions have no leader');
+    expect(operator.isOpen).toBe(true);
+  });
+
+  test.skipIf(!hasHaproxy)('gets no connections from deploy/haproxy.cfg', async () => {
+    const portsBehind = async (): Promise<readonly number[]> => {
+      const ports = await connectedPorts(balancer?.port ?? 0).catch(() => []);
+      return [...new Set(ports)].sort();
+    };
+    const healthy = group.ids.filter((id) => id !== cutId).map((id) => group.portOf(id));
+    await expect.poll(portsBehind).toEqual(healthy.sort());
+    const client = new Redis({ host, port: balancer?.port ?? 0 });
+    onTestFinished(() => client.disconnect());
+    expect(await client.set('through-haproxy', 'me', 'PX', 1000, 'NX')).toBe('OK');
+    await group.heal();
+    await expect.poll(portsBehind).toHaveLength(3);
+  });
+
+  test('serves clients again once it reaches its peers', async () => {
+    await group.heal();
+    await expect.poll(() => operator.send('CLUSTER', 'SLOTS')).toHaveLength(1);
+    expect(await operator.send('GET', 'x')).toBe('y');
+  });
+});
+
+interface Balancer {
+  readonly port: number;
+  readonly process: RunningProcess;
+}
+
+/** Starts HAProxy with the documented file, in which only the addresses are replaced. */
+async function startHaproxy(group: CuttableGroup): Promise<Balancer> {
+  const port = await findFreePort();
+  const text = readFileSync(new URL('../../deploy/haproxy.cfg', import.meta.url), 'utf8')
+    .replace('bind :7379', `bind ${host}:${port}`)
+    .replace(/10\.0\.0\.(\d):7379 port 8379/g, (_all, id) => {
+      return `${host}:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
+    });
+  expect(text).not.toMatch(/10\.0\.0\.|bind :/);
+  const file = join(group.nodes.folder, 'haproxy.cfg');
+  writeFileSync(file, text);
+  const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '100', '-f', file] });
+  await once(process.child, 'spawn');
+  return { port, process };
+}
+
+/** Opens several connections at once, and returns the ports of the nodes that they reach. */
+async function connectedPorts(port: number): Promise<readonly number[]> {
+  const connections = await Promise.all(Array.from({ length: 9 }, () => Connection.open(port)));
+  try {
+    const replies = await Promise.all(connections.map((each) => each.send('INFO', 'server')));
+    return replies.map((reply) => Number(/tcp_port:(\d+)/.exec(String(reply))?.[1]));
+  } finally {
+    for (const connection of connections) connection.close();
+  }
+}
