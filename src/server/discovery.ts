@@ -39,6 +39,21 @@ export interface Clients {
 export const lookMs = 100;
 
 /**
+ * The delay of `+switch-master`. ioredis closes for good if the message arrives while it asks a
+ * Sentinel for the master. After a crash, it does that just when the election ends.
+ */
+export const switchDelayMs = 1_000;
+
+/** A change of the master that subscribers haven't heard of yet. */
+interface MasterSwitch {
+  readonly previous: ClusterNode;
+  readonly master: ClusterNode;
+  /** The Unix time of the change, and the monotonic time at which to publish it. */
+  readonly wallMs: number;
+  readonly dueMs: number;
+}
+
+/**
  * Tells clients which nodes to use, and leads them away from this one while it can't serve them.
  *
  * A node can't tell whether it is cut off or the whole cluster has lost its majority. So it never
@@ -54,8 +69,9 @@ export class Discovery implements DiscoveryPort {
   #strandedShare: 'none' | 'some' | 'all' = 'none';
   /** The ID of the master. It stays during an election; 0 before the first one. */
   #masterId = 0;
-  /** The master that subscribers know. */
-  #publishedMaster: ClusterNode | undefined;
+  /** The master at the last call of `look`. */
+  #lastMaster: ClusterNode | undefined;
+  #switch: MasterSwitch | undefined;
 
   constructor(options: DiscoveryOptions) {
     this.#options = options;
@@ -108,12 +124,26 @@ export class Discovery implements DiscoveryPort {
     const [nodes, groups] = [view.nodes(), view.groups()];
     this.#lookForLeaders(nodes, groups);
     if (this.#strandedShare === 'all') for (const clients of ports) closeStranded(clients);
-    const master = this.#followMaster(nodes, groups);
-    const previous = this.#publishedMaster ?? master;
-    this.#publishedMaster = master ?? previous;
-    if (master === undefined || previous === undefined || master.nodeId === previous.nodeId) return;
+    this.#lookForSwitch(this.#followMaster(nodes, groups), ports);
+  }
+
+  #lookForSwitch(master: ClusterNode | undefined, ports: readonly Clients[]): void {
+    if (master === undefined) return;
+    const nowMs = this.#options.monotonicMs();
+    const previous = this.#lastMaster ?? master;
+    this.#lastMaster = master;
+    if (master.nodeId !== previous.nodeId) {
+      const wallMs = ports[0]?.wallMs() ?? 0;
+      this.#switch = { previous, master, wallMs, dueMs: nowMs + switchDelayMs };
+    }
+    const due = this.#switch;
+    if (due === undefined || nowMs < due.dueMs) return;
+    this.#switch = undefined;
     for (const { registry } of ports) {
-      for (const session of registry.all()) this.#publishSwitch(session, { previous, master });
+      for (const session of registry.all()) {
+        // Later subscribers already know the master, and the message would make some reconnect.
+        if (session.connectedAtMs <= due.wallMs) this.#publishSwitch(session, due);
+      }
     }
   }
 
@@ -154,10 +184,7 @@ export class Discovery implements DiscoveryPort {
   }
 
   /** Bypasses `Subscriptions`, because the addresses in the message depend on the subscriber. */
-  #publishSwitch(
-    session: SessionPort,
-    { previous, master }: Readonly<Record<'previous' | 'master', ClusterNode>>,
-  ): void {
+  #publishSwitch(session: SessionPort, { previous, master }: MasterSwitch): void {
     const isSubscribed = session.channels.has(switchMasterChannel);
     const hasPattern = session.patterns.has('*');
     if (!isSubscribed && !hasPattern) return;

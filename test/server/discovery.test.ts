@@ -4,7 +4,7 @@ import type { ClusterNode, ClusterView } from '../../src/commands/cluster-view.t
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Config, clusterSettings } from '../../src/server/config.ts';
-import { Discovery } from '../../src/server/discovery.ts';
+import { Discovery, switchDelayMs } from '../../src/server/discovery.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/cluster-server.ts';
 import type { TestClient } from './test-server.ts';
 
@@ -96,7 +96,7 @@ describe('Sentinel', () => {
     const node = new Observed();
     const client = await node.connect('SUBSCRIBE +switch-master');
     node.discovery.addMasterName('locks');
-    for (const leader of [2, 0, 2, 0, 3, 3]) node.pass(100, [1, leader, 1]);
+    for (const leader of [2, 0, 2, 0, 3, 3]) node.pass(switchDelayMs, [1, leader, 1]);
     const received = await client.readUntil((text) => text.includes('locks'));
     expect(received.match(/\w+ 10.*/g)).toEqual([
       'mymaster 10.0.0.2 7002 10.0.0.3 7003',
@@ -104,12 +104,22 @@ describe('Sentinel', () => {
     ]);
   });
 
+  test('+switch-master waits until clients of a crashed master have reconnected', async () => {
+    const node = new Observed();
+    const client = await node.connect('SUBSCRIBE +switch-master');
+    for (const leader of [2, 3]) node.pass(switchDelayMs - 1, [1, leader, 1]);
+    client.send('PING\r\n');
+    expect(await client.readUntil((text) => text.includes('pong'))).not.toContain('mymaster');
+    node.pass(1, [1, 3, 1]);
+    expect(await client.readUntil((text) => text !== '')).toContain('mymaster');
+  });
+
   test('a node remembers only the most recent names', async () => {
     const node = new Observed();
     const client = await node.connect('PSUBSCRIBE *');
     const count = 10 * limits.masterNameCountMax;
     for (let at = 1; at <= count; at += 1) node.discovery.addMasterName(`name${at}`);
-    for (const leader of [2, 3]) node.pass(100, [1, leader, 1]);
+    for (const leader of [2, 3]) node.pass(switchDelayMs, [1, leader, 1]);
     const received = await client.readUntil((text) => text.includes(`name${count} `));
     expect(received.match(/name\d+/g)).toHaveLength(limits.masterNameCountMax);
     const tooLong = 'x'.repeat(limits.masterNameBytesMax + 1);
