@@ -34,6 +34,9 @@ describe.skipIf(!canCutLinks)('ioredis, configured for Sentinel', () => {
   });
 
   test('keeps its lock and gets +switch-master when its node is killed', async () => {
+    for (const id of group.ids) {
+      await expect.poll(() => group.nodes.ask(id, 'ACL', 'USERS')).toContain('orders');
+    }
     const login = { name: 'any-name', username: 'orders', password: 'secret' };
     const detecting = open({
       ...login,
