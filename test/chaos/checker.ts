@@ -3,7 +3,6 @@ import { describeEvent, type HistoryEvent } from '../checker/history.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { TokenGapChecker } from './density.ts';
 import { checkLateness, type LateBetween } from './lateness.ts';
-import { withEarlierRuns } from './repetition.ts';
 
 /** Returns the number of the partition that owns a key. The first partition is 1. */
 export function partitionOfKey(key: string, partitionCount: number): number {
@@ -63,10 +62,7 @@ export class Checker {
    * @param lateBetween returns how late the leases may expire
    */
   addRound(events: readonly HistoryEvent[], lateBetween: LateBetween): void {
-    const { violations, events: onTime } = checkLateness(
-      untilTheEnd(withEarlierRuns(events)),
-      lateBetween,
-    );
+    const { violations, events: onTime } = checkLateness(untilTheEnd(events), lateBetween);
     this.#violations.push(...violations);
     for (const event of events) this.#count(event);
     const byPartition = new Map<number, HistoryEvent[]>();
