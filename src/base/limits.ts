@@ -334,6 +334,8 @@ export const limits = {
   masterNameCountMax: 64,
   /** Maximum length of such a name. */
   masterNameBytesMax: 128,
+  /** Maximum number of arguments on the Sentinel port. Lettuce subscribes to a dozen channels. */
+  sentinelArgumentCountMax: 64,
 
   // Forwarding
   /** Time that a command waits for its partition to elect a leader. */

@@ -28,6 +28,11 @@ export interface DiscoveryPort {
   addMasterName(name: ByteString): void;
 }
 
+/** Lettuce follows Sentinel differently from other libraries; see the callers. */
+export function isLettuce({ clientLibraryName }: SessionPort): boolean {
+  return /lettuce/i.test(clientLibraryName);
+}
+
 export function discoveryOf(server: ServerPort): DiscoveryPort {
   return server.discovery ?? NO_DISCOVERY;
 }

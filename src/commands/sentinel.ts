@@ -5,7 +5,7 @@ import { redisNodeId } from './cluster.ts';
 import { type ClusterNode, type ClusterView, clusterOf } from './cluster-view.ts';
 import { type Command, containerOf, NO_KEYS } from './command.ts';
 import type { SessionContext } from './context.ts';
-import { type ClientAddress, discoveryOf } from './discovery.ts';
+import { type ClientAddress, discoveryOf, isLettuce } from './discovery.ts';
 
 /*
  * Every node acts as a Redis Sentinel (redis.io/docs/reference/sentinel-clients). Under any name,
@@ -146,7 +146,7 @@ function guessMaster(
   { session, server }: SessionContext,
   voters: readonly ClusterNode[],
 ): ClusterNode | undefined {
-  if (!/lettuce/i.test(session.clientLibraryName)) return undefined;
+  if (!isLettuce(session)) return undefined;
   const unreachable = voters.filter(({ alive }) => !alive);
   const guess = unreachable[Math.floor(server.wallMicros() / guessMicros) % unreachable.length];
   return guess && { ...guess, alive: true };

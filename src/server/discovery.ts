@@ -14,6 +14,7 @@ import {
   type ClientAddress,
   type ClientRoute,
   type DiscoveryPort,
+  isLettuce,
   switchMasterChannel,
 } from '../commands/discovery.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
@@ -185,21 +186,19 @@ export class Discovery implements DiscoveryPort {
 
   /** Bypasses `Subscriptions`, because the addresses in the message depend on the subscriber. */
   #publishSwitch(session: SessionPort, { previous, master }: MasterSwitch): void {
-    const isSubscribed = session.channels.has(switchMasterChannel);
-    const hasPattern = session.patterns.has('*');
-    if (!isSubscribed && !hasPattern) return;
-    const push = (...items: readonly ByteString[]): void =>
-      session.push({ kind: 'push', items: items.map(bulk) });
+    if (subscriptionCount(session) === 0) return;
+    const publish = (channel: ByteString, message: ByteString): void => {
+      const push = (...start: readonly ByteString[]): void =>
+        session.push({ kind: 'push', items: [...start, channel, message].map(bulk) });
+      if (session.channels.has(channel)) push('message');
+      if (session.patterns.has('*')) push('pmessage', '*');
+    };
     const [from, to] = [this.addressOf(previous, session), this.addressOf(master, session)];
     for (const name of new Set([...this.masterNames, ...this.#askedNames])) {
-      const message = `${name} ${from.host} ${from.port} ${to.host} ${to.port}`;
-      if (isSubscribed) push('message', switchMasterChannel, message);
-      if (hasPattern) push('pmessage', '*', switchMasterChannel, message);
+      publish(switchMasterChannel, `${name} ${from.host} ${from.port} ${to.host} ${to.port}`);
     }
     // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
-    if (hasPattern && /lettuce/i.test(session.clientLibraryName)) {
-      push('pmessage', '*', 'failover-end', `master - ${from.host} ${from.port}`);
-    }
+    if (isLettuce(session)) publish('failover-end', `master - ${from.host} ${from.port}`);
   }
 }
 

@@ -1,5 +1,6 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { type Command, createCommandTable } from '../commands/command.ts';
 import { discoveryOf } from '../commands/discovery.ts';
 import { createSentinel } from '../commands/sentinel.ts';
@@ -63,7 +64,15 @@ export function sentinelPortOptions(
         return settings.protectedMode && !settings.passwordRequired;
       },
     }),
-    services: { ...services, server, commands, registry, subscriptions, dispatcher, limits },
+    services: {
+      ...services,
+      server,
+      commands,
+      registry,
+      subscriptions,
+      dispatcher,
+      limits: smallLimits,
+    },
   };
 }
 
@@ -80,10 +89,13 @@ function replacing<Original extends object>(
   });
 }
 
-/** Anyone may connect, so requests and replies must be as small as before a login. */
-const limits: SessionLimits = {
+/** Anyone may connect, so requests and replies are about as small as before a login. */
+const smallLimits: SessionLimits = {
   ...sessionLimits,
-  parser: sessionLimits.unauthenticatedParser,
+  parser: {
+    ...sessionLimits.unauthenticatedParser,
+    argumentCountMax: limits.sentinelArgumentCountMax,
+  },
   queryBytesMax: sessionLimits.unauthenticatedParser.requestBytesMax,
   outputBytesMax: sessionLimits.unauthenticatedOutputBytesMax,
 };

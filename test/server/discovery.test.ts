@@ -114,6 +114,13 @@ describe('Sentinel', () => {
     expect(await client.readUntil((text) => text !== '')).toContain('mymaster');
   });
 
+  test('Lettuce learns of a new master from a node that it has never asked', async () => {
+    const node = new Observed();
+    const client = await node.connect('CLIENT SETINFO LIB-NAME Lettuce', 'SUBSCRIBE failover-end');
+    for (const leader of [2, 3]) node.pass(switchDelayMs, [1, leader, 1]);
+    expect(await client.readUntil((text) => text !== '')).toMatch(/message.*failover-end/s);
+  });
+
   test('a node remembers only the most recent names', async () => {
     const node = new Observed();
     const client = await node.connect('PSUBSCRIBE *');

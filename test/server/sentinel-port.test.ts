@@ -46,6 +46,13 @@ describe('a single node with a password and a Sentinel port', () => {
     await expect(lockThrough({ sentinels, password })).rejects.toThrow('NOAUTH');
   });
 
+  test('accepts a subscription to all events at once, as Lettuce sends it', async () => {
+    const client = new Redis({ host, port });
+    onTestFinished(() => client.disconnect());
+    const channels = Array.from({ length: 20 }, (_, at) => `+event${at}`);
+    expect(await client.subscribe(...channels)).toBe(20);
+  });
+
   test('offers no keys, settings, clients or messages on the Sentinel port', async () => {
     const connection = await Connection.open(port);
     const requests = ['GET report', 'EVAL x 0', 'CONFIG GET *', 'CLIENT LIST', 'CLIENT KILL ID 1'];
