@@ -1,0 +1,80 @@
+import io.lettuce.core.RedisClient;
+import io.lettuce.core.RedisURI;
+import io.lettuce.core.SetArgs;
+import io.lettuce.core.codec.StringCodec;
+import io.lettuce.core.masterreplica.MasterReplica;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.UUID;
+import java.util.function.Predicate;
+import org.redisson.Redisson;
+import org.redisson.config.Config;
+
+/** A Redisson or Lettuce worker for discovery-foreign.ts, which describes its interface. */
+public final class Worker {
+  public static void main(String[] args) throws Exception {
+    var addresses = args[2].split(",");
+    var cycle =
+        args[0].equals("redisson")
+            ? redisson(args[1].equals("cluster"), addresses, args[3])
+            : lettuce(args[0].equals("lettuce-master-replica"), addresses, args[3]);
+    new Thread(() -> work(cycle)).start();
+    System.in.readAllBytes();
+    Runtime.getRuntime().halt(0);
+  }
+
+  private static void work(Predicate<String> cycle) {
+    while (true) {
+      var startMs = System.currentTimeMillis();
+      try {
+        var isGranted = cycle.test("java-" + UUID.randomUUID());
+        System.out.println(isGranted ? "ok " + startMs : "failed to get the lock");
+      } catch (RuntimeException failure) {
+        System.out.println("failed " + failure);
+      }
+      try {
+        Thread.sleep(100);
+      } catch (InterruptedException interrupted) {
+        return;
+      }
+    }
+  }
+
+  private static Predicate<String> redisson(boolean isCluster, String[] addresses, String master) {
+    var urls = Arrays.stream(addresses).map(each -> "redis://" + each).toArray(String[]::new);
+    var config = new Config().setUsername("worker").setPassword("secret");
+    if (isCluster) {
+      config.useClusterServers().addNodeAddress(urls);
+    } else {
+      // A single Redis Sentinel doesn't pass this check either.
+      var sentinels = config.useSentinelServers().setCheckSentinelsList(urls.length > 1);
+      sentinels.setMasterName(master).addSentinelAddress(urls);
+    }
+    var client = Redisson.create(config);
+    return key -> {
+      var lock = client.getLock(key);
+      if (!lock.tryLock()) return false;
+      lock.unlock();
+      return true;
+    };
+  }
+
+  private static Predicate<String> lettuce(boolean followsEvents, String[] addresses, String master) {
+    var builder = RedisURI.builder().withSentinelMasterId(master);
+    for (var address : addresses) {
+      var parts = address.split(":");
+      builder.withSentinel(parts[0], Integer.parseInt(parts[1]));
+    }
+    var uri =
+        builder.withAuthentication("worker", "secret").withTimeout(Duration.ofSeconds(2)).build();
+    var client = RedisClient.create();
+    var connection =
+        followsEvents ? MasterReplica.connect(client, StringCodec.UTF8, uri) : client.connect(uri);
+    var commands = connection.sync();
+    return key -> {
+      var reply = commands.set(key, "me", SetArgs.Builder.nx().px(60_000));
+      commands.del(key);
+      return reply != null;
+    };
+  }
+}
