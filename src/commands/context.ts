@@ -105,6 +105,8 @@ export interface Transaction {
 export interface WatchedKey {
   readonly db: number;
   readonly key: ByteString;
+  /** The same for all keys that a session watches until its next EXEC, and never used again. */
+  readonly watchId: number;
   /** The last log entry before the watch began, once the leader has confirmed it. */
   sinceIndex?: number;
 }

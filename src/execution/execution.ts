@@ -319,17 +319,17 @@ export class Execution {
       case 'end-wait':
         return this.#endWait(context, work);
       case 'transaction':
-        if (this.takeWatches(context, { nodeId, sessionId: work.sessionId }, work)) {
+        if (this.takeWatches(context, { nodeId, watchId: work.watchId }, work)) {
           return this.#runForwardedQueue(context, work);
         }
         return hold(context, NULL_ARRAY);
       case 'watch':
-        if (watches?.add({ nodeId, sessionId: work.sessionId }, work.db, work.keys) === true) {
+        if (watches?.add({ nodeId, watchId: work.watchId }, work.db, work.keys) === true) {
           return hold(context, integer(context.partition.raft.lastIndex));
         }
         return new Outcome(TOO_MANY_WATCHED);
       case 'unwatch':
-        watches?.drop({ nodeId, sessionId: work.sessionId });
+        watches?.drop({ nodeId, watchId: work.watchId });
         return new Outcome(OK);
       case 'read-index':
         return readIndex(context);

@@ -3,10 +3,11 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { protocolVersions } from '../base/versions.ts';
-import type { Sender, WatchedKey } from '../commands/context.ts';
+import type { Sender } from '../commands/context.ts';
 import { addressWithUser, splitAddress } from '../keyspace/lease.ts';
 import type { Reply } from '../resp/reply.ts';
 import { readReply, writeReply } from '../resp/reply-codec.ts';
+import type { WatchStart } from './work.ts';
 import {
   type CommandWork,
   type ForwardedCommand,
@@ -102,7 +103,7 @@ export type ResponseBody =
   | { readonly kind: 'refused'; readonly term: number; readonly leader: number }
   /** The request waits for its keys to change. Another answer with the same id follows. */
   | { readonly kind: 'queued'; readonly ticket: Ticket }
-  /** The request ran but may not be committed, because the receiver lost its leadership. */
+  /** The receiver has given the request up, and doesn't say whether it has taken effect. */
   | { readonly kind: 'lost' }
   /**
    * The receiver won't answer any more requests up to this one. Some answers may have been lost.
@@ -194,17 +195,17 @@ function writeWork(work: Work): void {
     case 'transaction':
       writeSender(work.sender);
       writer.u8(work.protocol);
-      writer.varint(work.sessionId);
+      writer.varint(work.watchId);
       writer.varint(work.watchedCount);
       writer.varint(work.queue.length);
       for (const command of work.queue) writeCommand(command);
       return;
     case 'watch':
-      writer.varint(work.sessionId);
+      writer.varint(work.watchId);
       writer.varint(work.db);
       return writeStrings(work.keys);
     case 'unwatch':
-      return writer.varint(work.sessionId);
+      return writer.varint(work.watchId);
     case 'read-index':
       return;
     case 'end-wait':
@@ -217,7 +218,7 @@ function writeWork(work: Work): void {
 }
 
 /** An index of 0 means that the watch isn't confirmed: a leader's log is never empty. */
-function writeWatched(watched: readonly WatchedKey[]): void {
+function writeWatched(watched: readonly WatchStart[]): void {
   writer.varint(watched.length);
   for (const { db, key, sinceIndex = 0 } of watched) {
     writer.varint(db);
@@ -226,7 +227,7 @@ function writeWatched(watched: readonly WatchedKey[]): void {
   }
 }
 
-function readWatched(reader: ByteReader): WatchedKey {
+function readWatched(reader: ByteReader): WatchStart {
   return { db: readDb(reader), key: reader.string(), sinceIndex: reader.varint() };
 }
 
@@ -277,18 +278,18 @@ function readWork(reader: ByteReader): Work {
     case workTags.transaction: {
       const sender = readSender(reader);
       const protocol = readProtocol(reader);
-      const sessionId = reader.varint();
+      const watchId = reader.varint();
       const watchedCount = reader.varint();
       const queue = readMany(reader, readCommand);
-      return { kind: 'transaction', sender, protocol, sessionId, watchedCount, watched: [], queue };
+      return { kind: 'transaction', sender, protocol, watchId, watchedCount, watched: [], queue };
     }
     case workTags.watch: {
-      const sessionId = reader.varint();
+      const watchId = reader.varint();
       const db = readDb(reader);
-      return { kind: 'watch', sessionId, db, keys: readMany(reader, readString) };
+      return { kind: 'watch', watchId, db, keys: readMany(reader, readString) };
     }
     case workTags.unwatch:
-      return { kind: 'unwatch', sessionId: reader.varint() };
+      return { kind: 'unwatch', watchId: reader.varint() };
     case workTags['read-index']:
       return { kind: 'read-index' };
     case workTags['end-wait']: {

@@ -25,7 +25,7 @@ export interface RequestReceiverOptions {
   readonly clock: WaitClock;
 }
 
-interface WaitingRequest {
+interface DelayedRequest {
   readonly request: PeerRequest;
   readonly sinceMs: number;
 }
@@ -33,7 +33,7 @@ interface WaitingRequest {
 /** The requests from one node for one partition. */
 interface Lane extends Worker {
   /** The requests that can't run yet, in order. */
-  readonly waiting: WaitingRequest[];
+  readonly waiting: DelayedRequest[];
   readonly unlogged: UnloggedReplies;
   /** The latest `RequestSequence.oldestId`, and the id of the latest fence. */
   oldestId: number;
@@ -292,7 +292,7 @@ export class RequestReceiver {
     }
   }
 
-  #refuseLate(origin: Origin, waiting: WaitingRequest[]): void {
+  #refuseLate(origin: Origin, waiting: DelayedRequest[]): void {
     while (waiting[0] !== undefined && this.#isLate(waiting[0].sinceMs)) {
       const { request } = waiting[0];
       this.#shift(waiting);
@@ -304,7 +304,7 @@ export class RequestReceiver {
     return this.#options.clock.nowMs - sinceMs >= limits.leaderWaitMs;
   }
 
-  #shift(waiting: WaitingRequest[]): WaitingRequest | undefined {
+  #shift(waiting: DelayedRequest[]): DelayedRequest | undefined {
     const first = waiting.shift();
     if (first !== undefined) this.#waitingCount -= 1;
     return first;

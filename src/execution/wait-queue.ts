@@ -58,6 +58,8 @@ export class WaitQueue {
   readonly #partition: Partition;
   readonly #byKey = new Map<string, KeyQueue>();
   readonly #byId = new ChurnMap<ByteString, Place>();
+  /** The number of requests per node. */
+  readonly #nodes = new ChurnMap<number, number>();
   /** Whether `#byId` is in the order of the tickets, and the last one. */
   #isSorted = true;
   #lastTicket: Ticket = NEW_TICKET;
@@ -119,6 +121,7 @@ export class WaitQueue {
       this.#isSorted = false;
     }
     this.#lastTicket = request.ticket;
+    addTo(this.#nodes, request.nodeId, 1);
     this.#byId.set(work.requestId, { request, queues, blocker: undefined });
     for (const queue of queues) {
       this.#byKey.set(nameOf(queue), queue);
@@ -139,6 +142,7 @@ export class WaitQueue {
     const found = this.#byId.get(requestId);
     if (found === undefined) return undefined;
     this.#byId.delete(requestId);
+    addTo(this.#nodes, found.request.nodeId, -1);
     for (const queue of found.queues) {
       const { request } = found;
       const at = queue.requests.lastIndexOf(request, positionAfter(queue, request.ticket) - 1);
@@ -257,12 +261,15 @@ export class WaitQueue {
     const { all } = this;
     this.#byKey.clear();
     this.#byId.clear();
+    this.#nodes.clear();
     this.#changed.clear();
     for (const { outcome } of all) outcome.lose('dropped', leaderLost);
   }
 
   /** Removes the requests of a node that restarted or disconnected, or will send them again. */
   dropNode(nodeId: number): void {
+    // This is called for each answer that can't be sent to the node.
+    if (!this.#nodes.has(nodeId)) return;
     for (const request of this.all) {
       if (request.nodeId === nodeId) this.take(request.work.requestId);
     }

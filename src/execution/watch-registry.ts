@@ -1,14 +1,14 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { WatchedKey } from '../commands/context.ts';
 import { decodeEffects, type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import type { Partition } from '../partition/partition.ts';
 import { indexOf } from '../raft/types.ts';
+import type { WatchStart } from './work.ts';
 
-/** A session on any node. */
+/** The watches of a session on any node; see `WatchedKey.watchId`. */
 export interface Watcher {
   readonly nodeId: number;
-  readonly sessionId: number;
+  readonly watchId: number;
 }
 
 interface KeyVersion {
@@ -20,7 +20,7 @@ interface KeyVersion {
 /** The watches that an EXEC depends on; see `Work`. */
 export interface Watched {
   readonly watchedCount: number;
-  readonly watched: readonly WatchedKey[];
+  readonly watched: readonly WatchStart[];
 }
 
 interface Registration {
@@ -52,19 +52,19 @@ export class WatchRegistry {
    * Watches keys until `take` or `drop`. Returns false if the sessions of another node watch too
    * many keys. `watchedKeyCountMax` and `maxmemory-clients` limit this node's own sessions.
    */
-  add({ nodeId, sessionId }: Watcher, db: number, keys: readonly ByteString[]): boolean {
+  add({ nodeId, watchId }: Watcher, db: number, keys: readonly ByteString[]): boolean {
     const { keyspace, servingTerm } = this.#partition;
     const node: NodeWatches = this.#nodes.get(nodeId) ?? { sessions: new Map(), keyCount: 0 };
     const isFull = node.keyCount + keys.length > limits.forwardedWatchCountMax;
     if (isFull && nodeId !== this.#ownNodeId) return false;
     this.#nodes.set(nodeId, node);
-    let registration = node.sessions.get(sessionId);
+    let registration = node.sessions.get(watchId);
     if (registration !== undefined && registration.term !== servingTerm) {
       this.#release(node, registration);
       registration = undefined;
     }
     registration ??= { term: servingTerm, keys: [] };
-    node.sessions.set(sessionId, registration);
+    node.sessions.set(watchId, registration);
     const known = new Set(
       registration.keys.filter((each) => each.db === db).map((each) => each.key),
     );
@@ -79,7 +79,7 @@ export class WatchRegistry {
 
   /** Ends the watches of a session. Returns whether all of its keys are known to be unchanged. */
   take(watcher: Watcher, { watchedCount, watched }: Watched): boolean {
-    const registration = this.#nodes.get(watcher.nodeId)?.sessions.get(watcher.sessionId);
+    const registration = this.#nodes.get(watcher.nodeId)?.sessions.get(watcher.watchId);
     const { keyspace, servingTerm } = this.#partition;
     const isUnchanged =
       registration?.term === servingTerm && registration.keys.length === watchedCount
@@ -91,12 +91,12 @@ export class WatchRegistry {
     return isUnchanged || watchedCount === 0;
   }
 
-  drop({ nodeId, sessionId }: Watcher): void {
+  drop({ nodeId, watchId }: Watcher): void {
     const node = this.#nodes.get(nodeId);
-    const registration = node?.sessions.get(sessionId);
+    const registration = node?.sessions.get(watchId);
     if (node === undefined || registration === undefined) return;
     this.#release(node, registration);
-    node.sessions.delete(sessionId);
+    node.sessions.delete(watchId);
     if (node.sessions.size === 0) this.#nodes.delete(nodeId);
   }
 
@@ -115,7 +115,7 @@ export class WatchRegistry {
   }
 
   /** Returns false if a key has changed, or if the log in memory doesn't reach back far enough. */
-  #isUnchangedInLog(watched: readonly WatchedKey[]): boolean {
+  #isUnchangedInLog(watched: readonly WatchStart[]): boolean {
     if (watched.length === 0) return true;
     const { keyspace, raft } = this.#partition;
     const firstIndex = Math.min(...watched.map(({ sinceIndex = 0 }) => sinceIndex));
@@ -137,7 +137,7 @@ export class WatchRegistry {
   }
 }
 
-function changesAny(effects: readonly Effect[], watched: readonly WatchedKey[]): boolean {
+function changesAny(effects: readonly Effect[], watched: readonly WatchStart[]): boolean {
   return effects.some((effect) => {
     if (effect.kind === 'flush') return watched.some(({ db }) => db === effect.db);
     if (!isKeyEffect(effect)) return false;

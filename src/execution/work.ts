@@ -20,6 +20,8 @@ export type { Ticket };
 /** The ticket of a request that no leader has queued yet. */
 export const NEW_TICKET: Ticket = { term: 0, sequence: 0, sinceMs: 0 };
 
+export type WatchStart = Omit<WatchedKey, 'watchId'>;
+
 /** Work that a partition's leader runs for a session on any node. */
 export type Work =
   /**
@@ -51,19 +53,19 @@ export type Work =
       readonly kind: 'transaction';
       readonly sender: Sender;
       readonly protocol: 2 | 3;
-      readonly sessionId: number;
+      readonly watchId: number;
       readonly watchedCount: number;
-      readonly watched: readonly WatchedKey[];
+      readonly watched: readonly WatchStart[];
       readonly queue: readonly ForwardedCommand[];
     }
   /** Returns `WatchedKey.sinceIndex`. A leader that speaks protocol 10 returns OK. */
   | {
       readonly kind: 'watch';
-      readonly sessionId: number;
+      readonly watchId: number;
       readonly db: number;
       readonly keys: readonly ByteString[];
     }
-  | { readonly kind: 'unwatch'; readonly sessionId: number }
+  | { readonly kind: 'unwatch'; readonly watchId: number }
   /** Returns the index that a replica must apply to catch up; see `Forwarder.catchUp`. */
   | { readonly kind: 'read-index' };
 

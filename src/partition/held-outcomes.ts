@@ -131,17 +131,21 @@ export class HeldOutcomes {
    * @param lastIndex the last entry of the ended term that has survived
    */
   decide(lastIndex: number): void {
-    for (const held of this.#inDoubt.splice(0)) {
+    for (const held of this.#inDoubt) {
       // Like a read round, the commit of a later entry proves that this replica was the leader.
       const neededIndex = this.#isConfirmed(held) ? held.index : held.index + 1;
       if (neededIndex > lastIndex) loseAll(held.outcomes, 'dropped', leaderLost);
       else for (const outcome of held.outcomes) outcome.release();
     }
+    // Only now, because a released outcome can cause new requests, which must not be sent before
+    // the dropped ones are queued again.
+    this.#inDoubt = [];
   }
 
   /** Marks the outcomes that are in doubt as lost, because the log will never decide them. */
   loseDoubted(loss: 'unknown' | 'failed', reason: string): void {
-    for (const { outcomes } of this.#inDoubt.splice(0)) loseAll(outcomes, loss, reason);
+    for (const { outcomes } of this.#inDoubt) loseAll(outcomes, loss, reason);
+    this.#inDoubt = [];
   }
 
   /** Marks all outcomes as lost, because this node has stopped serving. */

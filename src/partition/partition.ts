@@ -583,10 +583,12 @@ export class Partition {
 
   /** Restarts the clock, so that log time is correct if this replica is elected again. */
   #stopLeading(): void {
-    this.#ledTerm = NO_TERM;
+    this.#ready = false;
     this.#clock.release(this.#monotonicMs);
     this.#held.doubt();
     this.#dropTurn();
+    // Last, so that `mayReturnCommands` is true until all commands are back in their queue.
+    this.#ledTerm = NO_TERM;
   }
 
   /** Discards a turn that can't be proposed. */

@@ -112,7 +112,7 @@ export class ClientWaits {
       wait.endMs ??= clock.nowMs + wait.msMax;
       const isOverdue = wait.endMs + limits.leaderWaitMs <= clock.nowMs;
       // Most late waits are already ending: their leader has been asked to answer.
-      const isEnding = wait.pending?.isQueued !== true && !isOverdue;
+      const isEnding = wait.pending?.isParked !== true && !isOverdue;
       if (wait.endMs > clock.nowMs || isEnding) continue;
       if (turn.isOver) return turn.enqueue(this.#late);
       this.#end(wait, isOverdue);
@@ -133,10 +133,10 @@ export class ClientWaits {
   /** @param isOverdue the leader hasn't answered in time, so the client gets an error */
   #end(wait: Wait, isOverdue = false): void {
     const { pending } = wait;
-    if (pending?.isQueued === true) {
+    if (pending?.isParked === true) {
       // If leadership moves first, the next leader queues the request again, and `endLate` repeats
       // this.
-      pending.isQueued = false;
+      pending.isParked = false;
       this.#tellLeader(wait, []);
     } else if (isOverdue) {
       pending?.timeOut(pending.wasTried);

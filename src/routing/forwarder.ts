@@ -199,8 +199,7 @@ export class Forwarder {
     const pending = inFlight.findPending(id);
     const route = pending === undefined ? inFlight.findFenceRoute(id) : inFlight.route;
     if (answer.kind === 'done') gate.noteIndex(answer.scriptsIndex);
-    if (route === undefined) return;
-    if (answer.kind === 'refused') {
+    if (answer.kind === 'refused' && route !== undefined) {
       const leader = { nodeId: answer.leader, term: answer.term };
       this.#routes.noteRefusal(partition.id, route.term, leader);
     }

@@ -29,7 +29,9 @@ interface Attempt {
 /** The time during which it is unknown whether the attempts have run. */
 interface Doubt {
   readonly sinceMs: number;
-  /** The fence that is in flight. */
+  /** The id of the first fence. Until the doubt ends, only fences are sent. */
+  firstFenceId: number | undefined;
+  /** The latest fence, until it is answered. */
   fence: { readonly id: number; readonly route: Route; readonly sentMs: number } | undefined;
   /** The answer to a fence: no attempt can take effect after this index. */
   lastIndex: number | undefined;
@@ -103,7 +105,6 @@ export class InFlight {
     }
     this.#sent.set(id, attempt);
     this.#route = route;
-    this.#doubt = undefined;
     pending.wasTried = true;
   }
 
@@ -179,7 +180,9 @@ export class InFlight {
   }
 
   noteFence(id: number, route: Route, sentMs: number): void {
-    if (this.#doubt !== undefined) this.#doubt.fence = { id, route, sentMs };
+    if (this.#doubt === undefined) return;
+    this.#doubt.firstFenceId ??= id;
+    this.#doubt.fence = { id, route, sentMs };
   }
 
   /** Returns the leader to which the fence with this id was sent, if it is still in flight. */
@@ -188,11 +191,16 @@ export class InFlight {
     return fence?.id === id ? fence.route : undefined;
   }
 
-  /** @param lastIndex undefined if the fence has failed */
+  /**
+   * Accepts the answer to any fence of this doubt: it may take longer than `fenceMs`.
+   *
+   * @param lastIndex undefined if the fence has failed
+   */
   answerFence(id: number, lastIndex: number | undefined): void {
-    if (this.#doubt?.fence?.id !== id) return;
-    this.#doubt.fence = undefined;
-    this.#doubt.lastIndex = lastIndex;
+    const doubt = this.#doubt;
+    if (doubt?.firstFenceId === undefined || id < doubt.firstFenceId) return;
+    if (doubt.fence?.id === id) doubt.fence = undefined;
+    doubt.lastIndex ??= lastIndex;
   }
 
   /** Answers or repeats all requests, if they are in doubt and their fate is known. */
@@ -233,10 +241,11 @@ export class InFlight {
   }
 
   #beginDoubt(sinceMs: number): void {
-    if (this.size > 0) this.#doubt ??= { sinceMs, fence: undefined, lastIndex: undefined };
+    if (this.size > 0)
+      this.#doubt ??= { sinceMs, firstFenceId: undefined, fence: undefined, lastIndex: undefined };
   }
 
-  /** Whether this node's replica has applied every receipt that the attempts can have. */
+  /** Whether this node's replica has applied all receipts that were requested and can exist. */
   #isDecided({ lastIndex = Number.POSITIVE_INFINITY }: Doubt): boolean {
     const { appliedTerm, appliedIndex } = this.#partition;
     if (appliedTerm > this.#route.term || appliedIndex >= lastIndex) return true;
@@ -284,6 +293,7 @@ export class InFlight {
   #remove(attempt: Attempt): void {
     const { id, previous, next, pending } = attempt;
     if (!this.#sent.delete(id) && !this.#parked.delete(id)) return;
+    if (this.size === 0) this.#doubt = undefined;
     if (previous !== undefined) previous.next = next;
     if (next !== undefined) next.previous = previous;
     else if (pending.connectionId === undefined) return;

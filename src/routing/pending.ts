@@ -43,7 +43,7 @@ const UNBLOCKED = error(
 /** A request that has no reply yet. */
 export class Pending {
   /** Whether a leader has queued the command until its keys change. */
-  isQueued = false;
+  isParked = false;
   /** Whether the request has ever run here or been sent to a leader. */
   wasTried = false;
   /** Called if the client no longer waits for a reply. */
@@ -90,7 +90,7 @@ export class Pending {
   /** A leader has queued the command until its keys change. The next leader gets its ticket. */
   queuedAs(ticket: Ticket): void {
     if (this.#work.kind === 'command') this.#work = { ...this.#work, ticket };
-    this.isQueued = true;
+    this.isParked = true;
   }
 
   finish(reply: Reply): void {
@@ -114,7 +114,7 @@ export class Pending {
    * @param isOvertaken whether a later request of its connection may have taken effect
    */
   settle(fate: Fate, isOvertaken = false): void {
-    this.isQueued = false;
+    this.isParked = false;
     this.onAbandon = undefined;
     if (this.#done) return;
     switch (fate.kind) {
@@ -184,17 +184,22 @@ export class Pending {
 
 /**
  * Answers or repeats requests whose answers were lost. A request never runs again after a later one
- * of its connection that may have taken effect.
+ * of its connection that may have taken effect. Only idempotent writes may pass each other: such an
+ * acquisition recognizes its own lease, whatever other locks were acquired after it.
  *
  * @param lost in the order in which they were sent
  */
 export function settleLost(lost: readonly (readonly [Pending, Fate])[]): void {
   const lastWrites = new Map<number | undefined, number>();
+  const lastPlainWrites = new Map<number | undefined, number>();
   for (const [at, [{ connectionId, policy }, { kind }]] of lost.entries()) {
-    const mayHaveWritten = kind !== 'no-effect' && policy.mutates;
-    if (mayHaveWritten && connectionId !== undefined) lastWrites.set(connectionId, at);
+    if (kind === 'no-effect' || !policy.mutates || connectionId === undefined) continue;
+    lastWrites.set(connectionId, at);
+    if (!policy.idempotent) lastPlainWrites.set(connectionId, at);
   }
   for (const [at, [pending, fate]] of lost.entries()) {
-    pending.settle(fate, at < (lastWrites.get(pending.connectionId) ?? 0));
+    const { mutates, idempotent } = pending.policy;
+    const last = mutates && idempotent && fate.kind === 'unknown' ? lastPlainWrites : lastWrites;
+    pending.settle(fate, at < (last.get(pending.connectionId) ?? 0));
   }
 }

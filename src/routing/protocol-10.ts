@@ -9,6 +9,7 @@ import type { PeerPort } from '../execution/forwarding-protocol.ts';
  * carry no `RequestSequence`, so no log shows whether they ran. If their answers are lost, they are
  * treated like requests whose receipts a snapshot has skipped (`InFlight`): reads are repeated, and
  * writes get UNCERTAIN. Acquisitions are repeated too, because their leases store a request id.
+ * When a link breaks, the leader drops such requests, because no fence will follow.
  */
 
 /** Whether every member can apply log entries that contain receipts. */

@@ -93,6 +93,7 @@ export class Router implements RouterPort {
   /** A node without peers only has ids for requests that wait. */
   #waitIdPrefix: ByteString | undefined;
   #requestCount = 0;
+  #lastWatchId = 0;
 
   constructor(options: RouterOptions) {
     const { server, cluster = NO_PEERS } = options;
@@ -178,7 +179,7 @@ export class Router implements RouterPort {
       queue,
       sender: this.#senderOf(session),
       execution: this.#execution,
-      endWatches: () => this.#endWatches(context, session),
+      endWatches: (watchId) => this.#endWatches(context, session, watchId),
     });
     if (!this.#mayRunAtOnce(context, queue)) {
       const reply = transaction.prepareToForward();
@@ -196,7 +197,7 @@ export class Router implements RouterPort {
   }
 
   watch(session: SessionPort, keys: readonly ByteString[]): Outcome {
-    const { db, id: sessionId, watchedKeys } = session;
+    const { db, watchedKeys } = session;
     if (watchedKeys.length + keys.length > limits.watchedKeyCountMax) {
       return new Outcome(TOO_MANY_WATCHED);
     }
@@ -205,12 +206,14 @@ export class Router implements RouterPort {
       return new Outcome(TOO_MANY_LONG_WATCHED);
     }
     const known = new Set(watchedKeys.filter((each) => each.db === db).map(({ key }) => key));
+    if (watchedKeys.length === 0) this.#lastWatchId += 1;
+    const watchId = watchedKeys[0]?.watchId ?? this.#lastWatchId;
     const byPartition = new Map<PartitionContext, WatchedKey[]>();
     for (const key of keys) {
       const context = this.#partitions.findForKeys([key]);
       if (context === undefined || known.has(key)) continue;
       known.add(key);
-      const watched = { db, key };
+      const watched = { db, key, watchId };
       watchedKeys.push(watched);
       const others = byPartition.get(context);
       if (others === undefined) byPartition.set(context, [watched]);
@@ -218,7 +221,7 @@ export class Router implements RouterPort {
     }
     if (byPartition.size === 0) return new Outcome(OK);
     const parts = [...byPartition].map(([context, added]) => {
-      const work: Work = { kind: 'watch', sessionId, db, keys: added.map(({ key }) => key) };
+      const work: Work = { kind: 'watch', watchId, db, keys: added.map(({ key }) => key) };
       return { context, work };
     });
     return this.#submitAll(session, parts, READ_ONLY, (replies) => {
@@ -235,9 +238,10 @@ export class Router implements RouterPort {
     const contexts = new Set(
       session.watchedKeys.map(({ key }) => this.#partitions.findForKeys([key])),
     );
+    const watchId = session.watchedKeys[0]?.watchId ?? 0;
     session.watchedKeys.length = 0;
     for (const context of contexts) {
-      if (context !== undefined) this.#endWatches(context, session);
+      if (context !== undefined) this.#endWatches(context, session, watchId);
     }
   }
 
@@ -425,8 +429,8 @@ export class Router implements RouterPort {
     });
   }
 
-  #endWatches(context: PartitionContext, { id }: SessionPort): void {
-    const work: Work = { kind: 'unwatch', sessionId: id };
+  #endWatches(context: PartitionContext, { id }: SessionPort, watchId: number): void {
+    const work: Work = { kind: 'unwatch', watchId };
     const complete = (): void => undefined;
     this.#forwarder.submit({ context, work, policy: READ_ONLY, connectionId: id, complete });
   }

@@ -24,7 +24,7 @@ export interface TransactionOptions {
   readonly queue: readonly QueuedCommand[];
   readonly execution: Execution;
   /** Has the leader forget the session's watches. */
-  readonly endWatches: () => void;
+  readonly endWatches: (watchId: number) => void;
 }
 
 /** Ends the error message if the session's commands fail after the leader has run the others. */
@@ -39,6 +39,7 @@ export class Transaction {
   /** The session's state when EXEC arrived. */
   readonly #db: number;
   readonly #protocol: 2 | 3;
+  readonly #watchId: number;
   readonly #watchedCount: number;
   readonly #watched: readonly WatchedKey[];
   /** The replies that this node provides, by position in the queue. */
@@ -52,6 +53,7 @@ export class Transaction {
     this.#options = options;
     this.#db = db;
     this.#protocol = protocol;
+    this.#watchId = watchedKeys[0]?.watchId ?? 0;
     this.#watchedCount = watchedKeys.length;
     this.#watched = watchedKeys.length > limits.recheckedWatchCountMax ? [] : [...watchedKeys];
     watchedKeys.length = 0;
@@ -62,7 +64,7 @@ export class Transaction {
     const { context, session, queue, execution } = this.#options;
     if (context.queue.size > 0) execution.serveFirst(context, this.#partitionCommands());
     const watched = { watchedCount: this.#watchedCount, watched: this.#watched };
-    if (!execution.takeWatches(context, { nodeId, sessionId: session.id }, watched)) {
+    if (!execution.takeWatches(context, { nodeId, watchId: this.#watchId }, watched)) {
       return hold(context, NULL_ARRAY);
     }
     this.#show();
@@ -105,7 +107,7 @@ export class Transaction {
       kind: 'transaction',
       sender,
       protocol: this.#protocol,
-      sessionId: session.id,
+      watchId: this.#watchId,
       watchedCount: this.#watchedCount,
       watched: this.#watched,
       queue: this.#partitionCommands(),
@@ -125,7 +127,7 @@ export class Transaction {
     if (reply.kind !== 'array') {
       // The session may have selected another database in the meantime.
       if (session.db === this.#selectedDb) session.db = this.#db;
-      if (reply.kind === 'error' && this.#watchedCount > 0) endWatches();
+      if (reply.kind === 'error' && this.#watchedCount > 0) endWatches(this.#watchId);
       return reply;
     }
     if (this.#selectedDb === undefined && context.server.sessions.find(session.id) !== undefined) {

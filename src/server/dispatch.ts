@@ -101,6 +101,9 @@ export class Dispatcher {
     if (transaction !== undefined && entry.inTransaction !== 'runs') {
       return this.#queue(session, transaction, command, args);
     }
+    if (entry.mayRunAlone && !this.#turn.isRunningSlow && mustRunAlone(session, command)) {
+      return session.postpone(args, 'slow');
+    }
     const mayRunLong = entry.mayRunLong && !(entry.runsScript && isLockScript(args[1] ?? ''));
     const { runTimes, isRunningSlow } = this.#turn;
     if (!mayRunLong && runTimes.isQuick(command, args)) return this.#run(session, command, args);
@@ -210,6 +213,19 @@ export class Dispatcher {
 }
 
 /**
+ * Whether a request would otherwise leave the order of its connection. Like a slow request, it then
+ * waits for the earlier ones, and the later ones wait for it.
+ */
+function mustRunAlone(session: DispatchSession, command: Command): boolean {
+  if (!clusterOf(session.context.server).enabled) return false;
+  // Partition 0 has its own leader and its own queue.
+  if (command.runs === 'meta') return true;
+  // With watched keys, only the leader's reply shows whether commands such as SELECT run at all.
+  const queue = session.watchedKeys.length > 0 ? (session.transaction?.queue ?? []) : [];
+  return queue.some(({ command: { runs, name } }) => runs === 'session' && name !== 'ping');
+}
+
+/**
  * Ends the effect of CLIENT CACHING after the command or transaction that follows it. As in Redis,
  * other CLIENT commands may come in between.
  */
@@ -224,6 +240,7 @@ interface Entry {
   readonly subcommands: SpellingMap<Entry> | undefined;
   readonly needsLogin: boolean;
   readonly mayRunLong: boolean;
+  readonly mayRunAlone: boolean;
   readonly runsScript: boolean;
   readonly inTransaction: 'is queued' | 'runs' | 'is rejected';
   readonly isAllowedWhileSubscribed: boolean;
@@ -242,6 +259,7 @@ function entryOf(command: Command): Entry {
     subcommands: command.subcommands && entriesOf(command.subcommands),
     needsLogin: !flags.includes('no_auth'),
     mayRunLong: mayRunLong(command),
+    mayRunAlone: command.runs === 'meta' || name === 'exec',
     runsScript: command.group === 'scripting',
     inTransaction: inTransaction(command),
     isAllowedWhileSubscribed: allowedWhileSubscribed.has(name),

@@ -45,13 +45,13 @@ const work: fc.Arbitrary<Work> = fc.oneof(
     kind: fc.constant('transaction' as const),
     sender,
     protocol,
-    sessionId: count,
+    watchId: count,
     watchedCount: count,
     watched: fc.constant([]),
     queue: fc.array(command),
   }),
-  fc.record({ kind: fc.constant('watch' as const), sessionId: count, db, keys: fc.array(text) }),
-  fc.record({ kind: fc.constant('unwatch' as const), sessionId: count }),
+  fc.record({ kind: fc.constant('watch' as const), watchId: count, db, keys: fc.array(text) }),
+  fc.record({ kind: fc.constant('unwatch' as const), watchId: count }),
   fc.constant<Work>({ kind: 'read-index' }),
 );
 
@@ -193,7 +193,7 @@ test('one large message does not enlarge the encoders permanently', async () => 
   const encoders = [
     () => encodeEffects(large.map((message) => ({ kind: 'publish', channel: '', message }))),
     () => {
-      const work: Work = { kind: 'watch', sessionId: 1, db: 0, keys: large };
+      const work: Work = { kind: 'watch', watchId: 1, db: 0, keys: large };
       return encodeRequest({
         startId: '',
         id: 1,

@@ -49,7 +49,7 @@ function leader() {
     clock,
   });
   const ask = (id: number, isSlow = false, sequence?: RequestSequence): Outcome | undefined => {
-    const work = { kind: 'unwatch', sessionId: 1 } as const;
+    const work = { kind: 'unwatch', watchId: 1 } as const;
     receiver.receive(2, {
       startId: 'one',
       id,

@@ -201,7 +201,56 @@ test('a fence ends a wait at the leader, so that it never takes a second element
   expect(ask(cluster, 'LRANGE q 0 -1')).toEqual(['y']);
 });
 
+test('a repeated EXEC does not rely on a later WATCH of its connection', () => {
+  const { cluster, client } = start();
+  client.watch('k');
+  cluster.settle();
+  ask(cluster, 'SET k changed');
+  client.say('GET other');
+  commitUnheard(cluster);
+  const executed = client.transaction('SET k mine');
+  client.watch('k');
+  cluster.node(2).router.linkDown(1);
+  cluster.run(1_500);
+  expect([plainReply(executed), ask(cluster, 'GET k')]).toEqual([null, 'changed']);
+});
+
+test('a doubt ends even if the answer to each fence arrives after the next one is sent', () => {
+  const { cluster, client } = start();
+  client.say('BLPOP q 0');
+  cluster.settle();
+  cluster.node(2).router.linkDown(1);
+  const link = cluster.link(1, 2);
+  const late: typeof link.packets = [];
+  const send = cluster.send.bind(cluster);
+  cluster.send = (from, to, packet) =>
+    packet.kind === 'reply' ? late.push(packet) > 0 : send(from, to, packet);
+  cluster.run(limits.fenceMs + 2 * tickMs);
+  expect(late).toHaveLength(2);
+  cluster.send = send;
+  link.packets.push(...late.slice(0, 1));
+  const outcome = cluster.node(2).open().say('INCR n');
+  cluster.settle();
+  expect(plainReply(outcome)).toBe(1);
+});
+
 describe("a deposed leader's own clients", () => {
+  test('keep their order if a surviving reply causes another request', () => {
+    const { cluster } = start();
+    cluster.node(1).open().say('KLOCK k me 3000 SESSION');
+    cluster.node(1).endTurn();
+    while (cluster.deliver(1, 3));
+    cluster.isolate(1);
+    const client = cluster.node(1).open();
+    const first = client.say('SET x first');
+    cluster.run(2_000);
+    const second = client.say('SET x second');
+    cluster.heal();
+    cluster.run(1_500);
+    expect([first, second].map(plainReply)).toEqual(['OK', 'OK']);
+    expect(ask(cluster, 'GET x')).toBe('second');
+  });
+
   test.each([
     ['survives', [1]],
     ['is lost', []],
@@ -259,6 +308,15 @@ describe('while a member speaks protocol 10', () => {
     cluster.run(2_000);
     const unblocked = expect.stringMatching(/^UNBLOCKED /);
     expect(outcomes.map(plainReply)).toEqual(['OK', 2, 'me', uncertain, unblocked]);
+  });
+
+  test('pipelined acquisitions are all repeated', () => {
+    const { cluster, client } = start(10);
+    const outcomes = ['SET a me NX', 'SET b me NX'].map((line) => client.say(line));
+    commitUnheard(cluster);
+    cluster.kill(1);
+    cluster.run(2_000);
+    expect(outcomes.map(plainReply)).toEqual(['OK', 'OK']);
   });
 
   test('nothing is repeated after a later write of its connection', () => {

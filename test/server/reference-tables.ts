@@ -266,6 +266,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       `${limits.leaderWaitMs / 1000} s`,
       '`CLUSTERDOWN`, or `UNCERTAIN` if the command may have run',
     ],
+    [
+      'commands of a node that wait for a leader',
+      `${count(limits.forwardCountMax)}, with ${limits.forwardBytesMax / 2 ** 20} MiB`,
+      '`CLUSTERDOWN`',
+    ],
   ],
 };
 

@@ -92,7 +92,7 @@ export class TestRouter implements RouterPort {
   watch(session: SessionPort, keys: readonly ByteString[]): Outcome {
     const { db } = session;
     for (const key of keys) {
-      const watched = { db, key };
+      const watched = { db, key, watchId: 1 };
       session.watchedKeys.push(watched);
       this.#versions.set(watched, this.keyspace.watch(db, key));
     }
