@@ -93,7 +93,12 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
     );
   expect(loaded).toContain('client/client.js');
   const others = loaded.filter((path) => !path.startsWith('client/'));
-  expect(others.sort()).toEqual(['base/errors.js', 'index.js', 'keyspace/slot.js']);
+  expect(others.sort()).toEqual([
+    'base/address.js',
+    'base/errors.js',
+    'index.js',
+    'keyspace/slot.js',
+  ]);
 });
 
 test('the package works with require, even if Node.js cannot require ES modules', async () => {
