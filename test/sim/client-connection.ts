@@ -1,5 +1,6 @@
 import type { Prng } from '../../src/base/prng.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { OnRead } from './certainty.ts';
 import type { Span } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
@@ -27,14 +28,16 @@ export interface ConnectionEvents {
   pushed(reply: Reply): void;
 }
 
-/** A client's connection. It can switch to another node, and sends one request at a time. */
+/** A client's connection. It can switch to another node. Requests and replies stay in order. */
 export class ClientConnection {
   readonly #options: ConnectionOptions;
   readonly #events: ConnectionEvents;
   #session: SimSession;
   #nodeId: number | undefined;
   #sessionCount = 0;
-  #requestCount = 0;
+  /** When the last request arrives at the node, and the last reply at the client. */
+  #requestAtMicros = 0;
+  #replyAtMicros = 0;
 
   constructor(options: ConnectionOptions, events: ConnectionEvents) {
     this.#options = options;
@@ -47,6 +50,11 @@ export class ClientConnection {
     return this.#nodeId;
   }
 
+  /** Identifies the current connection. */
+  get id(): number {
+    return this.#session.id;
+  }
+
   /** Returns false if no node accepts connections. */
   connect(): boolean {
     const { prng, port } = this.#options;
@@ -55,34 +63,42 @@ export class ClientConnection {
   }
 
   /** Sends a request. The reply is lost if the connection breaks first. */
-  ask(args: readonly string[], heard: (reply: Reply, span: Span) => void): void {
-    const { prng, scheduler, port } = this.#options;
+  ask(args: readonly string[], heard: (reply: Reply, span: Span) => void, onRead?: OnRead): void {
+    const { scheduler, port } = this.#options;
     const nodeId = this.#nodeId;
     const session = this.#session;
     if (nodeId === undefined) return;
-    this.#requestCount += 1;
-    const request = this.#requestCount;
-    const sentAtMicros = scheduler.nowMicros;
-    scheduler.after(prng.below(delayMicrosMax), () => {
+    let isAnswered = false;
+    const reply: OnReply = (value, readAtMicros) => {
       if (session !== this.#session) return;
-      const reply: OnReply = (value, readAtMicros) => {
-        const span = { readAtMicros, answeredAtMicros: scheduler.nowMicros };
-        this.#tell(nodeId, args, value);
-        scheduler.after(prng.below(delayMicrosMax), () => {
-          if (session !== this.#session) return;
-          this.#requestCount += 1;
-          heard(value, span);
-        });
-      };
-      if (!port.execute(nodeId, session, args, reply)) this.#lose();
+      const span = { readAtMicros, answeredAtMicros: scheduler.nowMicros };
+      this.#tell(nodeId, args, value);
+      this.#replyAtMicros = this.#deliverAfter(this.#replyAtMicros, () => {
+        isAnswered = true;
+        heard(value, span);
+      });
+    };
+    this.#requestAtMicros = this.#deliverAfter(this.#requestAtMicros, () => {
+      if (!port.execute(nodeId, session, args, reply, onRead)) this.#lose();
     });
-    scheduler.after(patienceMicros, () => {
-      if (session !== this.#session || request !== this.#requestCount) return;
-      if (port.wasHealthySince(nodeId, sentAtMicros)) {
-        throw new Violation('no request hangs', `${args.join(' ')} at node ${nodeId}`);
-      }
-      this.#lose();
-    });
+    const watch = (sinceMicros: number): void => {
+      scheduler.after(sinceMicros + patienceMicros - scheduler.nowMicros, () => {
+        if (session !== this.#session || isAnswered) return;
+        // A request may wait for the earlier ones of its pipeline.
+        if (this.#replyAtMicros > sinceMicros) return watch(this.#replyAtMicros);
+        if (port.wasHealthySince(nodeId, sinceMicros)) {
+          throw new Violation('no request hangs', `${args.join(' ')} at node ${nodeId}`);
+        }
+        this.#lose();
+      });
+    };
+    watch(scheduler.nowMicros);
+  }
+
+  /** Delays the next request. */
+  pause(micros: number): void {
+    const { nowMicros } = this.#options.scheduler;
+    this.#requestAtMicros = Math.max(this.#requestAtMicros, nowMicros) + micros;
   }
 
   /** Reports that the process at the other end has ended. */
@@ -94,6 +110,20 @@ export class ClientConnection {
     this.#session.close();
     this.#session = this.#newSession();
     this.#nodeId = undefined;
+  }
+
+  /** Delivers a request or reply after the previous one, and returns when it arrives. */
+  #deliverAfter(previousMicros: number, deliver: () => void): number {
+    const { prng, scheduler } = this.#options;
+    const session = this.#session;
+    const delayMicros = Math.max(
+      previousMicros + 1 - scheduler.nowMicros,
+      prng.below(delayMicrosMax),
+    );
+    scheduler.after(delayMicros, () => {
+      if (session === this.#session) deliver();
+    });
+    return scheduler.nowMicros + delayMicros;
   }
 
   #lose(): void {
@@ -120,7 +150,7 @@ export class ClientConnection {
   #tell(nodeId: number, args: readonly string[], reply: Reply): void {
     this.#options.trace(() => {
       const who = `client ${this.#options.id} at node ${nodeId}`;
-      return `${who}: ${args.join(' ')}: ${JSON.stringify(reply)}`;
+      return `${who}: ${args.join(' ')}: ${JSON.stringify(reply).slice(0, 400)}`;
     });
   }
 }

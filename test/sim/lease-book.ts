@@ -4,6 +4,7 @@ import type { Effect } from '../../src/keyspace/effect.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
+import { pipelineKeys } from './pipeline-step.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
 
@@ -180,8 +181,9 @@ export class LeaseBook {
   #grant(group: GroupBook, lease: Lease, made: Omit<Version, 'lease'>): void {
     const holder = this.#last(lease.db, lease.key).lease;
     const joins = holder !== undefined && isJoinedBy(holder, lease);
-    // Hidden databases contain data, not locks.
-    const isLock = lease.db < limits.databaseCount;
+    // Hidden databases contain data, not locks. So do the strings that pipelines overwrite.
+    const isData = lease.key === pipelineKeys.trail || lease.key === pipelineKeys.count;
+    const isLock = lease.db < limits.databaseCount && !isData;
     check(
       holder === undefined || !group.keepsLocks || joins || !isLock,
       'a lock never has two holders by log time',

@@ -61,6 +61,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
     }
   }
   world.collections.finish();
+  world.pipelines.finish();
 }
 
 /** Checks that all membership changes are complete: exactly these nodes are voters. */

@@ -48,6 +48,10 @@ export interface Profile {
   readonly collectionClientCount: number;
   /** The number of clients that use ephemeral locks. */
   readonly ephemeralClientCount: number;
+  /** The number of clients that send several commands without waiting for the replies. */
+  readonly pipelineClientCount: number;
+  /** The nodes announce protocol 10 until this time, as before a rolling upgrade. */
+  readonly upgradeAtMs: number;
   readonly keyCount: number;
   /** The longest time that a client waits between a reply and its next command. */
   readonly thinkMs: number;
@@ -100,6 +104,9 @@ export interface ProfileOptions {
   readonly nodeCount: number | undefined;
 }
 
+/** The last peer protocol without receipts. */
+export const legacyProtocol = 10;
+
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;
 
@@ -120,6 +127,8 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     flushClientCount: 0,
     collectionClientCount: 0,
     ephemeralClientCount: 0,
+    pipelineClientCount: 0,
+    upgradeAtMs: 0,
     keyCount: prng.between(1, 8),
     thinkMs,
     ttlMsMax: prng.pick([300, 2_000, 15_000, 600_000]),
@@ -144,6 +153,8 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     collectionClientCount: prng.pick([0, 0, 1, 2, 3]),
     // Not drawn, so that the runs without these clients stay as they were.
     ephemeralClientCount: drawn.clientCount === 2 ? 3 : 0,
+    pipelineClientCount: prng.pick([0, 1, 2, 3]),
+    upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
   };
 }
 

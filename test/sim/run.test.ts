@@ -75,6 +75,7 @@ describe('gapsOf', () => {
     served: 0,
     left: 0,
     ephemeral: 0,
+    pipelined: 0,
   };
 
   test('returns nothing if all kinds of events occurred', () => {

@@ -45,6 +45,8 @@ export interface RunCounts {
   readonly left: number;
   /** Confirmed requests for ephemeral locks. */
   readonly ephemeral: number;
+  /** Checked replies to pipelined commands. */
+  readonly pipelined: number;
 }
 
 /** The violated invariant and the details. */
@@ -150,6 +152,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     delivered: collections.deliveredCount,
     served: queues.servedCount,
     ephemeral: world.ephemeral.doneCount,
+    pipelined: world.pipelines.checkedCount,
     left: queues.leftCount,
   };
   const faultsByKind = nemesis.counts;

@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
+import type { OnRead } from './certainty.ts';
 import {
   drawSpelling,
   type Operation,
@@ -25,7 +26,13 @@ export interface ClientPort {
   /** Returns a node that accepts connections, if any. */
   pickNode(prng: Prng): number | undefined;
   /** Runs a command on a node. Returns false if the connection is refused or broken. */
-  execute(nodeId: number, session: SimSession, args: readonly string[], reply: OnReply): boolean;
+  execute(
+    nodeId: number,
+    session: SimSession,
+    args: readonly string[],
+    reply: OnReply,
+    onRead?: OnRead,
+  ): boolean;
   /** Returns whether the node has run without faults since `sinceMicros`. */
   wasHealthySince(nodeId: number, sinceMicros: number): boolean;
   /** Reports that a client has disconnected while it waited for a lock. */

@@ -15,7 +15,8 @@ import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex } from '../harness/request.ts';
-import type { Profile } from './profile.ts';
+import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts';
+import { legacyProtocol, type Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
@@ -89,6 +90,11 @@ export class SimProcess implements DiskUser {
     randomSeed: () => this.#options.prng.u32(),
   });
   #alive = true;
+  #isFailing = false;
+  /** The router follows the cluster's protocol version on each tick, and starts with 10. */
+  #isLegacy = false;
+  /** The last tick at which the process spoke protocol 10. */
+  #legacyAtMicros = Number.NEGATIVE_INFINITY;
   #paused = false;
   #isResuming = false;
   #tickDue = false;
@@ -155,6 +161,7 @@ export class SimProcess implements DiskUser {
       written: (append) => observer.written(append, this.#turnAtMicros),
     });
     this.#data = data;
+    this.#isLegacy = data.peers !== undefined;
     this.#checkpointer = new Checkpointer(watchCheckpoints(data.store, mayResume), partitions);
     if (data.peers !== undefined) {
       this.#cluster = this.#clusterParts(data, data.peers);
@@ -204,12 +211,21 @@ export class SimProcess implements DiskUser {
   }
 
   /** Runs a session's command now, or when the process resumes. */
-  execute(session: SimSession, args: readonly string[], reply: OnReply): void {
-    this.deliver(() => {
-      if (session.closed) return;
+  execute(session: SimSession, args: readonly string[], reply: OnReply, onRead?: OnRead): void {
+    const dispatch = (): void => {
       const readAtMicros = this.#options.scheduler.nowMicros;
+      const findCircumstances = this.#watchRequest(session, args);
+      let atReply: Circumstances | undefined;
+      onRead?.(() => atReply ?? findCircumstances());
       this.#loop.begin();
-      this.#server.execute(session, args, (value) => reply(value, readAtMicros));
+      this.#server.execute(session, args, (value) => {
+        atReply = findCircumstances();
+        checkCertainty(args, value, atReply);
+        reply(value, readAtMicros);
+      });
+    };
+    this.deliver(() => {
+      if (!session.closed) session.read(dispatch);
     });
   }
 
@@ -284,11 +300,42 @@ export class SimProcess implements DiskUser {
   /** Ends the process with a message, because its disk failed or the node was removed. */
   fail(failure: FencepostError): void {
     if (!this.#alive) return;
+    this.#isFailing = true;
     this.#loop.halt();
     this.#engine?.stop();
     for (const partition of this.#data?.partitions ?? []) partition.giveUp(failure.message);
     this.#alive = false;
     this.#options.observer.ended(`${failure.code}: ${failure.message}`);
+  }
+
+  /** Returns a function that describes what has happened since the process read a request. */
+  #watchRequest({ transaction }: SimSession, [name]: readonly string[]): () => Circumstances {
+    const { scheduler, profile } = this.#options;
+    const readAtMicros = scheduler.nowMicros;
+    const snapshotCount = this.#countSnapshots();
+    const wasLegacy = this.#isLegacy;
+    const queue = name === 'EXEC' ? (transaction?.queue ?? []) : [];
+    const spansLogs = queue.some(({ command }) => /^(pubsub|scripting)$/.test(command.group));
+    return () => {
+      // Deadlines count from the last tick.
+      const waitedMs = ((scheduler.nowMicros - readAtMicros) / 1_000) * (1 + profile.drift);
+      return {
+        waitedMs: waitedMs + profile.tickMs + 1,
+        hasInstalledSnapshot: this.#countSnapshots() > snapshotCount,
+        isStopping: this.#isFailing,
+        spansLogs,
+        isLegacy: wasLegacy || this.#legacyAtMicros >= readAtMicros,
+      };
+    };
+  }
+
+  #countSnapshots(): number {
+    return (this.partitions ?? []).reduce((sum, { counts }) => sum + counts.installedSnapshots, 0);
+  }
+
+  #noteProtocol(): void {
+    this.#isLegacy = this.cluster?.protocolVersion === legacyProtocol;
+    if (this.#isLegacy) this.#legacyAtMicros = this.#options.scheduler.nowMicros;
   }
 
   #clusterParts(
@@ -343,6 +390,7 @@ export class SimProcess implements DiskUser {
   #tick(): void {
     this.#tickDue = false;
     this.#loop.tick();
+    this.#noteProtocol();
     this.#settle();
   }
 

@@ -106,6 +106,10 @@ export class SimServer implements SessionHome {
     this.#turn?.enqueueSlow({ isQueued: false, work });
   }
 
+  resume(work: () => void): void {
+    this.#turn?.enqueue({ isQueued: false, work });
+  }
+
   left(session: SimSession): void {
     this.#sessions.delete(session.id);
     this.#inTurn(() => session.cleanUp());

@@ -19,6 +19,8 @@ export interface SessionHome {
   readonly subscriptions: Subscriptions;
   /** Queues a slow request, which runs after all other waiting requests. */
   serveLast(session: SimSession, args: readonly string[], reply: (reply: Reply) => void): void;
+  /** Queues the requests that had to wait for a slow one. */
+  resume(work: () => void): void;
   /** Called when the connection ends, to notify the process. */
   left(session: SimSession): void;
 }
@@ -27,7 +29,8 @@ type OnReply = (reply: Reply) => void;
 
 /**
  * The node's end of a simulated client connection. It replaces `server/session.ts`, without sockets
- * or encoding. Replies are sent in the order of the requests.
+ * or encoding. Replies are sent in the order of the requests. As in the real session, a slow
+ * request waits for the earlier replies, and later requests wait for its reply.
  */
 export class SimSession implements DispatchSession {
   readonly id: number;
@@ -58,6 +61,11 @@ export class SimSession implements DispatchSession {
   readonly #onPush: OnReply;
   readonly #onDestroy: () => void;
   readonly #waiting: { readonly outcome: Outcome; readonly onReply: OnReply }[] = [];
+  /** Dispatches the requests that wait for a slow one. */
+  readonly #unread: (() => void)[] = [];
+  #isBlocked = false;
+  /** Queues the slow request, once the earlier ones have their replies. */
+  #queueSlow: (() => void) | undefined;
   #home: SessionHome | undefined;
   #outcome: Outcome | undefined;
   #onReply: OnReply = () => undefined;
@@ -91,6 +99,12 @@ export class SimSession implements DispatchSession {
     return this.#waiting.length;
   }
 
+  /** Dispatches a request now, or after the slow request before it. */
+  read(dispatch: () => void): void {
+    if (this.#isBlocked || this.#unread.length > 0) this.#unread.push(dispatch);
+    else dispatch();
+  }
+
   /** Receives the reply to the next dispatched request. */
   expect(onReply: OnReply): void {
     this.#onReply = onReply;
@@ -108,7 +122,15 @@ export class SimSession implements DispatchSession {
   }
 
   postpone(args: readonly string[]): void {
-    this.#reached.serveLast(this, args, this.#onReply);
+    const onReply = this.#onReply;
+    this.#isBlocked = true;
+    this.#queueSlow = () =>
+      this.#reached.serveLast(this, args, (reply) => {
+        onReply(reply);
+        this.#isBlocked = false;
+        if (this.#unread.length > 0) this.#reached.resume(() => this.#readOn());
+      });
+    this.#flush();
   }
 
   takeOutcome(): Outcome | undefined {
@@ -184,7 +206,19 @@ export class SimSession implements DispatchSession {
     return this.#home;
   }
 
+  #readOn(): void {
+    while (!this.#isBlocked && !this.#closed && this.#unread.length > 0) this.#unread.shift()?.();
+  }
+
   #flush(): void {
+    this.#sendReplies();
+    const queueSlow = this.#queueSlow;
+    if (queueSlow === undefined || this.#waiting.length > 0) return;
+    this.#queueSlow = undefined;
+    queueSlow();
+  }
+
+  #sendReplies(): void {
     for (;;) {
       const first = this.#waiting[0];
       if (first === undefined || !first.outcome.ready) return;

@@ -14,6 +14,7 @@ import {
   type TransportPort,
 } from '../../src/transport/transport.ts';
 import type { Network } from './network.ts';
+import { legacyProtocol } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 
@@ -23,6 +24,8 @@ export interface SimTransportOptions {
   readonly clock: SimClock;
   readonly scheduler: Scheduler;
   readonly encodesMessages: boolean;
+  /** See `Profile`. */
+  readonly upgradeAtMs: number;
   readonly onClosed: () => void;
   readonly onCrashReported: () => void;
 }
@@ -112,7 +115,7 @@ export class SimTransport implements TransportPort {
   }
 
   linkUp(peer: SimTransport, direction: 'dialled' | 'incoming'): void {
-    const hello = peer.events.hello();
+    const hello = peer.#announce();
     this.#hellos.set(hello.nodeId, hello);
     this.#crashes.linkUp(hello.nodeId, peer.#instance, direction);
     if (direction === 'dialled') this.events.onLink(hello.nodeId, 'up', hello);
@@ -134,6 +137,13 @@ export class SimTransport implements TransportPort {
     this.#options.network.hangUp(this.#options.nodeId);
     this.#options.onClosed();
     return Promise.resolve();
+  }
+
+  #announce(): PeerHello {
+    const hello = this.events.hello();
+    const { scheduler, upgradeAtMs } = this.#options;
+    if (scheduler.nowMs >= upgradeAtMs) return hello;
+    return { ...hello, protocolVersions: { oldest: legacyProtocol, current: legacyProtocol } };
   }
 }
 

@@ -7,6 +7,8 @@ import type { EphemeralChecker } from './ephemeral-checker.ts';
 import { EphemeralClient } from './ephemeral-client.ts';
 import { FlushClient } from './flush-client.ts';
 import type { MessageChecker } from './message-checker.ts';
+import type { PipelineChecker } from './pipeline-checker.ts';
+import { PipelineClient } from './pipeline-client.ts';
 import type { Profile } from './profile.ts';
 import type { ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -16,8 +18,8 @@ import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
 
 /**
- * A client that runs transactions, uses channels, collections or ephemeral locks, or flushes a
- * database.
+ * A client that runs transactions or pipelines, uses channels, collections or ephemeral locks, or
+ * flushes a database.
  */
 export interface OtherClient {
   start(): void;
@@ -34,6 +36,7 @@ export interface TrafficOptions {
   readonly messages: MessageChecker;
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
+  readonly pipelines: PipelineChecker;
   readonly strikeNow: () => void;
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
@@ -81,6 +84,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     const { ephemeral: checker, strikeNow, trust } = options;
     const own = { checker, strikeNow, trust, ttlMsMax, partitionCount };
     clients.push(new EphemeralClient({ ...connection(clients.length), ...own, thinkMs }));
+  }
+  for (let at = 0; at < profile.pipelineClientCount; at += 1) {
+    const own = { checker: options.pipelines, strikeNow: options.strikeNow };
+    clients.push(new PipelineClient({ ...connection(clients.length), ...own }));
   }
   return clients;
 }

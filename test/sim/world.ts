@@ -14,6 +14,7 @@ import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
 import { Network, type NetworkPort } from './network.ts';
 import { Operator } from './operator.ts';
+import { PipelineChecker } from './pipeline-checker.ts';
 import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
 import { QueueChecker } from './queue-checker.ts';
 import { ReplyChecker } from './reply-checker.ts';
@@ -40,8 +41,8 @@ export interface WorldOptions extends ProfileOptions {
   readonly trace: ((line: string) => void) | undefined;
 }
 
-/** More pending replies than this are a bug, because each client sends one request at a time. */
-const waitingMax = 64;
+/** More pending replies than this are a bug, because each client sends few requests at a time. */
+const waitingMax = 128;
 
 /**
  * The maximum number of log records in flight: a turn, a new segment, a restart of each partition's
@@ -52,6 +53,7 @@ const recordsMax = 11;
 /** The number of machines in addition to the founders, for clusters whose members change. */
 const spareCount = 6;
 const goneStartsOneIn = 4;
+const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
 
@@ -74,6 +76,7 @@ export class World {
   readonly queues: QueueChecker;
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
+  readonly pipelines = new PipelineChecker();
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -164,6 +167,7 @@ export class World {
     for (const node of this.roster.active) node.start();
     for (const client of [...this.#clients, ...this.#others]) client.start();
     this.nemesis.start();
+    if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
 
   /** Stops the clients from sending new requests. */
@@ -213,12 +217,23 @@ export class World {
     return [...keys.values()];
   }
 
+  /** Reconnects one node after another, so that its peers learn of its new protocol version. */
+  #upgradeLater(): void {
+    for (const { nodeId } of this.nodes) {
+      this.scheduler.after((this.profile.upgradeAtMs + nodeId * upgradeStepMs) * 1_000, () => {
+        this.#trace?.tell(`node ${nodeId} announces the current protocol`);
+        for (const peer of this.nodes) this.network.reset(peer.nodeId, nodeId);
+      });
+    }
+  }
+
   #makeGroups(): readonly GroupChecker[] {
     const { profile, book, messages } = this;
     const founders = [...foundersOf(profile).keys()].map((id) => replicaOf(id, firstIncarnation));
     return Array.from({ length: profile.partitionCount + 1 }, (_, partition) => {
       const onCommitted: OnCommitted = (entry, effects) => {
         for (const each of effects) {
+          this.pipelines.committed(each);
           if (each.kind === 'put') {
             for (const owner of stringsOf(each.lease)) this.#trust.granted(owner);
             const { token, key, value: owner } = each.lease;
@@ -241,6 +256,7 @@ export class World {
       messages,
       collections,
       ephemeral,
+      pipelines: this.pipelines,
       strikeNow: () => this.nemesis.strikeNow(),
       replies,
       trust: this.#trust,
@@ -278,10 +294,10 @@ export class World {
         const up = this.nodes.filter(({ status }) => status === 'up');
         return up.length === 0 || this.#clientsStopped ? undefined : prng.pick(up).nodeId;
       },
-      execute: (nodeId, session, args, reply) => {
+      execute: (nodeId, session, args, reply, onRead) => {
         const { process } = this.#node(nodeId);
         if (process?.partitions === undefined || this.#clientsStopped) return false;
-        process.execute(session, args, reply);
+        process.execute(session, args, reply, onRead);
         return true;
       },
       wasHealthySince: (nodeId, sinceMicros) => {
@@ -427,7 +443,10 @@ export class World {
         this.crashReportCount += 1;
       },
       recovered: (nodeId, partition, log) => group(partition)?.started(nodeId, log),
-      powerLost: () => this.#trust.powerLost(),
+      powerLost: () => {
+        this.#trust.powerLost();
+        this.pipelines.powerLost();
+      },
       forgot: (nodeId) => {
         for (const checker of this.groups) checker.forget(nodeId);
       },

@@ -1,0 +1,34 @@
+import { limits } from '../../src/base/limits.ts';
+import type { Reply } from '../../src/resp/reply.ts';
+import { check } from './violation.ts';
+
+/** What happened to a request and its node before the reply. */
+export interface Circumstances {
+  /** The time since the node read the request, by the fastest clock. */
+  readonly waitedMs: number;
+  readonly hasInstalledSnapshot: boolean;
+  /** Whether the node's disk has failed, or the node is stopping. */
+  readonly isStopping: boolean;
+  /** Whether the request is a transaction that also changes partition 0. */
+  readonly spansLogs: boolean;
+  /** Whether the cluster spoke protocol 10. */
+  readonly isLegacy: boolean;
+}
+
+/** Called when a node reads a request. `find` describes the time until now, or until the reply. */
+export type OnRead = (find: () => Circumstances) => void;
+
+/** Checks that a reply leaves the outcome open only in the cases that docs/guarantees.md lists. */
+export function checkCertainty(args: readonly string[], reply: Reply, seen: Circumstances): void {
+  if (reply.kind !== 'error' || !/^(UNCERTAIN|UNBLOCKED) /.test(reply.text)) return;
+  check(mayBeUncertain(seen), 'an outcome is uncertain only in the documented cases', () => {
+    return `${args.join(' ')} got ${reply.text} after ${Math.round(seen.waitedMs)} ms`;
+  });
+}
+
+/** Whether the node may be unable to find out if the request ran. */
+export function mayBeUncertain(seen: Circumstances): boolean {
+  const { waitedMs, hasInstalledSnapshot, isStopping, spansLogs, isLegacy } = seen;
+  const isLate = waitedMs >= limits.leaderWaitMs;
+  return isLate || hasInstalledSnapshot || isStopping || spansLogs || isLegacy;
+}
