@@ -236,7 +236,7 @@ export class Execution {
         if (waiting === undefined) continue;
         // Expires the lease if it is due.
         keyspace.peek(db, key);
-        if (!this.#serveKey(context, waiting, untilMicros)) return;
+        if (!this.#serveKey(context, waiting, untilMicros, false)) return;
       }
     }
   }
@@ -394,7 +394,7 @@ export class Execution {
     if (queue.size === 0 || !partition.ready) return true;
     const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
     for (const changed of queue.changed) {
-      if (!this.#serveKey(context, changed, untilMicros)) return false;
+      if (!this.#serveKey(context, changed, untilMicros, true)) return false;
     }
     return true;
   }
@@ -403,16 +403,23 @@ export class Execution {
    * Runs the requests that can succeed because their key has changed, in order. Serving has its own
    * time limit: if it depended on the rest of the turn, a busy node would never get to it.
    *
+   * @param mayPause false if a newcomer runs next: the time then limits only the search
    * @returns false if it is over
    */
-  #serveKey(context: PartitionContext, waiting: KeyQueue, untilMicros: number): boolean {
+  #serveKey(
+    context: PartitionContext,
+    waiting: KeyQueue,
+    untilMicros: number,
+    mayPause: boolean,
+  ): boolean {
     const { queue, partition } = context;
     const { beginTurn, turn } = this.#options;
     const findNext = (): WaitingRequest | undefined =>
       queue.findNext(waiting, () => turn.readClock() >= untilMicros);
     for (let next = findNext(); next !== undefined; next = findNext()) {
       // Reads the clock, because the next lease starts now.
-      if (turn.readClock() >= untilMicros || partition.full) return false;
+      const isOver = turn.readClock() >= untilMicros;
+      if ((isOver && mayPause) || partition.full) return false;
       beginTurn();
       const { work, command, outcome, ticket, receipt } = next;
       assert(isPartitionCommand(command), 'commands that wait run in a partition');

@@ -344,6 +344,20 @@ describe('KLOCK with WAIT', () => {
     expect(waiting.map(plainReply)).toEqual(waiting.map(() => expect.any(Number)));
   });
 
+  test('gets the lock before a newcomer even if the process is paused in between', () => {
+    const cluster = new SmallCluster().lead(1);
+    const node = cluster.node(1);
+    node.open().say('KLOCK lock me 100');
+    const waiting = node.open().say(`KLOCK lock next ${ttlMs} WAIT ${ttlMs}`);
+    cluster.settle();
+    cluster.timeMs += 2_000;
+    node.clock.nextMicros = () => limits.turnMicrosMax;
+    const newcomer = node.open().say(`KLOCK lock newcomer ${ttlMs}`);
+    node.clock.nextMicros = () => 0;
+    cluster.settle();
+    expect([waiting, newcomer].map(plainReply)).toEqual([expect.any(Number), null]);
+  });
+
   test('is served if the lock is released in a turn that has no time for waiting clients', () => {
     const cluster = new SmallCluster().lead(1);
     const node = cluster.node(1);
