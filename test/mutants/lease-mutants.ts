@@ -263,6 +263,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'blind-watch',
     breaks: 'EXEC runs although a watched key has changed',
+    nodes: 1,
     edits: [
       {
         file: 'src/execution/watch-registry.ts',

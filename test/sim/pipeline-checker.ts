@@ -92,8 +92,14 @@ export class PipelineChecker {
     }
   }
 
+  /** Records that a connection has ended. */
+  lost(connectionId: number): void {
+    for (const sent of this.#connections.get(connectionId) ?? []) freeze(sent);
+  }
+
   answered(id: number, reply: Reply): void {
     const sent = this.#get(id);
+    freeze(sent);
     if (reply.kind === 'error') return this.#failed(sent, reply.text);
     this.checkedCount += 1;
     if (sent.step.isEphemeral === true) this.#early.push({ sent, reply: plainOf(reply) });
@@ -239,6 +245,12 @@ const acquisitions: ReadonlySet<Step['kind']> = new Set(['lock', 'wait-lock', 's
 function mayRepeat({ step, findCircumstances }: Sent): boolean {
   if (!acquisitions.has(step.kind) || findCircumstances === undefined) return false;
   return mayBeUncertain(findCircumstances());
+}
+
+/** Stops following the step's process, which would otherwise stay in memory after it has ended. */
+function freeze(sent: Sent): void {
+  const seen = sent.findCircumstances?.();
+  if (seen !== undefined) sent.findCircumstances = () => seen;
 }
 
 function checkUnrefused(sent: Sent): void {

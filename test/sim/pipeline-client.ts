@@ -29,11 +29,16 @@ export class PipelineClient {
   readonly #options: PipelineClientOptions;
   readonly #connection: ClientConnection;
   #epoch = 0;
+  /** The connection of the last pipeline. */
+  #sendingOn = 0;
 
   constructor(options: PipelineClientOptions) {
     this.#options = options;
     this.#connection = new ClientConnection(options, {
-      lost: () => this.#continue(reconnectMicros),
+      lost: () => {
+        options.checker.lost(this.#sendingOn);
+        this.#continue(reconnectMicros);
+      },
       pushed: (reply) => {
         throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
       },
@@ -67,6 +72,7 @@ export class PipelineClient {
   #send(steps: readonly Step[]): void {
     const { checker, prng, scheduler, strikeNow } = this.#options;
     const connection = this.#connection;
+    this.#sendingOn = connection.id;
     const spanMicros = prng.pick(spansMicros);
     for (const step of steps) {
       checker.sent(connection.id, step);
