@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
+import type { NodeFault } from '../../test/harness/cuttable-group.ts';
 import {
   describeClusterClient,
   describeForwardedClient,
@@ -29,17 +30,18 @@ if (isBuilt) {
   // reload the slot map, so it can't find a new leader. rslock uses the asynchronous one.
   describeRust('redis-rs', 'redis');
 
-  const rslock = describeRust('rslock', 'rslock');
+  // rslock gives up on a reply after 500 ms, before a silent leader has been replaced.
+  const rslock = describeRust('rslock', 'rslock', ['killed']);
   const command = [program, 'rslock', '--cluster'];
   describeClusterClient(drivenClient({ ...rslock, name: 'rslock (cluster)', command }));
   describeRedlock(rslock);
 }
 
 /** Tests a library with one address: first of a single node, then of a cluster. */
-function describeRust(name: string, crate: string): LockClient {
+function describeRust(name: string, crate: string, faults?: readonly NodeFault[]): LockClient {
   const version = new RegExp(`^${crate} = .*"=([\\d.]+)"`, 'm').exec(manifest)?.[1] ?? 'unknown';
   const client = drivenClient({ name, version, protocol: 2, command: [program, name] });
   describeLockClient(client, import.meta.url, { listing: `${name}.commands.txt` });
-  describeForwardedClient(client);
+  describeForwardedClient(client, faults);
   return client;
 }

@@ -49,7 +49,7 @@ export const usage = `npm run bench -- [options]
   --compare OLD,NEW    compare only the CPU time per pair of the builds in two checkouts;
                        NEW defaults to this checkout (30 rounds)
   --forwarded          with --compare: CPU time and log bytes of three nodes, with the
-                       clients on the followers (10 rounds of 1 s)
+                       clients on the followers (8 rounds of 1.5 s)
   --tls                compare the CPU time per pair with and without TLS
   --quick              a short run to check that everything works; ignore its numbers
 `;
@@ -131,7 +131,7 @@ const full = {
   kills: 30,
   idleSeconds: 20,
 };
-const forwarded = { ...full, seconds: 1, rounds: 10 };
+const forwarded = { ...full, seconds: 1.5, rounds: 8 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',
