@@ -283,15 +283,15 @@ test('a leader whose disk stalls for 2 s transfers leadership to a node that can
   const outcome = group.grant('lock');
   group.run(40 + timeoutTicks);
   expect([2, 3]).toContain(group.leader);
-  // The client learns that the reply is lost, and may retry with the next leader.
-  expect(outcome.ready).toBe(true);
-  expect(outcome.reply.kind).toBe('error');
+  // Only its own log can show the former leader whether the entry has survived.
+  expect(outcome.ready).toBe(false);
   expect(group.grant('next').ready).toBe(true);
   const { term } = group;
   group.machine(1).isStalled = false;
   group.run(longTicks);
   expect(group.term).toBe(term);
   expect(group.machine(1).partition.keyspace.base.size(0)).toBe(2);
+  expect([outcome.ready, outcome.reply.kind === 'error']).toEqual([true, false]);
 });
 
 test('a stalled leader transfers every partition with waiting clients, written or not', () => {
