@@ -336,6 +336,9 @@ export const limits = {
   masterNameBytesMax: 128,
   /** Maximum number of arguments on the Sentinel port. Lettuce subscribes to a dozen channels. */
   sentinelArgumentCountMax: 64,
+  /** Maximum number of subscriptions of such a connection, and the length of each name. */
+  sentinelSubscriptionCountMax: 64,
+  sentinelChannelBytesMax: 64,
 
   // Forwarding
   /** Time that a command waits for its partition to elect a leader. */

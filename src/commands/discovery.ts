@@ -24,8 +24,11 @@ export interface DiscoveryPort {
   findMaster(): ClusterNode | undefined;
   /** The names that SENTINEL MASTERS lists. */
   readonly masterNames: readonly ByteString[];
-  /** Remembers a name that a client uses, so that `+switch-master` is also sent for it. */
-  addMasterName(name: ByteString): void;
+  /**
+   * Remembers a name that a client uses, so that `+switch-master` is also sent for it, but only on
+   * that client's port.
+   */
+  addMasterName(name: ByteString, client: ClientRoute): void;
 }
 
 /** Lettuce follows Sentinel differently from other libraries; see the callers. */

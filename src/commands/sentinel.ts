@@ -114,8 +114,9 @@ function commandOf(
     runs: 'session',
     execute: (context, [, , name]) => {
       if (name !== undefined && name.length > limits.masterNameBytesMax) return NAME_TOO_LONG;
+      if (name !== undefined && /[^!-~\x80-\xff]/.test(name)) return NAME_WITH_SPACE;
       const discovery = discoveryOf(context.server);
-      if (name !== undefined) discovery.addMasterName(name);
+      if (name !== undefined) discovery.addMasterName(name, context.session);
       const view = clusterOf(context.server);
       const voters = view
         .nodes()
@@ -130,6 +131,11 @@ function commandOf(
 
 const NAME_TOO_LONG = error(
   `ERR the name of a master has at most ${limits.masterNameBytesMax} bytes`,
+);
+
+/** Clients split `+switch-master` at spaces, so such a name could forge the addresses in it. */
+const NAME_WITH_SPACE = error(
+  'ERR the name of a master cannot contain spaces or control characters',
 );
 
 const NO_MASTER = error('CLUSTERDOWN this node knows no leader yet; try again or ask another node');

@@ -4,9 +4,10 @@ import type { SessionPort } from '../commands/context.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/work.ts';
 import { type Effect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
-import { isCancellable, requestIdOf } from '../keyspace/grant.ts';
+import { isCancellable, isSessionId, requestIdOf } from '../keyspace/grant.ts';
 import { findHold, holdersOf, type OwnedHold } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
+import { NEVER } from '../keyspace/lease.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
@@ -284,14 +285,19 @@ export class SessionLocks {
     const next = leaseAfter(effect);
     const held = findLocks(locks, next);
     for (const lock of held.keys()) if (lock.state === 'requested') lock.state = 'held';
-    for (const [lock, { owner, token }] of findLocks(locks, previous)) {
+    for (const [lock, { owner, token, expiresAtMs }] of findLocks(locks, previous)) {
       if (held.has(lock) || lock.state === 'lost') continue;
       const kept = next && findHold(next, owner);
       const isTakenOver = kept?.token === token;
       // The connection has repeated its request. The old deadline applies until the reply arrives.
       if (isTakenOver && locks.get(requestIdOf(kept))?.session === lock.session) continue;
       const isOwn = effect.kind !== 'expire' && origin !== '' && origin === lock.session.origin;
-      lock.state = isTakenOver || isOwn ? 'detached' : 'lost';
+      // Otherwise the lease would end with another connection, or sooner than the holder expects.
+      const isHandedOver =
+        isTakenOver &&
+        !isSessionId(requestIdOf(kept)) &&
+        (kept.expiresAtMs === NEVER || kept.expiresAtMs >= expiresAtMs);
+      lock.state = isHandedOver || isOwn ? 'detached' : 'lost';
       if (lock.state === 'detached' && this.#has(lock)) this.#remove(lock);
     }
   }

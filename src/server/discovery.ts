@@ -63,8 +63,8 @@ interface MasterSwitch {
 export class Discovery implements DiscoveryPort {
   masterNames: readonly ByteString[] = [];
   readonly #options: DiscoveryOptions;
-  /** The master names that clients have asked for, the most recent one last. */
-  readonly #askedNames = new Set<ByteString>();
+  /** By port, the master names that its clients have asked for, the most recent one last. */
+  readonly #askedNames = new Map<string, Set<ByteString>>();
   /** Since when each partition has had no reachable leader. */
   readonly #leaderlessSinceMs = new Map<number, number>();
   #strandedShare: 'none' | 'some' | 'all' = 'none';
@@ -110,8 +110,9 @@ export class Discovery implements DiscoveryPort {
     return this.#followMaster(view.nodes(), view.groups());
   }
 
-  addMasterName(name: ByteString): void {
-    const names = this.#askedNames;
+  addMasterName(name: ByteString, client: ClientRoute): void {
+    const names = this.#askedNames.get(portOf(client)) ?? new Set();
+    this.#askedNames.set(portOf(client), names);
     names.delete(name);
     names.add(name);
     const [oldest = ''] = names;
@@ -194,7 +195,8 @@ export class Discovery implements DiscoveryPort {
       if (session.patterns.has('*')) push('pmessage', '*');
     };
     const [from, to] = [this.addressOf(previous, session), this.addressOf(master, session)];
-    for (const name of new Set([...this.masterNames, ...this.#askedNames])) {
+    const asked = this.#askedNames.get(portOf(session)) ?? [];
+    for (const name of new Set([...this.masterNames, ...asked])) {
       publish(switchMasterChannel, `${name} ${from.host} ${from.port} ${to.host} ${to.port}`);
     }
     // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
@@ -248,6 +250,10 @@ function singleNodeAddress(config: Config, client: ClientRoute): ClientAddress {
       ? { host: hostOf(client.localAddress), port: config.number('port') }
       : splitAddress(announced);
   return { host, port: client.usesTls ? config.number('tls-port') : port };
+}
+
+function portOf({ localAddress }: ClientRoute): string {
+  return localAddress.slice(localAddress.lastIndexOf(':') + 1);
 }
 
 /** A socket that listens on `::` reports an IPv4 address with a prefix. */

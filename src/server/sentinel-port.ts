@@ -2,10 +2,11 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type Command, createCommandTable } from '../commands/command.ts';
+import { subscriptionCount } from '../commands/context.ts';
 import { discoveryOf } from '../commands/discovery.ts';
 import { createSentinel } from '../commands/sentinel.ts';
 import { allCommands } from '../commands/table.ts';
-import { array, bulk, bulks, OK } from '../resp/reply.ts';
+import { array, bulk, bulks, error, OK } from '../resp/reply.ts';
 import { Config } from './config.ts';
 import { Dispatcher } from './dispatch.ts';
 import type { ListenerOptions, ListenerPorts } from './listener.ts';
@@ -100,8 +101,13 @@ const smallLimits: SessionLimits = {
   outputBytesMax: sessionLimits.unauthenticatedOutputBytesMax,
 };
 
+const TOO_MANY_SUBSCRIPTIONS = error(
+  `ERR a connection to this port can have at most ${limits.sentinelSubscriptionCountMax} ` +
+    `subscriptions of ${limits.sentinelChannelBytesMax} bytes each`,
+);
+
 const unchangedCommands: ReadonlySet<string> = new Set([
-  ...['ping', 'echo', 'quit', 'subscribe', 'unsubscribe', 'psubscribe', 'punsubscribe'],
+  ...['ping', 'echo', 'quit', 'unsubscribe', 'punsubscribe'],
   ...['client|id', 'client|getname', 'client|setname', 'client|setinfo'],
 ]);
 
@@ -113,7 +119,15 @@ function forSentinelPort(command: Command): readonly Command[] {
     return subcommands.length === 0 ? [] : [{ ...command, subcommands }];
   }
   if (command.runs !== 'session') return [];
+  const subscribe: typeof command.execute = (context, args) => {
+    const fits =
+      subscriptionCount(context.session) + args.length - 1 <= limits.sentinelSubscriptionCountMax;
+    const isShort = args.every(({ length }) => length <= limits.sentinelChannelBytesMax);
+    return fits && isShort ? command.execute(context, args) : TOO_MANY_SUBSCRIPTIONS;
+  };
   const variants: Readonly<Record<string, typeof command.execute>> = {
+    subscribe,
+    psubscribe: subscribe,
     auth: () => OK,
     hello: (context, args) => command.execute(context, withoutLogin(args)),
     role: ({ server }) => array([bulk('sentinel'), bulks(discoveryOf(server).masterNames)]),

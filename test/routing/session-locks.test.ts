@@ -341,7 +341,9 @@ describe('the connection of a lock with SESSION', () => {
       test.each([
         ...['KFORCE a', 'KFORCE a OWNER me', 'FLUSHDB', 'FLUSHALL'],
         ...['DEL a', 'SET a you'],
-        ...(mode === '' ? ['RENAME a b', 'PEXPIRE a 0'] : []),
+        ...(mode === ''
+          ? ['RENAME a b', 'PEXPIRE a 0', 'PEXPIRE a 500', 'KLOCK a me 60000 SESSION']
+          : []),
       ])('closes promptly after %s by another client', (line) => {
         const [cluster, client] = hold();
         const bystander = cluster.node(id).open();

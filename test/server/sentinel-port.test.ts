@@ -53,6 +53,18 @@ describe('a single node with a password and a Sentinel port', () => {
     expect(await client.subscribe(...channels)).toBe(20);
   });
 
+  test('refuses names that would forge an announcement, and too many subscriptions', async () => {
+    const connection = await Connection.open(port);
+    const forged = await connection.send('SENTINEL', 'MASTER', 'mymaster 127.0.0.1 1 127.0.0.1 2');
+    expect(String(forged)).toContain('cannot contain spaces');
+    expect(String(await connection.send('PSUBSCRIBE', '?'.repeat(65)))).toContain('at most 64');
+    const replies = await connection.sendAll(
+      Array.from({ length: 65 }, (_, at) => ['SUBSCRIBE', `${at}`]),
+    );
+    connection.close();
+    expect(replies.findIndex((reply) => reply instanceof Error)).toBe(64);
+  });
+
   test('offers no keys, settings, clients or messages on the Sentinel port', async () => {
     const connection = await Connection.open(port);
     const requests = ['GET report', 'EVAL x 0', 'CONFIG GET *', 'CLIENT LIST', 'CLIENT KILL ID 1'];
