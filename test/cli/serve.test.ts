@@ -152,7 +152,7 @@ describe('`serve` prints one line and exits for', () => {
     await mkdir(join(folder, 'unbuilt', 'bin'), { recursive: true });
     await cp(fencepostCommand, copy);
     const { code, stderr } = await fencepost(['serve'], copy);
-    expect({ code, stderr }).toEqual({ code: 1, stderr: expect.stringContaining('npm run build') });
+    expect({ code, stderr }).toEqual({ code: 1, stderr: expect.stringContaining('npm install') });
   });
 });
 
