@@ -1,19 +1,10 @@
 import type { Mutant } from './mutant.ts';
 
-/** One mutant for each rule of docs/design/forwarding.md. */
+/**
+ * Mutants for the rules of docs/design/forwarding.md; B20 and B34 break two more. Cases that random
+ * runs rarely reach, such as a snapshot or a dropped turn, have unit tests instead.
+ */
 export const forwardingMutants: readonly Mutant[] = [
-  {
-    name: 'no-receipt',
-    breaks: 'a forwarded write has no receipt',
-    catcher: 'routing',
-    edits: [
-      {
-        file: 'src/partition/receipts.ts',
-        from: 'if (!ran.hasEffects)',
-        to: 'if (ran !== undefined)',
-      },
-    ],
-  },
   {
     name: 'unlogged-read',
     breaks: 'a read has no receipt although a later write of its connection has',
@@ -23,18 +14,6 @@ export const forwardingMutants: readonly Mutant[] = [
         file: 'src/partition/receipts.ts',
         from: 'next = sender.find(next.previousId);',
         to: 'next = undefined;',
-      },
-    ],
-  },
-  {
-    name: 'dropped-receipt',
-    breaks: 'the receipt of a read is not written again after its turn was dropped',
-    catcher: 'routing',
-    edits: [
-      {
-        file: 'src/partition/receipts.ts',
-        from: '(loggedIn === undefined || loggedIn.isDropped)',
-        to: 'loggedIn === undefined',
       },
     ],
   },
@@ -104,18 +83,6 @@ export const forwardingMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'fence-passed',
-    breaks: 'a request runs after the fence that has ended it',
-    catcher: 'routing',
-    edits: [
-      {
-        file: 'src/execution/request-receiver.ts',
-        from: 'return id < fenceId || (id < oldestId && !mayWait(work));',
-        to: 'return false;',
-      },
-    ],
-  },
-  {
     name: 'fence-keeps-waiters',
     breaks: 'a fence leaves the waiting requests of its node in their queues',
     catcher: 'routing',
@@ -168,11 +135,5 @@ export const forwardingMutants: readonly Mutant[] = [
         to: 'true;',
       },
     ],
-  },
-  {
-    name: 'snapshot-gap',
-    breaks: 'a request whose receipt a snapshot may have skipped runs again',
-    nodes: 3,
-    edits: [{ file: 'src/routing/in-flight.ts', from: 'isDecided && sawLog', to: 'isDecided' }],
   },
 ];

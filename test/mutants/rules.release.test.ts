@@ -1,6 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { beforeAll, expect, test } from 'vitest';
 import { mutants } from './all-mutants.ts';
+import { forwardingMutants } from './forwarding-mutants.ts';
 
 const program = 'test/dist/test/mutants/main.js';
 
@@ -24,6 +25,17 @@ test.each(coreMutants)(
     const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
     console.log(stdout, stderr);
     expect(stdout).toMatch(/: caught by the core at seed \d+: .+/);
+    expect(status).toBe(0);
+  },
+  600_000,
+);
+
+test.each(forwardingMutants)(
+  'random runs catch $name: $breaks',
+  ({ name }) => {
+    const args = [program, '--only', name, '--seeds', '200'];
+    const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+    console.log(stdout, stderr);
     expect(status).toBe(0);
   },
   600_000,
