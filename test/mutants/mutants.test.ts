@@ -10,8 +10,7 @@ import { type Outcome, tableOf, withTable } from './table.ts';
  * The mutants for the short run. FENCEPOST_MUTANTS selects others, such as
  * `FENCEPOST_MUTANTS=B4,B12`, and FENCEPOST_SEED sets their first seed.
  */
-const quick =
-  process.env.FENCEPOST_MUTANTS ?? 'B18a,B22,B27,B33a,early-replies,blind-watch,unlogged-read';
+const quick = process.env.FENCEPOST_MUTANTS ?? 'B18a,B22,B27,B33a,early-replies,unlogged-read';
 const firstSeed = process.env.FENCEPOST_SEED ?? '1';
 
 const program = 'test/dist/test/mutants/main.js';

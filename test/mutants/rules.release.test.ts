@@ -1,7 +1,6 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { beforeAll, expect, test } from 'vitest';
 import { mutants } from './all-mutants.ts';
-import { forwardingMutants } from './forwarding-mutants.ts';
 
 const program = 'test/dist/test/mutants/main.js';
 
@@ -13,6 +12,11 @@ const program = 'test/dist/test/mutants/main.js';
 const coreMutants = mutants
   .filter(({ edits }) => edits.every(({ file }) => file.startsWith('src/raft/')))
   .filter(({ name }) => name !== 'B32');
+
+/** The mutants that neither these tests nor `npm run mutants` search for. */
+const otherMutants = mutants.filter(
+  (each) => each.classId === undefined && !coreMutants.includes(each),
+);
 
 beforeAll(() => {
   execFileSync('npx', ['tsc', '-p', 'test'], { stdio: 'inherit' });
@@ -30,7 +34,7 @@ test.each(coreMutants)(
   600_000,
 );
 
-test.each(forwardingMutants)(
+test.each(otherMutants)(
   'random runs catch $name: $breaks',
   ({ name }) => {
     const args = [program, '--only', name, '--seeds', '200'];
