@@ -55,8 +55,8 @@ export interface KeyPositions {
   readonly last: number;
   readonly step: number;
   /**
-   * The position of `numkeys`, if the keys follow this argument (EVAL). The other fields are then
-   * 0.
+   * The position of `numkeys`, if keys follow this argument (EVAL). The other fields then describe
+   * the keys before it (ZUNIONSTORE), and are 0 if there are none.
    */
   readonly countAt?: number;
   /** The distance between two counted keys. The default is 1. */
@@ -89,6 +89,12 @@ export const ONE_KEY: KeyPositions = { first: 1, last: 1, step: 1 };
 /** `numkeys` as the first argument, followed by that many keys. */
 export const COUNTED_KEYS: KeyPositions = { first: 0, last: 0, step: 0, countAt: 1 };
 
+/** A timeout, `numkeys`, and that many keys (BLMPOP). */
+export const COUNTED_KEYS_AFTER_TIMEOUT: KeyPositions = { ...COUNTED_KEYS, countAt: 2 };
+
+/** A destination key, `numkeys`, and that many source keys (ZUNIONSTORE). */
+export const DESTINATION_AND_COUNTED_KEYS: KeyPositions = { ...ONE_KEY, countAt: 2 };
+
 export const ALL_KEYS: KeyPositions = { first: 1, last: -1, step: 1 };
 
 /** One key after the name of the subcommand (OBJECT ENCODING). */
@@ -118,8 +124,9 @@ export interface CommandInfo {
   readonly flags: readonly CommandFlag[];
   readonly keys: KeyPositions;
   /**
-   * The flags of all keys, or a list with the flags of each key. The default is `RW access update`
-   * for commands with the `write` flag, and `RO access` for all others.
+   * The flags of all keys, or a list with the flags of each key, whose last element also applies to
+   * all further keys. The default is `RW access update` for commands with the `write` flag, and
+   * `RO access` for all others.
    */
   readonly keyUse?: KeyUse | readonly KeyUse[];
   /** Returns the flags for a specific call, if they depend on the arguments (SET … GET). */
@@ -347,6 +354,16 @@ export const KEY: ArgumentDoc = { name: 'key', type: 'key' };
 
 export const KEYS: ArgumentDoc = { name: 'key', type: 'key', multiple: true };
 
+export const NUMKEYS: ArgumentDoc = { name: 'numkeys', type: 'integer' };
+
+export const SOURCE: ArgumentDoc = { name: 'source', type: 'key' };
+
+export const DESTINATION: ArgumentDoc = { name: 'destination', type: 'key' };
+
+export const MEMBER: ArgumentDoc = { name: 'member', type: 'string' };
+
+export const MEMBERS: ArgumentDoc = { ...MEMBER, multiple: true };
+
 export const NEW_KEY: ArgumentDoc = { name: 'newkey', type: 'key' };
 
 export const VALUE: ArgumentDoc = { name: 'value', type: 'string' };
@@ -424,9 +441,17 @@ export function keysOf(
   command: CommandInfo,
   args: readonly ByteString[],
 ): readonly ByteString[] | undefined {
-  const { first, last, step, countAt, countedStep = 1 } = command.keys;
-  if (countAt !== undefined) return countedKeys(args, countAt, countedStep);
-  if (!hasKeys(command)) return [];
+  const { first, countAt, countedStep = 1 } = command.keys;
+  if (countAt === undefined) return hasKeys(command) ? fixedKeys(args, command.keys) : [];
+  const counted = countedKeys(args, countAt, countedStep);
+  if (counted === undefined || first === 0) return counted;
+  return counted.length === 0 ? undefined : fixedKeys(args, command.keys).concat(counted);
+}
+
+function fixedKeys(
+  args: readonly ByteString[],
+  { first, last, step }: KeyPositions,
+): readonly ByteString[] {
   const end = last < 0 ? args.length + last : Math.min(last, args.length - 1);
   const keys: ByteString[] = [];
   for (let at = first; at <= end; at += step) {
@@ -449,7 +474,7 @@ function countedKeys(
 }
 
 /**
- * Returns the key flags of a call: one element for all keys, or one element per key.
+ * Returns the key flags of a call, one element per key. The last one applies to all further keys.
  *
  * @param args omitted to get the flags in general, which may depend on the arguments
  */

@@ -259,22 +259,21 @@ function keySpecifications(command: Command): readonly Reply[] {
   const { first, last, step, countAt, countedStep = 1 } = command.keys;
   if (first === 0 && countAt === undefined) return [];
   const uses = keyUsesOf(command);
-  // If the keys have different flags, each key has its own specification.
-  const rangeEnd = uses.length > 1 ? 0 : last < 0 ? last : last - first;
-  const range = { lastkey: integer(rangeEnd), keystep: integer(step), limit: integer(0) };
+  const variable = command.keyUseIn === undefined ? [] : ['variable_flags'];
   const counted = { keynumidx: integer(0), firstkey: integer(1), keystep: integer(countedStep) };
+  // Each element of `uses` has its own specification. The last one covers all remaining keys.
   return uses.map((use, at) => {
-    const variable = command.keyUseIn === undefined ? [] : ['variable_flags'];
+    const isLast = at === uses.length - 1;
+    const isCounted = isLast && countAt !== undefined;
+    const index = isCounted ? countAt : first + at * step;
+    const rangeEnd = !isLast ? 0 : last < 0 ? last : last - index;
+    const range = { lastkey: integer(rangeEnd), keystep: integer(step), limit: integer(0) };
     return map({
       flags: simpleSet([...use.split(' '), ...variable]),
-      begin_search: map({
-        type: bulk('index'),
-        spec: map({ index: integer(countAt ?? first + at * step) }),
-      }),
-      find_keys:
-        countAt === undefined
-          ? map({ type: bulk('range'), spec: map(range) })
-          : map({ type: bulk('keynum'), spec: map(counted) }),
+      begin_search: map({ type: bulk('index'), spec: map({ index: integer(index) }) }),
+      find_keys: isCounted
+        ? map({ type: bulk('keynum'), spec: map(counted) })
+        : map({ type: bulk('range'), spec: map(range) }),
     });
   });
 }

@@ -1,5 +1,11 @@
 import { expect, test } from 'vitest';
-import { SpellingMap } from '../../src/commands/command.ts';
+import {
+  COUNTED_KEYS_AFTER_TIMEOUT,
+  DESTINATION_AND_COUNTED_KEYS,
+  keysOf,
+  SpellingMap,
+} from '../../src/commands/command.ts';
+import { kfence } from '../../src/commands/fence.ts';
 
 test('looks up names case-insensitively', () => {
   const values = new SpellingMap(new Map([['get', 1]]));
@@ -17,4 +23,13 @@ test('rejects overlong names without a lookup, however long they are', () => {
   const values = new SpellingMap(new ObservedMap([['get', 1]]));
   expect(values.find('x'.repeat(100_000))).toBeUndefined();
   expect(lookups).toEqual([]);
+});
+
+test.each([
+  ['BLMPOP 0 2 a b LEFT', COUNTED_KEYS_AFTER_TIMEOUT, ['a', 'b']],
+  ['ZUNIONSTORE d 2 a b WEIGHTS 1 2', DESTINATION_AND_COUNTED_KEYS, ['d', 'a', 'b']],
+  ['ZUNIONSTORE d 3 a b', DESTINATION_AND_COUNTED_KEYS, undefined],
+  ['ZUNIONSTORE d 0 a', DESTINATION_AND_COUNTED_KEYS, undefined],
+])('finds the keys of %s', (line, keys, expected) => {
+  expect(keysOf({ ...kfence, keys }, line.split(' '))).toEqual(expected);
 });
