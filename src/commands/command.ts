@@ -154,8 +154,8 @@ export interface CommandInfo {
     /**
      * Returns whether a waiting call can succeed, now that one of its keys has this lease.
      *
-     * @param isFirst whether no call of the same command has waited longer for this key. Otherwise,
-     *   the call can only succeed if `needsAllKeys` is set, or `ownerOf` returns a current holder
+     * @param isFirst whether this key blocks no earlier call of the same command. Otherwise, the
+     *   call is only checked if `ownerOf` returns an owner that has acquired the lock
      */
     readonly canRun: (
       lease: Lease | undefined,
@@ -164,6 +164,8 @@ export interface CommandInfo {
     ) => boolean;
     /** Returns the owner of the lock that the call requests. If it holds the lock, it can run. */
     readonly ownerOf?: (args: readonly ByteString[]) => ByteString | undefined;
+    /** Returns the keys that the call waits for. By default, these are all of its keys. */
+    readonly keysOf?: (args: readonly ByteString[]) => readonly ByteString[];
     /** Set if the call needs all of its keys at once. It then blocks no other calls. */
     readonly needsAllKeys?: true;
     /** Returns the reply if the time to wait is over. By default, it is nil. */

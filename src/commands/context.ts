@@ -45,8 +45,8 @@ export interface KeyContext extends SessionContext {
   isEphemeral?: boolean;
   /** Returns whether all keys belong to this partition. */
   owns(keys: readonly string[]): boolean;
-  /** Returns the requests that wait for a key, the first one first. */
-  waitersOf(db: number, key: ByteString): Counted<WaitingCommand>;
+  /** Returns the requests that wait for a key, or only those of a command, in order. */
+  waitersOf(db: number, key: ByteString, command?: Command): Counted<WaitingCommand>;
   /** All requests that wait for keys of this partition. */
   readonly waiting: { readonly count: number; readonly longestMs: number };
   /** How many log entries each replica is missing that lags, by node ID. */

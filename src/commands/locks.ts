@@ -163,11 +163,7 @@ function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
 
 /** Returns whether a new holder would overtake a client that waits for the lock. */
 function isOvertaking(context: KeyContext, key: ByteString): boolean {
-  if (context.session.isWaiting) return false;
-  for (const { work } of context.waitersOf(context.db, key)) {
-    if (asciiUpper(work.args[0] ?? '') === 'KLOCK') return true;
-  }
-  return false;
+  return !context.session.isWaiting && context.waitersOf(context.db, key, klock).length > 0;
 }
 
 /** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */
@@ -374,11 +370,9 @@ const kmlock: Command = {
       const group = parseGroup(args);
       return 'kind' in group || group.waitMs === 0 ? undefined : group.waitMs;
     },
-    canRun(lease, args) {
-      // Called for each key of each waiting client, so this doesn't parse all arguments.
-      const owner = args[2 + Number(args[1])] ?? '';
-      return lease === undefined || findHold(lease, owner) !== undefined;
-    },
+    ownerOf: groupOwnerOf,
+    canRun: (lease, args) =>
+      lease === undefined || findHold(lease, groupOwnerOf(args)) !== undefined,
     needsAllKeys: true,
   },
   runs: 'keys',
@@ -407,6 +401,11 @@ const kmlock: Command = {
     return array(tokens.map(integer));
   },
 };
+
+/** Called for each key of a waiting client, so this doesn't parse all arguments. */
+function groupOwnerOf(args: readonly ByteString[]): ByteString {
+  return args[2 + Number(args[1])] ?? '';
+}
 
 interface LockGroup {
   readonly keys: readonly ByteString[];

@@ -265,8 +265,8 @@ class ScriptRun implements ScriptHost, KeyContext {
     return this.#outer.owns(keys);
   }
 
-  waitersOf(db: number, key: ByteString): Counted<WaitingCommand> {
-    return this.#outer.waitersOf(db, key);
+  waitersOf(db: number, key: ByteString, command?: Command): Counted<WaitingCommand> {
+    return this.#outer.waitersOf(db, key, command);
   }
 
   get waiting(): KeyContext['waiting'] {

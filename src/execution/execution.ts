@@ -18,7 +18,8 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { isGrantOf } from '../keyspace/grant.ts';
-import { holdersOf } from '../keyspace/holders.ts';
+import { findHold, holdersOf } from '../keyspace/holders.ts';
+import type { Lease } from '../keyspace/lease.ts';
 import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import {
@@ -382,8 +383,8 @@ export class Execution {
     }
     for (const key of keys) {
       const lease = keyspace.peek(db, key);
-      const hold = lease && holdersOf(lease).find((each) => isGrantOf(each, requestId));
-      if (lease !== undefined && hold !== undefined) keyspace.release(lease, hold.owner);
+      const owner = lease && findGrantee(lease, requestId, request);
+      if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
     }
     return hold(context, OK);
   }
@@ -613,6 +614,23 @@ export function hold({ partition }: PartitionContext, reply: Reply, isEarly = fa
   outcome.isEarly = isEarly;
   partition.hold(outcome);
   return outcome;
+}
+
+/**
+ * Returns the owner to which a request has granted the lock, if any.
+ *
+ * @param waiting the request if it was still waiting; its owner saves a search of all holders
+ */
+function findGrantee(
+  lease: Lease,
+  requestId: ByteString,
+  waiting: WaitingRequest | undefined,
+): ByteString | undefined {
+  const owner = waiting?.command.wait?.ownerOf?.(waiting.work.args);
+  if (owner === undefined)
+    return holdersOf(lease).find((each) => isGrantOf(each, requestId))?.owner;
+  const hold = findHold(lease, owner);
+  return hold !== undefined && isGrantOf(hold, requestId) ? owner : undefined;
 }
 
 /** Returns the index of an entry that follows or contains everything that has run here so far. */

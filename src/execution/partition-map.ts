@@ -133,8 +133,8 @@ export class PartitionContext implements KeyContext {
     return this.#map.findForKeys(keys) === this;
   }
 
-  waitersOf(db: number, key: ByteString): Counted<WaitingRequest> {
-    return this.queue.inOrder(db, key);
+  waitersOf(db: number, key: ByteString, command?: Command): Counted<WaitingRequest> {
+    return this.queue.inOrder(db, key, command);
   }
 
   get waiting(): KeyContext['waiting'] {

@@ -1,11 +1,11 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { limits } from '../base/limits.ts';
+import { SortedList } from '../base/sorted-list.ts';
 import { type Command, keysOf } from '../commands/command.ts';
 import type { Counted } from '../commands/context.ts';
-import { type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
-import { holdersOf } from '../keyspace/holders.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import { type Effect, isKeyEffect, type KeyEffect, keyOf } from '../keyspace/effect.ts';
+import { findHold, holdersOf } from '../keyspace/holders.ts';
 import { leaderLost, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
@@ -28,24 +28,42 @@ export interface WaitingRequest {
 interface Place {
   readonly request: WaitingRequest;
   readonly queues: readonly KeyQueue[];
-  /**
-   * The key that prevented the request from running when it was last checked. Until that key is
-   * checked again, changes of the others can't help. So they cost little if many clients wait.
-   */
-  blocker: KeyQueue | undefined;
+  /** Orders requests with the same ticket. */
+  readonly arrival: number;
+  /** See `ownerOf` in `CommandInfo`. */
+  readonly owner: ByteString | undefined;
+  /** Set if the request needs all of its keys at once. */
+  party: Party | undefined;
+}
+
+/** Requests in the order of their tickets. */
+type Line = SortedList<Place>;
+
+/**
+ * Requests that need all of the same keys at once. A key that blocks one of them blocks all, so
+ * only the first one is checked. A request whose owner holds one of the keys has its own party.
+ */
+interface Party {
+  readonly name: string;
+  readonly members: Line;
+  /** The key that blocked the party at the last check. Changes of the other keys can't help. */
+  blocker: KeyQueue;
 }
 
 /** The requests that wait for one key. */
 export interface KeyQueue {
+  readonly id: number;
   readonly db: number;
   readonly key: ByteString;
-  /** In the order of their tickets. */
-  readonly requests: WaitingRequest[];
-  /** The number of requests per command, and per owner (see `ownerOf` in `CommandInfo`). */
-  readonly commands: ChurnMap<Command, number>;
-  readonly owners: ChurnMap<ByteString, number>;
-  /** Requests up to this one can't run, because the key hasn't changed since they were checked. */
-  checkedTicket: Ticket;
+  readonly places: Line;
+  /**
+   * The requests that this key blocks, per command. If the first of a line can't run, the others
+   * can't either. A party is represented by its first member, in the line of its blocker.
+   */
+  readonly lines: Map<Command, Line>;
+  readonly byOwner: ChurnMap<ByteString, Set<Place>>;
+  /** Requests whose owner has acquired the lock while they waited. They needn't be first. */
+  readonly reentrant: Line;
 }
 
 /**
@@ -53,11 +71,17 @@ export interface KeyQueue {
  *
  * The queue isn't replicated. If this node stops leading, all requests return to the nodes of their
  * clients, which send them to the next leader. Their tickets restore the order.
+ *
+ * A change of a key checks only the first request of each command, and the requests of a new
+ * holder. So a handover takes O(log N) time, however many clients wait for the lock or hold it.
  */
 export class WaitQueue {
   readonly #partition: Partition;
   readonly #byKey = new Map<string, KeyQueue>();
   readonly #byId = new ChurnMap<ByteString, Place>();
+  readonly #parties = new ChurnMap<string, Party>();
+  /** Numbers queues and places. */
+  #lastId = 0;
   /** The number of requests per node. */
   readonly #nodes = new ChurnMap<number, number>();
   /** Whether `#byId` is in the order of the tickets, and the last one. */
@@ -108,51 +132,49 @@ export class WaitQueue {
     // The client's node sends a request again if it may have been lost.
     this.take(work.requestId);
     const { db } = work;
-    const keys = new Set(keysOf(command, work.args) ?? []);
-    const queues = Array.from(keys, (key) => this.find(db, key) ?? emptyQueue({ db, key }));
-    if (queues.some(({ requests }) => requests.length >= limits.waitingPerKeyMax)) return false;
+    const keys = new Set(command.wait?.keysOf?.(work.args) ?? keysOf(command, work.args));
+    const queues = Array.from(keys, (key) => this.find(db, key) ?? this.#emptyQueue(db, key));
+    if (queues.some(({ places }) => places.size >= limits.waitingPerKeyMax)) return false;
     if (this.size >= limits.waitingCountMax) return false;
     this.#followTerm();
     if (this.size === 0) {
       // The command has seen all changes so far.
       this.#skipChanges();
       this.#isSorted = true;
-    } else if (isBefore(request.ticket, this.#lastTicket)) {
+    } else if (compareTickets(request.ticket, this.#lastTicket) < 0) {
       this.#isSorted = false;
     }
     this.#lastTicket = request.ticket;
     addTo(this.#nodes, request.nodeId, 1);
-    this.#byId.set(work.requestId, { request, queues, blocker: undefined });
+    this.#lastId += 1;
+    const owner = command.wait?.ownerOf?.(work.args);
+    const place: Place = { request, queues, arrival: this.#lastId, owner, party: undefined };
+    this.#byId.set(work.requestId, place);
     for (const queue of queues) {
       this.#byKey.set(nameOf(queue), queue);
-      countRequest(queue, request, 1);
+      enter(queue, place);
       // Requests that waited at an earlier leader arrive in any order.
-      const at = positionAfter(queue, request.ticket);
-      const isLast = at === queue.requests.length;
-      queue.requests.splice(at, 0, request);
-      if (isLast) continue;
-      queue.checkedTicket = NEW_TICKET;
-      if (this.#isShared(queue)) this.#markChanged(queue);
+      if (queue.places.last !== place && this.#isShared(queue)) this.#changed.add(queue);
     }
+    if (command.wait?.needsAllKeys === true) this.#joinParty(place);
+    else for (const queue of queues) lineOf(queue, command).add(place);
     return true;
   }
 
   /** Removes and returns a request; undefined if it doesn't wait here. */
   take(requestId: ByteString): WaitingRequest | undefined {
-    const found = this.#byId.get(requestId);
-    if (found === undefined) return undefined;
+    const place = this.#byId.get(requestId);
+    if (place === undefined) return undefined;
     this.#byId.delete(requestId);
-    addTo(this.#nodes, found.request.nodeId, -1);
-    for (const queue of found.queues) {
-      const { request } = found;
-      const at = queue.requests.lastIndexOf(request, positionAfter(queue, request.ticket) - 1);
-      queue.requests.splice(at, 1);
-      countRequest(queue, request, -1);
-      if (queue.requests.length === 0) this.#byKey.delete(nameOf(queue));
+    addTo(this.#nodes, place.request.nodeId, -1);
+    this.#leaveParty(place);
+    for (const queue of place.queues) {
+      leave(queue, place);
+      if (queue.places.size === 0) this.#byKey.delete(nameOf(queue));
       // The next clients may be able to join the holders of the lock.
-      else if (this.#isShared(queue)) this.#markChanged(queue);
+      else if (this.#isShared(queue)) this.#changed.add(queue);
     }
-    return found.request;
+    return place.request;
   }
 
   /** Returns the queue of a key; undefined if no request waits for it. */
@@ -160,15 +182,27 @@ export class WaitQueue {
     return this.#byKey.get(nameOf({ db, key }));
   }
 
-  /** Returns the requests that wait for a key, the first one first. */
-  inOrder(db: number, key: ByteString): Counted<WaitingRequest> {
-    return this.find(db, key)?.requests ?? [];
+  /**
+   * Returns the requests that wait for a key, the first one first.
+   *
+   * @param command if given, returns only its requests; it must not need all keys at once
+   */
+  inOrder(db: number, key: ByteString, command?: Command): Counted<WaitingRequest> {
+    const queue = this.find(db, key);
+    const line = command === undefined ? queue?.places : queue?.lines.get(command);
+    if (line === undefined) return [];
+    return {
+      length: line.size,
+      *[Symbol.iterator]() {
+        for (const { request } of line) yield request;
+      },
+    };
   }
 
   /** Iterates over the keys in a database that requests wait for, with the number of requests. */
   *sizes(db: number): Iterable<readonly [ByteString, number]> {
     for (const queue of this.#byKey.values()) {
-      if (queue.db === db) yield [queue.key, queue.requests.length];
+      if (queue.db === db) yield [queue.key, queue.places.size];
     }
   }
 
@@ -185,10 +219,10 @@ export class WaitQueue {
       // Another expiry changes neither the owner nor the type.
       if (isKeyEffect(effect) && effect.kind !== 'set-expiry') {
         const queue = this.#byKey.get(nameOf(keyOf(effect)));
-        if (queue !== undefined) this.#markChanged(queue);
+        if (queue !== undefined) this.#noteChange(queue, effect);
       } else if (effect.kind === 'flush') {
         for (const queue of this.#byKey.values()) {
-          if (queue.db === effect.db) this.#markChanged(queue);
+          if (queue.db === effect.db) this.#changed.add(queue);
         }
       }
     }
@@ -202,56 +236,35 @@ export class WaitQueue {
 
   /**
    * Returns the first request that can run because the key has changed; undefined if none can, or
-   * if the time is over. In the second case, `isChecked` returns false.
+   * if the time is over. In the second case, `isChecked` returns false. If that request also waits
+   * for other keys, first returns the requests that have waited longer for those.
    */
   findNext(queue: KeyQueue, isOver: () => boolean): WaitingRequest | undefined {
     this.noteChanges();
-    if (!this.#changed.has(queue)) return undefined;
-    const lease = this.#partition.keyspace.peek(queue.db, queue.key);
-    const passed = new Set<Command>();
-    const mayOvertake = canOvertake(queue, lease);
-    let count = 0;
-    for (const request of queue.requests) {
-      const { command, ticket } = request;
-      const isUnchecked = isBefore(queue.checkedTicket, ticket);
-      if (isUnchecked && this.#canRun(request, queue, lease, !passed.has(command))) return request;
-      passed.add(command);
-      if (!isUnchecked) continue;
-      if (!mayOvertake && passed.size === queue.commands.size) break;
-      count += 1;
-      if (count % requestsPerClockRead === 0 && isOver()) {
-        queue.checkedTicket = ticket;
-        return undefined;
+    let current = queue;
+    let movedCount = 0;
+    while (this.#changed.has(queue)) {
+      const place = this.#findCandidate(current);
+      if (place === undefined) {
+        this.#changed.delete(current);
+      } else if (this.#moveToBlocker(place)) {
+        current.reentrant.delete(place);
+        movedCount += 1;
+        if (movedCount % movesPerClockRead === 0 && isOver()) break;
+      } else {
+        const earlier = this.#findEarlier(place, current);
+        if (earlier === undefined) return place.request;
+        current = earlier;
+        continue;
       }
+      current = queue;
     }
-    this.#changed.delete(queue);
     return undefined;
   }
 
   /** Whether `findNext` has found all requests that can run. */
   isChecked(queue: KeyQueue): boolean {
     return !this.#changed.has(queue);
-  }
-
-  #canRun(
-    { command: { wait }, work, ticket }: WaitingRequest,
-    queue: KeyQueue,
-    lease: Lease | undefined,
-    isFirst: boolean,
-  ): boolean {
-    if (wait?.needsAllKeys !== true) return wait?.canRun(lease, work.args, isFirst) === true;
-    const place = this.#byId.get(work.requestId);
-    if (place === undefined || (place.blocker ?? queue) !== queue) return false;
-    place.blocker = place.queues.find((each) => {
-      const { db, key } = each;
-      const held = each === queue ? lease : this.#partition.keyspace.peek(db, key);
-      if (!wait.canRun(held, work.args, isFirst)) return true;
-      // First serve the requests that have waited longer for one of the other keys. A queue that
-      // has already been checked beyond this request won't serve it.
-      this.noteChanges();
-      return each !== queue && this.#changed.has(each) && isBefore(each.checkedTicket, ticket);
-    });
-    return place.blocker === undefined;
   }
 
   /** Returns all requests to the nodes of their clients if this replica no longer leads. */
@@ -261,6 +274,7 @@ export class WaitQueue {
     const { all } = this;
     this.#byKey.clear();
     this.#byId.clear();
+    this.#parties.clear();
     this.#nodes.clear();
     this.#changed.clear();
     for (const { outcome } of all) outcome.lose('dropped', leaderLost);
@@ -275,6 +289,113 @@ export class WaitQueue {
     }
   }
 
+  #emptyQueue(db: number, key: ByteString): KeyQueue {
+    this.#lastId += 1;
+    return {
+      id: this.#lastId,
+      db,
+      key,
+      places: emptyLine(),
+      lines: new Map(),
+      byOwner: new ChurnMap(),
+      reentrant: emptyLine(),
+    };
+  }
+
+  #noteChange(queue: KeyQueue, effect: KeyEffect): void {
+    this.#changed.add(queue);
+    if (queue.byOwner.size === 0) return;
+    for (const owner of ownersSetBy(effect)) {
+      for (const place of queue.byOwner.get(owner) ?? []) {
+        queue.reentrant.add(place);
+        if (place.party === undefined) continue;
+        const { blocker } = place.party;
+        this.#leaveParty(place);
+        this.#addToParty(place, ownPartyName(place), blocker);
+      }
+    }
+  }
+
+  /** Returns the first request that this key doesn't block. Its other keys may still block it. */
+  #findCandidate({ db, key, lines, reentrant }: KeyQueue): Place | undefined {
+    const lease = this.#partition.keyspace.peek(db, key);
+    // The lease may have just expired.
+    this.noteChanges();
+    const canRun = ({ request: { command, work } }: Place, isFirst: boolean): boolean =>
+      command.wait?.canRun(lease, work.args, isFirst) === true;
+    let found = reentrant.first;
+    while (found !== undefined && !canRun(found, false)) {
+      reentrant.delete(found);
+      found = reentrant.first;
+    }
+    for (const line of lines.values()) {
+      const first = line.first;
+      if (first === undefined || (found !== undefined && comparePlaces(found, first) < 0)) continue;
+      if (canRun(first, true)) found = first;
+    }
+    return found;
+  }
+
+  /** If a key blocks the party of a request, lets the party wait for that key and returns true. */
+  #moveToBlocker(place: Place): boolean {
+    const { party } = place;
+    const blocker = party && this.#findBlocker(place);
+    if (party === undefined || blocker === undefined) return false;
+    changeParty(party, () => {
+      party.blocker = blocker;
+    });
+    return true;
+  }
+
+  #findBlocker({ request: { command, work }, queues }: Place): KeyQueue | undefined {
+    const { keyspace } = this.#partition;
+    return queues.find(
+      ({ db, key }) => command.wait?.canRun(keyspace.peek(db, key), work.args, true) !== true,
+    );
+  }
+
+  /** Returns a queue whose candidate has waited longer than `place`, and may need its keys. */
+  #findEarlier(place: Place, current: KeyQueue): KeyQueue | undefined {
+    this.noteChanges();
+    const isEarlier = (queue: KeyQueue): boolean => {
+      const other = queue !== current && this.#changed.has(queue) && this.#findCandidate(queue);
+      return typeof other === 'object' && comparePlaces(other, place) < 0;
+    };
+    for (const queue of place.queues) {
+      if (isEarlier(queue)) return queue;
+      const blocker = queue.places.first?.party?.blocker;
+      if (blocker !== undefined && isEarlier(blocker)) return blocker;
+    }
+    return undefined;
+  }
+
+  #joinParty(place: Place): void {
+    const { keyspace } = this.#partition;
+    const isHolder = place.queues.some(({ db, key }) => {
+      const lease = keyspace.peek(db, key);
+      return lease !== undefined && findHold(lease, place.owner ?? '') !== undefined;
+    });
+    // The command has just found a key that blocks it.
+    const blocker = this.#findBlocker(place) ?? place.queues[0];
+    if (blocker === undefined) return;
+    this.#addToParty(place, isHolder ? ownPartyName(place) : partyName(place), blocker);
+  }
+
+  /** @param blocker used if the party is new */
+  #addToParty(place: Place, name: string, blocker: KeyQueue): void {
+    const party = this.#parties.get(name) ?? { name, members: emptyLine(), blocker };
+    this.#parties.set(name, party);
+    place.party = party;
+    changeParty(party, () => party.members.add(place));
+  }
+
+  #leaveParty(place: Place): void {
+    const { party } = place;
+    if (party === undefined) return;
+    changeParty(party, () => party.members.delete(place));
+    if (party.members.size === 0) this.#parties.delete(party.name);
+  }
+
   /** Returns whether a lock may have several holders, so that others can join them. */
   #isShared({ db, key }: KeyQueue): boolean {
     return this.#partition.keyspace.holdsCollection(db, key);
@@ -287,11 +408,6 @@ export class WaitQueue {
     this.#lastSequence = 0;
   }
 
-  #markChanged(queue: KeyQueue): void {
-    queue.checkedTicket = NEW_TICKET;
-    this.#changed.add(queue);
-  }
-
   #skipChanges(): void {
     this.#effects = this.#partition.keyspace.effects;
     this.#seenCount = this.#effects.length;
@@ -300,31 +416,59 @@ export class WaitQueue {
 }
 
 /** Checking a request can take up to ten microseconds, if it waits for many keys. */
-const requestsPerClockRead = 64;
+const movesPerClockRead = 64;
 
 function nameOf({ db, key }: Pick<KeyQueue, 'db' | 'key'>): string {
   return `${db}:${key}`;
 }
 
-function emptyQueue(place: Pick<KeyQueue, 'db' | 'key'>): KeyQueue {
-  return {
-    ...place,
-    requests: [],
-    commands: new ChurnMap(),
-    owners: new ChurnMap(),
-    checkedTicket: NEW_TICKET,
-  };
+function emptyLine(): Line {
+  return new SortedList(comparePlaces);
 }
 
-/** @param change 1 for an added request, -1 for a removed one */
-function countRequest(
-  { commands, owners }: KeyQueue,
-  { command, work }: WaitingRequest,
-  change: 1 | -1,
-): void {
-  addTo(commands, command, change);
-  const owner = command.wait?.ownerOf?.(work.args);
-  if (owner !== undefined) addTo(owners, owner, change);
+function enter({ places, byOwner }: KeyQueue, place: Place): void {
+  places.add(place);
+  const { owner } = place;
+  if (owner !== undefined) byOwner.set(owner, (byOwner.get(owner) ?? new Set<Place>()).add(place));
+}
+
+function leave({ places, lines, byOwner, reentrant }: KeyQueue, place: Place): void {
+  places.delete(place);
+  reentrant.delete(place);
+  lines.get(place.request.command)?.delete(place);
+  if (place.owner === undefined) return;
+  const owned = byOwner.get(place.owner);
+  owned?.delete(place);
+  if (owned?.size === 0) byOwner.delete(place.owner);
+}
+
+function lineOf({ lines }: KeyQueue, command: Command): Line {
+  const line = lines.get(command) ?? emptyLine();
+  lines.set(command, line);
+  return line;
+}
+
+/** Returns the owners that may hold the lock because of this effect. */
+function ownersSetBy(effect: KeyEffect): readonly ByteString[] {
+  return effect.kind === 'put' ? holdersOf(effect.lease).map(({ owner }) => owner) : [];
+}
+
+/** Uses the ids of the queues, because a hundred keys would make a very long name. */
+function partyName({ request, queues }: Place): string {
+  return `${request.command.name} ${queues.map(({ id }) => id).sort()}`;
+}
+
+function ownPartyName({ arrival }: Place): string {
+  return String(arrival);
+}
+
+/** Changes a party, and keeps its first member in the line of its blocker. */
+function changeParty(party: Party, change: () => void): void {
+  const before = party.members.first;
+  if (before !== undefined) lineOf(party.blocker, before.request.command).delete(before);
+  change();
+  const after = party.members.first;
+  if (after !== undefined) lineOf(party.blocker, after.request.command).add(after);
 }
 
 function addTo<Key>(counts: ChurnMap<Key, number>, key: Key, change: 1 | -1): void {
@@ -333,28 +477,10 @@ function addTo<Key>(counts: ChurnMap<Key, number>, key: Key, change: 1 | -1): vo
   else counts.set(key, count);
 }
 
-/**
- * Returns whether a request may succeed although an earlier one of the same command can't. If not,
- * a change of the lock needn't check all requests.
- */
-function canOvertake({ commands, owners }: KeyQueue, lease: Lease | undefined): boolean {
-  for (const { wait } of commands.keys()) if (wait?.needsAllKeys === true) return true;
-  return lease !== undefined && holdersOf(lease).some(({ owner }) => owners.has(owner));
+function comparePlaces(one: Place, other: Place): number {
+  return compareTickets(one.request.ticket, other.request.ticket) || one.arrival - other.arrival;
 }
 
-/** Returns the position after all requests with this ticket or an earlier one. */
-function positionAfter({ requests }: KeyQueue, ticket: Ticket): number {
-  let low = 0;
-  let high = requests.length;
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    const request = requests[middle];
-    if (request === undefined || isBefore(ticket, request.ticket)) high = middle;
-    else low = middle + 1;
-  }
-  return low;
-}
-
-function isBefore(one: Ticket, other: Ticket): boolean {
-  return one.term === other.term ? one.sequence < other.sequence : one.term < other.term;
+function compareTickets(one: Ticket, other: Ticket): number {
+  return one.term - other.term || one.sequence - other.sequence;
 }

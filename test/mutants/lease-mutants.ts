@@ -183,8 +183,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/execution/wait-queue.ts',
-        from: 'of queue.requests)',
-        to: 'of [...queue.requests].reverse())',
+        from: 'line.first',
+        to: 'line.last',
       },
     ],
   },
