@@ -18,6 +18,8 @@ tests:
       - { series: 'fencepost_event_loop_delay_seconds_count{job="fencepost"}', values: 0+150x240 }
       - { series: 'fencepost_event_loop_delay_seconds_bucket{job="fencepost", le="0.25"}', values: 0+150x240 }
       - { series: 'fencepost_audit_events_lost_total{job="fencepost"}', values: 7x240 }
+      - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
+      - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
     alert_rule_test:
       - { eval_time: 1h, alertname: FencepostDown }
       - { eval_time: 1h, alertname: FencepostNodeDown }
@@ -27,6 +29,8 @@ tests:
       - { eval_time: 1h, alertname: FencepostLeaderChanges }
       - { eval_time: 1h, alertname: FencepostEventLoopBlocked }
       - { eval_time: 1h, alertname: FencepostLocksExpire }
+      - { eval_time: 1h, alertname: FencepostMissingCommand }
+      - { eval_time: 1h, alertname: FencepostRollbacks }
       - { eval_time: 1h, alertname: FencepostAuditEventsLost }
 
   - name: a partition without a leader pages after 30 seconds, but an election doesn't
@@ -80,6 +84,9 @@ tests:
       - { series: fencepost_lock_longest_wait_seconds, values: 0+15x240 }
       - { series: 'fencepost_lock_releases_total{reason="released"}', values: 0+1x240 }
       - { series: 'fencepost_lock_releases_total{reason="expired"}', values: 0+1x240 }
+      - { series: 'fencepost_missing_commands_total{command="xadd"}', values: _x200 1x40 }
+      - { series: 'fencepost_missing_commands_total{command="sort"}', values: 1+1x240 }
+      - { series: 'fencepost_rollbacks_total{limit="time"}', values: 0x200 1x40 }
       - { series: fencepost_audit_events_lost_total, values: 0x200 7x40 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -96,4 +103,6 @@ tests:
           - { labels: '{alertname="FencepostMemoryNearlyFull"}', value: 1 }
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
+          - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }
+          - { labels: '{alertname="FencepostRollbacks"}', value: 1 }
           - { labels: '{alertname="FencepostAuditEventsLost"}', value: 1 }

@@ -140,6 +140,30 @@ groups:
             Their holders crash, hang, or work longer than their time to live. KHISTORY shows who they are. If
             your clients let locks expire on purpose, remove this rule.
 
+      # A command's series starts with its first call, which `increase` doesn't see.
+      - alert: FencepostMissingCommand
+        expr: >-
+          increase(fencepost_missing_commands_total[15m]) > 0
+          or (fencepost_missing_commands_total unless fencepost_missing_commands_total offset 15m)
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'a client of {{ $labels.instance }} called {{ $labels.command }}, which Fencepost lacks'
+          runbook: >-
+            Its library may hide the error, and never grant or release a lock. The log names the client:
+            docs/migrate.md, "Missing commands".
+
+      - alert: FencepostRollbacks
+        expr: increase(fencepost_rollbacks_total[15m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: '{{ $labels.instance }} rolled back scripts or transactions (limit: {{ $labels.limit }})'
+          runbook: >-
+            If a script that extends a lock keeps failing, the lock expires while its holder works. The log names
+            the client, the script and its key. For "time", reduce the load of the machine or raise
+            command-time-limit. The other limits are in docs/reference/limits.md.
+
       - alert: FencepostAuditEventsLost
         expr: increase(fencepost_audit_events_lost_total[15m]) > 0
         labels:

@@ -280,6 +280,32 @@ export interface CommandObserver {
   commandRefused(command: Command | undefined, refusal: ErrorReply): void;
   /** Called if a Redlock library requested the same lock from several nodes of this cluster. */
   redlockDetected(key: ByteString): void;
+  /**
+   * Called, in addition to `commandRefused`, for a Redis command that Fencepost lacks.
+   *
+   * @param name see `findMissingName`
+   * @param script the request that runs the script, if a script called the command
+   */
+  commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void;
+  /** Called if a limit rolled back a script or a transaction. */
+  rolledBack(sender: Sender, rollback: Rollback): void;
+}
+
+/** The limits that roll back scripts and transactions. */
+export const rollbackLimits = [
+  'time',
+  'written_bytes',
+  'reply_size',
+  'script_memory',
+  'maxmemory',
+] as const;
+
+export interface Rollback {
+  readonly limit: (typeof rollbackLimits)[number];
+  /** The reply to the client. */
+  readonly refusal: ErrorReply;
+  /** The request that ran the script. Undefined for a transaction. */
+  readonly script?: readonly ByteString[];
 }
 
 /**

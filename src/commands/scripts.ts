@@ -28,12 +28,14 @@ import {
   isRefused,
   type KeyContext,
   OUT_OF_MEMORY,
+  type Rollback,
   type ServerPort,
   type SessionPort,
   STOPPED,
   stepsOf,
   type WaitingCommand,
 } from './context.ts';
+import { findMissingName } from './redis-names.ts';
 import {
   findCachedScript,
   isScriptCached,
@@ -134,7 +136,8 @@ function evaluate(
   if ('kind' in ready) return ready;
   const argvAt = firstKeyAt + Number(keyCount);
   const keys = args.slice(firstKeyAt, argvAt);
-  return runOverKeyspace(context, ready, { keys, argv: args.slice(argvAt), readOnly });
+  const call = { request: args, keys, argv: args.slice(argvAt), readOnly };
+  return runOverKeyspace(context, ready, call);
 }
 
 /*
@@ -165,6 +168,8 @@ const scriptLimits: ScriptLimits = {
 const shortArgumentCountMax = 32;
 
 interface ScriptCall {
+  /** All arguments of EVAL or its variant, for the server log. */
+  readonly request: readonly ByteString[];
   readonly keys: readonly ByteString[];
   readonly argv: readonly ByteString[];
   readonly readOnly: boolean;
@@ -192,7 +197,7 @@ export function runOverKeyspace(
     const reply = known.run(context.keyspace, context.db, call.keys, call.argv, observer);
     if (reply !== undefined) return reply;
   }
-  const run = new ScriptRun(context, call.readOnly || writesNothing);
+  const run = new ScriptRun(context, call.request, call.readOnly || writesNothing);
   const outcome = runScript(script, {
     keys: call.keys,
     argv: call.argv,
@@ -202,7 +207,11 @@ export function runOverKeyspace(
     meter: context.meter,
     protocol: 2,
   });
+  if (run.refusal === OUT_OF_MEMORY) run.reportRollback('maxmemory', run.refusal);
   if (run.refusal !== undefined) return run.undo({ ...run.refusal, isCounted: true });
+  if (outcome.limited && outcome.reply.kind === 'error') {
+    run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
+  }
   return outcome.limited ? run.undo(outcome.reply) : run.markError(outcome.reply);
 }
 
@@ -230,6 +239,7 @@ class ScriptRun implements ScriptHost, KeyContext {
    */
   refusal: ErrorReply | undefined = undefined;
   readonly #outer: KeyContext;
+  readonly #request: readonly ByteString[];
   readonly #readOnly: boolean;
   readonly #ownsEverything: boolean;
   /** Taken before the first command that may write. */
@@ -238,7 +248,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   /** The last error that a command returned to the script. */
   #lastError: ByteString = '';
 
-  constructor(outer: KeyContext, readOnly: boolean) {
+  constructor(outer: KeyContext, request: readonly ByteString[], readOnly: boolean) {
     this.keyspace = outer.keyspace;
     this.meta = outer.meta;
     this.session = outer.session;
@@ -248,6 +258,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     this.wallMs = outer.wallMs;
     this.db = outer.db;
     this.#outer = outer;
+    this.#request = request;
     this.#readOnly = readOnly;
     this.#ownsEverything = outer.owns(KEYS_OF_TWO_SLOTS);
     this.#effectBytesBefore = outer.keyspace.effectBytes;
@@ -290,7 +301,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     this.meter.step();
     this.#checkEffectBytes();
     const command = this.commands.find(args);
-    if (command === undefined) return this.#refuse(command, UNKNOWN);
+    if (command === undefined) return this.#refuseUnknown(args);
     this.meter.step(stepsOf(command));
     const refusal = this.#findRefusal(command, args);
     if (refusal !== undefined) return this.#refuse(command, refusal);
@@ -334,13 +345,28 @@ class ScriptRun implements ScriptHost, KeyContext {
     return reply.text.startsWith(this.#lastError) ? { ...reply, isCounted: true } : reply;
   }
 
+  reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
+    this.server.observer.rolledBack(this.session, { limit, refusal, script: this.#request });
+  }
+
   /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
+  wroteTooMuch(): boolean {
+    return this.keyspace.effectBytes - this.#effectBytesBefore > limits.scriptEffectBytesMax;
+  }
+
   #checkEffectBytes(): void {
-    if (this.keyspace.effectBytes - this.#effectBytesBefore > limits.scriptEffectBytesMax) {
+    if (this.wroteTooMuch()) {
       throw new ScriptLimitExceeded(
         `Script stopped: it wrote more than ${limits.scriptEffectBytesMax} bytes`,
       );
     }
+  }
+
+  /** Reports the command here, because `redis.pcall` may hide the error from the client. */
+  #refuseUnknown(args: readonly ByteString[]): ErrorReply {
+    const name = findMissingName(this.commands, args);
+    if (name !== undefined) this.server.observer.commandMissing(this.session, name, this.#request);
+    return this.#refuse(undefined, UNKNOWN);
   }
 
   #refuse(command: Command | undefined, refusal: ErrorReply): ErrorReply {

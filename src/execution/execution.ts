@@ -9,6 +9,7 @@ import {
   NOTHING_WRITTEN,
   OUT_OF_MEMORY,
   type QueuedCommand,
+  type Rollback,
   type Sender,
   type ServerPort,
   type SessionContext,
@@ -72,6 +73,12 @@ const REPLY_TOO_LONG = replyTooLong(NOTHING_WRITTEN);
 const TRANSACTION_OUT_OF_MEMORY = error(
   `EXECABORT Transaction discarded because of: ${OUT_OF_MEMORY.text}`,
 );
+/** The limit of each error that rolls back a transaction, except for the time limit. */
+const transactionLimits: ReadonlyMap<Reply, Rollback['limit']> = new Map([
+  [TOO_LARGE, 'written_bytes'],
+  [REPLY_TOO_LONG, 'reply_size'],
+  [TRANSACTION_OUT_OF_MEMORY, 'maxmemory'],
+]);
 const TOO_MANY_WAITING = error(
   `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
     `${limits.waitingCountMax} per partition`,
@@ -204,6 +211,9 @@ export class Execution {
     context.keyspace.client = undefined;
     if (reply.kind === 'error') {
       for (const { keyspace, point } of savepoints) keyspace.rollback(point);
+      const [first] = queue;
+      const rollback = { limit: transactionLimits.get(reply) ?? 'time', refusal: reply };
+      if (first !== undefined) this.#server.observer.rolledBack(sessionFor(first), rollback);
     }
     const changesMeta = queue.some(({ command }) => command.runs === 'meta');
     const outcome = this.#holdWithMeta(context, reply, { changesMeta });
@@ -491,13 +501,20 @@ export class Execution {
     const { effectCount, effectBytes, lastToken } = keyspace;
     const needsReserve = keyspace.isFull && mayAddData(command);
     this.#server.timeLimit.begin();
-    let refusal: Reply = OUT_OF_MEMORY;
+    let refusal = OUT_OF_MEMORY;
+    let limit: Rollback['limit'] = 'maxmemory';
     try {
       const reply = command.execute(context.enter(session, 'nothing'), args);
-      if (replyBytes(reply) > limits.replyBytesMax) refusal = replyTooLong(remedyFor(command));
-      else if (!needsReserve || keyspace.fitsReserve({ effectCount })) return reply;
+      if (replyBytes(reply) > limits.replyBytesMax) {
+        refusal = replyTooLong(remedyFor(command));
+        limit = 'reply_size';
+      } else if (!needsReserve || keyspace.fitsReserve({ effectCount })) return reply;
     } catch (thrown) {
       refusal = timeLimitReply(thrown, remedyFor(command));
+      limit = 'time';
+    }
+    if (command.group === 'scripting' && command.runs === 'keys') {
+      this.#server.observer.rolledBack(session, { limit, refusal, script: args });
     }
     keyspace.rollback({ effectCount, effectBytes, lastToken });
     return refusal;

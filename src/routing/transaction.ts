@@ -3,6 +3,7 @@ import { selectDatabase } from '../commands/connection.ts';
 import {
   NOTHING_WRITTEN,
   type QueuedCommand,
+  type Rollback,
   type Sender,
   type SessionPort,
   stepsOf,
@@ -93,7 +94,7 @@ export class Transaction {
       if (queue.every(({ command }) => command.runs === 'session')) return this.#finish(array([]));
     }
     const counts = findOwnReplies(execution, session, queue);
-    if ('kind' in counts) return this.#finish(counts);
+    if ('kind' in counts) return this.#finish(this.#stop('time', counts, NOTHING_WRITTEN));
     for (const [at, count] of counts.entries()) this.#ownReplies[at] ??= count;
     return undefined;
   }
@@ -165,14 +166,24 @@ export class Transaction {
         const reply = run(session, queued, () => command.execute(context, args));
         this.#ownReplies[at] = reply;
         bytes += replyBytes(reply);
-        if (bytes > limits.replyBytesMax) return replyTooLong(consequence);
+        if (bytes > limits.replyBytesMax) {
+          return this.#stop('reply_size', replyTooLong(consequence), consequence);
+        }
       }
       return undefined;
     } catch (thrown) {
-      return timeLimitReply(thrown, consequence);
+      return this.#stop('time', timeLimitReply(thrown, consequence), consequence);
     } finally {
       this.#selectedDb = session.db;
     }
+  }
+
+  /** Reports a limit that discards the transaction, as the leader would. Returns the refusal. */
+  #stop(limit: Rollback['limit'], refusal: ErrorReply, consequence: string): ErrorReply {
+    const { context, session } = this.#options;
+    const { observer } = context.server;
+    if (consequence === NOTHING_WRITTEN) observer.rolledBack(session, { limit, refusal });
+    return refusal;
   }
 
   /** Returns the leader's commands, each with the database that a preceding SELECT has chosen. */

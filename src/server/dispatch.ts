@@ -23,6 +23,7 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { refuseMonitor } from '../commands/monitor.ts';
+import { findMissingName } from '../commands/redis-names.ts';
 import { isLockScript } from '../commands/script-sources.ts';
 import type { Outcome } from '../partition/outcome.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
@@ -58,6 +59,7 @@ interface DispatcherOptions {
  * the error texts match those of Redis (`server.c`), because clients depend on them.
  */
 export class Dispatcher {
+  readonly #commands: CommandTable;
   readonly #router: RouterPort;
   readonly #observer: SessionObserver;
   readonly #turn: Turn;
@@ -65,6 +67,7 @@ export class Dispatcher {
   #lastMicros = 0;
 
   constructor({ commands, router, observer, turn }: DispatcherOptions) {
+    this.#commands = commands;
     this.#router = router;
     this.#observer = observer;
     this.#turn = turn;
@@ -83,12 +86,12 @@ export class Dispatcher {
   dispatch(session: DispatchSession, args: readonly ByteString[]): void {
     const [name = '', subcommandName] = args;
     let entry = this.#entries.find(name);
-    if (entry === undefined) return this.#reject(session, undefined, unknownCommand(args));
+    if (entry === undefined) return this.#rejectUnknown(session, args, unknownCommand(args));
     if (entry.subcommands !== undefined && subcommandName !== undefined) {
       const subcommand = entry.subcommands.find(subcommandName);
       if (subcommand === undefined) {
         const rejection = unknownSubcommand(entry.command, subcommandName);
-        return this.#reject(session, undefined, rejection);
+        return this.#rejectUnknown(session, args, rejection);
       }
       entry = subcommand;
     }
@@ -192,6 +195,17 @@ export class Dispatcher {
     // After an error the transaction can only be discarded, so its commands aren't kept.
     if (!transaction.failed) transaction.queue.push({ command, args: prepared });
     session.reply(QUEUED);
+  }
+
+  #rejectUnknown(
+    session: DispatchSession,
+    args: readonly ByteString[],
+    rejection: ErrorReply,
+  ): void {
+    // A client that hasn't logged in must not be able to raise an alert.
+    const name = session.authenticated ? findMissingName(this.#commands, args) : undefined;
+    if (name !== undefined) this.#observer.commandMissing(session, name);
+    this.#reject(session, undefined, rejection);
   }
 
   /** Replies with an error. An open transaction can then only be discarded. */

@@ -3,7 +3,7 @@ import { asciiLower, type ByteString, byteStringOfText, copyPrefix } from '../ba
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import { type ClusterView, redundancyOf } from '../commands/cluster-view.ts';
-import { type ServerPort, subscriptionCount } from '../commands/context.ts';
+import { type Rollback, type ServerPort, subscriptionCount } from '../commands/context.ts';
 import { raftLine } from '../commands/fencepost.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
 import type { ErrorReply } from '../resp/reply.ts';
@@ -348,6 +348,10 @@ export class Statistics {
   readonly loopDelays = new Histogram(loopDelayMsBounds);
   /** Events of locks that are missing in the audit log, since the start. */
   lostAuditEventCount = 0;
+  /** Calls of Redis commands that Fencepost lacks, since the start. See `findMissingName`. */
+  readonly missingCommands = new Map<ByteString, number>();
+  /** Scripts and transactions that were rolled back, since the start. */
+  readonly rollbacks = new Map<Rollback['limit'], number>();
   /** The keyspaces' counters at the last reset. The keyspaces themselves never reset them. */
   #keyCountsBefore: KeyCountStatus = { hitCount: 0, missCount: 0, expiredCount: 0 };
   #samples: Sample[] = [];
@@ -391,6 +395,17 @@ export class Statistics {
   countRejected(name: ByteString | undefined, errorText: ByteString): void {
     if (name !== undefined) this.#statisticsOf(name).rejectedCount += 1;
     this.countError(errorText);
+  }
+
+  countMissing(name: ByteString): void {
+    const count = this.missingCommands.get(name);
+    // The name may be a slice that keeps a whole request in memory.
+    if (count === undefined) this.missingCommands.set(copyPrefix(name, name.length), 1);
+    else this.missingCommands.set(name, count + 1);
+  }
+
+  countRollback(limit: Rollback['limit']): void {
+    this.rollbacks.set(limit, (this.rollbacks.get(limit) ?? 0) + 1);
   }
 
   countError(errorText: ByteString): void {

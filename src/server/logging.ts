@@ -40,9 +40,17 @@ function formatText(line: string): string {
   const head = `${new Date(Number(fields.time)).toISOString()} ${String(fields.level).padEnd(5)}`;
   const details = Object.entries(fields)
     .filter(([name]) => !unnamedFields.has(name))
-    .map(([name, value]) => ` ${name}=${JSON.stringify(value)}`);
+    .map(([name, value]) => ` ${name}=${quote(value)}`);
   const stack = isRecord(fields.err) ? `\n${fields.err.stack ?? fields.err.message}` : '';
   return `${head} ${fields.msg ?? ''}${details.join('')}${stack}\n`;
+}
+
+/** JSON allows these characters in strings, but terminals interpret them. */
+const controls = /[\u007f-\u009f\u2028\u2029]/g;
+
+function quote(value: unknown): string {
+  const escaped = (each: string) => `\\u${each.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  return JSON.stringify(value).replace(controls, escaped);
 }
 
 function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {

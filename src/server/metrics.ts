@@ -1,6 +1,7 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Histogram as Buckets } from '../base/histogram.ts';
 import { redundancyOf } from '../commands/cluster-view.ts';
+import { rollbackLimits } from '../commands/context.ts';
 import type { NodeStatus, PartitionStatus } from '../node/status.ts';
 import type { InfoSources } from './info.ts';
 import { fencepostVersion } from './version.ts';
@@ -253,6 +254,19 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     help: 'Error replies by error code. Codes that scripts invented count as "other".',
     label: 'code',
     read: ({ statistics }) => errorSeriesOf(statistics.errorCodes),
+  },
+  fencepost_missing_commands_total: {
+    type: 'counter',
+    help: 'Calls of Redis commands that Fencepost lacks, also in scripts. Excludes routine probes.',
+    label: 'command',
+    read: ({ statistics }) => [...statistics.missingCommands],
+  },
+  fencepost_rollbacks_total: {
+    type: 'counter',
+    help: `Scripts and transactions that a limit rolled back: ${rollbackLimits.join(', ')}.`,
+    label: 'limit',
+    read: ({ statistics }) =>
+      rollbackLimits.map((limit) => [limit, statistics.rollbacks.get(limit) ?? 0]),
   },
   fencepost_event_loop_delay_seconds: {
     type: 'histogram',

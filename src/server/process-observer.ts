@@ -1,9 +1,11 @@
+import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import { type ByteString, bytesOf } from '../base/byte-string.ts';
 import type { Command } from '../commands/command.ts';
-import type { CommandObserver, Sender, SessionPort } from '../commands/context.ts';
+import type { CommandObserver, Rollback, Sender, SessionPort } from '../commands/context.ts';
 import type { Monitors } from '../commands/monitor.ts';
+import { probes } from '../commands/redis-names.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { LineLimiter } from '../transport/line-limiter.ts';
 import { type Statistics, sampleMs } from './info.ts';
@@ -24,6 +26,8 @@ export class ProcessObserver implements SessionObserver {
   /** A separate limiter, so that scripts can't suppress other log lines. */
   readonly #scriptLimiter: LineLimiter;
   readonly #redlockLimiter: LineLimiter;
+  readonly #missingLimiter: LineLimiter;
+  readonly #rollbackLimiter: LineLimiter;
   #sampledAtMs = Number.POSITIVE_INFINITY;
   /** The command that took longest since the last sample. */
   #longest: LongCommand | undefined;
@@ -45,6 +49,8 @@ export class ProcessObserver implements SessionObserver {
     this.#administrationLimiter = new LineLimiter(monotonicMs);
     this.#scriptLimiter = new LineLimiter(monotonicMs);
     this.#redlockLimiter = new LineLimiter(monotonicMs, hourMs);
+    this.#missingLimiter = new LineLimiter(monotonicMs);
+    this.#rollbackLimiter = new LineLimiter(monotonicMs);
   }
 
   sessionOpened({ id, peerAddress, isInternal }: OpenedSession): void {
@@ -141,6 +147,34 @@ export class ProcessObserver implements SessionObserver {
     this.#log.warn({ key: textOf(key) }, message);
   }
 
+  commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void {
+    const isProbe = probes.has(name) && script === undefined;
+    if (!isProbe) this.#statistics.countMissing(name);
+    const level = isProbe ? 'debug' : 'warn';
+    if (!this.#log.isLevelEnabled(level)) return;
+    const suppressed = this.#missingLimiter.admit(hostOf(sender.peerAddress), name);
+    if (suppressed === undefined) return;
+    const command = name.toUpperCase().replace('|', ' ');
+    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    const message =
+      `a ${script === undefined ? 'client' : 'script'} called a Redis command that Fencepost ` +
+      'lacks, and got an error (docs/migrate.md#missing-commands)';
+    this.#log[level]({ command, ...details }, message);
+  }
+
+  rolledBack(sender: Sender, { limit, refusal, script }: Rollback): void {
+    this.#statistics.countRollback(limit);
+    const message =
+      `a ${script === undefined ? 'transaction' : 'script'} exceeded a limit and was rolled ` +
+      'back (docs/reference/limits.md)';
+    const host = hostOf(sender.peerAddress);
+    const suppressed = this.#rollbackLimiter.admit(host, `${limit} ${message}`);
+    if (suppressed === undefined) return;
+    const command = (script?.[0] ?? 'exec').toUpperCase();
+    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    this.#log.warn({ command, limit, ...details, error: refusal.text }, message);
+  }
+
   /** Updates the rates. Warns if the event loop was blocked since the last sample. */
   sample(monotonicMs: number): void {
     const blockedMs = Math.round(monotonicMs - this.#sampledAtMs - sampleMs);
@@ -172,15 +206,15 @@ export class ProcessObserver implements SessionObserver {
     this.#warn(peerAddress, `${name.toUpperCase()} blocked the event loop`, details);
   }
 
-  #logCommand({ peerAddress, account, name }: Sender, args: readonly ByteString[]): void {
+  #logCommand(sender: Sender, args: readonly ByteString[]): void {
+    const { peerAddress, account, name } = sender;
     const command = shownCommand(args);
     const user = textOf(account.name);
     const source = `${user}@${hostOf(peerAddress)} ${name}`;
     const suppressed = this.#administrationLimiter.admit(source, command);
     if (suppressed === undefined) return;
-    const client = { client: peerAddress, user, ...(name !== '' && { name: textOf(name) }) };
-    const count = suppressed > 0 && { suppressed };
-    this.#log.info({ command, ...client, ...count }, 'a client ran an administrative command');
+    const client = clientFields(sender, suppressed);
+    this.#log.info({ command, ...client }, 'a client ran an administrative command');
   }
 
   /** Limits log lines per host, because each connection of a client has its own port. */
@@ -242,6 +276,28 @@ function shownCommand(args: readonly ByteString[]): string {
     /^requirepass$/i.test(args[at - 1] ?? '') ? '***' : arg,
   );
   return textOf(shown.join(' ').slice(0, shownCommandLength));
+}
+
+/** @param suppressed how many such lines about the client were omitted */
+function clientFields({ peerAddress, account, name }: Sender, suppressed: number): object {
+  return {
+    client: peerAddress,
+    user: textOf(account.name),
+    ...(name !== '' && { name: textOf(name) }),
+    ...(suppressed > 0 && { suppressed }),
+  };
+}
+
+/** Identifies a script by its SHA-1 and its first key. Its other arguments may be secrets. */
+function scriptFields([command = '', script = '', keyCount, key]: readonly ByteString[]): object {
+  const isHash = /^evalsha/i.test(command);
+  const hasKey = keyCount !== '0' && key !== undefined;
+  return {
+    script: isHash
+      ? script.toLowerCase()
+      : createHash('sha1').update(script, 'latin1').digest('hex'),
+    ...(hasKey && { key: textOf(key.slice(0, shownCommandLength)) }),
+  };
 }
 
 function hostOf(address: string): string {

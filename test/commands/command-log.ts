@@ -43,6 +43,10 @@ export class CommandLog implements CommandObserver {
     this.lines.push(name);
   }
 
+  commandMissing(): void {}
+
+  rolledBack(): void {}
+
   redlockDetected(key: ByteString): void {
     this.lines.push(`redlock: ${key}`);
   }

@@ -88,7 +88,8 @@ export function outcomeOf(
   const keyspace = keyspaceOf(state);
   const context = contextOf(keyspace, state.db, owns);
   log.lines.length = 0;
-  const reply = runOverKeyspace(context, readyOf(source), { keys, argv, readOnly }, findKnown);
+  const call = { request: ['eval', source], keys, argv, readOnly };
+  const reply = runOverKeyspace(context, readyOf(source), call, findKnown);
   const leases = [0, 1, 15].flatMap((db) => [...keyspace.leases(db)]);
   return {
     reply,

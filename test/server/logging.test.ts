@@ -14,6 +14,12 @@ test('a log line in text format contains the time, level, message and details', 
   expect(written[0]).toMatch(new RegExp(`^${time} info {2}ready port=7379 where="a b"\\n$`));
 });
 
+test('the text format escapes control characters in details', () => {
+  const { written, log } = lines('text');
+  log.warn({ key: 'ä\n\x1b\x9b\u2028' }, 'careful');
+  expect(written[0]).toContain(' key="ä\\n\\u001b\\u009b\\u2028"\n');
+});
+
 test('the stack trace of an error follows its log line', () => {
   const { written, log } = lines('text');
   log.error(new Error('broken'), 'it failed');

@@ -181,6 +181,8 @@ export class TestServer {
         note(`done ${name} ${args.length}${reply.kind === 'error' ? `: ${reply.text}` : ''}`),
       partitionDone: (_sender, { name }) => note(`part done of ${name}`),
       commandReplaced: (name) => note(`replaced ${name}`),
+      commandMissing: () => {},
+      rolledBack: () => {},
       redlockDetected: (key) => note(`redlock: ${key}`),
       commandRefused: (command, { text }) => note(`refused ${command?.name}: ${text}`),
     };

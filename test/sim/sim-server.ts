@@ -28,6 +28,8 @@ const silentObserver: SessionObserver = {
   partitionDone: () => undefined,
   commandReplaced: () => undefined,
   commandRefused: () => undefined,
+  commandMissing: () => undefined,
+  rolledBack: () => undefined,
   redlockDetected: () => undefined,
 };
 

@@ -1,0 +1,158 @@
+import { createHash } from 'node:crypto';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { Connection } from '../harness/connection.ts';
+import { findFreePort } from '../harness/free-port.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
+
+/* Tests the warnings and metrics for missing commands and rollbacks on a real server. */
+
+let server: ServerProcess;
+let client: Connection;
+let httpPort: number;
+
+beforeAll(async () => {
+  httpPort = await findFreePort();
+  server = await startServer({ args: ['--http-port', String(httpPort), '--log-format', 'json'] });
+  client = await Connection.open(server.port);
+  await client.send('CLIENT', 'SETNAME', 'billing');
+  // On a busy machine, the time limit must not precede the limit under test.
+  expect(await client.send('CONFIG', 'SET', 'command-time-limit', '1000')).toBe('OK');
+});
+
+afterAll(async () => {
+  client?.close();
+  await server?.stop();
+});
+
+type Line = Readonly<Record<string, unknown>>;
+
+function warningsWith(field: string, value: string): readonly Line[] {
+  const lines = server.output.split('\n').slice(0, -1);
+  return lines
+    .filter((line) => line.startsWith('{'))
+    .map((line): Line => JSON.parse(line))
+    .filter((line) => line.level === 'warn' && line[field] === value);
+}
+
+/** Returns the values of a metric by the value of its label. */
+async function scrape(metric: string): Promise<Record<string, number>> {
+  const text = await (await fetch(`http://127.0.0.1:${httpPort}/metrics`)).text();
+  const samples = text.matchAll(new RegExp(`^${metric}\\{\\w+="(.*)"\\} (\\d+)$`, 'gm'));
+  return Object.fromEntries([...samples].map(([, label, value]) => [label, Number(value)]));
+}
+
+const sender = { client: expect.stringMatching(/^127\.0\.0\.1:\d+$/), name: 'billing' };
+const sha1Of = (script: string) => createHash('sha1').update(script).digest('hex');
+
+describe('a missing Redis command', () => {
+  const counts = () => scrape('fencepost_missing_commands_total');
+
+  test('is counted for every call, and logged once with its client', async () => {
+    await client.sendAll(Array.from({ length: 1_000 }, () => ['xAdd', 's', '*', 'a', 'secret']));
+    expect(await counts()).toMatchObject({ xadd: 1_000 });
+    await expect.poll(() => warningsWith('command', 'XADD')).toMatchObject([sender]);
+    expect(server.output).not.toContain('secret');
+  });
+
+  test('is reported as a subcommand, and in a transaction', async () => {
+    await client.sendAll([['MEMORY', 'doctor'], ['MULTI'], ['XGROUP', 'CREATE'], ['EXEC']]);
+    expect(await counts()).toMatchObject({ 'memory|doctor': 1, 'xgroup|create': 1 });
+    await expect.poll(() => warningsWith('command', 'XGROUP CREATE')).toMatchObject([sender]);
+    expect(warningsWith('command', 'MEMORY DOCTOR')).toMatchObject([sender]);
+  });
+
+  test('is reported if a script hides the error', async () => {
+    const script = "redis.pcall('pfadd', KEYS[1], 'x') return 1";
+    expect(await client.send('EVAL', script, '1', 'visits\n')).toBe(1);
+    expect(await counts()).toMatchObject({ pfadd: 1 });
+    await expect
+      .poll(() => warningsWith('command', 'PFADD'))
+      .toMatchObject([{ ...sender, script: sha1Of(script), key: 'visits\n' }]);
+  });
+
+  test('probes and invented names create neither warnings nor labels', async () => {
+    const before = await counts();
+    await client.sendAll([
+      ['CLIENT', 'CAPA', 'redirect'],
+      ['WAITAOF', '0', '0', '0'],
+      ['NOSUCH'],
+      ['CLIENT', 'NOSUCH'],
+      ['client|list'],
+      ['JSON.one'],
+      ['JSON.two'],
+    ]);
+    expect(await counts()).toEqual({ ...before, 'json.*': 2 });
+    await expect.poll(() => warningsWith('command', 'JSON.*')).toHaveLength(1);
+    expect(server.output).not.toMatch(/CAPA|WAITAOF|NOSUCH/);
+  });
+});
+
+describe('a rollback is counted once and logged', () => {
+  const megabyte = "string.rep('x', 1000000)";
+  const evalOf = (script: string) => ['EVAL', script, '1', 'report'];
+  const write = `redis.call('set', KEYS[1], 'x')`;
+  const repeated = (count: number, args: (at: number) => string[]) => [
+    ['MULTI'],
+    ['SET', 'report', 'x'],
+    ...Array.from({ length: count }, (_, at) => args(at)),
+    ['EXEC'],
+  ];
+  const value = 'x'.repeat(1_000_000);
+
+  async function expectRollback(limit: string, requests: readonly string[][]): Promise<void> {
+    const before = await scrape('fencepost_rollbacks_total');
+    expect((await client.sendAll(requests)).at(-1)).toBeInstanceOf(Error);
+    expect(await client.send('EXISTS', 'report')).toBe(0);
+    const after = await scrape('fencepost_rollbacks_total');
+    expect(after).toEqual({ ...before, [limit]: Number(before[limit]) + 1 });
+    const [command, source = ''] = requests.at(-1) ?? [];
+    const script = command === 'EVAL' && { script: sha1Of(source), key: 'report' };
+    await expect
+      .poll(() => warningsWith('limit', limit).filter((line) => line.command === command))
+      .toMatchObject([{ ...sender, ...script }]);
+  }
+
+  test.each([
+    ['written_bytes', `${write} for i = 1, 20 do redis.call('set', i, ${megabyte}) end`],
+    ['reply_size', `${write} local s = ${megabyte} return {s, s, s, s, s, s, s, s, s}`],
+    ['script_memory', `${write} local t = {} for i = 1, 200 do t[i] = ${megabyte} .. i end`],
+  ])('for a script that exceeds %s', (limit, script) => expectRollback(limit, [evalOf(script)]));
+
+  test('for a transaction that writes or returns too much', async () => {
+    await expectRollback(
+      'written_bytes',
+      repeated(20, (at) => ['SET', `k${at}`, value]),
+    );
+    await client.send('SET', 'large', value);
+    await expectRollback(
+      'reply_size',
+      repeated(9, () => ['GET', 'large']),
+    );
+  });
+
+  test('for a script and a transaction that take too long', async () => {
+    await client.send('CONFIG', 'SET', 'command-time-limit', '20');
+    const endless = evalOf(`${write} while true do end`);
+    await expectRollback('time', [endless]);
+    await expectRollback('time', [['MULTI'], endless, ['EXEC']]);
+    await client.send('CONFIG', 'SET', 'command-time-limit', '1000');
+  });
+
+  test('for a script and a transaction while memory is full', async () => {
+    expect(await client.send('CONFIG', 'SET', 'maxmemory', '1')).toBe('OK');
+    await expect.poll(() => client.send('SET', 'probe', value)).toBeInstanceOf(Error);
+    await expectRollback('maxmemory', [
+      evalOf(`redis.call('del', 'large') redis.call('set', KEYS[1], ${megabyte})`),
+    ]);
+    await expectRollback(
+      'maxmemory',
+      repeated(1, () => ['SET', 'k', value]),
+    );
+  });
+
+  test("but not for a script's own error", async () => {
+    const before = await scrape('fencepost_rollbacks_total');
+    expect(await client.send(...evalOf("error('no')"))).toBeInstanceOf(Error);
+    expect(await scrape('fencepost_rollbacks_total')).toEqual(before);
+  });
+});
