@@ -71,7 +71,7 @@ function passwordOption(): Option {
 
 const tlsVariable = 'FENCEPOST_TLS';
 
-interface TlsFlags {
+export interface TlsFlags {
   readonly tls?: string | undefined;
   readonly cacert?: string | undefined;
   readonly cert?: string | undefined;
@@ -150,6 +150,11 @@ function tlsOptions({ tls, cacert, cert, key }: TlsFlags): ConnectionOptions | u
     const problem = `${tlsVariable} is 'no', but --cacert, --cert and --key need TLS`;
     throw new FencepostError('BAD_OPTION', problem);
   }
+  return readTlsFiles({ cacert, cert, key });
+}
+
+/** @throws FencepostError if a file can't be read */
+export function readTlsFiles({ cacert, cert, key }: TlsFlags): ConnectionOptions {
   const read = (path: string | undefined) => {
     try {
       return path === undefined ? undefined : readFileSync(path);
@@ -173,7 +178,8 @@ function reachableHost(listed: readonly string[]): string {
   return hosts.find((host) => /^(127\.|::1$|localhost$)/.test(host)) ?? hosts[0] ?? '127.0.0.1';
 }
 
-function millisecondsOf(text = ''): number {
+/** @throws FencepostError if the value of `--timeout` isn't a number */
+export function millisecondsOf(text = ''): number {
   if (/^[0-9]{1,9}$/.test(text)) return Number(text);
   throw new FencepostError('BAD_OPTION', `--timeout: argument must be a number, got '${text}'`);
 }

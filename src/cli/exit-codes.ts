@@ -17,6 +17,8 @@ export const exitCodes = {
   failed: 1,
   leaderless: 2,
   degraded: 3,
+  blocked: 4,
+  unchecked: 5,
   usage: 64,
   unavailable: 69,
   internalError: 70,
@@ -43,6 +45,8 @@ Exit codes:
   1   the server replied with an error, or the command failed
   2   cluster status: a partition has no leader
   3   cluster status: degraded, a voter is unreachable or has no data yet
+  4   check: Redis runs commands that Fencepost lacks
+  5   check: the statistics of Redis are unavailable or empty
   64  an argument or a setting is invalid
   69  no reply from the server
   70  serve: internal error
@@ -103,9 +107,9 @@ export function exitCodeOfReply(failure: ReplyError): number {
   return isLeaderless ? exitCodes.unavailable : exitCodes.failed;
 }
 
-/** Prints an error of Commander like all others. */
+/** Prints an error of Commander like all others. It may quote a URL with a password. */
 export function writeUsageError(text: string): void {
-  writeError(text.replace(/^error: /, ''));
+  writeError(text.replace(/^error: /, '').replace(/:\/\/.*@/s, '://***@'));
 }
 
 /** Prints an error on a single line. */

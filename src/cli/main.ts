@@ -2,6 +2,7 @@ import { Command, InvalidArgumentError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../server/config-table.ts';
 import { fencepostVersion } from '../server/version.ts';
+import type { CheckFlags } from './check.ts';
 import {
   type ClientFlags,
   clientOptions,
@@ -82,6 +83,7 @@ function createProgram(exit: (code: number) => void): Command {
   addBackup(program);
   addCall(program, exit);
   addCluster(program, exit);
+  addCheck(program, exit);
   program
     .command('demo')
     .description('Show in a few seconds why a lock needs a token.')
@@ -197,6 +199,26 @@ function addCall(program: Command, exit: (code: number) => void): void {
     const { call } = await import('./call.ts');
     exit(await call(words, serverOptions(options)));
   });
+}
+
+/** Ignores Fencepost's variables, because its password must not be sent to another server. */
+function addCheck(program: Command, exit: (code: number) => void): void {
+  program
+    .command('check')
+    .description('List the commands that a Redis server runs and Fencepost lacks.')
+    .argument('<url>', 'redis://[user:password@]host[:port], or rediss:// for TLS')
+    .option('--user <name>', 'user to log in as')
+    .option('--requirepass-file <file>', 'file whose first line is the password (REDISCLI_AUTH)')
+    .option('--tls', 'connect with TLS')
+    .option('--cacert <file>', 'use TLS, with the authority that issued the certificates')
+    .option('--cert <file>', 'use TLS, with this certificate to log in')
+    .option('--key <file>', 'use TLS, with this key of the certificate')
+    .option('--timeout <ms>', 'how long to wait for the reply', '5000')
+    .option('--json', 'print JSON')
+    .action(async (url: string, flags: CheckFlags) => {
+      const { check } = await import('./check.ts');
+      exit(await check(url, flags, new Output(process.stdout, flags.json === true)));
+    });
 }
 
 /** The subcommands of `fencepost cluster`, with their arguments, summary and timeout in ms. */

@@ -42,7 +42,10 @@ export const layers: Readonly<Record<string, Layer>> = {
   http: { mayImport: ['base', 'client'], pure: false },
   server: { mayImport: [...belowNode, 'node', 'http'], pure: false },
   local: { mayImport: ['base'], pure: false },
-  cli: { mayImport: ['base', 'store', 'node', 'client', 'server', 'local'], pure: false },
+  cli: {
+    mayImport: ['base', 'commands', 'store', 'node', 'client', 'server', 'local'],
+    pure: false,
+  },
 };
 
 /** The files of other folders that must be pure, because the simulator runs them. */
