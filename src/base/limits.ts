@@ -11,11 +11,15 @@ export const limits = {
   storedKeyBytesMax: 64 * 1024,
   /** Maximum length of a value. Redis allows 512 MiB. */
   valueBytesMax: 1024 * 1024,
-  /**
-   * Maximum number of elements of a hash, list, set or sorted set. Each command decodes the whole
-   * collection, which takes up to 1 µs per element.
-   */
-  elementCountMax: 10_000,
+  /** Maximum number of elements of a hash, list, set or sorted set. */
+  elementCountMax: 100_000,
+  /** Maximum total length of the elements of a collection, or of the holders of a lock. */
+  collectionBytesMax: 16 * 1024 * 1024,
+  /** Collections with at most this many elements and bytes are packed into one string. */
+  packedElementCountMax: 8,
+  packedBytesMax: 384,
+  /** Maximum number of elements while a member of the cluster stores only packed collections. */
+  olderElementCountMax: 10_000,
   /**
    * Maximum total length of the key and the owner of a lock that may use the memory reserve.
    * Together with the request ID, they stay below 512 bytes. Longer strings are stored on V8's
@@ -365,9 +369,9 @@ export const limits = {
   /** Time after which a node repeats a fence that got no answer. */
   fenceMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */
-  holderCountMax: 1_000,
-  /** Maximum size of the holders that are kept decoded, over all locks with several holders. */
-  decodedHolderBytesMax: 8 * 1024 * 1024,
+  holderCountMax: 10_000,
+  /** Maximum memory for decoded copies of the large packed collections of earlier releases. */
+  unpackedBytesMax: 8 * 1024 * 1024,
   /** Maximum number of locks that a client acquires at once (`KMLOCK`). */
   lockGroupCountMax: 100,
   /**

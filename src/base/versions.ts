@@ -11,10 +11,13 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 10, current: 11 };
+export const protocolVersions: VersionRange = { oldest: 10, current: 12 };
 
 /** The first protocol version in which log entries contain receipts. */
 export const receiptsVersion = 11;
+
+/** The first protocol version in which log entries contain edits, and snapshots element rows. */
+export const editsVersion = 12;
 
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
@@ -24,9 +27,10 @@ export const checkpointVersions: VersionRange = { oldest: 2, current: 2 };
 
 /**
  * The metadata of a keyspace in checkpoints. Version 2 adds the tokens of flushes. Version 3 adds
- * the token ceiling; without one, version 2 is still written, so that older builds can read it.
+ * the token ceiling, and version 4 rows of elements. The oldest version that suffices is written,
+ * so that older builds can read it.
  */
-export const keyspaceVersions: VersionRange = { oldest: 1, current: 3 };
+export const keyspaceVersions: VersionRange = { oldest: 1, current: 4 };
 
 /** Backup files. The rows in them have the versions of checkpoints and leases. */
 export const backupVersions: VersionRange = { oldest: 1, current: 1 };
@@ -35,10 +39,10 @@ export const backupVersions: VersionRange = { oldest: 1, current: 1 };
 export const effectVersions: VersionRange = { oldest: 1, current: 1 };
 
 /**
- * Leases in checkpoints. Version 2 adds the type of the value. Strings are still written in version
- * 1, so that older builds can read them.
+ * Leases in checkpoints. Version 2 adds the type of the value, and version 3 refers to rows of
+ * elements. The oldest version that suffices is written, so that older builds can read it.
  */
-export const leaseVersions: VersionRange = { oldest: 1, current: 2 };
+export const leaseVersions: VersionRange = { oldest: 1, current: 3 };
 
 /** The members of a partition, in log entries and checkpoints. */
 export const configurationVersions: VersionRange = { oldest: 1, current: 1 };

@@ -1,77 +1,99 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { Meter } from '../base/meter.ts';
-import { type CollectionFormat, packStrings, unpackStrings } from '../keyspace/collection.ts';
+import { Collection, Draft } from '../keyspace/collection.ts';
 import type { CollectionType, Lease } from '../keyspace/lease.ts';
-import { error, type Reply, WRONG_TYPE } from '../resp/reply.ts';
+import { collectionOf } from '../keyspace/packed.ts';
+import { type ErrorReply, error, integer, type Reply, WRONG_TYPE } from '../resp/reply.ts';
 import { parseInteger } from './arguments.ts';
 import type { KeyContext } from './context.ts';
 
 /*
- * Hashes, lists, sets and sorted sets exist for lock libraries that keep owners in them. They are
- * small, so each command decodes the whole collection, and each change replicates it as one value.
+ * How commands read and change hashes, lists, sets and sorted sets. A missing key is an empty
+ * collection, and removing the last element deletes the key.
  */
 
-/** The result of a change to a collection. */
-export interface Change {
-  readonly reply: Reply;
-  /** Whether Redis would consider the key modified, which WATCH notices. */
-  readonly isChanged: boolean;
-}
-
-/**
- * Runs a command that only reads a collection. A missing key is an empty collection.
- *
- * @param read returns the reply; it must not modify `content`
- */
-export function readCollection<Content>(
+/** Returns the collection of a key, for reading. */
+export function findCollection(
   { keyspace, db, meter }: KeyContext,
   key: ByteString,
-  format: CollectionFormat<Content>,
-  read: (content: Content) => Reply,
-): Reply {
+  type: CollectionType,
+): Collection | ErrorReply {
   const lease = keyspace.read(db, key);
-  if (lease !== undefined && lease.type !== format.type) return WRONG_TYPE;
-  return read(decode(lease, format, meter));
+  if (lease === undefined) return EMPTY[type];
+  return lease.type === type ? collectionOf(lease, meter) : WRONG_TYPE;
+}
+
+const EMPTY: Readonly<Record<CollectionType, Collection>> = {
+  hash: new Collection('hash'),
+  list: new Collection('list'),
+  set: new Collection('set'),
+  zset: new Collection('zset'),
+};
+
+/** Runs a command that only reads a collection. @param read returns the reply */
+export function readCollection(
+  context: KeyContext,
+  key: ByteString,
+  type: CollectionType,
+  read: (collection: Collection) => Reply,
+): Reply {
+  const found = findCollection(context, key, type);
+  return found instanceof Collection ? read(found) : found;
 }
 
 /**
- * Runs a command that changes a collection. A missing key is an empty collection. Creating a
- * collection grants a lock with a new token. Later changes keep the token and the expiry, and
- * removing the last element deletes the key.
+ * Runs a command that changes a collection, which keeps its expiry.
  *
- * @param change modifies `content`, unless it returns an error or `isChanged` is false
+ * @param change returns the reply. If that is an error, the draft is discarded.
  */
-export function changeCollection<Content>(
-  { keyspace, db, meter }: KeyContext,
+export function changeCollection(
+  context: KeyContext,
   key: ByteString,
-  format: CollectionFormat<Content>,
-  change: (content: Content) => Change,
+  type: CollectionType,
+  change: (draft: Draft) => Reply,
 ): Reply {
+  const { keyspace, db, meter } = context;
   const lease = keyspace.find(db, key);
-  if (lease !== undefined && lease.type !== format.type) return WRONG_TYPE;
-  const content = decode(lease, format, meter);
-  const { reply, isChanged } = change(content);
-  if (!isChanged) return reply;
-  const strings = format.toStrings(content);
-  if (strings.length === 0) {
-    keyspace.delete(db, key);
-    return reply;
-  }
-  if (strings.length > limits.elementCountMax * format.stringsPerElement) return TOO_MANY_ELEMENTS;
-  const value = packStrings(strings, meter);
-  if (value.length > limits.valueBytesMax) return COLLECTION_TOO_LONG;
-  keyspace.putCollection(db, key, format.type, value);
-  return reply;
+  if (lease !== undefined && lease.type !== type) return WRONG_TYPE;
+  const draft = (lease === undefined ? EMPTY[type] : collectionOf(lease, meter)).draft(meter);
+  const reply = change(draft);
+  if (reply.kind === 'error' || !draft.isChanged) return reply;
+  return store(context, key, draft, lease) ?? reply;
 }
 
-function decode<Content>(
-  lease: Lease | undefined,
-  format: CollectionFormat<Content>,
-  meter: Meter,
-): Content {
-  return format.fromStrings(lease === undefined ? [] : unpackStrings(lease.value, meter));
+/**
+ * Replaces any value of a key, and its expiry, with a set or sorted set. Replies with its size.
+ *
+ * @param members must be distinct
+ */
+export function storeCollection(
+  context: KeyContext,
+  key: ByteString,
+  type: 'set' | 'zset',
+  members: readonly { readonly name: ByteString; readonly score?: number }[],
+): Reply {
+  if (members.length > limits.elementCountMax) return TOO_MANY_ELEMENTS;
+  const draft = new Draft(type, 0, undefined, context.meter);
+  for (const { name, score = 0 } of members) {
+    if (type === 'set') draft.set(name);
+    else draft.setScore(name, score);
+  }
+  return store(context, key, draft, undefined) ?? integer(draft.size);
+}
+
+/** Returns an error, and changes nothing, if the collection is too large. */
+function store(
+  { keyspace, db }: KeyContext,
+  key: ByteString,
+  draft: Draft,
+  source: Lease | undefined,
+): ErrorReply | undefined {
+  if (draft.size > limits.elementCountMax) return TOO_MANY_ELEMENTS;
+  if (draft.textBytes > limits.collectionBytesMax) return COLLECTION_TOO_LONG;
+  if (draft.size === 0) keyspace.delete(db, key);
+  else if (!keyspace.putCollection(db, key, draft, source)) return TOO_LARGE_FOR_OLDER;
+  return undefined;
 }
 
 const TOO_MANY_ELEMENTS = error(
@@ -79,28 +101,34 @@ const TOO_MANY_ELEMENTS = error(
 );
 
 const COLLECTION_TOO_LONG = error(
-  `ERR a collection can have at most ${limits.valueBytesMax} bytes`,
+  `ERR a collection can have at most ${limits.collectionBytesMax} bytes`,
+);
+
+export const TOO_LARGE_FOR_OLDER = error(
+  `ERR a key can have at most ${limits.olderElementCountMax} elements and ` +
+    `${limits.valueBytesMax} bytes until all nodes are upgraded`,
 );
 
 /** Returns the encoding that Redis 7.0 chooses with its default settings (OBJECT ENCODING). */
-export function collectionEncoding(
-  type: CollectionType,
-  value: ByteString,
-  meter: Meter,
-): ByteString {
-  const strings = unpackStrings(value, meter);
-  const isShort = strings.every(({ length }) => length <= listpackBytesMax);
+export function collectionEncoding(type: CollectionType, collection: Collection): ByteString {
+  const isListpack = (countMax: number): boolean =>
+    collection.size <= countMax &&
+    collection
+      .slice()
+      .every(({ name, value }) => Math.max(name.length, value.length) <= listpackBytesMax);
   switch (type) {
     case 'hash':
-      return isShort && strings.length <= 2 * hashListpackCountMax ? 'listpack' : 'hashtable';
+      return isListpack(hashListpackCountMax) ? 'listpack' : 'hashtable';
     case 'list':
       return 'quicklist';
     case 'set': {
-      const areIntegers = strings.every((member) => parseInteger(member) !== undefined);
-      return areIntegers && strings.length <= intsetCountMax ? 'intset' : 'hashtable';
+      const isIntset =
+        collection.size <= intsetCountMax &&
+        collection.slice().every(({ name }) => parseInteger(name) !== undefined);
+      return isIntset ? 'intset' : 'hashtable';
     }
     case 'zset':
-      return isShort && strings.length <= 2 * zsetListpackCountMax ? 'listpack' : 'skiplist';
+      return isListpack(zsetListpackCountMax) ? 'listpack' : 'skiplist';
     default:
       return assertNever(type);
   }

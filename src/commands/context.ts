@@ -1,8 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Glob } from '../base/glob.ts';
 import { type Meter, type TimeLimit, TimeLimitExceeded } from '../base/meter.ts';
-import { isSmall, type Keyspace } from '../keyspace/keyspace.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder } from '../keyspace/lease.ts';
+import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { AdminRequest, ClusterView } from './cluster-view.ts';
 import type { Command, CommandTable } from './command.ts';

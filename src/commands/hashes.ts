@@ -1,5 +1,4 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { HASH } from '../keyspace/collection.ts';
 import {
   array,
   bulk,
@@ -57,13 +56,12 @@ function setFields(
   command: 'hset' | 'hmset',
 ): Reply | undefined {
   if (args.length % 2 === 1) return undefined;
-  return changeCollection(context, args[1] ?? '', HASH, (hash) => {
+  return changeCollection(context, args[1] ?? '', 'hash', (hash) => {
     const sizeBefore = hash.size;
     for (let at = 2; at < args.length; at += 2) {
-      context.meter.step();
       hash.set(args[at] ?? '', args[at + 1] ?? '');
     }
-    return { reply: command === 'hset' ? integer(hash.size - sizeBefore) : OK, isChanged: true };
+    return command === 'hset' ? integer(hash.size - sizeBefore) : OK;
   });
 }
 
@@ -77,10 +75,10 @@ const hsetnx: Command = {
   arguments: [KEY, FIELD, { name: 'value', type: 'string' }],
   runs: 'keys',
   execute: (context, [, key = '', field = '', value = '']) =>
-    changeCollection(context, key, HASH, (hash) => {
-      if (hash.has(field)) return { reply: ZERO, isChanged: false };
+    changeCollection(context, key, 'hash', (hash) => {
+      if (hash.find(field)) return ZERO;
       hash.set(field, value);
-      return { reply: ONE, isChanged: true };
+      return ONE;
     }),
 };
 
@@ -97,7 +95,7 @@ const hget: Command = {
   arguments: [KEY, FIELD],
   runs: 'keys',
   execute: (context, [, key = '', field = '']) =>
-    readCollection(context, key, HASH, (hash) => bulkOrNull(hash.get(field))),
+    readCollection(context, key, 'hash', (hash) => bulkOrNull(hash.find(field)?.value)),
 };
 
 /** redis.io/commands/hmget */
@@ -113,9 +111,9 @@ const hmget: Command = {
   arguments: [KEY, FIELDS],
   runs: 'keys',
   execute: (context, [, key = '', ...fields]) =>
-    readCollection(context, key, HASH, (hash) => {
+    readCollection(context, key, 'hash', (hash) => {
       context.meter.step(fields.length);
-      return array(fields.map((field) => bulkOrNull(hash.get(field))));
+      return array(fields.map((field) => bulkOrNull(hash.find(field)?.value)));
     }),
 };
 
@@ -133,7 +131,7 @@ const hexists: Command = {
   arguments: [KEY, FIELD],
   runs: 'keys',
   execute: (context, [, key = '', field = '']) =>
-    readCollection(context, key, HASH, (hash) => (hash.has(field) ? ONE : ZERO)),
+    readCollection(context, key, 'hash', (hash) => (hash.find(field) ? ONE : ZERO)),
 };
 
 /** redis.io/commands/hincrby */
@@ -151,13 +149,14 @@ const hincrby: Command = {
   execute(context, [, key = '', field = '', amount = '']) {
     const added = parseInteger(amount);
     if (added === undefined) return NOT_AN_INTEGER;
-    return changeCollection(context, key, HASH, (hash) => {
-      const value = parseInteger(hash.get(field) ?? '0');
-      if (value === undefined) return { reply: NOT_A_HASH_INTEGER, isChanged: false };
+    return changeCollection(context, key, 'hash', (hash) => {
+      const value = parseInteger(hash.find(field)?.value ?? '0');
+      if (value === undefined) return NOT_A_HASH_INTEGER;
       const sum = addIntegers(value, added);
-      if (sum === undefined) return { reply: OVERFLOW, isChanged: false };
+      if (sum === undefined) return OVERFLOW;
       hash.set(field, String(sum));
-      return { reply: integer(sum), isChanged: true };
+      hash.isCounter = true;
+      return integer(sum);
     });
   },
 };
@@ -180,12 +179,12 @@ const hdel: Command = {
   arguments: [KEY, FIELDS],
   runs: 'keys',
   execute: (context, [, key = '', ...fields]) =>
-    changeCollection(context, key, HASH, (hash) => {
+    changeCollection(context, key, 'hash', (hash) => {
       const sizeBefore = hash.size;
       context.meter.step(fields.length);
       for (const field of fields) hash.delete(field);
       const count = sizeBefore - hash.size;
-      return { reply: integer(count), isChanged: count > 0 };
+      return integer(count);
     }),
 };
 
@@ -203,7 +202,7 @@ const hlen: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, HASH, (hash) => integer(hash.size)),
+    readCollection(context, key, 'hash', (hash) => integer(hash.size)),
 };
 
 /** redis.io/commands/hkeys */
@@ -220,7 +219,7 @@ const hkeys: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, HASH, (hash) => bulks([...hash.keys()])),
+    readCollection(context, key, 'hash', (hash) => bulks(hash.slice().map(({ name }) => name))),
 };
 
 /** redis.io/commands/hvals */
@@ -230,7 +229,7 @@ const hvals: Command = {
   summary: 'Returns all values in a hash.',
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, HASH, (hash) => bulks([...hash.values()])),
+    readCollection(context, key, 'hash', (hash) => bulks(hash.slice().map(({ value }) => value))),
 };
 
 /** redis.io/commands/hgetall */
@@ -240,9 +239,9 @@ const hgetall: Command = {
   summary: 'Returns all fields of a hash and their values.',
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, HASH, (hash) => ({
+    readCollection(context, key, 'hash', (hash) => ({
       kind: 'map',
-      entries: Array.from(hash, ([field, value]) => [bulk(field), bulk(value)] as const),
+      entries: hash.slice().map(({ name, value }) => [bulk(name), bulk(value)] as const),
     })),
 };
 

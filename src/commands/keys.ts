@@ -5,6 +5,7 @@ import { type Meter, stepsPerKey } from '../base/meter.ts';
 import { Prng } from '../base/prng.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { ScanStep } from '../keyspace/overlay.ts';
+import { collectionOf } from '../keyspace/packed.ts';
 import {
   array,
   bulk,
@@ -486,7 +487,8 @@ const objectEncoding: Command = {
     const lease = keyspace.inspect(db, key);
     if (lease === undefined) return NULL;
     if (lease.type === 'holders') return bulk('raw');
-    if (lease.type !== 'string') return bulk(collectionEncoding(lease.type, lease.value, meter));
+    if (lease.type !== 'string')
+      return bulk(collectionEncoding(lease.type, collectionOf(lease, meter)));
     if (parseInteger(lease.value) !== undefined) return bulk('int');
     return bulk(lease.value.length <= embstrBytesMax ? 'embstr' : 'raw');
   },

@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { LIST } from '../keyspace/collection.ts';
+import type { Collection } from '../keyspace/collection.ts';
 import {
   array,
   bulk,
@@ -78,13 +78,10 @@ function push(
   [, key = '', ...elements]: readonly ByteString[],
   { end, creates }: PushOptions,
 ): Reply {
-  return changeCollection(context, key, LIST, (list) => {
-    if (list.length === 0 && !creates) return { reply: integer(0), isChanged: false };
-    context.meter.step(elements.length);
-    if (end === 'head') list.reverse();
-    for (const element of elements) list.push(element);
-    if (end === 'head') list.reverse();
-    return { reply: integer(list.length), isChanged: true };
+  return changeCollection(context, key, 'list', (list) => {
+    if (list.size === 0 && !creates) return integer(0);
+    for (const element of elements) list.insert(end === 'head' ? 0 : list.size, element);
+    return integer(list.size);
   });
 }
 
@@ -119,12 +116,14 @@ function pop(context: KeyContext, args: readonly ByteString[], command: 'lpop' |
   const hasCount = countText !== undefined;
   const countMax = hasCount ? parseInteger(countText) : 1;
   if (countMax === undefined || countMax < 0) return NOT_POSITIVE;
-  return changeCollection(context, key, LIST, (list) => {
-    if (list.length === 0) return { reply: hasCount ? NULL_ARRAY : NULL, isChanged: false };
-    const count = Math.min(Number(countMax), list.length);
-    const removed =
-      command === 'lpop' ? list.splice(0, count) : list.splice(list.length - count).reverse();
-    return { reply: hasCount ? bulks(removed) : bulkOrNull(removed[0]), isChanged: count > 0 };
+  return changeCollection(context, key, 'list', (list) => {
+    if (list.size === 0) return hasCount ? NULL_ARRAY : NULL;
+    const count = Math.min(Number(countMax), list.size);
+    const start = command === 'lpop' ? 0 : list.size - count;
+    const removed = list.slice(start, start + count).map(({ value }) => value);
+    if (command === 'rpop') removed.reverse();
+    list.deleteRange(start, start + count);
+    return hasCount ? bulks(removed) : bulkOrNull(removed[0]);
   });
 }
 
@@ -202,11 +201,13 @@ const lindex: Command = {
   arguments: [KEY, { name: 'index', type: 'integer' }],
   runs: 'keys',
   execute: (context, [, key = '', indexText = '']) =>
-    readCollection(context, key, LIST, (list) => {
+    readCollection(context, key, 'list', (list) => {
       // Unlike other commands, LINDEX looks up the key before it parses its arguments.
-      if (list.length === 0) return NULL;
+      if (list.size === 0) return NULL;
       const index = parseInteger(indexText);
-      return index === undefined ? NOT_AN_INTEGER : bulkOrNull(list.at(Number(index)));
+      return index === undefined
+        ? NOT_AN_INTEGER
+        : bulkOrNull(list.at(Number(index) + (index < 0 ? list.size : 0))?.value);
     }),
 };
 
@@ -227,7 +228,9 @@ const lrange: Command = {
     const start = parseInteger(startText);
     const stop = parseInteger(stopText);
     if (start === undefined || stop === undefined) return NOT_AN_INTEGER;
-    return readCollection(context, key, LIST, (list) => bulks(slice(list, start, stop)));
+    return readCollection(context, key, 'list', (list) =>
+      bulks(list.slice(...ranksOf(list, start, stop)).map(({ value }) => value)),
+    );
   },
 };
 
@@ -248,22 +251,25 @@ const ltrim: Command = {
     const start = parseInteger(startText);
     const stop = parseInteger(stopText);
     if (start === undefined || stop === undefined) return NOT_AN_INTEGER;
-    return changeCollection(context, key, LIST, (list) => {
-      const isChanged = list.length > 0;
-      list.splice(0, list.length, ...slice(list, start, stop));
-      return { reply: OK, isChanged };
+    return changeCollection(context, key, 'list', (list) => {
+      const [first, end] = ranksOf(list, start, stop);
+      if (list.size > 0) list.touch();
+      list.deleteRange(end, list.size);
+      list.deleteRange(0, first);
+      return OK;
     });
   },
 };
 
-/** Returns the elements between two indexes, as LRANGE does. */
-function slice(
-  list: readonly ByteString[],
+/** Returns the ranks between two indexes, as LRANGE does. The end is exclusive. */
+function ranksOf(
+  { size }: Collection,
   start: number | bigint,
   stop: number | bigint,
-): readonly ByteString[] {
-  const end = Number(stop) + (stop < 0 ? list.length : 0) + 1;
-  return list.slice(Number(start), Math.max(0, end));
+): [number, number] {
+  const first = Number(start) + (start < 0 ? size : 0);
+  const end = Number(stop) + (stop < 0 ? size : 0) + 1;
+  return [Math.max(0, first), Math.max(0, end)];
 }
 
 /** redis.io/commands/lrem */
@@ -282,28 +288,16 @@ const lrem: Command = {
   execute(context, [, key = '', countText = '', element = '']) {
     const count = parseInteger(countText);
     if (count === undefined) return NOT_AN_INTEGER;
-    return changeCollection(context, key, LIST, (list) => {
-      const countMax = count === 0 ? list.length : Math.abs(Number(count));
-      if (count < 0) list.reverse();
-      const removedCount = removeFirst(list, element, countMax);
-      if (count < 0) list.reverse();
-      return { reply: integer(removedCount), isChanged: removedCount > 0 };
+    return changeCollection(context, key, 'list', (list) => {
+      context.meter.step(list.size >>> 4);
+      const ranks = list.slice().flatMap(({ value }, rank) => (value === element ? rank : []));
+      const removed =
+        count < 0 ? ranks.slice(Number(count)) : ranks.slice(0, Number(count) || ranks.length);
+      for (const rank of removed.toReversed()) list.deleteRange(rank, rank + 1);
+      return integer(removed.length);
     });
   },
 };
-
-/** Removes the first `countMax` occurrences of an element, and returns how many there were. */
-function removeFirst(list: ByteString[], element: ByteString, countMax: number): number {
-  const lengthBefore = list.length;
-  let keptCount = 0;
-  for (const [at, each] of list.entries()) {
-    if (each === element && at - keptCount < countMax) continue;
-    list[keptCount] = each;
-    keptCount += 1;
-  }
-  list.length = keptCount;
-  return lengthBefore - keptCount;
-}
 
 /** redis.io/commands/llen */
 const llen: Command = {
@@ -319,7 +313,7 @@ const llen: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, LIST, (list) => integer(list.length)),
+    readCollection(context, key, 'list', (list) => integer(list.size)),
 };
 
 export const listCommands: readonly Command[] = [

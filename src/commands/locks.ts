@@ -2,15 +2,10 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
 import { isCancellable, isForSession, isSessionId } from '../keyspace/grant.ts';
-import {
-  decodeHolders,
-  findHold,
-  type Hold,
-  isLock,
-  type LockMode,
-  modeOf,
-} from '../keyspace/holders.ts';
+import type { Hold } from '../keyspace/hold.ts';
+import { findHold, holderCountOf, isLock, type LockMode, modeOf } from '../keyspace/holders.ts';
 import { type Lease, NEVER, type Token } from '../keyspace/lease.ts';
+import { collectionOf } from '../keyspace/packed.ts';
 import {
   array,
   type ErrorReply,
@@ -24,6 +19,7 @@ import {
   ZERO,
 } from '../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from './arguments.ts';
+import { TOO_LARGE_FOR_OLDER } from './collections.ts';
 import {
   type ArgumentDoc,
   COUNTED_KEYS,
@@ -65,7 +61,7 @@ const klock: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Acquires a lock. Returns its fencing token, or nil if another owner holds it.',
-  complexity: 'O(N), where N is the number of holders',
+  complexity: 'O(log(N)), where N is the number of holders',
   arguments: [
     KEY,
     OWNER,
@@ -122,10 +118,12 @@ const klock: Command = {
         keyspace.countRefusal();
         return options.wantsHolder ? holderFor(context, lease) : NULL;
       }
-      if (lease.value.length + owner.length > limits.valueBytesMax) return OWNERS_TOO_LONG;
+      const bytes = collectionOf(lease).textBytes + owner.length;
+      if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
     if (mode === 'exclusive') return integer(keyspace.put(db, key, owner, expiresAtMs).token);
-    return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
+    const token = keyspace.join(db, key, owner, expiresAtMs, mode);
+    return token === undefined ? TOO_LARGE_FOR_OLDER : integer(token);
   },
 };
 
@@ -156,9 +154,7 @@ function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token 
 
 /** Returns whether the lock allows another holder. */
 function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
-  return (
-    lease.type === 'holders' && mode === modeOf(lease) && decodeHolders(lease).holds.length < limit
-  );
+  return lease.type === 'holders' && mode === modeOf(lease) && holderCountOf(lease) < limit;
 }
 
 /** Returns whether a new holder would overtake a client that waits for the lock. */
@@ -172,7 +168,7 @@ const NO_OWNER = error('ERR the owner is empty');
 const OTHER_MODE = error('ERR this owner already holds the lock in another mode');
 
 const OWNERS_TOO_LONG = error(
-  `ERR the holders of a lock can take at most ${limits.valueBytesMax} bytes`,
+  `ERR the holders of a lock can take at most ${limits.collectionBytesMax} bytes`,
 );
 
 /** The options of KLOCK. */
@@ -289,7 +285,7 @@ const kextend: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Extends a lock. Returns its fencing token, or nil if the owner no longer holds it.',
-  complexity: 'O(N), where N is the number of holders',
+  complexity: 'O(log(N)), where N is the number of holders',
   arguments: [KEY, OWNER, TTL_MS, EPHEMERAL],
   runs: 'keys',
   execute(context, args) {
@@ -319,7 +315,7 @@ const kunlock: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Releases a lock. Returns 1, or 0 if the owner no longer holds it.',
-  complexity: 'O(N), where N is the number of holders',
+  complexity: 'O(log(N)), where N is the number of holders',
   arguments: [KEY, OWNER, EPHEMERAL],
   runs: 'keys',
   execute(context, args) {

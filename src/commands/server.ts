@@ -1,4 +1,5 @@
 import { asciiUpper } from '../base/byte-string.ts';
+import { valueBytesOf } from '../keyspace/lease.ts';
 import {
   array,
   bulk,
@@ -405,7 +406,7 @@ const memoryUsage: Command = {
     }
     const lease = keyspace.peek(db, args[2] ?? '');
     if (lease === undefined) return NULL;
-    return integer(leaseOverheadBytes + lease.key.length + lease.value.length);
+    return integer(leaseOverheadBytes + lease.key.length + valueBytesOf(lease));
   },
 };
 

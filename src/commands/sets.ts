@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { SET } from '../keyspace/collection.ts';
+import type { Draft } from '../keyspace/collection.ts';
 import { array, bulk, integer, ONE, type Reply, ZERO } from '../resp/reply.ts';
 import { changeCollection, readCollection } from './collections.ts';
 import { type ArgumentDoc, type Command, KEY, ONE_KEY } from './command.ts';
@@ -23,7 +23,7 @@ const sadd: Command = {
   arguments: [KEY, MEMBERS],
   runs: 'keys',
   execute: (context, [, key = '', ...members]) =>
-    changeMembers(context, key, members, (set, member) => set.add(member)),
+    changeMembers(context, key, members, (set, member) => set.find(member) ?? set.set(member)),
 };
 
 /** redis.io/commands/srem */
@@ -48,14 +48,14 @@ function changeMembers(
   context: KeyContext,
   key: ByteString,
   members: readonly ByteString[],
-  change: (set: Set<ByteString>, member: ByteString) => void,
+  change: (set: Draft, member: ByteString) => void,
 ): Reply {
-  return changeCollection(context, key, SET, (set) => {
+  return changeCollection(context, key, 'set', (set) => {
     const sizeBefore = set.size;
     context.meter.step(members.length);
     for (const member of members) change(set, member);
     const count = Math.abs(set.size - sizeBefore);
-    return { reply: integer(count), isChanged: count > 0 };
+    return integer(count);
   });
 }
 
@@ -73,7 +73,7 @@ const sismember: Command = {
   arguments: [KEY, MEMBER],
   runs: 'keys',
   execute: (context, [, key = '', member = '']) =>
-    readCollection(context, key, SET, (set) => (set.has(member) ? ONE : ZERO)),
+    readCollection(context, key, 'set', (set) => (set.find(member) ? ONE : ZERO)),
 };
 
 /** redis.io/commands/smismember */
@@ -89,9 +89,9 @@ const smismember: Command = {
   arguments: [KEY, MEMBERS],
   runs: 'keys',
   execute: (context, [, key = '', ...members]) =>
-    readCollection(context, key, SET, (set) => {
+    readCollection(context, key, 'set', (set) => {
       context.meter.step(members.length);
-      return array(members.map((member) => (set.has(member) ? ONE : ZERO)));
+      return array(members.map((member) => (set.find(member) ? ONE : ZERO)));
     }),
 };
 
@@ -108,7 +108,8 @@ const scard: Command = {
   complexity: 'O(N), where N is the size of the set',
   arguments: [KEY],
   runs: 'keys',
-  execute: (context, [, key = '']) => readCollection(context, key, SET, (set) => integer(set.size)),
+  execute: (context, [, key = '']) =>
+    readCollection(context, key, 'set', (set) => integer(set.size)),
 };
 
 /** redis.io/commands/smembers */
@@ -125,7 +126,10 @@ const smembers: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, SET, (set) => ({ kind: 'set', items: Array.from(set, bulk) })),
+    readCollection(context, key, 'set', (set) => ({
+      kind: 'set',
+      items: set.slice().map(({ name }) => bulk(name)),
+    })),
 };
 
 export const setCommands: readonly Command[] = [sadd, srem, sismember, smismember, scard, smembers];

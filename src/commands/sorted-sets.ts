@@ -1,5 +1,5 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
-import { SORTED_SET, type SortedSet } from '../keyspace/collection.ts';
+import type { Collection, Draft } from '../keyspace/collection.ts';
 import {
   array,
   bulk,
@@ -12,7 +12,7 @@ import {
   type Reply,
 } from '../resp/reply.ts';
 import { SYNTAX_ERROR } from './arguments.ts';
-import { type Change, changeCollection, readCollection } from './collections.ts';
+import { changeCollection, readCollection } from './collections.ts';
 import { type ArgumentDoc, type Command, KEY, ONE_KEY, optionalChoice, word } from './command.ts';
 import type { KeyContext } from './context.ts';
 import {
@@ -128,7 +128,7 @@ function addMembers(
     if (score === undefined) return NOT_A_FLOAT;
     added.push([args[at + 1] ?? '', score]);
   }
-  return changeCollection(context, args[1] ?? '', SORTED_SET, (set) =>
+  return changeCollection(context, args[1] ?? '', 'zset', (set) =>
     options.has('INCR') ? incrementScore(set, added, options) : setScores(set, added, options),
   );
 }
@@ -142,37 +142,34 @@ const SEVERAL_INCREMENTS = error('ERR INCR option supports a single increment-el
 const NOT_A_FLOAT = error('ERR value is not a valid float');
 
 function setScores(
-  set: SortedSet,
+  set: Draft,
   added: readonly (readonly [ByteString, number])[],
   options: ReadonlySet<AddOption>,
-): Change {
+): Reply {
   const sizeBefore = set.size;
   let updatedCount = 0;
   for (const [member, score] of added) {
-    const current = set.get(member);
+    const current = set.find(member)?.score;
     if (!isAllowed(current, score, options)) continue;
     if (current !== undefined && current !== score) updatedCount += 1;
     putScore(set, member, score);
   }
   const addedCount = set.size - sizeBefore;
   const changedCount = addedCount + updatedCount;
-  return {
-    reply: integer(options.has('CH') ? changedCount : addedCount),
-    isChanged: changedCount > 0,
-  };
+  return integer(options.has('CH') ? changedCount : addedCount);
 }
 
 function incrementScore(
-  set: SortedSet,
+  set: Draft,
   [[member, increment] = ['', 0]]: readonly (readonly [ByteString, number])[],
   options: ReadonlySet<AddOption>,
-): Change {
-  const current = set.get(member);
+): Reply {
+  const current = set.find(member)?.score;
   const score = current === undefined ? increment : current + increment;
-  if (!isAllowed(current, score, options)) return { reply: NULL, isChanged: false };
-  if (Number.isNaN(score)) return { reply: NOT_A_NUMBER, isChanged: false };
+  if (!isAllowed(current, score, options)) return NULL;
+  if (Number.isNaN(score)) return NOT_A_NUMBER;
   putScore(set, member, score);
-  return { reply: double(score), isChanged: score !== current };
+  return double(score);
 }
 
 const NOT_A_NUMBER = error('ERR resulting score is not a number (NaN)');
@@ -190,8 +187,8 @@ function isAllowed(
 }
 
 /** Replaces -0 with 0, as Redis does in small sorted sets. */
-function putScore(set: SortedSet, member: ByteString, score: number): void {
-  set.set(member, score === 0 ? 0 : score);
+function putScore(set: Draft, member: ByteString, score: number): void {
+  if (set.find(member)?.score !== score) set.setScore(member, score === 0 ? 0 : score);
 }
 
 /** redis.io/commands/zrem */
@@ -241,22 +238,22 @@ const zremrangebyrank: Command = {
 
 function removeRange(context: KeyContext, key: ByteString, range: Range | ErrorReply): Reply {
   if (typeof range !== 'function') return range;
-  return removeMembers(context, key, (set) => range([...set]).map(([member]) => member));
+  return removeMembers(context, key, (set) => range(entriesOf(set)).map(([member]) => member));
 }
 
 /** Removes the members that `select` returns, and replies with the number of removed members. */
 function removeMembers(
   context: KeyContext,
   key: ByteString,
-  select: (set: SortedSet) => readonly ByteString[],
+  select: (set: Draft) => readonly ByteString[],
 ): Reply {
-  return changeCollection(context, key, SORTED_SET, (set) => {
+  return changeCollection(context, key, 'zset', (set) => {
     const sizeBefore = set.size;
     const members = select(set);
     context.meter.step(members.length);
     for (const member of members) set.delete(member);
     const count = sizeBefore - set.size;
-    return { reply: integer(count), isChanged: count > 0 };
+    return integer(count);
   });
 }
 
@@ -273,7 +270,7 @@ const zscore: Command = {
   arguments: [KEY, MEMBER],
   runs: 'keys',
   execute: (context, [, key = '', member = '']) =>
-    readCollection(context, key, SORTED_SET, (set) => scoreReply(set, member)),
+    readCollection(context, key, 'zset', (set) => scoreReply(set, member)),
 };
 
 /** redis.io/commands/zmscore */
@@ -286,14 +283,23 @@ const zmscore: Command = {
   arguments: [KEY, MEMBERS],
   runs: 'keys',
   execute: (context, [, key = '', ...members]) =>
-    readCollection(context, key, SORTED_SET, (set) => {
+    readCollection(context, key, 'zset', (set) => {
       context.meter.step(members.length);
       return array(members.map((member) => scoreReply(set, member)));
     }),
 };
 
-function scoreReply(set: SortedSet, member: ByteString): Reply {
-  const score = set.get(member);
+function rankReply(set: Collection, member: ByteString): Reply {
+  const element = set.find(member);
+  return element === undefined ? NULL : integer(set.rankOf(element));
+}
+
+function entriesOf(set: Collection): readonly (readonly [ByteString, number])[] {
+  return set.slice().map(({ name, score }) => [name, score]);
+}
+
+function scoreReply(set: Collection, member: ByteString): Reply {
+  const score = set.find(member)?.score;
   return score === undefined ? NULL : double(score);
 }
 
@@ -305,9 +311,7 @@ const zrank: Command = {
   summary: 'Returns the rank of a member of a sorted set. The member with the lowest score has 0.',
   runs: 'keys',
   execute: (context, [, key = '', member = '']) =>
-    readCollection(context, key, SORTED_SET, (set) =>
-      set.has(member) ? integer([...set.keys()].indexOf(member)) : NULL,
-    ),
+    readCollection(context, key, 'zset', (set) => rankReply(set, member)),
 };
 
 /** redis.io/commands/zcard */
@@ -320,7 +324,7 @@ const zcard: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, SORTED_SET, (set) => integer(set.size)),
+    readCollection(context, key, 'zset', (set) => integer(set.size)),
 };
 
 /** redis.io/commands/zcount */
@@ -335,7 +339,7 @@ const zcount: Command = {
   execute(context, [, key = '', min = '', max = '']) {
     const range = parseScoreRange(min, max);
     if (typeof range !== 'function') return range;
-    return readCollection(context, key, SORTED_SET, (set) => integer(range([...set]).length));
+    return readCollection(context, key, 'zset', (set) => integer(range(entriesOf(set)).length));
   },
 };
 
@@ -395,8 +399,8 @@ function readRange(
 ): Reply {
   const query = parseRangeQuery(args, implied);
   if ('kind' in query) return query;
-  return readCollection(context, args[1] ?? '', SORTED_SET, (set) => {
-    const entries = query.select([...set]);
+  return readCollection(context, args[1] ?? '', 'zset', (set) => {
+    const entries = query.select(entriesOf(set));
     context.meter.step(entries.length);
     if (!query.withScores) return bulks(entries.map(([member]) => member));
     return {

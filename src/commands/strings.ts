@@ -573,7 +573,7 @@ function increment({ keyspace, db }: KeyContext, key: ByteString, added: number 
   if (value === undefined) return NOT_AN_INTEGER;
   const sum = addIntegers(value, added);
   if (sum === undefined) return error('ERR increment or decrement would overflow');
-  keyspace.putKeepingExpiry(db, key, String(sum));
+  keyspace.putKeepingExpiry(db, key, String(sum), true);
   return integer(sum);
 }
 

@@ -18,9 +18,7 @@ import {
   stepsOf,
   timeLimitReply,
 } from '../commands/context.ts';
-import { isGrantOf } from '../keyspace/grant.ts';
-import { findHold, holdersOf } from '../keyspace/holders.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import {
@@ -393,7 +391,7 @@ export class Execution {
     }
     for (const key of keys) {
       const lease = keyspace.peek(db, key);
-      const owner = lease && findGrantee(lease, requestId, request);
+      const owner = lease && findOwnerOfRequest(lease, requestId);
       if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
     }
     return hold(context, OK);
@@ -497,8 +495,7 @@ export class Execution {
     args: readonly ByteString[],
   ): Reply {
     const { keyspace } = context;
-    // `savepoint` would allocate an object for each command.
-    const { effectCount, effectBytes, lastToken } = keyspace;
+    const savepoint = keyspace.savepoint();
     const needsReserve = keyspace.isFull && mayAddData(command);
     this.#server.timeLimit.begin();
     let refusal = OUT_OF_MEMORY;
@@ -508,7 +505,7 @@ export class Execution {
       if (replyBytes(reply) > limits.replyBytesMax) {
         refusal = replyTooLong(remedyFor(command));
         limit = 'reply_size';
-      } else if (!needsReserve || keyspace.fitsReserve({ effectCount })) return reply;
+      } else if (!needsReserve || keyspace.fitsReserve(savepoint)) return reply;
     } catch (thrown) {
       refusal = timeLimitReply(thrown, remedyFor(command));
       limit = 'time';
@@ -516,7 +513,7 @@ export class Execution {
     if (command.group === 'scripting' && command.runs === 'keys') {
       this.#server.observer.rolledBack(session, { limit, refusal, script: args });
     }
-    keyspace.rollback({ effectCount, effectBytes, lastToken });
+    keyspace.rollback(savepoint);
     return refusal;
   }
 
@@ -631,23 +628,6 @@ export function hold({ partition }: PartitionContext, reply: Reply, isEarly = fa
   outcome.isEarly = isEarly;
   partition.hold(outcome);
   return outcome;
-}
-
-/**
- * Returns the owner to which a request has granted the lock, if any.
- *
- * @param waiting the request if it was still waiting; its owner saves a search of all holders
- */
-function findGrantee(
-  lease: Lease,
-  requestId: ByteString,
-  waiting: WaitingRequest | undefined,
-): ByteString | undefined {
-  const owner = waiting?.command.wait?.ownerOf?.(waiting.work.args);
-  if (owner === undefined)
-    return holdersOf(lease).find((each) => isGrantOf(each, requestId))?.owner;
-  const hold = findHold(lease, owner);
-  return hold !== undefined && isGrantOf(hold, requestId) ? owner : undefined;
 }
 
 /** Returns the index of an entry that follows or contains everything that has run here so far. */

@@ -4,7 +4,13 @@ import { limits } from '../base/limits.ts';
 import { SortedList } from '../base/sorted-list.ts';
 import { type Command, keysOf } from '../commands/command.ts';
 import type { Counted } from '../commands/context.ts';
-import { type Effect, isKeyEffect, type KeyEffect, keyOf } from '../keyspace/effect.ts';
+import {
+  type Effect,
+  isExtension,
+  isKeyEffect,
+  type KeyEffect,
+  keyOf,
+} from '../keyspace/effect.ts';
 import { findHold, holdersOf } from '../keyspace/holders.ts';
 import { leaderLost, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -217,7 +223,7 @@ export class WaitQueue {
       const effect = effects[this.#seenCount];
       if (effect === undefined) break;
       // Another expiry changes neither the owner nor the type.
-      if (isKeyEffect(effect) && effect.kind !== 'set-expiry') {
+      if (isKeyEffect(effect) && !isExtension(effect)) {
         const queue = this.#byKey.get(nameOf(keyOf(effect)));
         if (queue !== undefined) this.#noteChange(queue, effect);
       } else if (effect.kind === 'flush') {
@@ -450,6 +456,9 @@ function lineOf({ lines }: KeyQueue, command: Command): Line {
 
 /** Returns the owners that may hold the lock because of this effect. */
 function ownersSetBy(effect: KeyEffect): readonly ByteString[] {
+  if (effect.kind === 'edit' && effect.type === 'holders') {
+    return effect.edits.flatMap((edit) => (edit.kind === 'set-score' ? edit.name : []));
+  }
   return effect.kind === 'put' ? holdersOf(effect.lease).map(({ owner }) => owner) : [];
 }
 

@@ -1,10 +1,11 @@
 import { IntegerList } from '../base/byte-slots.ts';
 import type { ByteString } from '../base/byte-string.ts';
-import { ChurnMap } from '../base/churn-map.ts';
 import { assert, assertNever } from '../base/errors.ts';
-import { digestOf, FrozenLeases, StateHash } from './checkpoint.ts';
+import { Changes, FrozenLeases } from './changes.ts';
+import { digestOf, StateHash } from './digest.ts';
+import { type EditEffect, type LeaseEffect, resolve } from './edit.ts';
 import type { Effect } from './effect.ts';
-import { unexpiredPart } from './holders.ts';
+import { hasExpired } from './holders.ts';
 import { type Lease, NEVER, type Token, tokenOf } from './lease.ts';
 import { hashKey, KeyIndex, LeaseList, LeaseRows, NO_ROW } from './lease-rows.ts';
 
@@ -55,6 +56,9 @@ export class Base {
   /** The leases that the latest checkpoint hasn't read yet. */
   #frozen: FrozenLeases | undefined;
 
+  /** Whether checkpoints may contain rows of elements, which older builds can't read. */
+  hasElementRows = false;
+
   /** The number of databases for SELECT. */
   readonly databaseCount: number;
 
@@ -104,9 +108,13 @@ export class Base {
     return this.#scripts;
   }
 
-  /** The number of keys that changed since the last checkpoint, including flushed ones. */
+  /**
+   * The number of keys that changed since the last checkpoint, including flushed ones, plus the
+   * number of elements by which collections have grown or shrunk.
+   */
   get changedKeyCount(): number {
-    return this.#changes.count + this.#changes.flushedCount;
+    const { count, flushedCount, elementCount } = this.#changes;
+    return count + flushedCount + elementCount;
   }
 
   /** @param useSeconds see `Database.find` */
@@ -179,6 +187,12 @@ export class Base {
     if (row !== NO_ROW) database.scheduleExpiry(row);
   }
 
+  /** Returns the effect that an edit stands for, if it is the next one to be applied. */
+  resolve(effect: EditEffect): LeaseEffect {
+    const { db, source } = effect;
+    return resolve(effect, source === undefined ? undefined : this.find(db, source));
+  }
+
   /**
    * Applies one effect of a committed entry.
    *
@@ -188,6 +202,8 @@ export class Base {
    */
   apply(effect: Effect, timeMs: number): Lease | undefined {
     switch (effect.kind) {
+      case 'edit':
+        return this.apply(this.resolve(effect), timeMs);
       case 'put':
         return this.#applyPut(effect.lease, effect.minted, timeMs);
       case 'set-expiry':
@@ -241,14 +257,18 @@ export class Base {
    */
   restoreLease(lease: Lease): void {
     const { db, key } = lease;
-    if (lease.token <= (this.#flushedTokens[db] ?? 0)) {
-      this.#hasFlushedRows = true;
-      return;
-    }
+    if (this.skipsRow(db, lease.token)) return;
     const hash = this.#hashOf(key);
     const database = this.#databaseForLease(db);
     assert(database.rowOf(key, hash) === NO_ROW, 'a checkpoint contains each key once');
     database.insert(lease, hash, 0);
+  }
+
+  /** Returns whether a flush deleted the stored lease or collection with this token. */
+  skipsRow(db: number, token: number): boolean {
+    if (token > (this.#flushedTokens[db] ?? 0)) return false;
+    this.#hasFlushedRows = true;
+    return true;
   }
 
   restoreScript(sha1: ByteString, source: ByteString): void {
@@ -288,7 +308,8 @@ export class Base {
       assert(previous?.token === lease.token, 'only an existing lease keeps its token');
     }
     this.#frozen?.preserve(database, key, previous);
-    this.#changes.put(db, key, previous !== undefined);
+    this.#changes.put(previous, lease);
+    if (lease.elements !== undefined) this.hasElementRows = true;
     const useSeconds = secondsOf(timeMs);
     if (previous === undefined) database.insert(lease, hash, useSeconds);
     else database.replace(row, previous, lease, useSeconds);
@@ -302,7 +323,8 @@ export class Base {
     const previous = database.leaseAt(row, key);
     assert(previous.token === lease.token, 'a set-expiry effect has the current token');
     this.#frozen?.preserve(database, key, previous);
-    this.#changes.put(db, key, true);
+    this.#changes.put(previous, lease);
+    if (lease.elements !== undefined) this.hasElementRows = true;
     database.replace(row, previous, lease, secondsOf(timeMs));
     return previous;
   }
@@ -318,7 +340,7 @@ export class Base {
     const row = this.#getRow(database, key);
     const lease = database.leaseAt(row, key);
     assert(lease.token === token, 'an expire effect has the current token');
-    assert(unexpiredPart(lease, timeMs) === undefined, 'no lease expires early');
+    assert(hasExpired(lease, timeMs), 'no lease expires early');
     return this.#remove(database, row, lease);
   }
 
@@ -332,10 +354,9 @@ export class Base {
   }
 
   #remove(database: Database, row: number, lease: Lease): Lease {
-    const { db, key } = lease;
-    this.#frozen?.preserve(database, key, lease);
+    this.#frozen?.preserve(database, lease.key, lease);
     database.remove(row, lease);
-    this.#changes.remove(db, key);
+    this.#changes.remove(lease);
     return lease;
   }
 
@@ -388,79 +409,6 @@ export function databaseCountWithHidden(databaseCount: number): number {
 /** Converts log time to seconds. Last-use times are stored in 32 bits, enough for 136 years. */
 export function secondsOf(timeMs: number): number {
   return Math.floor(timeMs / 1000);
-}
-
-/**
- * The keys that changed since the last checkpoint, and whether that checkpoint contains them. A
- * lock that was taken and released since then is not listed, so it never reaches the disk. Flushed
- * leases aren't listed either: `Base` recognizes their rows by token.
- */
-export class Changes {
-  readonly #heldByDatabase: ChurnMap<ByteString, boolean>[];
-  #count = 0;
-  #flushedCount = 0;
-
-  constructor(databaseCount: number) {
-    this.#heldByDatabase = Array.from({ length: databaseCount }, () => new ChurnMap());
-  }
-
-  get count(): number {
-    return this.#count;
-  }
-
-  /** The number of leases deleted by flushes. */
-  get flushedCount(): number {
-    return this.#flushedCount;
-  }
-
-  /** Records that a lease was put. `existed` is true if the key already had one. */
-  put(db: number, key: ByteString, existed: boolean): void {
-    const held = this.#of(db);
-    if (held.has(key)) return;
-    held.set(key, existed);
-    this.#count += 1;
-  }
-
-  /** Records that the key's lease was deleted. */
-  remove(db: number, key: ByteString): void {
-    const held = this.#of(db);
-    const heldBefore = held.get(key);
-    if (heldBefore === false) held.delete(key);
-    else held.set(key, true);
-    this.#count += heldBefore === undefined ? 1 : heldBefore ? 0 : -1;
-  }
-
-  /** Records that a flush deleted `leaseCount` leases. */
-  flush(db: number, leaseCount: number): void {
-    this.#count -= this.#of(db).size;
-    this.#heldByDatabase[db] = new ChurnMap();
-    this.#flushedCount += leaseCount;
-  }
-
-  has(db: number, key: ByteString): boolean {
-    return this.#of(db).has(key);
-  }
-
-  /** Removes the key from the changed keys. */
-  delete(db: number, key: ByteString): void {
-    if (this.#of(db).delete(key)) this.#count -= 1;
-  }
-
-  /**
-   * Iterates over the changed keys. Keys that are deleted before the iteration reaches them are
-   * skipped.
-   */
-  *keys(): Iterable<{ readonly db: number; readonly key: ByteString }> {
-    for (const [db, held] of this.#heldByDatabase.entries()) {
-      for (const key of held.keys()) yield { db, key };
-    }
-  }
-
-  #of(db: number): ChurnMap<ByteString, boolean> {
-    const held = this.#heldByDatabase[db];
-    if (held === undefined) throw new RangeError(`database ${db} does not exist`);
-    return held;
-  }
 }
 
 /**

@@ -1,7 +1,9 @@
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import type { ByteString } from '../base/byte-string.ts';
-import { assertNever, FencepostError } from '../base/errors.ts';
+import { assert, assertNever, FencepostError } from '../base/errors.ts';
 import { checkVersion, effectVersions, leaseVersions } from '../base/versions.ts';
+import type { Collection, Edit } from './collection.ts';
+import { type EditEffect, type LeaseEffect, readEdit, writeEdit } from './edit.ts';
 import { packedGrantOf } from './grant.ts';
 import {
   type Lease,
@@ -17,11 +19,11 @@ import {
  * A change that a command made, in absolute terms. Applying an effect needs no clock, randomness or
  * script, so all replicas reach the same state.
  */
-export type Effect =
-  /** Sets the lease of a key. `minted` means that its token is new. */
-  | { readonly kind: 'put'; readonly lease: Lease; readonly minted: boolean }
-  /** Changes the expiry of the lease with this token, and possibly its `grant`. */
-  | { readonly kind: 'set-expiry'; readonly lease: Lease }
+export type Effect = EditEffect | AppliedEffect;
+
+/** An effect as listeners receive it: edits have been resolved. */
+export type AppliedEffect =
+  | LeaseEffect
   /** Deletes a key, because its owner released it or a command deleted it. */
   | { readonly kind: 'delete'; readonly db: number; readonly key: ByteString }
   /** Expires the lease with this token. The key can't hold a lease with any other token. */
@@ -65,10 +67,18 @@ export type Effect =
 export type PublishEffect = Extract<Effect, { kind: 'publish' | 'spublish' }>;
 
 /** An effect that changes a single key. */
-export type KeyEffect = Extract<Effect, { kind: 'put' | 'set-expiry' | 'delete' | 'expire' }>;
+export type KeyEffect = EditEffect | AppliedKeyEffect;
+
+export type AppliedKeyEffect = LeaseEffect | Extract<Effect, { kind: 'delete' | 'expire' }>;
+
+/** Returns whether the effect changes only an expiry, so the key keeps its type and its owners. */
+export function isExtension(effect: KeyEffect): boolean {
+  return effect.kind === 'set-expiry' || (effect.kind === 'edit' && effect.isExtension);
+}
 
 export function isKeyEffect(effect: Effect): effect is KeyEffect {
   switch (effect.kind) {
+    case 'edit':
     case 'put':
     case 'set-expiry':
     case 'delete':
@@ -90,7 +100,7 @@ export function isKeyEffect(effect: Effect): effect is KeyEffect {
 }
 
 /** Returns the lease that the key holds after the effect, if any. */
-export function leaseAfter(effect: KeyEffect): Lease | undefined {
+export function leaseAfter(effect: AppliedKeyEffect): Lease | undefined {
   switch (effect.kind) {
     case 'put':
     case 'set-expiry':
@@ -109,6 +119,7 @@ export function keyOf(effect: KeyEffect): Pick<Lease, 'db' | 'key'> {
     case 'put':
     case 'set-expiry':
       return effect.lease;
+    case 'edit':
     case 'delete':
     case 'expire':
       return effect;
@@ -143,6 +154,7 @@ const kindCodes = {
   'token-ceiling': 17,
   /** Not an effect: a block that may precede the effects, and changes no state. */
   receipts: 18,
+  edit: 19,
 } as const;
 
 const writer = new ByteWriter(64 * 1024);
@@ -192,22 +204,40 @@ function readReceipts(reader: ByteReader): Buffer {
  * key.
  */
 export function encodeLease(lease: Lease): Buffer {
-  if (lease.type === 'string') {
+  const { type, elements } = lease;
+  if (type === 'string') {
     writer.u8(leaseVersions.oldest);
   } else {
-    writer.u8(leaseVersions.current);
+    writer.u8(elements === undefined ? packedLeaseVersion : leaseVersions.current);
     writeType(lease);
   }
   writeLeaseBody(lease);
+  if (elements !== undefined) {
+    writer.varint(elements.id);
+    writer.varint(elements.nextId);
+  }
   return writer.take();
 }
 
-export function decodeLease(db: number, key: string, bytes: Buffer): Lease {
+const packedLeaseVersion = 2;
+
+/** Returns the elements of a stored lease, which have their own rows. */
+export type ElementSource = (lease: Lease, id: number, nextId: number) => Collection | undefined;
+
+/** @param findElements without it, the lease lacks its elements unless they are packed */
+export function decodeLease(
+  db: number,
+  key: string,
+  bytes: Buffer,
+  findElements?: ElementSource,
+): Lease {
   const reader = new ByteReader(bytes);
   const version = reader.u8();
   checkVersion('a lease in the checkpoint', version, leaseVersions);
   const type = version === leaseVersions.oldest ? 'string' : readType(reader);
-  return readLeaseBody(reader, db, key, type);
+  const lease = readLeaseBody(reader, db, key, type);
+  if (version <= packedLeaseVersion) return lease;
+  return leaseOf({ ...lease, elements: findElements?.(lease, reader.varint(), reader.varint()) });
 }
 
 function encodeEffect(effect: Effect): void {
@@ -215,6 +245,8 @@ function encodeEffect(effect: Effect): void {
     case 'put':
     case 'set-expiry':
       return encodeLeaseEffect(effect);
+    case 'edit':
+      return encodeEditEffect(effect);
     case 'delete':
       writer.u8(kindCodes.delete);
       writer.u8(effect.db);
@@ -256,8 +288,9 @@ function encodeEffect(effect: Effect): void {
 }
 
 /** Collections have their own codes, so the encoding of strings never changes. */
-function encodeLeaseEffect(effect: Extract<Effect, { readonly lease: Lease }>): void {
+function encodeLeaseEffect(effect: LeaseEffect): void {
   const { kind, lease } = effect;
+  assert(lease.elements === undefined, 'only edits change the elements of a collection');
   if (lease.type === 'string') {
     if (kind === 'set-expiry') writer.u8(kindCodes['set-expiry']);
     else writer.u8(effect.minted ? kindCodes.put : kindCodes.replace);
@@ -269,9 +302,59 @@ function encodeLeaseEffect(effect: Extract<Effect, { readonly lease: Lease }>): 
   writeLease(lease);
 }
 
+const editFlags = { extension: 1, minted: 2, new: 4, renamed: 8, grant: 16 } as const;
+
+function encodeEditEffect(effect: EditEffect): void {
+  const { key, source, grant, edits } = effect;
+  const isRenamed = source !== undefined && source !== key;
+  writer.u8(kindCodes.edit);
+  writer.u8(
+    (effect.isExtension ? editFlags.extension : 0) |
+      (effect.minted ? editFlags.minted : 0) |
+      (source === undefined ? editFlags.new : 0) |
+      (isRenamed ? editFlags.renamed : 0) |
+      (grant === undefined ? 0 : editFlags.grant),
+  );
+  writeType(effect);
+  writer.u8(effect.db);
+  writer.string(key);
+  if (isRenamed) writer.string(source);
+  if (grant !== undefined) writer.string(grant);
+  writeTokenAndExpiry(effect);
+  writer.varint(edits.length);
+  for (const edit of edits) writeEdit(writer, edit);
+}
+
+function decodeEditEffect(reader: ByteReader): EditEffect {
+  const [flags, type, db, key] = [reader.u8(), readType(reader), reader.u8(), reader.string()];
+  const earlierKey = flags & editFlags.renamed ? reader.string() : key;
+  const grant = flags & editFlags.grant ? packedGrantOf(reader.string()) : undefined;
+  const token = tokenOf(reader.varint());
+  const expiresAtMs = reader.varint(timeMsMax);
+  const serverExpiresAtMs = readServerExpiry(reader, expiresAtMs);
+  const edits: Edit[] = [];
+  for (let count = reader.varint(); count > 0; count -= 1) edits.push(readEdit(reader));
+  return {
+    kind: 'edit',
+    isExtension: (flags & editFlags.extension) !== 0,
+    minted: (flags & editFlags.minted) !== 0,
+    db,
+    key,
+    type,
+    token,
+    expiresAtMs,
+    serverExpiresAtMs,
+    source: flags & editFlags.new ? undefined : earlierKey,
+    grant,
+    edits,
+  };
+}
+
 function decodeEffect(reader: ByteReader): Effect {
   const code = reader.u8();
   switch (code) {
+    case kindCodes.edit:
+      return decodeEditEffect(reader);
     case kindCodes['put-collection']:
       return { kind: 'put', lease: readLease(reader, readType(reader)), minted: true };
     case kindCodes['replace-collection']:
@@ -332,7 +415,7 @@ function readLease(reader: ByteReader, type: ValueType = 'string'): Lease {
   return readLeaseBody(reader, db, reader.string(), type);
 }
 
-function writeType({ type }: Lease): void {
+function writeType({ type }: Pick<Lease, 'type'>): void {
   writer.u8(valueTypes.indexOf(type));
 }
 
@@ -343,21 +426,29 @@ function readType(reader: ByteReader): ValueType {
   throw new FencepostError('DATA_FORMAT', `unknown value type ${code}, written by a newer version`);
 }
 
-/** Stores `serverExpiresAtMs` as its difference from `expiresAtMs`, which takes fewer bytes. */
 function writeLeaseBody(lease: Lease): void {
   writer.string(lease.value);
+  writeTokenAndExpiry(lease);
+  writer.string(lease.grant);
+}
+
+/** Stores `serverExpiresAtMs` as its difference from `expiresAtMs`, which takes fewer bytes. */
+function writeTokenAndExpiry(lease: Lease | EditEffect): void {
   writer.varint(lease.token);
   writer.varint(lease.expiresAtMs);
   writer.varint(lease.serverExpiresAtMs - lease.expiresAtMs);
-  writer.string(lease.grant);
+}
+
+function readServerExpiry(reader: ByteReader, expiresAtMs: number): number {
+  const guardMs = reader.varint(timeMsMax);
+  return expiresAtMs === NEVER ? NEVER : expiresAtMs + guardMs;
 }
 
 function readLeaseBody(reader: ByteReader, db: number, key: string, type: ValueType): Lease {
   const value = reader.string();
   const token = tokenOf(reader.varint());
   const expiresAtMs = reader.varint(timeMsMax);
-  const guardMs = reader.varint(timeMsMax);
-  const serverExpiresAtMs = expiresAtMs === NEVER ? NEVER : expiresAtMs + guardMs;
+  const serverExpiresAtMs = readServerExpiry(reader, expiresAtMs);
   const grant = packedGrantOf(reader.string());
   return leaseOf({
     db,

@@ -11,8 +11,9 @@ import { addressWithUser, type Holder, splitAddress } from './lease.ts';
  *   anonymous   <request id>
  *   rate-limit  rate-limit
  *
- * The request id may be empty, and only the client name may contain spaces. The functions after the
- * codec run for ordinary commands, so they work on the string without decoding it.
+ * A leading zero in the log time means that `max-ttl` gave the lease its expiry. The request id may
+ * be empty, and only the client name may contain spaces. The functions after the codec run for
+ * ordinary commands, so they work on the string without decoding it.
  */
 
 export type Grant =
@@ -96,6 +97,30 @@ export function grantedAtMs({ grant }: Granted): number {
     ms = 10 * ms + digit;
   }
   return ms;
+}
+
+/**
+ * Returns the grant of a collection to which a client adds an element; undefined if the grant
+ * already names this client. The time stays that of the collection's creation.
+ */
+export function grantAfterJoin(joined: Granted, client: Holder): PackedGrant | undefined {
+  if (joined.grant.includes(` ${addressWithUser(client)} `)) return undefined;
+  return encodeClientGrant('', grantedAtMs(joined), client);
+}
+
+/** Returns whether the lease expires only because of `max-ttl`: its client asked for no expiry. */
+export function hasImpliedExpiry({ grant }: Granted): boolean {
+  const space = grant.indexOf(' ');
+  return space >= 0 && grant[space + 1] === '0' && grant[space + 2] !== ' ';
+}
+
+/** Returns a grant for which `hasImpliedExpiry` returns `isImplied`, unless it is anonymous. */
+export function markImpliedExpiry(grant: PackedGrant, isImplied: boolean): PackedGrant {
+  if (hasImpliedExpiry({ grant }) === isImplied) return grant;
+  const start = grant.indexOf(' ') + 1;
+  if (start === 0) return grant;
+  const rest = isImplied ? `0${grant.slice(start)}` : grant.slice(start + 1);
+  return packedGrantOf(grant.slice(0, start) + rest);
 }
 
 /** Returns the id of the request that acquired the lease; '' if it has none. */

@@ -1,14 +1,14 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
-import { limits } from '../base/limits.ts';
-import { RecentMap } from '../base/recent-map.ts';
-import { packStrings, unpackStrings } from './collection.ts';
-import { packedGrantOf } from './grant.ts';
-import { type Lease, leaseOf, NEVER, tokenOf } from './lease.ts';
+import type { Collection, Draft, Element } from './collection.ts';
+import { isGrantOf } from './grant.ts';
+import { type Hold, holdOf, type OwnedHold, valueOfHold } from './hold.ts';
+import { type Lease, leaseOf, NEVER } from './lease.ts';
+import { collectionOf, headerOf, packStrings } from './packed.ts';
 
 /*
- * Locks with several holders (KLOCK with SHARED or LIMIT). They are a single value of the type
- * `holders`, which lists who holds the lock and until when.
+ * Locks with several holders (KLOCK with SHARED or LIMIT). Their type is `holders`: a collection of
+ * the holds, in the order in which they expire. The lease's value starts with the mode.
  */
 
 /**
@@ -19,29 +19,39 @@ export type LockMode = 'exclusive' | HolderMode;
 
 export type HolderMode = 'shared' | 'limit';
 
-/** One hold of a lock. An ordinary lease is its own hold. */
-export type Hold = Pick<Lease, 'token' | 'expiresAtMs' | 'serverExpiresAtMs' | 'grant'>;
-
-export interface OwnedHold extends Hold {
-  readonly owner: ByteString;
-}
-
-/** The decoded value of a lock with several holders. */
-export interface Holders {
-  readonly mode: HolderMode;
-  /** In the order in which the owners acquired the lock. */
-  readonly holds: readonly OwnedHold[];
-}
+const headers = { shared: packStrings(['shared']), limit: packStrings(['limit']) };
 
 /**
  * Returns the holders of a lock, in the order in which they acquired it. An ordinary lock has one.
  * Returns none if the key holds a collection, because each lock library has its own format.
  */
 export function holdersOf(lease: Lease): readonly OwnedHold[] {
-  if (lease.type === 'holders') return decodeHolders(lease).holds;
+  if (lease.type === 'holders') return holdsOf(collectionOf(lease).slice());
   if (lease.type !== 'string') return [];
   const { value: owner, token, expiresAtMs, serverExpiresAtMs, grant } = lease;
   return [{ owner, token, expiresAtMs, serverExpiresAtMs, grant }];
+}
+
+/** Returns the length of `holdersOf` in constant time. */
+export function holderCountOf(lease: Lease): number {
+  if (lease.type === 'holders') return collectionOf(lease).size;
+  return lease.type === 'string' ? 1 : 0;
+}
+
+/**
+ * Returns the holders of a key before and after a change. Omits those of several holders that the
+ * change doesn't concern.
+ */
+export function changedHolders(
+  previous: Lease | undefined,
+  next: Lease | undefined,
+): readonly [before: readonly OwnedHold[], after: readonly OwnedHold[]] {
+  if (previous?.type !== 'holders' || next?.type !== 'holders') {
+    return [previous ? holdersOf(previous) : [], next ? holdersOf(next) : []];
+  }
+  const [old, current] = [collectionOf(previous), collectionOf(next)];
+  const [before, after] = old.changesUntil(current);
+  return [holdsOf(missingIn(current, before)), holdsOf(missingIn(old, after))];
 }
 
 /** Returns whether the lease belongs to a lock, not to a collection. */
@@ -49,113 +59,92 @@ export function isLock({ type }: Lease): boolean {
   return type === 'string' || type === 'holders';
 }
 
-export function modeOf(lease: Lease): LockMode {
-  return lease.type === 'holders' ? decodeHolders(lease).mode : 'exclusive';
+export function modeOf({ type, value }: Lease): LockMode {
+  if (type !== 'holders') return 'exclusive';
+  return value.startsWith(headers.shared) ? 'shared' : 'limit';
 }
 
 /** Returns the hold of an owner; undefined if it doesn't hold the lock. */
 export function findHold(lease: Lease, owner: ByteString): Hold | undefined {
   if (lease.type === 'holders') {
-    return decodeHolders(lease).holds.find((hold) => hold.owner === owner);
+    const element = collectionOf(lease).find(owner);
+    return element && holdOf(element);
   }
   return lease.type === 'string' && lease.value === owner ? lease : undefined;
 }
 
-/**
- * Returns what is left of a lease at the given log time: the same lease, one with fewer holders, or
- * undefined if it has expired.
- */
-export function unexpiredPart(lease: Lease, timeMs: number): Lease | undefined {
-  if (!isExpired(lease, timeMs)) return lease;
-  if (lease.type !== 'holders') return undefined;
-  const { mode, holds } = decodeHolders(lease);
-  const left = holds.filter((hold) => !isExpired(hold, timeMs));
-  return left.length === 0 ? undefined : withHolders(lease, { mode, holds: left });
+/** Returns the owner whose hold this request acquired, if any. */
+export function findOwnerOfRequest(lease: Lease, requestId: ByteString): ByteString | undefined {
+  if (lease.type === 'holders' && requestId !== '') {
+    return collectionOf(lease).findByValue(`${requestId} `)?.name;
+  }
+  return lease.type === 'string' && isGrantOf(lease, requestId) ? lease.value : undefined;
 }
 
-function isExpired({ serverExpiresAtMs }: Hold, timeMs: number): boolean {
+/** Returns whether the lease, with all its holders, has expired at the given log time. */
+export function hasExpired(lease: Lease, timeMs: number): boolean {
+  if (!isDue(lease, timeMs)) return false;
+  return lease.type !== 'holders' || expiredCount(lease, timeMs) === collectionOf(lease).size;
+}
+
+/** Returns whether the lease, or at least one of its holders, has expired at the given log time. */
+export function isDue({ serverExpiresAtMs }: Hold, timeMs: number): boolean {
   return serverExpiresAtMs !== NEVER && serverExpiresAtMs <= timeMs;
 }
 
+/** Returns the holders of a lock without those that have expired at the given log time. */
+export function withoutExpired(lease: Lease, timeMs: number): Draft {
+  const draft = collectionOf(lease).draft();
+  draft.deleteRange(0, expiredCount(lease, timeMs));
+  return draft;
+}
+
 /**
- * Returns a lease with another hold for an owner that already has one, or without it if `hold` is
- * undefined. Returns undefined if no holder is left.
+ * Returns what is left of a lease at the given log time: the same lease, one with fewer holders
+ * that is only for reading, or undefined if it has expired.
  */
-export function withHold(
-  lease: Lease,
-  owner: ByteString,
-  hold: Hold | undefined,
-): Lease | undefined {
-  if (lease.type !== 'holders') return hold && leaseOf({ ...lease, ...hold });
-  const { mode, holds } = decodeHolders(lease);
-  const at = holds.findIndex((each) => each.owner === owner);
-  assert(at >= 0, 'the owner holds the lock');
-  const changed = holds.toSpliced(at, 1, ...(hold === undefined ? [] : [{ ...hold, owner }]));
-  return changed.length === 0 ? undefined : withHolders(lease, { mode, holds: changed });
+export function unexpiredPart(lease: Lease, timeMs: number): Lease | undefined {
+  if (!isDue(lease, timeMs)) return lease;
+  if (hasExpired(lease, timeMs)) return undefined;
+  const elements = withoutExpired(lease, timeMs);
+  return leaseOf({ ...lease, ...firstExpiryOf(elements), value: headerOf(lease), elements });
 }
 
-/** Returns a lease with these holders. Its expiry is that of the hold that expires first. */
-export function withHolders(lease: LeaseId, { mode, holds }: Holders): Lease {
-  let first: Hold | undefined;
-  let value = packStrings([mode], UNMETERED);
-  for (const hold of holds) {
-    if (first === undefined || hold.serverExpiresAtMs < first.serverExpiresAtMs) first = hold;
-    value += textOf(hold);
-  }
+/** Adds a holder, or replaces its hold. */
+export function setHold(holders: Draft, owner: ByteString, hold: Hold): void {
+  holders.setScore(owner, hold.serverExpiresAtMs, valueOfHold(hold));
+}
+
+/** Returns the lease of these holders, without them. It expires with the first hold. */
+export function leaseOfHolders(
+  { db, key, token }: Pick<Lease, 'db' | 'key' | 'token'>,
+  mode: LockMode,
+  holders: Collection,
+): Lease {
+  assert(mode !== 'exclusive', 'the lock can have several holders');
+  const { expiresAtMs, serverExpiresAtMs } = firstExpiryOf(holders);
+  const [type, value, grant] = ['holders', headers[mode], ''] as const;
+  return leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
+}
+
+function firstExpiryOf(holders: Collection): Pick<Hold, 'expiresAtMs' | 'serverExpiresAtMs'> {
+  const first = holders.at(0);
   assert(first !== undefined, 'a lock has a holder');
-  const { db, key, token } = lease;
-  const { expiresAtMs, serverExpiresAtMs } = first;
-  const times = { expiresAtMs, serverExpiresAtMs };
-  const changed = leaseOf({ db, key, type: 'holders', value, token, ...times, grant: '' });
-  remember(changed, { mode, holds });
-  return changed;
+  const { expiresAtMs, serverExpiresAtMs } = holdOf(first);
+  return { expiresAtMs, serverExpiresAtMs };
 }
 
-type LeaseId = Pick<Lease, 'db' | 'key' | 'token'>;
-
-/** Encodes a hold. Most changes affect only one hold of a lock, so the others keep their text. */
-function textOf(hold: OwnedHold): ByteString {
-  const known = texts.get(hold);
-  if (known !== undefined) return known;
-  const { owner, token, expiresAtMs, serverExpiresAtMs, grant } = hold;
-  const strings = [owner, `${token}`, `${expiresAtMs}`, `${serverExpiresAtMs}`, grant];
-  const text = packStrings(strings, UNMETERED);
-  texts.set(hold, text);
-  return text;
+function expiredCount(lease: Lease, timeMs: number): number {
+  return collectionOf(lease).countWhile(({ score }) => score <= timeMs);
 }
 
-const texts = new WeakMap<OwnedHold, ByteString>();
-
-const stringsPerHold = 5;
-
-export function decodeHolders(lease: Lease): Holders {
-  const known = decoded.find(lease);
-  if (known !== undefined) return known;
-  const strings = unpackStrings(lease.value, UNMETERED);
-  const holds: OwnedHold[] = [];
-  for (let at = 1; at < strings.length; at += stringsPerHold) {
-    holds.push({
-      owner: strings[at] ?? '',
-      token: tokenOf(Number(strings[at + 1])),
-      expiresAtMs: Number(strings[at + 2]),
-      serverExpiresAtMs: Number(strings[at + 3]),
-      grant: packedGrantOf(strings[at + 4] ?? ''),
-    });
-  }
-  const mode = strings[0] === 'shared' ? 'shared' : 'limit';
-  return remember(lease, { mode, holds });
+function holdsOf(elements: Element[]): readonly OwnedHold[] {
+  return elements.sort((one, other) => one.id - other.id).map(holdOf);
 }
 
-/** Changing a lock reads its holders several times, and a turn may change it often. */
-const decoded = new RecentMap<Lease, Holders>(limits.decodedHolderBytesMax);
-
-function remember(lease: Lease, holders: Holders): Holders {
-  decoded.set(lease, holders, lease.value.length + decodedOverheadBytes);
-  return holders;
+function missingIn(collection: Collection, elements: readonly Element[]): Element[] {
+  return elements.filter(({ name, value, score }) => {
+    const other = collection.find(name);
+    return other?.value !== value || other.score !== score;
+  });
 }
-
-/** Memory that the decoded holders of a lock take in addition to their text. */
-const decodedOverheadBytes = 400;
-
-/** The number of holders is limited. */
-const UNMETERED = { step: () => undefined };

@@ -1,36 +1,45 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
-import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Base, secondsOf } from './base.ts';
+import { Draft } from './collection.ts';
+import { bytesOfEdits } from './edit.ts';
 import {
+  type AppliedEffect,
+  type AppliedKeyEffect,
   type Effect,
   isKeyEffect,
-  type KeyEffect,
   keyOf,
   leaseAfter,
   type PublishEffect,
 } from './effect.ts';
+import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
   encodeClientGrant,
   encodeGrant,
+  grantAfterJoin,
   grantAfterUse,
+  hasImpliedExpiry,
   isGrantOf,
+  markImpliedExpiry,
   type PackedGrant,
   RATE_LIMIT,
 } from './grant.ts';
+import type { Hold } from './hold.ts';
 import {
-  decodeHolders,
   findHold,
-  type Hold,
   type HolderMode,
+  hasExpired,
+  isDue,
+  leaseOfHolders,
+  modeOf,
+  setHold,
   unexpiredPart,
-  withHold,
-  withHolders,
+  withoutExpired,
 } from './holders.ts';
+import { KeyCounts } from './key-counts.ts';
 import {
   addressWithUser,
-  type CollectionType,
   type Holder,
   isCollection,
   type Lease,
@@ -41,13 +50,12 @@ import {
 } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import { Overlay, type ScanRequest, type ScanStep } from './overlay.ts';
+import { collectionOf } from './packed.ts';
+import { reserveUseOf } from './reserve.ts';
+import { effectsOfDraft, effectsOfLease, type Update, type UpdateEffects } from './update.ts';
 import { Watches } from './watches.ts';
 
-export interface KeyspaceOptions {
-  /** The margin for clock drift, as a percentage of a lease's remaining time (`lease-guard`). */
-  readonly leaseGuardPercent: number;
-  /** The longest time to live of a lease, in ms (`max-ttl`); 0, the default, allows any. */
-  readonly ttlMsMax?: (() => number) | undefined;
+export interface KeyspaceOptions extends ExpiryOptions {
   /** Statistics to carry over; by default, they start at 0. */
   readonly counts?: KeyCounts;
   /** Shared by the partitions of a node, because its size is limited. */
@@ -61,28 +69,15 @@ export interface KeyspaceOptions {
  *
  * @param previous the lease of its key before the effect, if there was one
  */
-export type EffectListener = (effect: Effect, previous: Lease | undefined) => void;
-
-/** The key statistics reported by INFO (redis.io/commands/info). */
-export class KeyCounts {
-  /** Reads of keys that exist. */
-  hitCount = 0;
-  /** Reads of keys that don't exist. */
-  missCount = 0;
-  /** Keys that expired. */
-  expiredCount = 0;
-}
+export type EffectListener = (effect: AppliedEffect, previous: Lease | undefined) => void;
 
 /** A point in the current turn to which `rollback` returns. */
 export interface Savepoint {
   readonly effectCount: number;
   readonly effectBytes: number;
+  readonly grownBytes: number;
   readonly lastToken: Token;
 }
-
-type Expiry = Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>;
-
-const WITHOUT_EXPIRY: Expiry = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
 
 interface PendingEntry {
   readonly index: number;
@@ -111,8 +106,8 @@ export class Keyspace {
   readonly #overlay: Overlay;
   readonly #isFlushed = (db: number): boolean => this.#overlay.isFlushed(db);
   readonly #watches = new Watches();
-  readonly #guardPercent: number;
-  readonly #ttlMsMax: () => number;
+  readonly #options: KeyspaceOptions;
+  readonly #expiry: ExpiryRules;
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
   #pending: PendingEntry[] = [];
@@ -144,14 +139,17 @@ export class Keyspace {
   /** Whether the current command updates the last-use time of its keys (CLIENT NO-TOUCH). */
   marksUse = true;
 
+  /** Returns whether every member can apply `edit` effects. Until then, collections are packed. */
+  mayEdit = (): boolean => true;
+
   constructor(base: Base, options: KeyspaceOptions) {
     this.base = base;
     this.counts = options.counts ?? new KeyCounts();
     this.history = options.history ?? new LockHistory();
     this.#overlay = new Overlay(base);
     this.#lastToken = base.lastToken;
-    this.#guardPercent = options.leaseGuardPercent;
-    this.#ttlMsMax = options.ttlMsMax ?? (() => 0);
+    this.#options = options;
+    this.#expiry = new ExpiryRules(options);
     this.#reportedUntilMs = options.reportedUntilMs ?? 0;
   }
 
@@ -165,7 +163,7 @@ export class Keyspace {
    * it would rely on a lease that ends earlier. Leases without an expiry get this one.
    */
   get ttlMsMax(): number {
-    return this.#ttlMsMax() || Number.POSITIVE_INFINITY;
+    return this.#expiry.ttlMsMax;
   }
 
   /** The token of the last grant, committed or not. */
@@ -201,30 +199,11 @@ export class Keyspace {
     return this.#grownBytes > this.#growthLimit.bytes;
   }
 
-  /**
-   * Returns whether the effects since `savepoint` are allowed even though the memory limit has been
-   * reached. Some memory is reserved for locks, so that a client that leaks keys can't block them:
-   * small leases that expire soon may still be granted. Extensions and releases don't draw on the
-   * reserve. But a lease must not lose its expiry, or the reserve would fill up for good.
-   */
+  /** Returns whether the effects since `savepoint` are allowed at the limit; see `reserve.ts`. */
   fitsReserve({ effectCount }: Pick<Savepoint, 'effectCount'>): boolean {
-    let grants = false;
-    for (let at = effectCount; at < this.#effects.length; at += 1) {
-      const effect = this.#effects[at];
-      if (effect === undefined || !isKeyEffect(effect) || leaseAfter(effect) === undefined)
-        continue;
-      const { db, key } = keyOf(effect);
-      // Check the final state, because a script may set the expiry after the value, or release the
-      // lock again.
-      const lease = this.#overlay.find(db, key);
-      if (lease === undefined || isSmaller(lease, this.base.find(db, key))) continue;
-      if (lease.expiresAtMs === NEVER) return false;
-      if (effect.kind === 'set-expiry') continue;
-      if (lease.expiresAtMs > this.#nowMs + limits.lockMsMax) return false;
-      if (!isSmall(key.length + lease.value.length)) return false;
-      grants = true;
-    }
-    return !grants || this.#grownBytes <= this.#growthLimit.lockBytes;
+    const layers = { base: this.base, overlay: this.#overlay, nowMs: this.#nowMs };
+    const use = reserveUseOf(this.#effects.slice(effectCount), layers);
+    return use === 'none' || (use === 'lock' && this.#grownBytes <= this.#growthLimit.lockBytes);
   }
 
   /** Whether there are uncommitted effects. */
@@ -259,8 +238,9 @@ export class Keyspace {
    */
   withBase(base: Base): Keyspace {
     const { counts, history } = this;
-    const [leaseGuardPercent, ttlMsMax] = [this.#guardPercent, this.#ttlMsMax];
-    return new Keyspace(base, { leaseGuardPercent, ttlMsMax, counts, history });
+    const keyspace = new Keyspace(base, { ...this.#options, counts, history, reportedUntilMs: 0 });
+    keyspace.mayEdit = this.mayEdit;
+    return keyspace;
   }
 
   /** Counts a request for a lock that is refused at once because the lock has an owner. */
@@ -327,24 +307,35 @@ export class Keyspace {
     this.#grant({ db, key, type: 'string', value, ...expiry }, this.find(db, key), RATE_LIMIT);
   }
 
-  /** Like `put`, but keeps the expiry of the existing lease, if any (SET KEEPTTL, INCR). */
-  putKeepingExpiry(db: number, key: ByteString, value: ByteString): Lease {
-    return this.#put(db, key, value, this.find(db, key) ?? this.#expiryAt(NEVER));
+  /**
+   * Like `put`, but keeps the expiry of the existing lease, if any (SET KEEPTTL, INCR).
+   *
+   * @param isCounter see `ExpiryRules.keep`
+   */
+  putKeepingExpiry(db: number, key: ByteString, value: ByteString, isCounter = false): Lease {
+    return this.#put(db, key, value, this.#expiry.keep(this.find(db, key), this.#nowMs, isCounter));
   }
 
   /**
-   * Stores a collection that is encoded by `collection.ts`. A new collection is a grant, so it gets
-   * a new token. Later changes keep the token and the expiry. The key must not hold another type.
+   * Stores a collection. It gets a new token if another owner may now hold the lock: if it is new,
+   * loses an element, or gets one from another client (design/locks.md).
+   *
+   * @param source the lease from which the draft was made, as returned by `find`. It passes on its
+   *   expiry. Without one, the collection replaces any value of the key.
+   * @returns false if nothing has changed, because older members can't store so large a collection
    */
-  putCollection(db: number, key: ByteString, type: CollectionType, value: ByteString): Lease {
-    const existing = this.find(db, key);
-    if (existing === undefined) {
-      return this.#grant({ db, key, type, value, ...this.#expiryAt(NEVER) }, undefined);
-    }
-    assert(existing.type === type, 'a collection never changes its type');
-    const lease = leaseOf({ ...existing, value });
-    this.#add({ kind: 'put', lease, minted: false }, true);
-    return lease;
+  putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): boolean {
+    const held = source !== undefined || this.find(db, key) !== undefined;
+    const { client } = this;
+    const joined = source && client && draft.addsOwner ? grantAfterJoin(source, client) : undefined;
+    const minted = source === undefined || draft.removesOwner || joined !== undefined;
+    const token = minted ? tokenOf(this.#lastToken + 1) : source.token;
+    const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
+    const grant = markImpliedExpiry(joined ?? source?.grant ?? this.#newGrant(), expiry.isImplied);
+    const { expiresAtMs, serverExpiresAtMs } = expiry;
+    const { type } = draft;
+    const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
+    return this.#putDraft(draft, { lease, source, minted, isExtension: false }, held);
   }
 
   /**
@@ -353,13 +344,15 @@ export class Keyspace {
    */
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
     const moved = leaseOf({ ...lease, ...this.#moveExpiry(lease, expiresAtMs) });
-    this.#add({ kind: 'set-expiry', lease: moved }, true);
+    this.#putLease({ lease: moved, source: lease, minted: false, isExtension: true }, true);
     return moved;
   }
 
   /**
-   * Adds an owner to a lock with several holders, and returns its token. Readers share one token.
-   * The key must be free, or hold a lock of the same mode.
+   * Adds an owner to a lock with several holders. Readers share one token. The key must be free, or
+   * hold a lock of the same mode.
+   *
+   * @returns the owner's token; undefined if older members can't store so many holders
    */
   join(
     db: number,
@@ -367,43 +360,51 @@ export class Keyspace {
     owner: ByteString,
     expiresAtMs: number,
     mode: HolderMode,
-  ): Token {
-    const existing = this.find(db, key);
-    const isReader = existing !== undefined && mode === 'shared';
-    const token = isReader ? existing.token : tokenOf(this.#lastToken + 1);
-    const hold = { owner, token, ...this.#expiryAt(expiresAtMs), grant: this.#newGrant() };
-    const holds = existing === undefined ? [hold] : [...decodeHolders(existing).holds, hold];
-    if (!isReader) this.#lastToken = token;
-    const lease = withHolders({ db, key, token }, { mode, holds });
-    this.#add({ kind: 'put', lease, minted: !isReader }, existing !== undefined);
-    return token;
+  ): Token | undefined {
+    const source = this.find(db, key);
+    const isReader = source !== undefined && mode === 'shared';
+    const token = isReader ? source.token : tokenOf(this.#lastToken + 1);
+    const holders = source === undefined ? new Draft('holders') : collectionOf(source).draft();
+    setHold(holders, owner, { token, ...this.#expiryAt(expiresAtMs), grant: this.#newGrant() });
+    const lease = leaseOfHolders({ db, key, token }, mode, holders);
+    const update = { lease, source, minted: !isReader, isExtension: false };
+    return this.#putDraft(holders, update, source !== undefined) ? token : undefined;
   }
 
   /** Like `setExpiry`, for one holder of the lock. Returns its token. */
   extend(lease: Lease, owner: ByteString, expiresAtMs: number): Token {
     const hold = findHold(lease, owner);
     assert(hold !== undefined, 'only a holder extends its lease');
+    if (lease.type !== 'holders') return this.setExpiry(lease, expiresAtMs).token;
     const { token } = hold;
-    const changed = withHold(lease, owner, { token, ...this.#moveExpiry(hold, expiresAtMs) });
-    if (changed !== undefined) this.#add({ kind: 'set-expiry', lease: changed }, true);
+    const holders = collectionOf(lease).draft();
+    setHold(holders, owner, { token, ...this.#moveExpiry(hold, expiresAtMs) });
+    this.#putHolders(lease, holders, true);
     return token;
   }
 
   /** Releases the hold of one owner. The other holders keep the lock. */
-  release(lease: Lease, owner: ByteString): void {
-    const left = withHold(lease, owner, undefined);
-    if (left === undefined) this.delete(lease.db, lease.key);
-    else this.#add({ kind: 'put', lease: left, minted: false }, true);
+  release({ db, key }: Lease, owner: ByteString): void {
+    const lease = this.find(db, key);
+    const holders = lease?.type === 'holders' ? collectionOf(lease).draft() : undefined;
+    holders?.delete(owner);
+    if (lease === undefined || holders === undefined || holders.size === 0) this.delete(db, key);
+    else this.#putHolders(lease, holders, false);
   }
 
   /**
-   * Renames the key of `lease`, as returned by `find`. The lease keeps its expiry but gets a new
+   * Renames the key of `source`, as returned by `find`. The lease keeps its expiry but gets a new
    * token.
    */
-  rename(lease: Lease, key: ByteString): void {
-    this.delete(lease.db, lease.key);
-    const replaced = this.find(lease.db, key);
-    this.#grant({ ...lease, key }, replaced);
+  rename(source: Lease, key: ByteString): void {
+    const { db } = source;
+    // The edit that moves elements needs them in their old place.
+    if (source.elements === undefined) this.delete(db, source.key);
+    const held = this.find(db, key) !== undefined;
+    const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
+    const lease = leaseOf({ ...source, key, token: tokenOf(this.#lastToken + 1), grant });
+    this.#putLease({ lease, source, minted: true, isExtension: false }, held);
+    if (source.elements !== undefined) this.delete(db, source.key);
   }
 
   /** Deletes the key and returns whether it existed. */
@@ -520,9 +521,11 @@ export class Keyspace {
   }
 
   savepoint(): Savepoint {
+    this.#overlay.markSavepoint();
     return {
       effectCount: this.#effects.length,
       effectBytes: this.#effectBytes,
+      grownBytes: this.#grownBytes,
       lastToken: this.#lastToken,
     };
   }
@@ -539,7 +542,7 @@ export class Keyspace {
     if (this.#recordedOrigin !== undefined) {
       this.#recordedOrigin = this.#effects.findLast(isOrigin)?.origin;
     }
-    this.#grownBytes -= this.#effectBytes - savepoint.effectBytes;
+    this.#grownBytes = savepoint.grownBytes;
     this.#effectBytes = savepoint.effectBytes;
     this.#lastToken = savepoint.lastToken;
   }
@@ -636,12 +639,16 @@ export class Keyspace {
    * @param isOwn whether this replica ran the command, so that it counts the change
    */
   #apply(
-    effect: Effect,
+    logged: Effect,
     timeMs: number,
     onEffect: EffectListener | undefined,
     isOwn: boolean,
   ): void {
     const { base, history } = this;
+    const effect =
+      logged.kind === 'edit'
+        ? (this.#overlay.findResolved(logged) ?? base.resolve(logged))
+        : logged;
     if (effect.kind === 'flush' && isOwn && !base.isHidden(effect.db)) {
       history.counts.events.flushed += base.size(effect.db);
     }
@@ -667,39 +674,60 @@ export class Keyspace {
     return lease === undefined ? undefined : this.#expireIfDue(lease);
   }
 
-  #put(
-    db: number,
-    key: ByteString,
-    value: ByteString,
-    { expiresAtMs, serverExpiresAtMs }: Expiry,
-  ): Lease {
-    const existing = this.find(db, key);
-    if (existing?.value !== value || existing.type !== 'string') {
+  #put(db: number, key: ByteString, value: ByteString, expiry: Expiry): Lease {
+    const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
+    const source = this.find(db, key);
+    if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
-      return this.#grant(fields, existing);
+      const grant = this.#newGrant();
+      return this.#grant(fields, source, isImplied ? markImpliedExpiry(grant, true) : grant);
     }
-    const grant = grantAfterUse(existing, this.requestId);
-    const lease = leaseOf({ ...existing, expiresAtMs, serverExpiresAtMs, grant });
+    const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
+    const lease = leaseOf({ ...source, expiresAtMs, serverExpiresAtMs, grant });
     this.#add({ kind: 'set-expiry', lease }, true);
     return lease;
   }
 
   /**
-   * Grants a lease with a new token.
+   * Grants a string with a new token.
    *
    * @param replaced the current lease of the key, as returned by `find`
    */
   #grant(
     { db, key, type, value, expiresAtMs, serverExpiresAtMs }: Omit<Lease, 'token' | 'grant'>,
     replaced: Lease | undefined,
-    // The holds of a lock with several holders have their own.
-    grant: PackedGrant = type === 'holders' ? '' : this.#newGrant(),
+    grant: PackedGrant,
   ): Lease {
     const token = tokenOf(this.#lastToken + 1);
     const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
     this.#lastToken = token;
     this.#add({ kind: 'put', lease, minted: true }, replaced !== undefined);
     return lease;
+  }
+
+  #putHolders(source: Lease, holders: Draft, isExtension: boolean): void {
+    const lease = leaseOfHolders(source, modeOf(source), holders);
+    this.#putDraft(holders, { lease, source, minted: false, isExtension }, true);
+  }
+
+  #putDraft(draft: Draft, update: Update, held: boolean): boolean {
+    const effects = effectsOfDraft(draft, update, this.mayEdit);
+    if (effects !== undefined) this.#addUpdate(effects, held);
+    return effects !== undefined;
+  }
+
+  #putLease(update: Update, held: boolean): void {
+    this.#addUpdate(effectsOfLease(update, this.mayEdit), held);
+  }
+
+  #addUpdate({ resolved, edit, grownBytes }: UpdateEffects, held: boolean): void {
+    const { db, key, token } = resolved.lease;
+    if (resolved.kind === 'put' && resolved.minted) this.#lastToken = token;
+    if (edit === undefined) return this.#add(resolved, held);
+    this.#noteChange(db, key);
+    this.#push(edit, key.length + bytesOfEdits(edit.edits));
+    this.#grownBytes += grownBytes;
+    this.#overlay.setEdit(edit, resolved, held);
   }
 
   /** Returns the `grant` of a lease that the current request acquires. */
@@ -711,30 +739,34 @@ export class Keyspace {
 
   /** Removes the holders whose time is over. Returns undefined if none is left. */
   #expireIfDue(lease: Lease): Lease | undefined {
-    const unexpired = unexpiredPart(lease, this.#horizonMs);
-    if (unexpired === undefined) {
+    if (!isDue(lease, this.#horizonMs)) return lease;
+    const { db, key, token } = lease;
+    if (hasExpired(lease, this.#horizonMs)) {
       this.counts.expiredCount += 1;
-      this.#add({ kind: 'expire', db: lease.db, key: lease.key, token: lease.token }, true);
-    } else if (unexpired !== lease) {
-      this.#add({ kind: 'put', lease: unexpired, minted: false }, true);
+      this.#add({ kind: 'expire', db, key, token }, true);
+      return undefined;
     }
-    return unexpired;
+    this.#putHolders(lease, withoutExpired(lease, this.#horizonMs), false);
+    return this.#overlay.find(db, key);
   }
 
   /** @param held whether the key has a lease before the effect */
-  #add(effect: KeyEffect, held: boolean): void {
+  #add(effect: AppliedKeyEffect, held: boolean): void {
     const { db, key } = keyOf(effect);
-    if (this.origin !== (this.#recordedOrigin ?? '')) this.#recordOrigin();
-    this.#watches.touch(db, key, this.#effects.length);
+    this.#noteChange(db, key);
     this.#push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
     this.#overlay.set(db, key, effect, held);
   }
 
-  #recordOrigin(): void {
+  /** Precedes the effect that changes a key. */
+  #noteChange(db: number, key: ByteString): void {
     const { origin } = this;
-    this.#push({ kind: 'origin', origin }, origin.length);
-    this.#overlay.pushUndo();
-    this.#recordedOrigin = origin;
+    if (origin !== (this.#recordedOrigin ?? '')) {
+      this.#push({ kind: 'origin', origin }, origin.length);
+      this.#overlay.pushUndo();
+      this.#recordedOrigin = origin;
+    }
+    this.#watches.touch(db, key, this.#effects.length);
   }
 
   #push(effect: Effect, textBytes: number): void {
@@ -745,47 +777,18 @@ export class Keyspace {
 
   /** Returns the new expiry of a lease or hold that its owner has just used; see `setExpiry`. */
   #moveExpiry(hold: Hold, expiresAtMs: number): Omit<Hold, 'token'> {
-    const moved = this.#expiryAt(expiresAtMs);
-    const guardedMs = moved.serverExpiresAtMs;
-    // The owner may still rely on the margin of its earlier request, unless it gives up that time.
-    const isExtension = hold.expiresAtMs !== NEVER && moved.expiresAtMs >= hold.expiresAtMs;
-    return {
-      expiresAtMs: moved.expiresAtMs,
-      serverExpiresAtMs: isExtension ? Math.max(guardedMs, hold.serverExpiresAtMs) : guardedMs,
-      grant: grantAfterUse(hold, this.requestId),
-    };
+    const moved = this.#expiry.move(hold, expiresAtMs, this.#nowMs);
+    const grant = markImpliedExpiry(grantAfterUse(hold, this.requestId), moved.isImplied);
+    return { expiresAtMs: moved.expiresAtMs, serverExpiresAtMs: moved.serverExpiresAtMs, grant };
   }
 
-  /** Applies the longest time to live (`max-ttl`), and adds the margin for clock drift. */
   #expiryAt(requestedMs: number): Expiry {
-    const latestMs = this.#nowMs + this.ttlMsMax;
-    if (requestedMs === NEVER && latestMs === Number.POSITIVE_INFINITY) return WITHOUT_EXPIRY;
-    const expiresAtMs = requestedMs === NEVER ? latestMs : Math.min(requestedMs, latestMs);
-    const remainingMs = Math.max(0, expiresAtMs - this.#nowMs);
-    const guardMs = Math.ceil((remainingMs * this.#guardPercent) / 100);
-    return { expiresAtMs, serverExpiresAtMs: expiresAtMs + guardMs };
+    return this.#expiry.at(requestedMs, this.#nowMs);
   }
-}
-
-/**
- * Returns whether a lease may use the memory reserved for locks.
- *
- * @param textBytes the total length of key and value
- */
-export function isSmall(textBytes: number): boolean {
-  return textBytes <= limits.lockBytesMax;
 }
 
 function isOrigin(effect: Effect): effect is Extract<Effect, { kind: 'origin' }> {
   return effect.kind === 'origin';
-}
-
-/** Returns whether elements were only removed from a collection, for example to release a lock. */
-function isSmaller(lease: Lease, previous: Lease | undefined): boolean {
-  if (previous === undefined || !isCollection(lease) || previous.token !== lease.token)
-    return false;
-  const losesExpiry = lease.expiresAtMs === NEVER && previous.expiresAtMs !== NEVER;
-  return lease.value.length < previous.value.length && !losesExpiry;
 }
 
 /** Estimated size of an effect in the log, excluding its strings. */

@@ -2,7 +2,7 @@ import { ByteSlots, IntegerList, offsetOf } from '../base/byte-slots.ts';
 import { type ByteString, writeByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { packedGrantOf } from './grant.ts';
-import { type Lease, NEVER, tokenOf, valueTypes } from './lease.ts';
+import { type Lease, NEVER, tokenOf, valueBytesOf, valueTypes } from './lease.ts';
 
 /**
  * Stores the leases of a database outside V8's object heap: numbers in typed arrays, strings as
@@ -10,7 +10,7 @@ import { type Lease, NEVER, tokenOf, valueTypes } from './lease.ts';
  * left unused by the garbage collector, whose pauses would exceed a few milliseconds.
  *
  * Leases with long strings are still stored as objects, so that replies and scripts that refer to a
- * value thousands of times can share one copy.
+ * value thousands of times can share one copy. Leases with `elements` count as long.
  *
  * Each lease has a row number, which is reused after the lease is deleted. The rows also store
  * their positions in the expiry heap and the list. Rows are grouped into chunks, so adding rows
@@ -77,7 +77,7 @@ export class LeaseRows {
     const at = row & rowMask;
     setNumbers(chunk, at, lease);
     const isSameText = previous.value === lease.value && previous.grant === lease.grant;
-    if (isSameText && previous.type === lease.type) {
+    if (isSameText && previous.type === lease.type && previous.elements === lease.elements) {
       if (isLong(lease)) this.#long.set(row, lease);
       else this.#remember(row, lease);
       return;
@@ -181,6 +181,7 @@ export class LeaseRows {
       key: knownKey ?? bytes.toString('latin1', keyStart, valueStart),
       type: valueTypes[(chunk.typesAndGrantBytes[at] ?? 0) >>> typeShift] ?? 'string',
       value: bytes.toString('latin1', valueStart, grantStart),
+      elements: undefined,
       token: tokenOf(chunk.tokens[at] ?? 0),
       expiresAtMs: chunk.expiries[at] ?? NEVER,
       serverExpiresAtMs: chunk.ends[at] ?? NEVER,
@@ -241,10 +242,10 @@ export class LeaseRows {
   #setTexts(row: number, lease: Lease): void {
     const chunk = this.#chunkOf(row);
     const at = row & rowMask;
-    const { key, type, value, grant } = lease;
+    const { key, type, grant } = lease;
     assert(grant.length <= grantBytesMask, 'the length fits next to the type');
     chunk.keyBytes[at] = key.length;
-    chunk.valueBytes[at] = value.length;
+    chunk.valueBytes[at] = valueBytesOf(lease);
     const typeBits = valueTypes.indexOf(type) << typeShift;
     chunk.typesAndGrantBytes[at] = typeBits | grant.length;
     this.#count(textBytesOf(lease), 1);
@@ -311,8 +312,8 @@ function isLong(lease: Lease): boolean {
   return textBytesOf(lease) > longTextBytes;
 }
 
-function textBytesOf({ key, value, grant }: Lease): number {
-  return key.length + value.length + grant.length;
+function textBytesOf(lease: Lease): number {
+  return lease.key.length + valueBytesOf(lease) + lease.grant.length;
 }
 
 /**

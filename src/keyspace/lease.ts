@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import type { Collection } from './collection.ts';
 import type { PackedGrant } from './grant.ts';
 
 declare const brand: unique symbol;
@@ -20,7 +21,7 @@ export const valueTypes = ['string', 'hash', 'list', 'set', 'zset', 'holders'] a
 
 export type ValueType = (typeof valueTypes)[number];
 
-/** A type whose values consist of elements. Its values are encoded by `collection.ts`. */
+/** The types of Redis whose values consist of elements. */
 export type CollectionType = Exclude<ValueType, 'string' | 'holders'>;
 
 /**
@@ -32,10 +33,12 @@ export interface Lease {
   readonly key: ByteString;
   readonly type: ValueType;
   /**
-   * The owner, if `type` is `string`. Otherwise an encoded list of holders (`holders.ts`) or an
-   * encoded collection (`collection.ts`).
+   * The owner, if `type` is `string`. Otherwise a packed collection (`packed.ts`), or only its
+   * header if the lease has `elements`.
    */
   readonly value: ByteString;
+  /** The elements, unless they are packed. `collectionOf` returns them in both cases. */
+  readonly elements?: Collection | undefined;
   readonly token: Token;
   /** Log time in ms at which the lease expires for its owner, as reported by PTTL, or `NEVER`. */
   readonly expiresAtMs: number;
@@ -58,11 +61,17 @@ export function leaseOf(fields: Lease): Lease {
     key: fields.key,
     type: fields.type,
     value: fields.value,
+    elements: fields.elements,
     token: fields.token,
     expiresAtMs: fields.expiresAtMs,
     serverExpiresAtMs: fields.serverExpiresAtMs,
     grant: fields.grant,
   };
+}
+
+/** Returns the length of the value, or the estimated memory use of the elements. */
+export function valueBytesOf({ value, elements }: Lease): number {
+  return value.length + (elements?.memoryBytes ?? 0);
 }
 
 /** The client that acquired a lease. */

@@ -2,9 +2,10 @@ import { type ByteString, bytesOf, writeByteString } from '../base/byte-string.t
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
-import { type Effect, type KeyEffect, keyOf, leaseAfter } from './effect.ts';
+import { type AppliedKeyEffect, type Effect, keyOf, leaseAfter } from './effect.ts';
 import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
-import { type Hold as HoldOfLease, holdersOf } from './holders.ts';
+import type { Hold as HoldOfLease } from './hold.ts';
+import { changedHolders, holdersOf, isLock } from './holders.ts';
 import { type Lease, NEVER, tokenOf } from './lease.ts';
 
 /** Who holds, or held, a lock. */
@@ -105,16 +106,17 @@ export class LockHistory {
    * @param atMs the log time of the change
    * @param isCounted whether to include the change in `counts`
    */
-  add(effect: KeyEffect, before: Lease | undefined, atMs: number, isCounted = false): void {
+  add(effect: AppliedKeyEffect, before: Lease | undefined, atMs: number, isCounted = false): void {
     const previous = lockOf(before);
     const next = lockOf(leaseAfter(effect));
     const isShared = previous?.type === 'holders' || next?.type === 'holders';
+    const isKept = isSameLock(previous, next);
     this.#isCounted = isCounted;
     if (isShared) {
       this.#addHolders(effect, previous, next, atMs);
     } else if (previous !== undefined) {
       const { key } = previous;
-      if (next?.token !== previous.token) {
+      if (next === undefined || !isKept) {
         this.#push(key, holdOf(previous), endOf(effect), atMs);
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
@@ -122,7 +124,7 @@ export class LockHistory {
     }
     this.#force = undefined;
     // The history doesn't record the grant of an ordinary lock.
-    if (!isShared && next !== undefined && next.token !== previous?.token) {
+    if (!isShared && next !== undefined && !isKept) {
       if (isCounted) this.counts.events.granted += 1;
       if (this.#onEvent !== undefined) this.#report(next.key, holdOf(next), 'granted', atMs);
     }
@@ -143,7 +145,8 @@ export class LockHistory {
     /** The latest event of each hold that hasn't ended. */
     const held = new Map<string, LockEvent>();
     const add = (event: LockEvent): void => {
-      const id = `${event.token} ${event.owner}`;
+      const id =
+        event.owner === undefined ? `${grantedAtMs(event)}` : `${event.token} ${event.owner}`;
       const last = held.get(id);
       if (event.kind === 'extended' && last?.kind === 'extended') {
         events.splice(events.indexOf(last), 1);
@@ -173,14 +176,17 @@ export class LockHistory {
 
   /** Records a change of a lock that may have several holders before or after it. */
   #addHolders(
-    effect: KeyEffect,
+    effect: AppliedKeyEffect,
     previous: Lease | undefined,
     next: Lease | undefined,
     atMs: number,
   ): void {
     const { db, key } = keyOf(effect);
-    const [before, after] = changedHolds(holdsOf(previous), holdsOf(next));
-    const left = new Map(after.map((hold) => [hold.owner, hold]));
+    const [before, after] =
+      previous?.type === next?.type
+        ? changedHolders(previous, next)
+        : [holdsOf(previous), holdsOf(next)];
+    const left = new Map<Hold['owner'], HeldLock>(after.map((hold) => [hold.owner, hold]));
     for (const hold of before) {
       const { owner } = hold;
       const kept = left.get(owner);
@@ -223,6 +229,15 @@ export class LockHistory {
 
 function lockOf(lease: Lease | undefined): Lease | undefined {
   return lease === undefined || isRateLimit(lease) ? undefined : lease;
+}
+
+/** Whether a change keeps the lock. A collection gets new tokens while its owners come and go. */
+function isSameLock(previous: Lease | undefined, next: Lease | undefined): boolean {
+  if (previous === undefined || next === undefined) return false;
+  if (previous.token === next.token) return true;
+  return (
+    !isLock(next) && previous.type === next.type && grantedAtMs(previous) === grantedAtMs(next)
+  );
 }
 
 /** Whether the history records the lock. A few large values would displace all other events. */
@@ -335,23 +350,8 @@ function holdsOf(lease: Lease | undefined): readonly HeldLock[] {
   return holders.length === 0 ? [{ ...lease, owner: undefined }] : holders;
 }
 
-/** Omits the holds at both ends that haven't changed. Usually only one of many has. */
-function changedHolds(before: readonly HeldLock[], after: readonly HeldLock[]) {
-  const isSame = (one?: HeldLock, other?: HeldLock): boolean =>
-    one?.owner === other?.owner && one?.expiresAtMs === other?.expiresAtMs;
-  const [first, last] = before.length < after.length ? [before, after] : [after, before];
-  let start = 0;
-  while (start < first.length && isSame(first[start], last[start])) start += 1;
-  let end = 0;
-  while (end < first.length - start && isSame(first.at(-1 - end), last.at(-1 - end))) end += 1;
-  return [
-    before.slice(start, before.length - end),
-    after.slice(start, after.length - end),
-  ] as const;
-}
-
 /** Returns how a change ended the hold of an ordinary lock. */
-function endOf({ kind }: KeyEffect): LockEvent['kind'] {
+function endOf({ kind }: AppliedKeyEffect): LockEvent['kind'] {
   if (kind === 'expire') return 'expired';
   return kind === 'delete' ? 'released' : 'replaced';
 }

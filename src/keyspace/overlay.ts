@@ -3,7 +3,15 @@ import { ChurnMap } from '../base/churn-map.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Base, databaseCountWithHidden } from './base.ts';
-import { type Effect, isKeyEffect, type KeyEffect, keyOf, leaseAfter } from './effect.ts';
+import type { EditEffect, LeaseEffect } from './edit.ts';
+import {
+  type AppliedKeyEffect,
+  type Effect,
+  isKeyEffect,
+  type KeyEffect,
+  keyOf,
+  leaseAfter,
+} from './effect.ts';
 import type { Lease } from './lease.ts';
 
 /** The cost of reading a lease, in steps of `Meter`. */
@@ -24,9 +32,12 @@ export interface ScanStep {
   readonly leases: readonly Lease[];
 }
 
+/** An uncommitted effect. An edit is stored together with the effect that it stands for. */
+type Last = AppliedKeyEffect & { readonly edit?: EditEffect; readonly savepointCount?: number };
+
 interface Database {
   /** The last uncommitted effect on each key. */
-  last: ChurnMap<ByteString, KeyEffect>;
+  last: ChurnMap<ByteString, Last>;
   /**
    * The number of uncommitted flushes. While there are any, the base is ignored for this database.
    */
@@ -36,10 +47,10 @@ interface Database {
 
 /** How to undo one effect of the current turn. */
 type Undo =
-  | { readonly kind: 'key'; readonly previous: KeyEffect | undefined; readonly size: number }
+  | { readonly kind: 'key'; readonly previous: Last | undefined; readonly size: number }
   | {
       readonly kind: 'flush';
-      readonly last: ChurnMap<ByteString, KeyEffect>;
+      readonly last: ChurnMap<ByteString, Last>;
       readonly size: number;
     }
   | { readonly kind: 'script' }
@@ -55,6 +66,7 @@ export class Overlay {
   readonly #base: Base;
   readonly #databases: Database[];
   #undos: Undo[] = [];
+  #savepointCount = 0;
   #scripts: Map<ByteString, ByteString>;
   #scriptBytes: number;
 
@@ -147,14 +159,36 @@ export class Overlay {
   }
 
   /** @param held whether `find` returned a lease for the key before the effect */
-  set(db: number, key: ByteString, effect: KeyEffect, held: boolean): void {
+  set(db: number, key: ByteString, effect: Last, held: boolean): void {
     const database = this.#database(db);
     const before = held ? 1 : 0;
     const after = leaseAfter(effect) === undefined ? 0 : 1;
     const { last, size } = database;
-    this.#undos.push({ kind: 'key', previous: last.get(key), size });
+    const previous = last.get(key);
+    // No rollback ends at an edit after the last savepoint. Keeping each version of a collection
+    // would make a script that changes thousands of elements spend its time collecting garbage.
+    const isNeeded = previous?.savepointCount !== this.#savepointCount;
+    this.#undos.push({ kind: 'key', previous: isNeeded ? previous : undefined, size });
     last.set(key, effect);
     database.size = size + after - before;
+  }
+
+  /** Like `set`. @param resolved the effect that `edit` stands for */
+  setEdit(edit: EditEffect, resolved: LeaseEffect, held: boolean): void {
+    const { lease } = resolved;
+    const [minted, savepointCount] = [edit.minted, this.#savepointCount];
+    this.set(edit.db, edit.key, { kind: resolved.kind, lease, minted, edit, savepointCount }, held);
+  }
+
+  /** Returns the effect that an edit stands for, unless a later effect has replaced it. */
+  findResolved(edit: EditEffect): AppliedKeyEffect | undefined {
+    const last = this.#database(edit.db).last.get(edit.key);
+    return last?.edit === edit ? last : undefined;
+  }
+
+  /** Allows `undo` to return to the current state. */
+  markSavepoint(): void {
+    this.#savepointCount += 1;
   }
 
   flush(db: number): void {
@@ -182,7 +216,7 @@ export class Overlay {
     this.#undos.push({ kind: 'none' });
   }
 
-  /** Undoes the effects from position `start` on, in reverse order. */
+  /** Undoes the effects from position `start` on, which was marked, in reverse order. */
   undo(effects: readonly Effect[], start: number): void {
     assert(effects.length === this.#undos.length, 'every effect of the turn has an undo');
     for (let at = effects.length - 1; at >= start; at -= 1) {
@@ -201,6 +235,7 @@ export class Overlay {
   /** Removes an effect that has been applied to the base. */
   removeCommitted(effect: Effect): void {
     switch (effect.kind) {
+      case 'edit':
       case 'put':
       case 'set-expiry':
       case 'delete':
@@ -277,7 +312,8 @@ export class Overlay {
   #removeCommittedKey(effect: KeyEffect): void {
     const { db, key } = keyOf(effect);
     const { last } = this.#database(db);
-    if (last.get(key) === effect) last.delete(key);
+    const found = last.get(key);
+    if (found === effect || found?.edit === effect) last.delete(key);
   }
 
   #database(db: number): Database {

@@ -7,11 +7,20 @@ import { assert, assertNever, FencepostError, messageOf } from '../base/errors.t
 import { limits } from '../base/limits.ts';
 import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
+import { Draft } from '../keyspace/collection.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
-import { decodeGrant, encodeGrant, type Grant } from '../keyspace/grant.ts';
-import { decodeHolders, type Hold, withHolders } from '../keyspace/holders.ts';
+import {
+  decodeGrant,
+  encodeGrant,
+  type Grant,
+  hasImpliedExpiry,
+  markImpliedExpiry,
+} from '../keyspace/grant.ts';
+import type { Hold } from '../keyspace/hold.ts';
+import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.ts';
 import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
 import { hashSeedMax } from '../keyspace/lease-rows.ts';
+import { isPackable, pack } from '../keyspace/packed.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
@@ -282,18 +291,25 @@ class NewPartition {
     const firstToken = this.base.lastToken + 1;
     let granted: Lease;
     if (lease.type === 'holders') {
-      const { mode, holds } = decodeHolders(lease);
+      const [mode, holds, holders] = [modeOf(lease), holdersOf(lease), new Draft('holders')];
       // All readers have the same token, and each permit its own.
       const tokenAt = (at: number) => tokenOf(mode === 'shared' ? firstToken : firstToken + at);
       const token = tokenAt(holds.length - 1);
-      const renewed = holds.map((hold, at) => ({
-        owner: hold.owner,
-        ...renewedHold(hold, tokenAt(at), shiftMs),
-      }));
-      granted = withHolders({ db, key, token }, { mode, holds: renewed });
+      for (const [at, hold] of holds.entries()) {
+        setHold(holders, hold.owner, renewedHold(hold, tokenAt(at), shiftMs));
+      }
+      const empty = leaseOfHolders({ db, key, token }, mode, holders);
+      granted = isPackable(holders)
+        ? leaseOf({ ...empty, value: empty.value + pack(holders) })
+        : leaseOf({ ...empty, elements: holders.finish(token) });
       if (token > firstToken) this.#raiseToken(token - 1);
     } else {
-      granted = leaseOf({ ...lease, ...renewedHold(lease, tokenOf(firstToken), shiftMs) });
+      const elements = lease.elements?.draft().finish(firstToken);
+      granted = leaseOf({
+        ...lease,
+        elements,
+        ...renewedHold(lease, tokenOf(firstToken), shiftMs),
+      });
     }
     this.base.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
     if (this.base.changedKeyCount >= limits.checkpointKeyCount) await this.save();
@@ -315,11 +331,12 @@ class NewPartition {
 
 function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
   const shifted = (ms: number): number => (ms === NEVER ? NEVER : ms + shiftMs);
+  const grant = encodeGrant(renewedGrant(decodeGrant(hold.grant), shiftMs));
   return {
     token,
     expiresAtMs: shifted(hold.expiresAtMs),
     serverExpiresAtMs: shifted(hold.serverExpiresAtMs),
-    grant: encodeGrant(renewedGrant(decodeGrant(hold.grant), shiftMs)),
+    grant: markImpliedExpiry(grant, hasImpliedExpiry(hold)),
   };
 }
 

@@ -4,6 +4,7 @@ import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
+import { ELEMENT_ROW } from '../keyspace/element-rows.ts';
 import { hashSeedMax } from '../keyspace/lease-rows.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { SnapshotRequest } from '../raft/replica.ts';
@@ -516,6 +517,6 @@ const leaseRow = 'l'.charCodeAt(0);
 function checkRow([key]: KeyAndValue): void {
   const db = key[1];
   const count = databaseCountWithHidden(limits.databaseCount);
-  if (key[0] !== leaseRow || (db !== undefined && db < count)) return;
+  if ((key[0] !== leaseRow && key[0] !== ELEMENT_ROW) || (db !== undefined && db < count)) return;
   throw new FencepostError('PEER_PROTOCOL', `snapshot row with invalid database ${db}`);
 }

@@ -63,6 +63,7 @@ function databaseOf(effect: Effect): number | undefined {
     case 'put':
     case 'set-expiry':
       return effect.lease.db;
+    case 'edit':
     case 'delete':
     case 'expire':
     case 'flush':

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
-import { type KeyEffect, keyOf } from '../keyspace/effect.ts';
+import { type AppliedKeyEffect, keyOf } from '../keyspace/effect.ts';
 import { type Lease, NEVER, type ValueType } from '../keyspace/lease.ts';
 
 /*
@@ -48,7 +48,7 @@ const valueEvents: Readonly<Record<ValueType, readonly [flag: string, event: str
 
 /** A committed change of a key. `LockHistory` follows the same changes. */
 export interface KeyChange {
-  readonly effect: KeyEffect;
+  readonly effect: AppliedKeyEffect;
   /** The key's lease before the effect. */
   readonly previous: Lease | undefined;
 }

@@ -3,7 +3,7 @@ import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import {
-  type Effect,
+  type AppliedEffect,
   encodeEffects,
   type KeyEffect,
   keyOf,
@@ -90,7 +90,9 @@ export class Partition {
     installedSnapshots: 0,
   };
   /** Receives each applied effect, and the `SessionPort.origin` of the client that caused it. */
-  onEffect: ((effect: Effect, previous: Lease | undefined, origin: ByteString) => void) | undefined;
+  onEffect:
+    | ((effect: AppliedEffect, previous: Lease | undefined, origin: ByteString) => void)
+    | undefined;
   /** The receipts for the entry of the current turn. */
   readonly receipts = new ReceiptWriter();
   /** Receives the receipts of committed entries that other leaders have written. */
@@ -490,7 +492,7 @@ export class Partition {
   }
 
   /** Passes on a committed effect after it is applied. */
-  #tell(effect: Effect, previous: Lease | undefined, index: Index): void {
+  #tell(effect: AppliedEffect, previous: Lease | undefined, index: Index): void {
     this.onEffect?.(effect, previous, this.#origin);
     switch (effect.kind) {
       case 'publish':

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { editsVersion } from '../base/versions.ts';
 import { isLongKey } from '../commands/arguments.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import type {
@@ -106,6 +107,9 @@ export class Router implements RouterPort {
       catchUpWithMeta: (done) => this.#forwarder.catchUp(partitions.meta, done),
       clock: this.#clock,
     });
+    for (const { keyspace } of options.partitions) {
+      keyspace.mayEdit = () => cluster.protocolVersion >= editsVersion;
+    }
     const { turn } = options;
     const parts = { cluster, partitions, execution, gate, turn, clock: this.#clock };
     this.#options = options;

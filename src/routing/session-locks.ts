@@ -3,9 +3,10 @@ import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/work.ts';
-import { type Effect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
+import { type AppliedEffect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
 import { isCancellable, isSessionId, requestIdOf } from '../keyspace/grant.ts';
-import { findHold, holdersOf, type OwnedHold } from '../keyspace/holders.ts';
+import type { OwnedHold } from '../keyspace/hold.ts';
+import { changedHolders, findHold } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
@@ -272,7 +273,7 @@ export class SessionLocks {
   /** Runs while an entry is applied, so it leaves closing connections to the next tick. */
   #noteEffect(
     locks: ReadonlyMap<ByteString, SessionLock>,
-    effect: Effect,
+    effect: AppliedEffect,
     previous: Lease | undefined,
     origin: ByteString,
   ): void {
@@ -283,9 +284,11 @@ export class SessionLocks {
     }
     if (!isKeyEffect(effect)) return;
     const next = leaseAfter(effect);
-    const held = findLocks(locks, next);
+    if (!mayHaveSession(previous) && !mayHaveSession(next)) return;
+    const [before, after] = changedHolders(previous, next);
+    const held = findLocks(locks, after);
     for (const lock of held.keys()) if (lock.state === 'requested') lock.state = 'held';
-    for (const [lock, { owner, token, expiresAtMs }] of findLocks(locks, previous)) {
+    for (const [lock, { owner, token, expiresAtMs }] of findLocks(locks, before)) {
       if (held.has(lock) || lock.state === 'lost') continue;
       const kept = next && findHold(next, owner);
       const isTakenOver = kept?.token === token;
@@ -359,21 +362,22 @@ function sendToken(lock: SessionLock): void {
   send?.();
 }
 
-/** Returns those of the locks whose requests have acquired the lease, each with its hold. */
+function mayHaveSession(lease: Lease | undefined): boolean {
+  return lease !== undefined && (lease.type === 'holders' || isCancellable(lease));
+}
+
+/** Returns those of the locks whose requests have acquired one of the holds, each with its hold. */
 function findLocks(
   locks: ReadonlyMap<ByteString, SessionLock>,
-  lease: Lease | undefined,
+  holds: readonly OwnedHold[],
 ): ReadonlyMap<SessionLock, OwnedHold> {
-  if (lease === undefined || (lease.type !== 'holders' && !isCancellable(lease))) return NO_LOCKS;
   const found = new Map<SessionLock, OwnedHold>();
-  for (const hold of holdersOf(lease)) {
+  for (const hold of holds) {
     const lock = locks.get(requestIdOf(hold));
     if (lock !== undefined) found.set(lock, hold);
   }
   return found;
 }
-
-const NO_LOCKS: ReadonlyMap<SessionLock, OwnedHold> = new Map();
 
 /** Returns the time to live for the next extension: `max-ttl` may have become shorter. */
 function ttlMsOf({ context, work }: Pick<SessionLock, 'context' | 'work'>): number {

@@ -62,14 +62,17 @@ test('DELEX deletes a hash only without a condition', () => {
 
 test('a hash that exceeds a limit is not changed', () => {
   const partition = new OnePartition();
-  const fields = (count: number) => Array.from({ length: count }, (_, at) => [`${at}`, 'v']).flat();
-  partition.run('HSET', 'h', ...fields(limits.elementCountMax));
+  for (let start = 0; start < limits.elementCountMax; start += 1_000) {
+    const fields = Array.from({ length: 1_000 }, (_, at) => [`${start + at}`, 'v']);
+    partition.run('HSET', 'h', ...fields.flat());
+  }
   expect(partition.run('HSET', 'h', 'more', 'v')).toMatchObject({ kind: 'error' });
   expect(partition.run('HLEN', 'h')).toMatchObject({ value: limits.elementCountMax });
   const long = 'v'.repeat(limits.valueBytesMax - 10);
-  expect(partition.run('HSET', 'long', 'f', long)).toMatchObject({ value: 1 });
-  expect(partition.run('HSET', 'long', 'g', 'v'.repeat(10))).toMatchObject({ kind: 'error' });
-  expect(partition.run('HLEN', 'long')).toMatchObject({ value: 1 });
+  const count = limits.collectionBytesMax / limits.valueBytesMax;
+  for (let at = 0; at < count; at += 1) partition.run('HSET', 'long', `${at}`, long);
+  expect(partition.run('HSET', 'long', 'g', 'v'.repeat(200))).toMatchObject({ kind: 'error' });
+  expect(partition.run('HLEN', 'long')).toMatchObject({ value: count });
 });
 
 test.each(['HSET', 'SADD', 'ZADD'])(

@@ -77,10 +77,14 @@ describe('KLOCK with LIMIT', () => {
 
   test('returns an error if the owners are too long', () => {
     const { partition, run } = start();
-    const owner = 'x'.repeat(limits.valueBytesMax - 1000);
-    partition.run('KLOCK', 'a', owner, '1000', 'LIMIT', '3');
-    expect(run(`KLOCK a ${'y'.repeat(1000)} 1000 LIMIT 3`)).toMatch(/^ERR the holders of a lock/);
-    expect(run('KLOCK a short 1000 LIMIT 3')).toBe(2);
+    const count = limits.collectionBytesMax / limits.valueBytesMax;
+    for (let at = 0; at < count; at += 1) {
+      const owner = `${at}`.padEnd(limits.valueBytesMax - 1000);
+      partition.run('KLOCK', 'a', owner, '1000', 'LIMIT', '99');
+    }
+    const long = 'y'.repeat(1000 * count);
+    expect(run(`KLOCK a ${long} 1000 LIMIT 99`)).toMatch(/^ERR the holders of a lock/);
+    expect(run('KLOCK a short 1000 LIMIT 99')).toBe(count + 1);
   });
 });
 

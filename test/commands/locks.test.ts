@@ -79,7 +79,7 @@ describe('KLOCK', () => {
   test.each([
     ['WAIT', 'syntax error'],
     ['WAIT 1 2', 'syntax error'],
-    ['LIMIT 0', 'the limit must be between 1 and 1000'],
+    ['LIMIT 0', 'the limit must be between 1 and 10000'],
     ['LIMIT 2 SHARED', 'syntax error'],
     ['FOO 1', 'syntax error'],
     ['1', 'syntax error'],

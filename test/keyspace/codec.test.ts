@@ -18,6 +18,7 @@ import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
 import { seedOf } from '../seed.ts';
+import { putElements } from './put-elements.ts';
 
 fc.configureGlobal({ seed: seedOf() });
 
@@ -205,7 +206,7 @@ test('consecutive checkpoints restore the same base, and contain only changed ro
   const { base, keyspace } = store;
   store.turn(() => {
     for (let at = 0; at < 99; at += 1) keyspace.put(at % 16, `k${at}`, 'o', 1_000 + at);
-    keyspace.putCollection(3, 'hash', 'hash', '\x01f\x011');
+    putElements(keyspace, [3, 'hash'], 'hash', 'f');
     keyspace.addScript('a'.repeat(40), 'return 1');
   });
   expect(store.write(takeCheckpoint(base).changes[Symbol.iterator]())).toBe(101);

@@ -7,6 +7,7 @@ import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
 import { KeyspaceModel, type ModelLease } from './keyspace-model.ts';
+import { putElements } from './put-elements.ts';
 
 const seed = seedOf();
 const runCount = Number(process.env.FENCEPOST_TEST_RUNS ?? 300);
@@ -415,7 +416,7 @@ describe('the longest time to live', () => {
     ['a lock', (keyspace) => keyspace.put(0, 'k', 'me', 1_000)],
     ['a lock without an expiry', (keyspace) => keyspace.put(0, 'k', 'me', NEVER)],
     ['a new value that keeps its expiry', (keyspace) => keyspace.putKeepingExpiry(0, 'k', 'me')],
-    ['a new collection', (keyspace) => keyspace.putCollection(0, 'k', 'hash', 'x')],
+    ['a new collection', (keyspace) => putElements(keyspace, [0, 'k'], 'hash', 'x')],
     ['a shared lock', (keyspace) => keyspace.join(0, 'k', 'me', 1_000, 'shared')],
   ])('limits %s', (_, grant) => {
     const keyspace = start();

@@ -7,6 +7,7 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import { bytesOfLease } from '../../src/keyspace/lease-rows.ts';
 import { collectGarbage } from '../harness/garbage.ts';
 import { seedOf } from '../seed.ts';
+import { putElements } from './put-elements.ts';
 
 const seed = seedOf();
 
@@ -90,7 +91,7 @@ test('locks with several holders take little memory after their release', () => 
     keyspace.delete(0, 'k');
     commit();
   }
-  expect(heapBytes() - before).toBeLessThan(4 * limits.decodedHolderBytesMax);
+  expect(heapBytes() - before).toBeLessThan(4 * limits.unpackedBytesMax);
 });
 
 describe('a keyspace at its memory limit', () => {
@@ -143,11 +144,11 @@ describe('a keyspace at its memory limit', () => {
 
   test('removes elements from a collection even without a reserve, but keeps its expiry', () => {
     const { keyspace, commit } = keyspaceOf();
-    keyspace.putCollection(0, 'forever', 'set', 'long');
-    keyspace.setExpiry(keyspace.putCollection(0, 'expires', 'set', 'long'), 5_000);
+    putElements(keyspace, [0, 'forever'], 'set', 'long');
+    keyspace.setExpiry(putElements(keyspace, [0, 'expires'], 'set', 'long'), 5_000);
     commit();
     keyspace.setGrowthLimit({ bytes: -1, lockBytes: -1 });
-    const put = (key: string, value: string) => () => keyspace.putCollection(0, key, 'set', value);
+    const put = (key: string, value: string) => () => putElements(keyspace, [0, key], 'set', value);
     expect(fits(keyspace, put('forever', 'longer'))).toBe(false);
     expect(fits(keyspace, put('expires', 'longer'))).toBe(false);
     expect(fits(keyspace, put('forever', 'x'))).toBe(true);

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { digestOf, StateHash } from '../../src/keyspace/checkpoint.ts';
+import { digestOf, StateHash } from '../../src/keyspace/digest.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 
 const lease = leaseOf({

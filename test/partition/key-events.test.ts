@@ -8,6 +8,7 @@ import { expandFlags, findCanonicalFlags } from '../../src/partition/key-events.
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
+import { putElements } from '../keyspace/put-elements.ts';
 
 const [leaderId, followerId] = [1, 2].map(replicaIdOf) as [ReplicaId, ReplicaId];
 type ReplicaId = ReturnType<typeof replicaIdOf>;
@@ -160,10 +161,10 @@ describe('a committed change publishes', () => {
     ['persist if the expiry is removed', lock, (k) => k.setExpiry(held(k), NEVER), ['persist']],
     ['del for a release', lock, (k) => k.delete(0, 'k'), ['del']],
     ['nothing for a flush', lock, (k) => k.flush(0), []],
-    ['hset for a hash', nothing, (k) => k.putCollection(0, 'k', 'hash', 'x'), ['hset']],
-    ['rpush for a list', nothing, (k) => k.putCollection(0, 'k', 'list', 'x'), ['rpush']],
-    ['sadd for a set', nothing, (k) => k.putCollection(0, 'k', 'set', 'x'), ['sadd']],
-    ['zadd for a sorted set', nothing, (k) => k.putCollection(0, 'k', 'zset', 'x'), ['zadd']],
+    ['hset for a hash', nothing, (k) => putElements(k, [0, 'k'], 'hash', 'x'), ['hset']],
+    ['rpush for a list', nothing, (k) => putElements(k, [0, 'k'], 'list', 'x'), ['rpush']],
+    ['sadd for a set', nothing, (k) => putElements(k, [0, 'k'], 'set', 'x'), ['sadd']],
+    ['zadd for a sorted set', nothing, (k) => putElements(k, [0, 'k'], 'zset', 'x'), ['zadd']],
   ])('%s', (_, before, run, expected) => {
     expect(eventsAfter(before, run)).toEqual(expected);
   });

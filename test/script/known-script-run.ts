@@ -7,7 +7,8 @@ import { allCommands } from '../../src/commands/table.ts';
 import { Users } from '../../src/commands/users.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import type { Effect } from '../../src/keyspace/effect.ts';
-import { type KeyCounts, Keyspace } from '../../src/keyspace/keyspace.ts';
+import type { KeyCounts } from '../../src/keyspace/key-counts.ts';
+import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { KnownScript } from '../../src/script/known-scripts.ts';
@@ -15,6 +16,7 @@ import { compileScript } from '../../src/script/script.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { OnePartition } from '../commands/one-partition.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
+import { putElements } from '../keyspace/put-elements.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 export interface StateLease {
@@ -142,7 +144,7 @@ function putAll(keyspace: Keyspace, leases: readonly StateLease[]): void {
     const expiresAtMs = ttl === 0 ? NEVER : keyspace.nowMs + ttl;
     if (isHash) {
       keyspace.delete(db, key);
-      keyspace.setExpiry(keyspace.putCollection(db, key, 'hash', value), expiresAtMs);
+      keyspace.setExpiry(putElements(keyspace, [db, key], 'hash', value), expiresAtMs);
     } else {
       keyspace.put(db, key, value, expiresAtMs);
     }

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
-import { packStrings } from '../../src/keyspace/collection.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
 import { encodeClientGrant } from '../../src/keyspace/grant.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
+import { packStrings } from '../../src/keyspace/packed.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {
   type Configuration,
@@ -13,7 +13,6 @@ import {
   termOf,
 } from '../../src/raft/types.ts';
 import { array, bulk, integer, NULL, type Reply } from '../../src/resp/reply.ts';
-import { timeLimitOf } from '../time-limit.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { type CollectionRequest, popFrom, pushTo, queueKeys } from './collection-request.ts';
 import { EphemeralChecker } from './ephemeral-checker.ts';
@@ -252,7 +251,7 @@ describe('CollectionChecker', () => {
     for (const [at, strings] of contents.entries()) {
       const timeMs = 100 * (at + 1);
       while (scheduler.step(timeMs * 1_000));
-      const value = packStrings(strings, timeLimitOf());
+      const value = packStrings(strings);
       const times = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
       const fields = { db: 0, key, value, token: tokenOf(1), grant: '', ...times } as const;
       const lease = leaseOf({ type: 'list', ...fields });

@@ -1,14 +1,6 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
-import type { Meter } from '../../src/base/meter.ts';
-import {
-  type CollectionFormat,
-  HASH,
-  LIST,
-  packStrings,
-  SORTED_SET,
-  unpackStrings,
-} from '../../src/keyspace/collection.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
+import { packStrings, unpackStrings } from '../../src/keyspace/packed.ts';
 import { bulkOrNull, integer, NULL, ONE, type Reply, ZERO } from '../../src/resp/reply.ts';
 
 /** A request that uses a collection as lock libraries do, with a model of what it does. */
@@ -42,6 +34,34 @@ export interface CollectionLock {
   release(attempt: Attempt): CollectionRequest;
   /** Undoes all acquisitions of an owner that doesn't know how many there are. */
   clear(attempt: Attempt): CollectionRequest;
+}
+
+/** How a model reads and writes the strings of a packed value. */
+interface CollectionFormat<Content> {
+  readonly fromStrings: (strings: readonly ByteString[]) => Content;
+  readonly toStrings: (content: Content) => readonly ByteString[];
+}
+
+const HASH: CollectionFormat<Map<ByteString, ByteString>> = {
+  fromStrings: (strings) => new Map(pairsOf(strings)),
+  toStrings: (hash) => [...hash].flat(),
+};
+
+const LIST: CollectionFormat<ByteString[]> = {
+  fromStrings: (strings) => [...strings],
+  toStrings: (list) => list,
+};
+
+const SORTED_SET: CollectionFormat<Map<ByteString, number>> = {
+  fromStrings: (strings) => new Map(pairsOf(strings).map(([name, score]) => [name, Number(score)])),
+  toStrings: (set) =>
+    [...set]
+      .sort(([name, score], [other, otherScore]) => score - otherScore || (name < other ? -1 : 1))
+      .flatMap(([name, score]) => [name, `${score}`]),
+};
+
+function pairsOf(strings: readonly ByteString[]): (readonly [ByteString, ByteString])[] {
+  return strings.flatMap((name, at) => (at % 2 === 0 ? [[name, strings[at + 1] ?? '']] : []));
 }
 
 const acquireReentrant =
@@ -134,16 +154,14 @@ function requestOf<Content>(
   change: (content: Content) => Reply,
 ): CollectionRequest {
   const run = (value: ByteString): CollectionResult => {
-    const content = format.fromStrings(unpackStrings(value, unlimited));
+    const content = format.fromStrings(unpackStrings(value));
     const reply = change(content);
-    return { reply, value: packStrings(format.toStrings(content), unlimited) };
+    return { reply, value: packStrings(format.toStrings(content)) };
   };
   return { key, args, run };
 }
 
 /** Returns the strings in a lease. The owners and queue elements of all clients are unique. */
 export function stringsOf({ type, value }: Lease): readonly ByteString[] {
-  return type === 'string' ? [value] : unpackStrings(value, unlimited);
+  return type === 'string' ? [value] : unpackStrings(value);
 }
-
-const unlimited: Meter = { step: () => undefined };

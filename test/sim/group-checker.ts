@@ -1,4 +1,4 @@
-import { decodeEffects, type Effect } from '../../src/keyspace/effect.ts';
+import { type AppliedEffect, decodeEffects } from '../../src/keyspace/effect.ts';
 import {
   type Configuration,
   type Entry,
@@ -8,6 +8,7 @@ import {
   type ReplicaId,
 } from '../../src/raft/types.ts';
 import type { Append } from '../../src/store/log-format.ts';
+import { EditResolver } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { type Leading, MemberChecker } from './member-checker.ts';
 import { type RecoveredLog, ReplicaLog } from './replica-log.ts';
@@ -56,7 +57,7 @@ export interface ObservedReplica {
   };
 }
 
-export type OnCommitted = (entry: Entry, effects: readonly Effect[]) => void;
+export type OnCommitted = (entry: Entry, effects: readonly AppliedEffect[]) => void;
 
 /** Counts the events of a group. A run that lacks some kinds of events proves nothing. */
 export interface GroupCounts {
@@ -76,6 +77,7 @@ export class GroupChecker {
   readonly partition: number;
   readonly counts: GroupCounts = { leaders: 0, committed: 0, cuts: 0 };
   readonly #book: LeaseBook;
+  readonly #edits = new EditResolver();
   readonly #seen = new Map<number, Seen>();
   /** The logs of replicas that lost their disks. Their earlier acknowledgements still count. */
   readonly #formerLogs = new Map<number, ReplicaLog>();
@@ -266,7 +268,7 @@ export class GroupChecker {
       this.counts.committed += 1;
       if (entry.kind === 'configuration') this.members.committed(entry);
       if (entry.kind !== 'effects') continue;
-      const effects = decodeEffects(entry.payload);
+      const effects = decodeEffects(entry.payload).map((effect) => this.#edits.resolve(effect));
       const appendedAtMicros = this.appendedAtMicros(entry);
       this.#book.committed(this.partition, entry, { effects, appendedAtMicros });
       this.#onCommitted(entry, effects);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { Effect } from '../../src/keyspace/effect.ts';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { bulk, integer, NULL, OK, type Reply } from '../../src/resp/reply.ts';
@@ -17,7 +17,7 @@ class History {
   readonly book = new LeaseBook(this.scheduler, 1);
   #index = 0;
 
-  commit(atMs: number, effect: Effect, timeMs = atMs): void {
+  commit(atMs: number, effect: AppliedEffect, timeMs = atMs): void {
     while (this.scheduler.step(atMs * 1_000));
     this.#index += 1;
     const entry = {
@@ -43,7 +43,7 @@ class History {
   }
 }
 
-function put(owner: string, token: number, atMs: number): Effect {
+function put(owner: string, token: number, atMs: number): AppliedEffect {
   const expiresAtMs = atMs + ttlMs;
   const fields = { db: 0, key: 'a', value: owner, token: tokenOf(token), grant: '' } as const;
   return {
@@ -53,13 +53,13 @@ function put(owner: string, token: number, atMs: number): Effect {
   };
 }
 
-const expire = (token: number): Effect => ({
+const expire = (token: number): AppliedEffect => ({
   kind: 'expire',
   db: 0,
   key: 'a',
   token: tokenOf(token),
 });
-const release: Effect = { kind: 'delete', db: 0, key: 'a' };
+const release: AppliedEffect = { kind: 'delete', db: 0, key: 'a' };
 
 describe('LeaseBook', () => {
   test('accepts consecutive leases', () => {

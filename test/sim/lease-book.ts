@@ -1,8 +1,10 @@
 import { assertNever } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import type { Effect } from '../../src/keyspace/effect.ts';
-import { holdersOf } from '../../src/keyspace/holders.ts';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import { grantedAtMs } from '../../src/keyspace/grant.ts';
+import { holdersOf, isLock as isLockType } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
+import { unpackStrings } from '../../src/keyspace/packed.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -25,7 +27,7 @@ export interface Version {
 }
 
 export interface CommittedEffects {
-  readonly effects: readonly Effect[];
+  readonly effects: readonly AppliedEffect[];
   readonly appendedAtMicros: number;
 }
 
@@ -138,7 +140,7 @@ export class LeaseBook {
     return group;
   }
 
-  #apply(group: GroupBook, effect: Effect, made: Omit<Version, 'lease'>): void {
+  #apply(group: GroupBook, effect: AppliedEffect, made: Omit<Version, 'lease'>): void {
     switch (effect.kind) {
       case 'put':
         if (!effect.minted) return this.#changeCollection(effect.lease, made);
@@ -180,7 +182,7 @@ export class LeaseBook {
 
   #grant(group: GroupBook, lease: Lease, made: Omit<Version, 'lease'>): void {
     const holder = this.#last(lease.db, lease.key).lease;
-    const joins = holder !== undefined && isJoinedBy(holder, lease);
+    const joins = holder !== undefined && (isJoinedBy(holder, lease) || isChangeOf(holder, lease));
     // Hidden databases contain data, not locks. So do the strings that pipelines overwrite.
     const isData = lease.key === pipelineKeys.trail || lease.key === pipelineKeys.count;
     const isLock = lease.db < limits.databaseCount && !isData;
@@ -210,6 +212,8 @@ export class LeaseBook {
         return `${lease.key}: ${holder?.type}/${holder?.token} to ${lease.type}/${lease.token}`;
       },
     );
+    const isKept = lease.type === 'holders' || (isSame && keepsNames(holder, lease));
+    check(isKept, 'a collection gets a new token when it loses an owner', () => lease.key);
     this.#add(lease.db, lease.key, { ...made, lease });
   }
 
@@ -230,7 +234,7 @@ export class LeaseBook {
   }
 
   #expire(
-    { db, key, token }: Extract<Effect, { kind: 'expire' }>,
+    { db, key, token }: Extract<AppliedEffect, { kind: 'expire' }>,
     made: Omit<Version, 'lease'>,
   ): void {
     const { lease, ...held } = this.#last(db, key);
@@ -268,6 +272,21 @@ function isJoinedBy(before: Lease, after: Lease): boolean {
   if (before.type !== 'holders' || after.type !== 'holders') return false;
   const added = holdersOf(after).slice(0, -1);
   return ownersIn(before) === added.map(({ owner }) => owner).join(' ');
+}
+
+/** Returns whether a grant changes a collection, whose own checker counts its owners. */
+function isChangeOf(before: Lease, after: Lease): boolean {
+  return (
+    before.type === after.type && !isLockType(after) && grantedAtMs(before) === grantedAtMs(after)
+  );
+}
+
+/** Returns whether a packed collection still has all its fields, members or items. */
+function keepsNames(before: Lease, after: Lease): boolean {
+  const step = after.type === 'hash' || after.type === 'zset' ? 2 : 1;
+  const namesIn = ({ value }: Lease) => unpackStrings(value).filter((_, at) => at % step === 0);
+  const kept = namesIn(after);
+  return namesIn(before).every((name) => kept.includes(name));
 }
 
 /** Returns what an extension of the lock must not change. */

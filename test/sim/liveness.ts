@@ -2,6 +2,7 @@ import type { Base } from '../../src/keyspace/base.ts';
 import { nodeOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { sha1Hex } from '../harness/request.ts';
+import { packedValueOf } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { requestOf } from './operation.ts';
 import type { SimNode } from './sim-node.ts';
@@ -91,7 +92,7 @@ export function checkLeases(book: LeaseBook, seen: SeenLeases): void {
     const wanted = book.leaseAt(db, key, applied);
     const found = base.find(db, key);
     const same =
-      found?.value === wanted?.value &&
+      (found && packedValueOf(found)) === wanted?.value &&
       found?.token === wanted?.token &&
       found?.expiresAtMs === wanted?.expiresAtMs;
     check(same, 'no lease is lost', () => {

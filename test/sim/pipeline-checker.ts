@@ -1,4 +1,4 @@
-import type { Effect } from '../../src/keyspace/effect.ts';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { type Circumstances, mayBeUncertain } from './certainty.ts';
@@ -83,7 +83,7 @@ export class PipelineChecker {
     this.#powerLossCount += 1;
   }
 
-  committed(effect: Effect): void {
+  committed(effect: AppliedEffect): void {
     if (effect.kind === 'put') this.#put(effect.lease);
     else if (effect.kind === 'delete' || effect.kind === 'expire') this.#remove(effect);
     else if (effect.kind === 'set-expiry' && effect.lease.key === pipelineKeys.lock) {
@@ -148,7 +148,7 @@ export class PipelineChecker {
     }
   }
 
-  #remove({ kind, key }: Extract<Effect, { readonly kind: 'delete' | 'expire' }>): void {
+  #remove({ kind, key }: Extract<AppliedEffect, { readonly kind: 'delete' | 'expire' }>): void {
     const state = this.#state;
     if (key === pipelineKeys.list) this.#pop([]);
     // The rest of the transaction follows, and names the step.

@@ -98,6 +98,7 @@ export interface Knobs {
   readonly expirationsPerTurnMax: number;
   readonly earlyWriteCountMax: number;
   readonly earlyTokenCount: number;
+  readonly packedElementCountMax?: number;
 }
 
 export interface ProfileOptions {
@@ -146,6 +147,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   return {
     ...drawn,
+    knobs: { ...drawn.knobs, packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0 },
     faults: [...faults, ...changes],
     transactionClientCount: prng.pick([0, 0, 0, 1, 2]),
     channelClientCount: prng.pick([0, 0, 0, 1, 2]),

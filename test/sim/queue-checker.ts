@@ -1,7 +1,10 @@
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
 import type { Ticket } from '../../src/execution/work.ts';
-import { decodeEffects } from '../../src/keyspace/effect.ts';
+import { elementOf } from '../../src/keyspace/collection.ts';
+import type { EditEffect } from '../../src/keyspace/edit.ts';
+import { decodeEffects, keyOf } from '../../src/keyspace/effect.ts';
 import { holderOf, requestIdOf } from '../../src/keyspace/grant.ts';
+import { holdOf } from '../../src/keyspace/hold.ts';
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
@@ -56,9 +59,10 @@ export class QueueChecker {
       // Those who already share a lock must be known before anybody waits for it.
       if (kind !== 'effects' || (known.size === 0 && !payload.includes('shared'))) continue;
       for (const effect of decodeEffects(payload)) {
-        if (effect.kind !== 'put') continue;
-        const { key } = effect.lease;
-        for (const hold of this.#newHolds(name, effect.lease)) {
+        if (effect.kind !== 'put' && effect.kind !== 'edit') continue;
+        const { key } = keyOf(effect);
+        const holds = effect.kind === 'put' ? this.#newHolds(name, effect.lease) : joinsOf(effect);
+        for (const hold of holds) {
           const requestId = requestIdOf(hold);
           const served = known.get(requestId);
           if (served !== undefined) this.servedCount += 1;
@@ -97,6 +101,13 @@ export class QueueChecker {
       return `${owner} holds ${key}`;
     });
   }
+}
+
+function joinsOf({ type, isExtension, edits }: EditEffect): ReturnType<typeof holdersOf> {
+  if (type !== 'holders' || isExtension) return [];
+  return edits.flatMap((edit) =>
+    edit.kind === 'set-score' ? holdOf(elementOf(edit.name, edit.value, edit.score, 0)) : [],
+  );
 }
 
 function isBefore(one: Ticket, other: Ticket): boolean {

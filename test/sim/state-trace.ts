@@ -1,4 +1,4 @@
-import { type Effect, isKeyEffect, keyOf, leaseAfter } from '../../src/keyspace/effect.ts';
+import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../../src/keyspace/effect.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { type Entry, nodeOf } from '../../src/raft/types.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -19,7 +19,7 @@ export class StateTrace {
   }
 
   /** Prints the effects of a committed entry. */
-  committed(partition: number, entry: Entry, effects: readonly Effect[]): void {
+  committed(partition: number, entry: Entry, effects: readonly AppliedEffect[]): void {
     const what = effects.map((effect) => {
       if (!isKeyEffect(effect)) return effect.kind;
       const lease = leaseAfter(effect);

@@ -75,9 +75,12 @@ export const importsGoDown: Rule = (file) => {
 export const pureFoldersImportNothingImpure: Rule = (file) => {
   if (!isPure(file)) return [];
   return importsOf(file)
-    .filter(({ specifier }) => !specifier.startsWith('.'))
+    .filter(({ specifier }) => !specifier.startsWith('.') && !purePackages.test(specifier))
     .map(({ node, specifier }) => findingAt(file, node, `a pure folder imports ${specifier}`));
 };
+
+/** Packages that only compute. */
+const purePackages = /^sorted-btree\//;
 
 const impureNames = new Set([
   'Date',

@@ -1,0 +1,101 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { type Lease, valueTypes } from './lease.ts';
+
+/**
+ * An incremental hash of a database: the sum of the hashes of its leases, in two 32-bit halves. It
+ * verifies checkpoints and snapshots when they are read, and the simulator uses it to compare
+ * replicas.
+ */
+export class StateHash {
+  #high = 0;
+  #low = 0;
+  /** The lease that was added last, which is often the next to change, and its `hashText`. */
+  #latest: Lease | undefined;
+  #latestText = 0;
+
+  add(lease: Lease, text = hashText(lease)): void {
+    this.#latest = lease;
+    this.#latestText = text;
+    this.#low = (this.#low + mix(text, lease.token, lease.expiresAtMs)) | 0;
+    this.#high = (this.#high + mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
+  }
+
+  /** Replaces a lease with another one for the same key. Hashes unchanged strings only once. */
+  replace(previous: Lease, lease: Lease): void {
+    const text = this.#textOf(previous);
+    this.remove(previous, text);
+    const { type, value, elements } = previous;
+    const isSame = value === lease.value && type === lease.type && elements === lease.elements;
+    this.add(lease, isSame ? text : hashText(lease));
+  }
+
+  remove(lease: Lease, text = this.#textOf(lease)): void {
+    this.#low = (this.#low - mix(text, lease.token, lease.expiresAtMs)) | 0;
+    this.#high = (this.#high - mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
+  }
+
+  get high(): number {
+    return this.#high;
+  }
+
+  get low(): number {
+    return this.#low;
+  }
+
+  #textOf(lease: Lease): number {
+    return lease === this.#latest ? this.#latestText : hashText(lease);
+  }
+}
+
+/** Returns the hash of all databases as 16 hexadecimal digits, all 0 if there are no leases. */
+export function digestOf(hashes: readonly StateHash[]): string {
+  const high = hashes.reduce((sum, hash) => (sum + hash.high) | 0, 0);
+  const low = hashes.reduce((sum, hash) => (sum + hash.low) | 0, 0);
+  return hex32(high) + hex32(low);
+}
+
+/** Returns the 32-bit FNV-1a hash of the key, type and value, with the hash of the elements. */
+function hashText({ key, type, value, elements }: Lease): number {
+  const hash = hashBytes(key, 0x811c9dc5 | 0) ^ (elements?.digest ?? 0);
+  return hashBytes(value, Math.imul(hash ^ (0x1ff + valueTypes.indexOf(type)), fnvPrime));
+}
+
+/** Copies long strings to a buffer first, because reading them from there takes half the time. */
+export function hashBytes(text: ByteString, seed: number): number {
+  let hash = seed;
+  if (text.length < longStringBytes) {
+    for (let at = 0; at < text.length; at += 1) {
+      hash = Math.imul(hash ^ text.charCodeAt(at), fnvPrime);
+    }
+    return hash;
+  }
+  for (let start = 0; start < text.length; start += block.length) {
+    const count = block.write(text.slice(start, start + block.length), 'latin1');
+    for (let at = 0; at < count; at += 1) hash = Math.imul(hash ^ (block[at] ?? 0), fnvPrime);
+  }
+  return hash;
+}
+
+const fnvPrime = 0x01000193;
+
+const longStringBytes = 1024;
+
+const block = Buffer.alloc(16 * 1024);
+
+/** Mixes two integers of up to 53 bits into a hash, using the MurmurHash3 finalizer. */
+export function mix(hash: number, first: number, second: number): number {
+  let mixed = finalize(hash ^ first ^ Math.floor(first / 0x1_0000_0000));
+  mixed = finalize(mixed ^ second ^ Math.imul(Math.floor(second / 0x1_0000_0000), 0x9e3779b1));
+  return mixed;
+}
+
+function finalize(value: number): number {
+  let hash = value;
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  return hash ^ (hash >>> 16);
+}
+
+function hex32(value: number): string {
+  return (value >>> 0).toString(16).padStart(8, '0');
+}

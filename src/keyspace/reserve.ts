@@ -1,0 +1,58 @@
+import { limits } from '../base/limits.ts';
+import type { Base } from './base.ts';
+import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
+import { isCollection, type Lease, NEVER, valueBytesOf } from './lease.ts';
+import type { Overlay } from './overlay.ts';
+import { collectionOf } from './packed.ts';
+
+/*
+ * Above the memory limit, some memory is reserved for locks, so that a client that leaks keys can't
+ * block them: small leases that expire soon may still be granted. Extensions and releases don't
+ * draw on the reserve. But a lease must not lose its expiry, or the reserve would fill up for good.
+ */
+
+interface Layers {
+  readonly base: Base;
+  readonly overlay: Overlay;
+  readonly nowMs: number;
+}
+
+/** Returns whether a turn's last effects need no memory, only that of locks, or other memory. */
+export function reserveUseOf(
+  effects: readonly Effect[],
+  { base, overlay, nowMs }: Layers,
+): 'none' | 'lock' | 'other' {
+  let use: 'none' | 'lock' = 'none';
+  for (const effect of effects) {
+    if (!isKeyEffect(effect) || effect.kind === 'delete' || effect.kind === 'expire') continue;
+    const { db, key } = keyOf(effect);
+    // Check the final state, because a script may set the expiry after the value, or release the
+    // lock again.
+    const lease = overlay.find(db, key);
+    if (lease === undefined || hasNotGrown(lease, base.find(db, key))) continue;
+    if (lease.expiresAtMs === NEVER) return 'other';
+    if (isExtension(effect)) continue;
+    if (lease.expiresAtMs > nowMs + limits.lockMsMax) return 'other';
+    if (!isSmall(key.length + valueBytesOf(lease))) return 'other';
+    use = 'lock';
+  }
+  return use;
+}
+
+/**
+ * Returns whether a lease may use the memory reserved for locks.
+ *
+ * @param textBytes the total length of key and value
+ */
+export function isSmall(textBytes: number): boolean {
+  return textBytes <= limits.lockBytesMax;
+}
+
+/** Returns whether a collection has only lost or updated elements, as in a release or renewal. */
+function hasNotGrown(lease: Lease, previous: Lease | undefined): boolean {
+  if (previous?.type !== lease.type || !isCollection(lease)) return false;
+  if (lease.expiresAtMs === NEVER && previous.expiresAtMs !== NEVER) return false;
+  // The value may no longer be packed, so its length says little.
+  const [now, before] = [collectionOf(lease), collectionOf(previous)];
+  return now.size <= before.size && now.textBytes <= before.textBytes;
+}
