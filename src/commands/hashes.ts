@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import type { Element } from '../keyspace/collection.ts';
 import {
   array,
   bulk,
@@ -20,9 +21,12 @@ import {
   FIELDS_AND_VALUES,
   KEY,
   ONE_KEY,
+  word,
   wrongArity,
 } from './command.ts';
 import type { KeyContext } from './context.ts';
+import { randomElements, SCAN_ARGUMENTS, scanElements } from './element-sampling.ts';
+import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 
 /** redis.io/commands/hset */
 const hset: Command = {
@@ -34,7 +38,7 @@ const hset: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Sets the values of fields in a hash, and returns the number of new fields.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N) for each field, where N is the size of the hash',
   arguments: [KEY, FIELDS_AND_VALUES],
   runs: 'keys',
   execute: (context, args) => setFields(context, args, 'hset') ?? wrongArity('hset'),
@@ -91,7 +95,7 @@ const hget: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Returns the value of a field in a hash.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD],
   runs: 'keys',
   execute: (context, [, key = '', field = '']) =>
@@ -107,7 +111,7 @@ const hmget: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Returns the values of one or more fields in a hash.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N) for each field, where N is the size of the hash',
   arguments: [KEY, FIELDS],
   runs: 'keys',
   execute: (context, [, key = '', ...fields]) =>
@@ -127,11 +131,22 @@ const hexists: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Returns 1 if a hash has a field, and otherwise 0.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD],
   runs: 'keys',
   execute: (context, [, key = '', field = '']) =>
     readCollection(context, key, 'hash', (hash) => (hash.find(field) ? ONE : ZERO)),
+};
+
+/** redis.io/commands/hstrlen */
+const hstrlen: Command = {
+  ...hexists,
+  name: 'hstrlen',
+  since: '3.2.0',
+  summary: 'Returns the length of the value of a field in a hash.',
+  runs: 'keys',
+  execute: (context, [, key = '', field = '']) =>
+    readCollection(context, key, 'hash', (hash) => integer(hash.find(field)?.value.length ?? 0)),
 };
 
 /** redis.io/commands/hincrby */
@@ -143,7 +158,7 @@ const hincrby: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Increments the integer value of a field in a hash by a number.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD, { name: 'increment', type: 'integer' }],
   runs: 'keys',
   execute(context, [, key = '', field = '', amount = '']) {
@@ -165,6 +180,30 @@ const NOT_A_HASH_INTEGER = error('ERR hash value is not an integer');
 
 const OVERFLOW = error('ERR increment or decrement would overflow');
 
+/** redis.io/commands/hincrbyfloat */
+const hincrbyfloat: Command = {
+  ...hincrby,
+  name: 'hincrbyfloat',
+  since: '2.6.0',
+  summary: 'Increments the floating-point value of a field in a hash by a number.',
+  arguments: [KEY, FIELD, { name: 'increment', type: 'double' }],
+  runs: 'keys',
+  execute(context, [, key = '', field = '', amount = '']) {
+    const added = parseLongDouble(amount, context.meter);
+    if (added === undefined) return NOT_A_FLOAT;
+    if (added === 'infinite') return error('ERR value is NaN or Infinity');
+    return changeCollection(context, key, 'hash', (hash) => {
+      const value = parseLongDouble(hash.find(field)?.value ?? '0', context.meter);
+      if (value === undefined) return error('ERR hash value is not a float');
+      const sum = addLongDoubles(value, added);
+      if (typeof sum !== 'string') return sum;
+      hash.set(field, sum);
+      hash.isCounter = true;
+      return bulk(sum);
+    });
+  },
+};
+
 /** redis.io/commands/hdel */
 const hdel: Command = {
   name: 'hdel',
@@ -175,7 +214,7 @@ const hdel: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Deletes fields of a hash. Deleting the last field releases the lock.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(log N) for each field, where N is the size of the hash',
   arguments: [KEY, FIELDS],
   runs: 'keys',
   execute: (context, [, key = '', ...fields]) =>
@@ -198,7 +237,7 @@ const hlen: Command = {
   group: 'hash',
   since: '2.0.0',
   summary: 'Returns the number of fields in a hash.',
-  complexity: 'O(N), where N is the size of the hash',
+  complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
@@ -219,7 +258,7 @@ const hkeys: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, 'hash', (hash) => bulks(hash.slice().map(({ name }) => name))),
+    readFields(context, key, (fields) => bulks(fields.map(({ name }) => name))),
 };
 
 /** redis.io/commands/hvals */
@@ -229,7 +268,7 @@ const hvals: Command = {
   summary: 'Returns all values in a hash.',
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, 'hash', (hash) => bulks(hash.slice().map(({ value }) => value))),
+    readFields(context, key, (fields) => bulks(fields.map(({ value }) => value))),
 };
 
 /** redis.io/commands/hgetall */
@@ -239,10 +278,61 @@ const hgetall: Command = {
   summary: 'Returns all fields of a hash and their values.',
   runs: 'keys',
   execute: (context, [, key = '']) =>
-    readCollection(context, key, 'hash', (hash) => ({
+    readFields(context, key, (fields) => ({
       kind: 'map',
-      entries: hash.slice().map(({ name, value }) => [bulk(name), bulk(value)] as const),
+      entries: fields.map(({ name, value }) => [bulk(name), bulk(value)] as const),
     })),
+};
+
+function readFields(
+  context: KeyContext,
+  key: ByteString,
+  read: (fields: readonly Element[]) => Reply,
+): Reply {
+  return readCollection(context, key, 'hash', (hash) => {
+    context.meter.step(hash.size);
+    return read(hash.slice());
+  });
+}
+
+/** redis.io/commands/hscan */
+const hscan: Command = {
+  name: 'hscan',
+  arity: -3,
+  flags: ['readonly'],
+  keys: ONE_KEY,
+  tips: ['nondeterministic_output'],
+  group: 'hash',
+  since: '2.8.0',
+  summary: 'Iterates over the fields of a hash and their values.',
+  complexity: 'O(log N + M), where N is the size of the hash and M the count',
+  arguments: SCAN_ARGUMENTS,
+  runs: 'keys',
+  execute: (context, args) => scanElements(context, args, 'hash'),
+};
+
+/** redis.io/commands/hrandfield */
+const hrandfield: Command = {
+  ...hscan,
+  name: 'hrandfield',
+  arity: -2,
+  since: '6.2.0',
+  summary: 'Returns random fields of a hash. With a negative count, fields may repeat.',
+  complexity: 'O(log N) for each field, where N is the size of the hash',
+  arguments: [
+    KEY,
+    {
+      name: 'options',
+      type: 'block',
+      optional: true,
+      arguments: [
+        { name: 'count', type: 'integer' },
+        { ...word('WITHVALUES'), optional: true },
+      ],
+    },
+  ],
+  runs: 'keys',
+  execute: (context, args) => randomElements(context, args, 'hash'),
 };
 
 export const hashCommands: readonly Command[] = [
@@ -252,10 +342,14 @@ export const hashCommands: readonly Command[] = [
   hget,
   hmget,
   hexists,
+  hstrlen,
   hincrby,
+  hincrbyfloat,
   hdel,
   hlen,
   hkeys,
   hvals,
   hgetall,
+  hscan,
+  hrandfield,
 ];

@@ -239,23 +239,24 @@ export const keys: Command = {
   arguments: [{ name: 'pattern', type: 'pattern' }],
   runs: 'every',
   execute({ keyspace, db, meter }, [, pattern = '']) {
-    const matching = matchingLeases(keyspace.leases(db, meter), pattern, meter);
+    const matching = filterByPattern(keyspace.leases(db, meter), ({ key }) => key, pattern, meter);
     return 'kind' in matching ? matching : bulks(matching.map(({ key }) => key));
   },
   merge: mergeArrays,
 };
 
-function matchingLeases(
-  leases: Iterable<Lease>,
+/** Returns the keys or elements whose names match a pattern. */
+export function filterByPattern<Item>(
+  items: Iterable<Item>,
+  nameOf: (item: Item) => ByteString,
   pattern: ByteString,
   meter: Meter,
-): readonly Lease[] | ErrorReply {
+): readonly Item[] | ErrorReply {
   const glob = new Glob(pattern, { meter });
-  const matching: Lease[] = [];
-  for (const lease of leases) {
-    const { key } = lease;
+  const matching: Item[] = [];
+  for (const item of items) {
     // As in Redis, `*` also matches the empty key.
-    if (pattern === '*' || glob.matches(key, meter)) matching.push(lease);
+    if (pattern === '*' || glob.matches(nameOf(item), meter)) matching.push(item);
     if (glob.gaveUp) return error('ERR matching a long key against this pattern takes too long');
   }
   return matching;
@@ -301,14 +302,14 @@ export function scanLeases(
   source?: Iterable<Lease>,
 ): ScanStep | ErrorReply {
   const position = parseCursor(cursor);
-  if (position === undefined) return error('ERR invalid cursor');
-  const parsed = parseScanOptions(options);
+  if (position === undefined) return INVALID_CURSOR;
+  const parsed = parseScanOptions(options, { allowsType: true });
   if ('kind' in parsed) return parsed;
   const count = Math.min(parsed.count, limits.scanCountMax);
   const step = source
     ? { position: 0, leases: source }
     : keyspace.scan(db, { position, count, meter });
-  const matching = matchingLeases(step.leases, parsed.pattern, meter);
+  const matching = filterByPattern(step.leases, ({ key }) => key, parsed.pattern, meter);
   if ('kind' in matching) return matching;
   // For TYPE, Redis looks up each key, and INFO counts these lookups as hits.
   if (parsed.type !== undefined) keyspace.counts.hitCount += matching.length;
@@ -316,10 +317,12 @@ export function scanLeases(
   return { position: step.position, leases: source ? leases.slice(0, count) : leases };
 }
 
+export const INVALID_CURSOR = error('ERR invalid cursor');
+
 const cursorMax = 2n ** 64n - 1n;
 
 /** Parses an unsigned 64-bit integer like `strtoul`: '' is 0, and signs are allowed. */
-function parseCursor(text: ByteString): number | undefined {
+export function parseCursor(text: ByteString): number | undefined {
   if (text === '') return 0;
   if (!/^[+-]?[0-9]+$/.test(text)) return undefined;
   const value = BigInt(text.replace(/^[+-]/, ''));
@@ -335,7 +338,10 @@ interface ScanOptions {
   type: ByteString | undefined;
 }
 
-function parseScanOptions(args: readonly ByteString[]): ScanOptions | ErrorReply {
+export function parseScanOptions(
+  args: readonly ByteString[],
+  { allowsType }: { readonly allowsType: boolean },
+): ScanOptions | ErrorReply {
   const options: ScanOptions = { count: 10, pattern: '*', type: undefined };
   for (let at = 0; at < args.length; at += 2) {
     const value = args[at + 1];
@@ -352,6 +358,7 @@ function parseScanOptions(args: readonly ByteString[]): ScanOptions | ErrorReply
         options.pattern = value;
         break;
       case 'TYPE':
+        if (!allowsType) return SYNTAX_ERROR;
         options.type = asciiLower(value);
         break;
       default:

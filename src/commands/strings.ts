@@ -32,6 +32,7 @@ import {
 } from './command.ts';
 import type { KeyContext } from './context.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
+import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {
   COMPARISONS,
   compare,
@@ -577,6 +578,31 @@ function increment({ keyspace, db }: KeyContext, key: ByteString, added: number 
   return integer(sum);
 }
 
+/** redis.io/commands/incrbyfloat */
+const incrbyfloat: Command = {
+  name: 'incrbyfloat',
+  arity: 3,
+  flags: ['write', 'denyoom', 'fast'],
+  keys: ONE_KEY,
+  group: 'string',
+  since: '2.6.0',
+  summary: 'Increments the floating-point value of a key by a number.',
+  complexity: 'O(1)',
+  arguments: [KEY, { name: 'increment', type: 'double' }],
+  runs: 'keys',
+  execute({ keyspace, db, meter }, [, key = '', amount = '']) {
+    const lease = keyspace.find(db, key);
+    if (isCollection(lease)) return WRONG_TYPE;
+    const value = parseLongDouble(lease?.value ?? '0', meter);
+    const added = parseLongDouble(amount, meter);
+    if (value === undefined || added === undefined) return NOT_A_FLOAT;
+    const sum = addLongDoubles(value, added);
+    if (typeof sum !== 'string') return sum;
+    keyspace.putKeepingExpiry(db, key, sum, true);
+    return bulk(sum);
+  },
+};
+
 /** redis.io/commands/digest. The arguments of IFDEQ and IFDNE are such digests. */
 const digest: Command = {
   name: 'digest',
@@ -672,6 +698,7 @@ export const stringCommands: readonly Command[] = [
   substr,
   incr,
   incrby,
+  incrbyfloat,
   decr,
   decrby,
   digest,

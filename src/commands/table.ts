@@ -10,6 +10,7 @@ import { guardedValueCommands } from './guarded-values.ts';
 import { hashCommands } from './hashes.ts';
 import { introspectionCommands } from './introspection.ts';
 import { keyCommands } from './keys.ts';
+import { listMoveCommands } from './list-moves.ts';
 import { listCommands } from './lists.ts';
 import { lockInspectionCommands } from './lock-inspection.ts';
 import { lockCommands } from './locks.ts';
@@ -34,6 +35,7 @@ export const allCommands: readonly Command[] = [
   ...stringCommands,
   ...hashCommands,
   ...listCommands,
+  ...listMoveCommands,
   ...setCommands,
   ...sortedSetCommands,
   ...keyCommands,

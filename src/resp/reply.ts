@@ -278,7 +278,7 @@ function bytesOf(reply: Reply, depth: number): number {
  * Formats a double like Redis: with as few digits as possible, in the notation of `%.17g`, which
  * uses exponents below 1e-4 and from 1e17 on.
  */
-function doubleText(value: number): ByteString {
+export function doubleText(value: number): ByteString {
   if (Number.isNaN(value)) return 'nan';
   if (value === Number.POSITIVE_INFINITY) return 'inf';
   if (value === Number.NEGATIVE_INFINITY) return '-inf';

@@ -114,7 +114,8 @@ export function compareCollections(title: string, { shapes, readAll }: Compariso
   });
 }
 
-async function compareReplies(
+/** Runs the requests on empty keyspaces of Fencepost and Redis, and expects the same replies. */
+export async function compareReplies(
   redis: RawConnection,
   requests: readonly (readonly ByteString[])[],
   protocol: 2 | 3,

@@ -17,6 +17,12 @@ compareCollections('hashes', {
     (draw) => ['HDEL', draw.key(), ...draw.several(draw.member)],
     (draw) => ['HMGET', draw.key(), ...draw.several(draw.member)],
     ({ key, prng }) => [prng.pick(['HLEN', 'HKEYS', 'HVALS', 'HGETALL']), key()],
+    ({ key, member }) => ['HSTRLEN', key(), member()],
+    ({ key, member, integer }) => ['HINCRBYFLOAT', key(), member(), integer()],
+    ({ key, integer }) => ['HSCAN', key(), '0', 'COUNT', integer()],
+    ({ key, prng }) => ['HSCAN', key(), '7', 'match', prng.pick(['*', '?', '*1*', '[x-z]', ''])],
+    ({ key, prng }) => ['HRANDFIELD', key(), prng.pick(['0', '100', 'x'])],
+    ({ key, prng }) => ['HRANDFIELD', key(), prng.pick(['0', '100']), 'withvalues'],
   ],
 });
 
@@ -43,6 +49,27 @@ compareWithRedis('hashes', {
       'HINCRBY h f',
     ],
     ...['HLEN', 'HGETALL h f', 'HMGET h', 'HEXISTS h'],
+  ],
+  'invalid arguments of HSCAN': [
+    ...['FLUSHALL', 'SET s x', 'HSET h f 1', 'HSCAN h', 'HSCAN s x', 'HSCAN s 0 x', 'HSCAN m 5 x'],
+    ...['HSCAN h 0 x', 'HSCAN h 0 MATCH', 'HSCAN h 0 TYPE hash', 'HSCAN h -1', 'HSCAN h ""'],
+    ...['HSCAN h 18446744073709551616', 'HSCAN h " 0"', 'HSCAN h 0 COUNT 0'],
+  ],
+  'HRANDFIELD of one field': [
+    ...['FLUSHALL', 'SET s x', 'HSET h f 1', 'HRANDFIELD', 'HRANDFIELD s', 'HRANDFIELD m'],
+    ...['HRANDFIELD h', 'HRANDFIELD h -3', 'HRANDFIELD h -2 WITHVALUES', 'HRANDFIELD s 0'],
+    ...['HRANDFIELD s x y', 'HRANDFIELD s 1 y', 'HRANDFIELD h 1 WITHVALUES x'],
+    ...['HRANDFIELD m -9999999999', 'HRANDFIELD h -9223372036854775808'],
+    ...['HRANDFIELD h 9223372036854775807', 'HRANDFIELD m -4611686018427387904 WITHVALUES'],
+    ...['4611686018427387903', '4611686018427387904'].map((n) => `HRANDFIELD h ${n} WITHVALUES`),
+    "EVAL \"return redis.call('hrandfield', KEYS[1], -2, 'withvalues')\" 1 h",
+    "EVAL \"redis.setresp(3); return redis.call('hrandfield', KEYS[1], 1, 'withvalues')\" 1 h",
+  ],
+  HINCRBYFLOAT: [
+    ...['FLUSHALL', 'SET s x', 'HINCRBYFLOAT h f', 'HINCRBYFLOAT s f x', 'HINCRBYFLOAT s f inf'],
+    ...['HINCRBYFLOAT h f inf', 'EXISTS h', 'HINCRBYFLOAT h f 0.1', 'HINCRBYFLOAT h f 0.2'],
+    ...['HSET h i inf x x big 1e4932', 'HINCRBYFLOAT h i 1', 'HINCRBYFLOAT h x 1'],
+    ...['HINCRBYFLOAT h big 1e4932', 'HGETALL h'],
   ],
   'WATCH notices every change': [
     ...['HSET h f 1', 'WATCH h', 'HSET h f 1', 'MULTI', 'HGET h f', 'EXEC'],

@@ -79,6 +79,44 @@ const cases: Readonly<Record<string, readonly string[]>> = {
     ...['a: BLPOP q 0', 'b: BLPOP q 0', 'd: CLIENT KILL ID <a>', 'blocked?', 'd: RPUSH q x y'],
     ...['blocked?', 'd: LRANGE q 0 -1'],
   ],
+  'blocking moves and pops of lists with elements': [
+    'a: RPUSH q 1 2 3 4 5 | BLMOVE q p LEFT RIGHT 0 | BRPOPLPUSH q p 0 | BLMOVE q q left right 1',
+    'a: BLMPOP 0 2 missing q RIGHT | BLMPOP 0 2 q p LEFT COUNT 9 | LRANGE p 0 -1 | EXISTS q',
+    'a: done',
+  ],
+  'timeouts of moves and multi-pops': [
+    'a: BLMOVE q p LEFT LEFT 0.01 | BRPOPLPUSH q p 0.001 | BLMPOP 0.01 2 p q LEFT',
+    'a: done',
+    'a: MULTI | BLMOVE q p LEFT LEFT 0 | BRPOPLPUSH q p 0 | BLMPOP 0 1 q LEFT | EXEC',
+    ...['a: BLMOVE q p LEFT LEFT 0', 'b: BRPOPLPUSH q p 0', 'c: BLMPOP 0 1 q LEFT', 'blocked?'],
+    'd: CLIENT UNBLOCK <a> | CLIENT UNBLOCK <b> ERROR | CLIENT UNBLOCK <c>',
+  ],
+  'a chain of moves': [
+    ...['c: BLPOP s 0', 'b: BRPOPLPUSH r s 0', 'a: BLMOVE q r LEFT RIGHT 0', 'd: RPUSH q x y'],
+    ...['blocked?', 'd: EXISTS r s | LRANGE q 0 -1'],
+  ],
+  'a circle of moves': [
+    ...['a: BRPOPLPUSH p q 0', 'b: BRPOPLPUSH q p 0', 'c: BRPOPLPUSH p p 0', 'd: RPUSH p x'],
+    ...['blocked?', 'd: LRANGE p 0 -1 | EXISTS q'],
+  ],
+  'a move waits only for its source': [
+    ...['a: BLMOVE q p LEFT LEFT 0', 'b: BLMOVE p r LEFT LEFT 0', 'd: RPUSH p x y', 'blocked?'],
+    ...['d: SET q x', 'blocked?', 'd: DEL q | RPUSH q z', 'blocked?', 'd: LRANGE p 0 -1'],
+  ],
+  'a destination of another type': [
+    ...['a: BRPOPLPUSH q s 0', 'b: BRPOPLPUSH q p 0', 'd: SET s x', 'blocked?', 'd: RPUSH q 1'],
+    ...['blocked?', 'd: LRANGE p 0 -1 | EXISTS q', 'a: BLMOVE s q LEFT LEFT 0', 'a: done'],
+  ],
+  'different commands for one list, in order': [
+    ...['a: BLMPOP 0 2 p q RIGHT COUNT 2', 'b: BLMOVE q r LEFT LEFT 0', 'c: BLMPOP 0 1 q LEFT'],
+    ...['d: SET p x', 'd: RPUSH q 1 2 3', 'blocked?', 'd: RPUSH q 4 5', 'd: LRANGE q 0 -1'],
+  ],
+  'two lists that get elements at once': [
+    ...['a: BLPOP p 0', 'b: BLPOP p q 0', 'd: MULTI | RPUSH q x | RPUSH p y | EXEC', 'blocked?'],
+  ],
+  'a watched destination': [
+    ...['a: BRPOPLPUSH q p 0', 'b: WATCH p', 'd: RPUSH q x', 'b: MULTI | PING | EXEC'],
+  ],
 };
 
 /** A client connection that records everything it receives. */

@@ -75,6 +75,20 @@ describe.each(Object.entries(faults))('if %s', (_, fault) => {
     expect(ask(cluster, 'MGET n a taken')).toEqual(['3', null, null]);
   });
 
+  test.each(Object.entries(moments))('%s, waiting moves and pops run once', (_, moment) => {
+    const { cluster } = start();
+    const lines = ['BLMPOP 0 2 s r LEFT COUNT 5', 'BRPOPLPUSH p r 0', 'BLMOVE q p LEFT LEFT 0'];
+    const outcomes = lines.map((line) => cluster.node(2).open().say(line));
+    cluster.settle();
+    cluster.node(2).open().say('RPUSH q x y');
+    cluster.node(2).endTurn();
+    moment(cluster);
+    fault(cluster);
+    cluster.run(2_000);
+    expect(outcomes.map(plainReply)).toEqual([['r', ['x']], 'x', 'x']);
+    expect([ask(cluster, 'LRANGE q 0 -1'), ask(cluster, 'EXISTS p r')]).toEqual([['y'], 0]);
+  });
+
   test('a waiting client gets the element that was removed for it, and no second one', () => {
     const { cluster, client } = start();
     const popped = client.say('BLPOP q 0');
