@@ -87,7 +87,7 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   },
   fencepost_lock_waiters: {
     type: 'gauge',
-    help: 'Number of clients that wait for a lock now, with WAIT, BLPOP or BRPOP.',
+    help: 'Number of clients that wait for a lock now, with WAIT or a command like BLPOP.',
     read: ({ status }) => status.waiting.count,
   },
   fencepost_lock_longest_wait_seconds: {

@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { lockCommands } from '../../src/commands/locks.ts';
+import { Collection } from '../../src/keyspace/collection.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
 import { plainReply, SmallCluster } from '../routing/small-cluster.ts';
 import { seedOf } from '../seed.ts';
@@ -78,20 +79,31 @@ describe('the number of checks', () => {
     },
   );
 
-  test('is the same for a semaphore with 10 and 1,000 holders and waiting clients', () => {
-    const [few, many] = [10, 1_000].map((count) => {
+  test('is the same for a semaphore with 10 and 10,000 holders and waiting clients', () => {
+    const [few, many] = [10, 10_000].map((count) => {
       const locks = new Locks();
       const acquire = (owner: string): string => `KLOCK a ${owner} ${WAIT} LIMIT ${count}`;
       locks.send(times(count, (at) => acquire(`holder:${at}`)));
-      const groups = locks.send(times(count, (at) => `KMLOCK 2 a own:${at} group:${at} ${WAIT}`));
+      const groups = locks.send(times(count / 2, (at) => `KMLOCK 2 a own:${at} g${at} ${WAIT}`));
       const outcomes = locks.send(times(count, (at) => acquire(`${at}`)));
       const changes = ['KEXTEND a holder:5 700000', 'KUNLOCK a holder:3', 'KUNLOCK a 0'];
+      const slice = vi.spyOn(Collection.prototype, 'slice');
+      const { results } = slice.mock;
       const checkCount = locks.countChecks(changes);
+      expect(results.flatMap(({ value }) => value).length).toBeLessThan(10);
       expect([servedOf(outcomes), servedOf(groups)]).toEqual([[0, 1], []]);
       return checkCount;
     });
     expect(many).toBe(few);
   });
+});
+
+test('a client stops waiting for a permit if its owner gets one on another connection', () => {
+  const locks = new Locks();
+  const owners = ['one', 'two', 'me', 'next', 'me'];
+  const outcomes = locks.send(owners.map((owner) => `KLOCK a ${owner} ${WAIT} LIMIT 2`));
+  locks.send(['KUNLOCK a one']);
+  expect(servedOf(outcomes)).toEqual([0, 1, 2, 4]);
 });
 
 describe('KMLOCK with WAIT', () => {

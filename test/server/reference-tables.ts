@@ -203,6 +203,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         `${bytes(limits.waitingBytesMax)} together`,
       refused,
     ],
+    ['random elements for a negative count (`HRANDFIELD`)', count(limits.elementCountMax), refused],
     ['keys that one client waits for (`BLPOP`)', count(limits.waitedKeyCountMax), refused],
     [
       'locks with `KLOCK … SESSION`',
