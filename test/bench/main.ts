@@ -5,6 +5,7 @@ import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/server-process.ts';
 import { type ClusterResult, runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
+import { measureCollections } from './collections.ts';
 import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
 import { LoadClient } from './load-client.ts';
@@ -44,6 +45,10 @@ async function run(options: BenchOptions): Promise<boolean> {
       const costOptions = { ...options, builds: options.compared, folder };
       const costs = await measureCpuCost(costOptions, client, progress);
       print(`\n${costTable(costs)}\n`);
+      return true;
+    }
+    if (options.parts === 'collections') {
+      print(`\n${await measureCollections(options, { folder, hasRedis })}\n`);
       return true;
     }
     if (options.parts === 'waiting') {

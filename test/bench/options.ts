@@ -15,8 +15,8 @@ export interface BenchOptions {
   readonly jsonFile: string | undefined;
   /** Skips the throughput measurement. */
   readonly recoveryOnly: boolean;
-  /** Measures a single server, clusters of three, or both; or only waiting clients or failovers. */
-  readonly parts: 'both' | 'single' | 'cluster' | 'waiting' | 'failover';
+  /** Measures a single server, clusters of three, or both; or only one of the other parts. */
+  readonly parts: 'both' | 'single' | 'cluster' | 'waiting' | 'failover' | 'collections';
   /** Number of leaders that are killed, and frozen, in the failover measurement. */
   readonly kills: number;
   readonly freezes: number;
@@ -41,6 +41,7 @@ export const usage = `npm run bench -- [options]
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --waiting            measure only clients that wait for a lock
+  --collections        measure only the cost of changing collections of several sizes
   --failover           measure only errors and gaps between replies while leaders fail;
                        with --compare, for both builds
   --kills N            leaders killed in the failover measurement (30)
@@ -69,6 +70,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       cluster: { type: 'boolean', default: false },
       waiting: { type: 'boolean', default: false },
       failover: { type: 'boolean', default: false },
+      collections: { type: 'boolean', default: false },
       forwarded: { type: 'boolean', default: false },
       kills: { type: 'string' },
       freezes: { type: 'string' },
@@ -105,9 +107,10 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 }
 
 function partsOf(
-  values: Readonly<Record<'single' | 'recovery' | 'cluster' | 'waiting' | 'failover', boolean>>,
+  values: Readonly<Record<Exclude<BenchOptions['parts'], 'both'> | 'recovery', boolean>>,
 ): BenchOptions['parts'] {
   if (values.failover) return 'failover';
+  if (values.collections) return 'collections';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
