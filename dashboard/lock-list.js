@@ -143,11 +143,11 @@ function table(locks, ageMs) {
         </tr>
       </thead>
       <tbody>
-        ${locks.map(({ name, holders, ttlMs, waiters }) => {
+        ${locks.map(({ name, holders, holderCount = holders.length, ttlMs, waiters }) => {
           const [holder] = holders;
           const owner = holder?.owner ?? holder?.clientName ?? 'unknown';
           const heldMs = holder?.heldMs ?? null;
-          const others = holders.length > 1 ? ` and ${plural(holders.length - 1, 'other')}` : '';
+          const others = holderCount > 1 ? ` and ${plural(holderCount - 1, 'other')}` : '';
           return html`
             <tr key=${name}>
               <th scope="row">

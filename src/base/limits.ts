@@ -370,6 +370,8 @@ export const limits = {
   fenceMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */
   holderCountMax: 10_000,
+  /** Maximum number of holders that `KLOCKS` and `KLOCK … GET` list for one lock. */
+  listedHolderCountMax: 1_000,
   /** Maximum memory for decoded copies of the large packed collections of earlier releases. */
   unpackedBytesMax: 8 * 1024 * 1024,
   /** Maximum number of locks that a client acquires at once (`KMLOCK`). */

@@ -152,7 +152,8 @@ export class FencepostClient {
       const reply = await this.call('KLOCKS', cursor, ...filters);
       const [next, locks] = Array.isArray(reply) ? reply : ['0', []];
       for (const lock of locks) {
-        const info = lockInfoOf(lock);
+        const listed = lockInfoOf(lock);
+        const info = listed?.holderCount === undefined ? listed : await this.get(listed.name);
         if (info !== null) yield info;
       }
       cursor = String(next);

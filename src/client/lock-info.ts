@@ -20,6 +20,8 @@ export interface LockInfo extends Pick<HolderInfo, 'owner' | 'token' | 'ttlMs'> 
   /** The number of clients that wait for the lock. */
   readonly waiters: number;
   readonly holders: readonly HolderInfo[];
+  /** Only set if `holders` omits some, which happens in the error of a failed acquisition. */
+  readonly holderCount?: number;
 }
 
 /** Decodes the map that `KGET` and `KLOCK … GET` return, and `KLOCKS` for each lock. */

@@ -2,7 +2,7 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
 import { holderOf, isRateLimit } from '../keyspace/grant.ts';
-import { findHold, holdersOf, isLock, modeOf } from '../keyspace/holders.ts';
+import { findHold, holderCountOf, holdersOf, isLock, modeOf } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER, splitAddress } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import {
@@ -42,20 +42,23 @@ export const kget: Command = {
   runs: 'keys',
   execute(context, args) {
     const lease = context.keyspace.read(context.db, args[1] ?? '');
-    return lease === undefined ? NULL : describeLock(context, lease);
+    return lease === undefined ? NULL : map(fieldsOf(context, lease, limits.holderCountMax));
   },
 };
 
-/**
- * Returns the reply to KGET, and to `KLOCK … GET` if the lock is taken: the fields of the first
- * holder, and then those of the lock.
- */
+/** Returns the reply to `KLOCK … GET` if the lock is taken. */
 export function describeLock(context: KeyContext, lease: Lease): Reply {
   return map(fieldsOf(context, lease));
 }
 
-function fieldsOf(context: KeyContext, lease: Lease): Readonly<Record<string, Reply>> {
-  const holders = holdersOf(lease).map((holder) => {
+/** Returns the fields of the first holder, and then those of the lock. */
+function fieldsOf(
+  context: KeyContext,
+  lease: Lease,
+  listedMax: number = limits.listedHolderCountMax,
+): Readonly<Record<string, Reply>> {
+  const count = holderCountOf(lease);
+  const holders = holdersOf(lease, listedMax).map((holder) => {
     context.meter.step(stepsPerKey);
     return holderFields(context, holder);
   });
@@ -68,6 +71,7 @@ function fieldsOf(context: KeyContext, lease: Lease): Readonly<Record<string, Re
     mode: modeReply(lease),
     waiters: integer(context.waitersOf(lease.db, lease.key).length),
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
+    ...(count > listedMax && { 'holder-count': integer(count) }),
   };
 }
 

@@ -38,6 +38,7 @@ export const Lock = Holder.pick({ owner: true, token: true, ttlMs: true })
     mode: z.enum(['exclusive', 'shared', 'limit']).nullable(),
     waiters: z.int().openapi({ description: 'How many clients wait for the lock' }),
     holders: z.array(Holder).readonly(),
+    holderCount: z.int().optional().openapi({ description: 'Only if `holders` omits some' }),
   })
   .openapi('Lock');
 

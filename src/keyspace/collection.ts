@@ -35,14 +35,16 @@ export type Edit =
   | { readonly kind: 'delete-range'; readonly start: number; readonly end: number };
 
 interface Content {
-  readonly byScore: RankedTree<Element>;
+  byScore: RankedTree<Element>;
   /** Undefined in lists. */
-  readonly byName: RankedTree<Element> | undefined;
+  byName: RankedTree<Element> | undefined;
   /** Only for holders, whose values start with a request id. */
-  readonly byValue: RankedTree<Element> | undefined;
+  byValue: RankedTree<Element> | undefined;
   nextId: number;
   textBytes: number;
   digest: number;
+  /** The element that was found last. A script often reads an element and then changes it. */
+  found: Element | undefined;
 }
 
 /**
@@ -90,7 +92,10 @@ export class Collection {
   }
 
   find(name: ByteString): Element | undefined {
-    return this.content.byName?.find(elementOf(name, '', 0, 0));
+    const { content } = this;
+    if (content.found?.name !== name)
+      content.found = content.byName?.find(elementOf(name, '', 0, 0));
+    return content.found;
   }
 
   /** Returns the first holder whose value starts with `prefix`. */
@@ -145,7 +150,7 @@ export class Collection {
   }
 
   draft(meter?: Meter): Draft {
-    const { byScore, byName, byValue, nextId, textBytes, digest } = this.content;
+    const { byScore, byName, byValue, nextId, textBytes, digest, found } = this.content;
     const content = {
       byScore: byScore.copy(),
       byName: byName?.copy(),
@@ -153,6 +158,7 @@ export class Collection {
       nextId,
       textBytes,
       digest,
+      found,
     };
     return new Draft(this.type, this.id, content, meter);
   }
@@ -256,10 +262,9 @@ export class Draft extends Collection {
     if (removed.length === 0) return;
     const first = Math.max(0, start);
     this.#record({ kind: 'delete-range', start: first, end: first + removed.length }, 0);
-    for (const element of removed) {
-      this.#meter?.step();
-      this.#remove(element);
-    }
+    this.#meter?.step(removed.length);
+    if (removed.length > 64 + this.size / 16) this.#rebuildWithout(removed);
+    else for (const element of removed) this.#remove(element);
     const kept = this.type === 'list' ? this.slice(first - 1, first + 1) : [];
     const isRepeated = ({ value }: Element): boolean => kept.some((each) => each.value === value);
     if (!removed.every(isRepeated)) this.#removesOwner = true;
@@ -330,8 +335,22 @@ export class Draft extends Collection {
     this.#count(element, -1);
   }
 
+  /** Removes a long range of elements, much faster than one by one. */
+  #rebuildWithout(range: readonly Element[]): void {
+    const { content } = this;
+    const [first, last] = [range[0], range.at(-1)];
+    assert(first !== undefined && last !== undefined, 'the range has an element');
+    const isKept = (element: Element): boolean =>
+      compareScores(element, first) < 0 || compareScores(element, last) > 0;
+    content.byScore = content.byScore.filter(isKept);
+    content.byName = content.byName?.filter(isKept);
+    content.byValue = content.byValue?.filter(isKept);
+    for (const element of range) this.#count(element, -1);
+  }
+
   #count({ name, value, score, id, nameHash }: Element, sign: 1 | -1): void {
     const { content } = this;
+    content.found = undefined;
     content.textBytes += sign * (name.length + value.length);
     const hash = mix(hashBytes(value, nameHash), score, id) ^ ((score % 1) * 2 ** 31);
     content.digest = (content.digest + sign * hash) | 0;
@@ -362,7 +381,15 @@ export class Draft extends Collection {
 
 /** Creates an element. All get the same fields in the same order, so that V8 can optimize them. */
 export function elementOf(name: ByteString, value: ByteString, score: number, id: number): Element {
-  return { name, value, score, id, nameHash: mix(hashBytes(name, 0), 0, 0) >>> 2 };
+  if (name !== hashed.name) hashed = { name, hash: hashName(name) };
+  return { name, value, score, id, nameHash: hashed.hash };
+}
+
+/** A command looks up a name before it sets it. */
+let hashed = { name: '', hash: hashName('') };
+
+function hashName(name: ByteString): number {
+  return mix(hashBytes(name, 0), 0, 0) >>> 2;
 }
 
 /** Memory that a collection and each of its elements take in addition to their text. */
@@ -382,6 +409,7 @@ function emptyContent(type: ElementType): Content {
     nextId: 0,
     textBytes: 0,
     digest: 0,
+    found: undefined,
   };
 }
 

@@ -25,8 +25,8 @@ const headers = { shared: packStrings(['shared']), limit: packStrings(['limit'])
  * Returns the holders of a lock, in the order in which they acquired it. An ordinary lock has one.
  * Returns none if the key holds a collection, because each lock library has its own format.
  */
-export function holdersOf(lease: Lease): readonly OwnedHold[] {
-  if (lease.type === 'holders') return holdsOf(collectionOf(lease).slice());
+export function holdersOf(lease: Lease, countMax?: number): readonly OwnedHold[] {
+  if (lease.type === 'holders') return holdsOf(collectionOf(lease).slice(), countMax);
   if (lease.type !== 'string') return [];
   const { value: owner, token, expiresAtMs, serverExpiresAtMs, grant } = lease;
   return [{ owner, token, expiresAtMs, serverExpiresAtMs, grant }];
@@ -138,8 +138,9 @@ function expiredCount(lease: Lease, timeMs: number): number {
   return collectionOf(lease).countWhile(({ score }) => score <= timeMs);
 }
 
-function holdsOf(elements: Element[]): readonly OwnedHold[] {
-  return elements.sort((one, other) => one.id - other.id).map(holdOf);
+function holdsOf(elements: Element[], countMax?: number): readonly OwnedHold[] {
+  elements.sort((one, other) => one.id - other.id);
+  return elements.slice(0, countMax).map(holdOf);
 }
 
 function missingIn(collection: Collection, elements: readonly Element[]): Element[] {

@@ -23,6 +23,12 @@ export class RankedTree<Item> {
     return new RankedTree(this.#tree.clone());
   }
 
+  /** Returns a new tree with the items that pass `test`. Takes O(n). */
+  filter(test: (item: Item) => boolean): RankedTree<Item> {
+    const items = this.slice(0, this.size).filter(test);
+    return new RankedTree(BTreeEx.bulkLoad(items, items, nodeSizeMax, this.#tree._compare));
+  }
+
   /** Returns the item that compares equal to `probe`. */
   find(probe: Item): Item | undefined {
     return this.#tree.get(probe);

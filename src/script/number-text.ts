@@ -16,6 +16,9 @@ export function formatNumber(value: number): string {
 /** Formats with `%.<precision>g`. The flag `alternate` (`#`) keeps trailing zeros. */
 export function formatGeneral(value: number, precision: number, alternate: boolean): string {
   if (!Number.isFinite(value)) return formatSpecial(value);
+  // Most scores are integers.
+  if (precision >= 16 && !alternate && Number.isSafeInteger(value) && value !== 0)
+    return `${value}`;
   const digits = Math.max(1, precision);
   const scientific = formatExponent(value, digits - 1, false);
   const exponent = Number(scientific.slice(scientific.indexOf('e') + 1));

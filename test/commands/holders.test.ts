@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { cancellableIdOf } from '../../src/keyspace/grant.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
+import { encodeReply } from '../../src/resp/reply.ts';
 import { shownReply } from '../routing/small-cluster.ts';
 import { OnePartition } from './one-partition.ts';
 
@@ -73,6 +74,17 @@ describe('KLOCK with LIMIT', () => {
     expect(run(`KLOCK a late 1000 ${option}`)).toBeGreaterThan(0);
     partition.advanceClock(1000);
     expect(run('EXISTS a')).toBe(0);
+  });
+
+  test('admits 10,000 holders, of which only KGET lists all', () => {
+    const { partition, run } = start();
+    for (let at = 0; at < 10_000; at += 1) run(`KLOCK a o${at} 1000 LIMIT 10000`);
+    expect(run('KLOCK a late 1000 LIMIT 10000')).toBe(null);
+    const textOf = (line: string) => encodeReply(partition.runLine(line), 2);
+    expect(textOf('KGET a')).toContain('holders\r\n*10000\r\n');
+    for (const line of ['KLOCKS', 'KLOCK a late 1000 LIMIT 10000 GET']) {
+      expect(textOf(line)).toMatch(/holders\r\n\*1000\r\n.*holder-count\r\n:10000\r\n$/s);
+    }
   });
 
   test('returns an error if the owners are too long', () => {

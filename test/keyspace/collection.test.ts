@@ -82,6 +82,24 @@ test.each([
   expect(steps).toBeLessThan(50 * 10_000);
 });
 
+test.each([
+  [0, 3_000],
+  [1, 2_999],
+  [500, 1_500],
+])('removing the ranks from %i to %i at once equals removing them one by one', (start, end) => {
+  const full = new Draft('zset');
+  for (let at = 0; at < 3_000; at += 1) full.setScore(`${at}`, at % 7);
+  const [atOnce, oneByOne] = [full.draft(), full.draft()];
+  atOnce.deleteRange(start, end);
+  for (const { name } of full.slice(start, end)) oneByOne.delete(name);
+  const [first, second] = [atOnce, oneByOne].map((set) => {
+    set.setScore('later', 3);
+    return [set.slice(), set.scan(0, 5_000), set.digest, set.memoryBytes];
+  });
+  expect(first).toEqual(second);
+  expect(full.changesUntil(atOnce).map(({ length }) => length)).toEqual([end - start, 1]);
+});
+
 test('a scan returns every element that stays, exactly once, while others come and go', () => {
   const set = new Draft('set');
   for (let at = 0; at < 2_000; at += 1) set.set(`${at % 2 === 0 ? 'stays' : 'goes'} ${at}`);

@@ -206,8 +206,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/commands/locks.ts',
-        from: 'holds.length < limit',
-        to: 'holds.length <= limit',
+        from: 'holderCountOf(lease) < limit',
+        to: 'holderCountOf(lease) <= limit',
       },
     ],
   },
@@ -217,8 +217,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/keyspace/holders.ts',
-        from: 'filter((hold) => !isExpired(hold, timeMs))',
-        to: 'filter(() => false)',
+        from: 'countWhile(({ score }) => score <= timeMs)',
+        to: 'size',
       },
     ],
   },

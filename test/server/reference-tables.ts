@@ -108,7 +108,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['value (the owner of a lock)', bytes(limits.valueBytesMax), refused],
     [
       'hash, list, set or sorted set',
-      `${count(limits.elementCountMax)} elements, ${bytes(limits.valueBytesMax)} together`,
+      `${count(limits.elementCountMax)} elements, ${bytes(limits.collectionBytesMax)} together`,
       refused,
     ],
     [
@@ -222,6 +222,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       'clients that hold a lock together',
       count(limits.holderCountMax),
       'nil, as for any lock that is taken',
+    ],
+    [
+      'holders of one lock that `KLOCKS` and `KLOCK … GET` list',
+      count(limits.listedHolderCountMax),
+      'the field `holder-count` has their number; `KGET` lists all',
     ],
     ['locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
     [
