@@ -2,7 +2,7 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
 import { holderOf, isRateLimit } from '../keyspace/grant.ts';
-import { findHold, holderCountOf, holdersOf, isLock, modeOf } from '../keyspace/holders.ts';
+import { findHold, firstHoldersOf, holderCountOf, isLock, modeOf } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER, splitAddress } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import {
@@ -58,7 +58,7 @@ function fieldsOf(
   listedMax: number = limits.listedHolderCountMax,
 ): Readonly<Record<string, Reply>> {
   const count = holderCountOf(lease);
-  const holders = holdersOf(lease, listedMax).map((holder) => {
+  const holders = firstHoldersOf(lease, listedMax).map((holder) => {
     context.meter.step(stepsPerKey);
     return holderFields(context, holder);
   });

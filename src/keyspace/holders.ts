@@ -25,7 +25,11 @@ const headers = { shared: packStrings(['shared']), limit: packStrings(['limit'])
  * Returns the holders of a lock, in the order in which they acquired it. An ordinary lock has one.
  * Returns none if the key holds a collection, because each lock library has its own format.
  */
-export function holdersOf(lease: Lease, countMax?: number): readonly OwnedHold[] {
+export function holdersOf(lease: Lease): readonly OwnedHold[] {
+  return firstHoldersOf(lease, Number.POSITIVE_INFINITY);
+}
+
+export function firstHoldersOf(lease: Lease, countMax: number): readonly OwnedHold[] {
   if (lease.type === 'holders') return holdsOf(collectionOf(lease).slice(), countMax);
   if (lease.type !== 'string') return [];
   const { value: owner, token, expiresAtMs, serverExpiresAtMs, grant } = lease;

@@ -68,6 +68,7 @@ afterAll(async () => {
 
 describe('a backup of a running server', () => {
   const script = 'return redis.call("GET", KEYS[1])';
+  const many = Array.from({ length: 50 }, (_, at) => `owner ${at}`);
   let sha1 = '';
 
   test('is made while clients write', async () => {
@@ -81,6 +82,8 @@ describe('a backup of a running server', () => {
       ['permits', 'KLOCK', 'permits', 'one', '60000', 'LIMIT', '2'],
       ['permits', 'KLOCK', 'permits', 'two', '60000', 'LIMIT', '2'],
       ['hash', 'HSET', 'hash', 'field', 'value'],
+      ['queue', 'RPUSH', 'queue', ...many],
+      ...many.map((owner) => ['many', 'KLOCK', 'many', owner, '60000', 'LIMIT', '50']),
       ['rate limit', 'CL.THROTTLE', 'api', '5', '1', '3600'],
       ['fence', 'KFENCE', 'resource', '77'],
       ['value', 'KWRITE', 'state', 'two\r\nlines'],
@@ -120,6 +123,9 @@ describe('a backup of a running server', () => {
     expect(await client.send('KLOCK', 'readers', 'writer', '1000')).toBeNull();
     expect(await client.send('KLOCK', 'permits', 'three', '1000', 'LIMIT', '2')).toBeNull();
     expect(await client.send('HGET', 'hash', 'field')).toBe('value');
+    expect(await client.send('LRANGE', 'queue', '0', '-1')).toEqual(many);
+    expect(await client.send('KLOCK', 'many', 'late', '1000', 'LIMIT', '50')).toBeNull();
+    expect(await client.send('KEXTEND', 'many', 'owner 49', '1000')).toBeGreaterThan(2 ** 41);
     expect(await client.send('KFENCE', 'resource', '76')).toBe(0);
     expect(await client.send('KREAD', 'state')).toBe('two\r\nlines');
     expect(await client.send('EVALSHA', sha1, '1', 'forever')).toBe('me');

@@ -38,7 +38,10 @@ test(`replacing the nodes of ${release} one by one causes no client error`, asyn
   for (const id of [1, 2]) {
     await restart(group, load, { id, build: repositoryFolder() });
     // New leaders serve old followers, and then the other way round.
-    for (const leader of [id, id + 1]) await lead(group, load, leader);
+    for (const leader of [id, id + 1]) {
+      await lead(group, load, leader);
+      expect(await readLastingData(group, leader)).toEqual(stored);
+    }
     for (const each of ids) expect(await versionOf(group, each)).toBe(releaseProtocolVersion);
   }
 
@@ -57,7 +60,11 @@ test(`replacing the nodes of ${release} one by one causes no client error`, asyn
   }
   // The formats that the new protocol version allows must survive a restart, too.
   await load.progress();
+  expect(await readLastingData(group, 1)).toEqual(stored);
   await restart(group, load, { id: 1, build: repositoryFolder() });
+  for (const id of [1, 3, 1, 3]) await writeCheckpoints(group, id);
+  await restart(group, load, { id: 2, build: repositoryFolder(), losesData: true });
+  expect(group.server(2).output).toContain('installed a snapshot');
   for (const id of ids) {
     await lead(group, load, id);
     expect(await readLastingData(group, id)).toEqual(stored);
@@ -113,6 +120,8 @@ async function writeCheckpoints(group: NodeGroup, id: number): Promise<void> {
 
 const day = String(24 * 60 * 60 * 1000);
 
+const manyNames = Array.from({ length: 500 }, (_, at) => `name ${at}`);
+
 /** Stores data of every kind that must stay unchanged, and returns the replies that show it. */
 async function storeLastingData(group: NodeGroup): Promise<readonly PlainReply[]> {
   const writes = [
@@ -124,6 +133,8 @@ async function storeLastingData(group: NodeGroup): Promise<readonly PlainReply[]
     ['RPUSH', 'lasting:list', 'a', 'b'],
     ['SADD', 'lasting:set', 'a'],
     ['ZADD', 'lasting:zset', '1.5', 'a'],
+    ['ZADD', 'lasting:queue', ...manyNames.flatMap((name, at) => [`${at}`, name])],
+    ...manyNames.slice(0, 20).map((name) => ['KLOCK', 'lasting:permits', name, day, 'LIMIT', '20']),
     ['KWRITE', 'lasting:value', 'written'],
     ['KFENCE', 'lasting:fence', '7'],
     ['ACL', 'SETUSER', 'alice', 'on', '>secret', '~lasting:*', '+@read'],
@@ -145,6 +156,12 @@ async function readLastingData(group: NodeGroup, id: number): Promise<readonly P
     ['LRANGE', 'lasting:list', '0', '-1'],
     ['SMEMBERS', 'lasting:set'],
     ['ZRANGE', 'lasting:zset', '0', '-1', 'WITHSCORES'],
+    // These change large values, which this build stores differently once all nodes support that.
+    ['ZINCRBY', 'lasting:queue', '1', 'name 7'],
+    ['ZINCRBY', 'lasting:queue', '-1', 'name 7'],
+    ['ZRANGE', 'lasting:queue', '0', '-1', 'WITHSCORES'],
+    ['KEXTEND', 'lasting:permits', 'name 7', day],
+    ['KLOCK', 'lasting:permits', 'name 19', day, 'LIMIT', '20'],
     ['KREAD', 'lasting:value'],
     ['KFENCE', 'lasting:fence', '6'],
     ['AUTH', 'alice', 'secret'],
