@@ -64,6 +64,12 @@ function exactOf(value: bigint): number | bigint | undefined {
   return Number.isSafeInteger(number) ? number : value;
 }
 
+/** Parses the number of elements that SPOP or ZPOPMIN removes. */
+export function parsePopCount(text: ByteString): number | ErrorReply {
+  const count = Number(parseInteger(text) ?? -1);
+  return count < 0 ? error('ERR value is out of range, must be positive') : count;
+}
+
 export const VALUE_TOO_LONG = error(
   `ERR string exceeds maximum allowed size (${limits.valueBytesMax} bytes)`,
 );

@@ -141,7 +141,7 @@ const listpackBytesMax = 64;
 const hashListpackCountMax = 512;
 
 /** `zset-max-listpack-entries` in Redis. */
-const zsetListpackCountMax = 128;
+export const zsetListpackCountMax = 128;
 
 /** `set-max-intset-entries` in Redis. */
 const intsetCountMax = 512;

@@ -1,8 +1,10 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
+import type { Collection, Element } from '../keyspace/collection.ts';
 import { type ErrorReply, error } from '../resp/reply.ts';
 import { parseNumber } from '../script/number-text.ts';
 import { upToNul } from '../script/value.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from './arguments.ts';
+import { zsetListpackCountMax } from './collections.ts';
 
 /* The arguments of commands for sorted sets: scores, and ranges of scores, ranks and members. */
 
@@ -22,18 +24,32 @@ export function parseScore(text: ByteString): number | undefined {
 /** Matches a number whose mantissa isn't zero. */
 const nonZeroDigit = /^[+-]?(?:0x[0.]*[1-9a-f]|[0.]*[1-9])/i;
 
-export type Entry = readonly [member: ByteString, score: number];
+/** Replaces -0 with 0, as Redis does in small sorted sets. */
+export function storedScore(score: number): number {
+  return score === 0 ? 0 : score;
+}
 
-/** Selects the entries in a range. The argument has all entries in ascending order. */
-export type Range = (entries: readonly Entry[]) => readonly Entry[];
+/** Consecutive ranks of a sorted set. `end` is exclusive, and at least `start`. */
+export interface Span {
+  readonly start: number;
+  readonly end: number;
+}
+
+const EMPTY: Span = { start: 0, end: 0 };
+
+/** Finds the ranks of the members in a range. */
+export type Range = (set: Collection) => Span;
 
 /** Parses a range of ranks. Negative ranks count from the end. */
 export function parseRankRange(start: ByteString, stop: ByteString): Range | ErrorReply {
   const first = parseInteger(start);
   const last = parseInteger(stop);
   if (first === undefined || last === undefined) return NOT_AN_INTEGER;
-  const end = last === -1 ? undefined : Number(last) + 1;
-  return (entries) => entries.slice(Number(first), end);
+  return ({ size }) => {
+    const start = Math.max(0, Number(first) + (first < 0 ? size : 0));
+    const end = Math.min(size, Number(last) + (last < 0 ? size : 0) + 1);
+    return start < end ? { start, end } : EMPTY;
+  };
 }
 
 /** Parses a range of scores, such as `(1` and `+inf`. */
@@ -43,31 +59,37 @@ export function parseScoreRange(
   view: View = WHOLE,
 ): Range | ErrorReply {
   const bounds = { min: parseScoreBound(min), max: parseScoreBound(max) };
-  return rangeBetween(bounds, ([, score]) => score, view) ?? NOT_A_SCORE_RANGE;
+  return rangeBetween(bounds, 'score', view) ?? NOT_A_SCORE_RANGE;
 }
 
 const NOT_A_SCORE_RANGE = error('ERR min or max is not a float');
 
 /** Parses a range of members, such as `[a` and `+`. */
-function parseMemberRange(min: ByteString, max: ByteString, view: View): Range | ErrorReply {
+export function parseMemberRange(
+  min: ByteString,
+  max: ByteString,
+  view: View = WHOLE,
+): Range | ErrorReply {
   const bounds = { min: parseMemberBound(min), max: parseMemberBound(max) };
-  return rangeBetween(bounds, ([member]) => member, view) ?? NOT_A_MEMBER_RANGE;
+  return rangeBetween(bounds, 'name', view) ?? NOT_A_MEMBER_RANGE;
 }
 
 const NOT_A_MEMBER_RANGE = error('ERR min or max not valid string range item');
 
-/** The options that ZREVRANGE and ZRANGEBYSCORE imply. Their arguments can't contain them. */
+/** The options that a command such as ZREVRANGE implies. Its arguments can't contain them. */
 export interface ImpliedOptions {
   readonly by?: 'rank' | 'score' | 'member';
   readonly isReverse?: boolean;
+  readonly withScores?: false;
 }
 
 export interface RangeQuery {
   readonly select: Range;
+  readonly isReverse: boolean;
   readonly withScores: boolean;
 }
 
-/** Parses the arguments of ZRANGE, ZREVRANGE and ZRANGEBYSCORE. */
+/** Parses the arguments of ZRANGE and its variants, starting with the first bound. */
 export function parseRangeQuery(
   args: readonly ByteString[],
   implied: ImpliedOptions,
@@ -76,9 +98,9 @@ export function parseRangeQuery(
   let withScores = false;
   let offset: number | bigint | undefined = 0;
   let count: number | bigint | undefined = -1;
-  for (let at = 4; at < args.length; at += 1) {
+  for (let at = 2; at < args.length; at += 1) {
     const option = asciiUpper(args[at] ?? '');
-    if (option === 'WITHSCORES') {
+    if (option === 'WITHSCORES' && implied.withScores === undefined) {
       withScores = true;
     } else if (option === 'LIMIT' && at + 2 < args.length) {
       offset = parseInteger(args[at + 1] ?? '');
@@ -100,7 +122,7 @@ export function parseRangeQuery(
   if (by === 'member' && withScores) return SCORES_BY_MEMBER;
   const view = { isReverse: isReverse === true, offset: Number(offset), count: Number(count) };
   const select = parseRange(by, args, view);
-  return typeof select === 'function' ? { select, withScores } : select;
+  return typeof select === 'function' ? { select, isReverse: view.isReverse, withScores } : select;
 }
 
 const LIMIT_WITHOUT_BY = error(
@@ -113,19 +135,24 @@ const SCORES_BY_MEMBER = error(
 
 function parseRange(
   by: 'rank' | 'score' | 'member',
-  [, , start = '', stop = '']: readonly ByteString[],
+  [start = '', stop = '']: readonly ByteString[],
   view: View,
 ): Range | ErrorReply {
   if (by === 'rank') {
     const range = parseRankRange(start, stop);
     if (typeof range !== 'function' || !view.isReverse) return range;
-    return (entries) => range(entries.toReversed());
+    return (set) => mirror(range(set), set);
   }
   const [min, max] = view.isReverse ? [stop, start] : [start, stop];
   return by === 'score' ? parseScoreRange(min, max, view) : parseMemberRange(min, max, view);
 }
 
-/** The order of the selected entries, and the part of them that LIMIT selects. */
+/** Converts ranks that count from the highest score to those from the lowest, or the reverse. */
+function mirror({ start, end }: Span, { size }: Collection): Span {
+  return { start: size - end, end: size - start };
+}
+
+/** The order of the selected members, and the part of them that LIMIT selects. */
 interface View {
   readonly isReverse: boolean;
   /** A negative offset selects nothing. */
@@ -160,41 +187,65 @@ function parseMemberBound(text: ByteString): Bound | undefined {
   return undefined;
 }
 
-/**
- * Creates a range with two bounds, or returns undefined if one of them is invalid.
- *
- * Selects the first entry within the start bound and those after it, until one is outside of the
- * end bound. BYLEX expects that all scores are equal. If they aren't, the members aren't sorted,
- * and this returns the same entries as Redis does for small sets.
- */
+/** Creates a range with two bounds, or returns undefined if one of them is invalid. */
 function rangeBetween(
   { min, max }: { readonly min: Bound | undefined; readonly max: Bound | undefined },
-  toValue: (entry: Entry) => number | ByteString,
-  { isReverse, offset, count }: View,
+  by: 'score' | 'name',
+  view: View,
 ): Range | undefined {
   if (min === undefined || max === undefined) return undefined;
   const width = compareValues(max.value, min.value);
   const isEmpty = width < 0 || (width === 0 && (min.isExclusive || max.isExclusive));
-  if (isEmpty || offset < 0) return () => [];
-  const isAboveMin = (entry: Entry): boolean =>
-    compareValues(toValue(entry), min.value) >= (min.isExclusive ? 1 : 0);
-  const isBelowMax = (entry: Entry): boolean =>
-    compareValues(max.value, toValue(entry)) >= (max.isExclusive ? 1 : 0);
-  const isInStart = isReverse ? isBelowMax : isAboveMin;
-  const isInEnd = isReverse ? isAboveMin : isBelowMax;
-  return (ascending) => {
-    const entries = isReverse ? ascending.toReversed() : ascending;
-    const [first] = entries;
-    const last = entries.at(-1);
-    if (first === undefined || last === undefined) return [];
-    if (!isInEnd(first) || !isInStart(last)) return [];
-    const inStart = entries.slice(entries.findIndex(isInStart));
-    if (!inStart.slice(0, 1).every(isInEnd)) return [];
-    const rest = inStart.slice(offset);
-    const end = rest.findIndex((entry) => !isInEnd(entry));
-    const selected = end < 0 ? rest : rest.slice(0, end);
-    return count < 0 ? selected : selected.slice(0, count);
+  if (isEmpty || view.offset < 0) return () => EMPTY;
+  const tests: BoundTests = {
+    isAboveMin: (member) => compareValues(member[by], min.value) >= (min.isExclusive ? 1 : 0),
+    isBelowMax: (member) => compareValues(max.value, member[by]) >= (max.isExclusive ? 1 : 0),
   };
+  return (set) => {
+    const find = by === 'name' && isSmallWithSeveralScores(set) ? walk : search;
+    const { start, end } = find(set, tests, view);
+    if (start >= end) return EMPTY;
+    const span = { start, end: view.count < 0 ? end : Math.min(end, start + view.count) };
+    return view.isReverse ? mirror(span, set) : span;
+  };
+}
+
+interface BoundTests {
+  readonly isAboveMin: (member: Element) => boolean;
+  readonly isBelowMax: (member: Element) => boolean;
+}
+
+/** Returns the positions of a range after its offset, in the order of the view. */
+function search(set: Collection, { isAboveMin, isBelowMax }: BoundTests, view: View): Span {
+  const ranks = {
+    start: set.countWhile((member) => !isAboveMin(member)),
+    end: set.countWhile(isBelowMax),
+  };
+  const { start, end } = view.isReverse ? mirror(ranks, set) : ranks;
+  return { start: start + view.offset, end };
+}
+
+/**
+ * A range of names expects that all scores are equal. If they aren't, the names aren't sorted. The
+ * result in Redis then depends on chance, except in the small sets that it searches linearly.
+ */
+function isSmallWithSeveralScores(set: Collection): boolean {
+  return set.size <= zsetListpackCountMax && set.at(0)?.score !== set.at(set.size - 1)?.score;
+}
+
+/**
+ * Like `search`, but selects the first member within the start bound and those after it, until one
+ * is outside of the end bound.
+ */
+function walk(set: Collection, { isAboveMin, isBelowMax }: BoundTests, view: View): Span {
+  const members = view.isReverse ? set.slice().toReversed() : set.slice();
+  const [isInStart, isInEnd] = view.isReverse ? [isBelowMax, isAboveMin] : [isAboveMin, isBelowMax];
+  if (!members.slice(0, 1).every(isInEnd) || !members.slice(-1).every(isInStart)) return EMPTY;
+  const first = members.findIndex(isInStart);
+  if (!members.slice(first, first + 1).every(isInEnd)) return EMPTY;
+  const start = first + view.offset;
+  const end = members.findIndex((member, at) => at >= start && !isInEnd(member));
+  return { start, end: end < 0 ? members.length : end };
 }
 
 /** Returns 1, 0 or -1. */

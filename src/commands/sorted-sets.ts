@@ -1,55 +1,16 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import type { Collection, Draft } from '../keyspace/collection.ts';
-import {
-  array,
-  bulk,
-  bulks,
-  double,
-  type ErrorReply,
-  error,
-  integer,
-  NULL,
-  type Reply,
-} from '../resp/reply.ts';
+import { array, double, error, integer, NULL, type Reply } from '../resp/reply.ts';
 import { SYNTAX_ERROR } from './arguments.ts';
 import { changeCollection, readCollection } from './collections.ts';
-import { type ArgumentDoc, type Command, KEY, ONE_KEY, optionalChoice, word } from './command.ts';
+import { type Command, KEY, MEMBER, MEMBERS, ONE_KEY, optionalChoice, word } from './command.ts';
 import type { KeyContext } from './context.ts';
-import {
-  type ImpliedOptions,
-  parseRangeQuery,
-  parseRankRange,
-  parseScore,
-  parseScoreRange,
-  type Range,
-} from './score-ranges.ts';
+import { randomElements, SCAN_ARGUMENTS, scanElements } from './element-sampling.ts';
+import { parseScore, storedScore } from './score-ranges.ts';
+import { removeMembers } from './sets.ts';
+import { WITH_SCORES } from './sorted-set-ranges.ts';
 
-const MEMBER: ArgumentDoc = { name: 'member', type: 'string' };
-
-const MEMBERS: ArgumentDoc = { ...MEMBER, multiple: true };
-
-const SCORE_RANGE: readonly ArgumentDoc[] = [
-  { name: 'min', type: 'double' },
-  { name: 'max', type: 'double' },
-];
-
-const RANK_RANGE: readonly ArgumentDoc[] = [
-  { name: 'start', type: 'integer' },
-  { name: 'stop', type: 'integer' },
-];
-
-const WITH_SCORES: ArgumentDoc = { ...word('WITHSCORES'), optional: true };
-
-const LIMIT: ArgumentDoc = {
-  name: 'offset_count',
-  type: 'block',
-  token: 'LIMIT',
-  optional: true,
-  arguments: [
-    { name: 'offset', type: 'integer' },
-    { name: 'count', type: 'integer' },
-  ],
-};
+/* Commands for single members of sorted sets. Ranges, pops and set algebra have their own files. */
 
 /** redis.io/commands/zadd */
 const zadd: Command = {
@@ -61,7 +22,7 @@ const zadd: Command = {
   group: 'sorted-set',
   since: '1.2.0',
   summary: 'Adds members to a sorted set, or updates their scores.',
-  complexity: 'O(N*log(N)), where N is the size of the sorted set',
+  complexity: 'O(log(N)) for each member, where N is the size of the sorted set',
   arguments: [
     KEY,
     optionalChoice('condition', ['NX', 'XX'].map(word)),
@@ -88,7 +49,7 @@ const zincrby: Command = {
   group: 'sorted-set',
   since: '1.2.0',
   summary: 'Increments the score of a member of a sorted set.',
-  complexity: 'O(N*log(N)), where N is the size of the sorted set',
+  complexity: 'O(log(N)), where N is the size of the sorted set',
   arguments: [KEY, { name: 'increment', type: 'integer' }, MEMBER],
   runs: 'keys',
   execute: (context, args) => addMembers(context, args, new Set(['INCR'])),
@@ -150,13 +111,12 @@ function setScores(
   let updatedCount = 0;
   for (const [member, score] of added) {
     const current = set.find(member)?.score;
-    if (!isAllowed(current, score, options)) continue;
-    if (current !== undefined && current !== score) updatedCount += 1;
-    putScore(set, member, score);
+    if (score === current || !isAllowed(current, score, options)) continue;
+    if (current !== undefined) updatedCount += 1;
+    set.setScore(member, storedScore(score));
   }
   const addedCount = set.size - sizeBefore;
-  const changedCount = addedCount + updatedCount;
-  return integer(options.has('CH') ? changedCount : addedCount);
+  return integer(options.has('CH') ? addedCount + updatedCount : addedCount);
 }
 
 function incrementScore(
@@ -168,7 +128,7 @@ function incrementScore(
   const score = current === undefined ? increment : current + increment;
   if (!isAllowed(current, score, options)) return NULL;
   if (Number.isNaN(score)) return NOT_A_NUMBER;
-  putScore(set, member, score);
+  if (score !== current) set.setScore(member, storedScore(score));
   return double(score);
 }
 
@@ -186,11 +146,6 @@ function isAllowed(
   return !(options.has('LT') && score >= current);
 }
 
-/** Replaces -0 with 0, as Redis does in small sorted sets. */
-function putScore(set: Draft, member: ByteString, score: number): void {
-  if (set.find(member)?.score !== score) set.setScore(member, score === 0 ? 0 : score);
-}
-
 /** redis.io/commands/zrem */
 const zrem: Command = {
   name: 'zrem',
@@ -201,61 +156,11 @@ const zrem: Command = {
   group: 'sorted-set',
   since: '1.2.0',
   summary: 'Removes members from a sorted set. Removing the last member releases the lock.',
-  complexity: 'O(N), where N is the size of the sorted set',
+  complexity: 'O(log(N)) for each member, where N is the size of the sorted set',
   arguments: [KEY, MEMBERS],
   runs: 'keys',
-  execute: (context, [, key = '', ...members]) => removeMembers(context, key, () => members),
+  execute: (context, [, key = '', ...members]) => removeMembers(context, key, 'zset', members),
 };
-
-/** redis.io/commands/zremrangebyscore */
-const zremrangebyscore: Command = {
-  name: 'zremrangebyscore',
-  arity: 4,
-  flags: ['write'],
-  keys: ONE_KEY,
-  keyUse: 'RW delete',
-  group: 'sorted-set',
-  since: '1.2.0',
-  summary: 'Removes all members with scores in a range from a sorted set.',
-  complexity: 'O(N), where N is the size of the sorted set',
-  arguments: [KEY, ...SCORE_RANGE],
-  runs: 'keys',
-  execute: (context, [, key = '', min = '', max = '']) =>
-    removeRange(context, key, parseScoreRange(min, max)),
-};
-
-/** redis.io/commands/zremrangebyrank */
-const zremrangebyrank: Command = {
-  ...zremrangebyscore,
-  name: 'zremrangebyrank',
-  since: '2.0.0',
-  summary: 'Removes all members with ranks in a range from a sorted set.',
-  arguments: [KEY, ...RANK_RANGE],
-  runs: 'keys',
-  execute: (context, [, key = '', start = '', stop = '']) =>
-    removeRange(context, key, parseRankRange(start, stop)),
-};
-
-function removeRange(context: KeyContext, key: ByteString, range: Range | ErrorReply): Reply {
-  if (typeof range !== 'function') return range;
-  return removeMembers(context, key, (set) => range(entriesOf(set)).map(([member]) => member));
-}
-
-/** Removes the members that `select` returns, and replies with the number of removed members. */
-function removeMembers(
-  context: KeyContext,
-  key: ByteString,
-  select: (set: Draft) => readonly ByteString[],
-): Reply {
-  return changeCollection(context, key, 'zset', (set) => {
-    const sizeBefore = set.size;
-    const members = select(set);
-    context.meter.step(members.length);
-    for (const member of members) set.delete(member);
-    const count = sizeBefore - set.size;
-    return integer(count);
-  });
-}
 
 /** redis.io/commands/zscore */
 const zscore: Command = {
@@ -266,7 +171,7 @@ const zscore: Command = {
   group: 'sorted-set',
   since: '1.2.0',
   summary: 'Returns the score of a member of a sorted set.',
-  complexity: 'O(N), where N is the size of the sorted set',
+  complexity: 'O(log(N)), where N is the size of the sorted set',
   arguments: [KEY, MEMBER],
   runs: 'keys',
   execute: (context, [, key = '', member = '']) =>
@@ -280,23 +185,19 @@ const zmscore: Command = {
   arity: -3,
   since: '6.2.0',
   summary: 'Returns the scores of one or more members of a sorted set.',
+  complexity: 'O(log(N)) for each member, where N is the size of the sorted set',
   arguments: [KEY, MEMBERS],
   runs: 'keys',
   execute: (context, [, key = '', ...members]) =>
-    readCollection(context, key, 'zset', (set) => {
-      context.meter.step(members.length);
-      return array(members.map((member) => scoreReply(set, member)));
-    }),
+    readCollection(context, key, 'zset', (set) =>
+      array(
+        members.map((member) => {
+          context.meter.step();
+          return scoreReply(set, member);
+        }),
+      ),
+    ),
 };
-
-function rankReply(set: Collection, member: ByteString): Reply {
-  const element = set.find(member);
-  return element === undefined ? NULL : integer(set.rankOf(element));
-}
-
-function entriesOf(set: Collection): readonly (readonly [ByteString, number])[] {
-  return set.slice().map(({ name, score }) => [name, score]);
-}
 
 function scoreReply(set: Collection, member: ByteString): Reply {
   const score = set.find(member)?.score;
@@ -311,7 +212,23 @@ const zrank: Command = {
   summary: 'Returns the rank of a member of a sorted set. The member with the lowest score has 0.',
   runs: 'keys',
   execute: (context, [, key = '', member = '']) =>
-    readCollection(context, key, 'zset', (set) => rankReply(set, member)),
+    readCollection(context, key, 'zset', (set) => {
+      const found = set.find(member);
+      return found === undefined ? NULL : integer(set.rankOf(found));
+    }),
+};
+
+/** redis.io/commands/zrevrank */
+const zrevrank: Command = {
+  ...zrank,
+  name: 'zrevrank',
+  summary: 'Returns the rank of a member of a sorted set. The member with the highest score has 0.',
+  runs: 'keys',
+  execute: (context, [, key = '', member = '']) =>
+    readCollection(context, key, 'zset', (set) => {
+      const found = set.find(member);
+      return found === undefined ? NULL : integer(set.size - 1 - set.rankOf(found));
+    }),
 };
 
 /** redis.io/commands/zcard */
@@ -321,107 +238,59 @@ const zcard: Command = {
   arity: 2,
   keyUse: 'RO',
   summary: 'Returns the number of members of a sorted set.',
+  complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) =>
     readCollection(context, key, 'zset', (set) => integer(set.size)),
 };
 
-/** redis.io/commands/zcount */
-const zcount: Command = {
-  ...zscore,
-  name: 'zcount',
-  arity: 4,
-  since: '2.0.0',
-  summary: 'Returns the number of members with scores in a range.',
-  arguments: [KEY, ...SCORE_RANGE],
-  runs: 'keys',
-  execute(context, [, key = '', min = '', max = '']) {
-    const range = parseScoreRange(min, max);
-    if (typeof range !== 'function') return range;
-    return readCollection(context, key, 'zset', (set) => integer(range(entriesOf(set)).length));
-  },
-};
-
-/** redis.io/commands/zrange */
-const zrange: Command = {
-  name: 'zrange',
-  arity: -4,
+/** redis.io/commands/zrandmember */
+const zrandmember: Command = {
+  name: 'zrandmember',
+  arity: -2,
   flags: ['readonly'],
   keys: ONE_KEY,
+  tips: ['nondeterministic_output'],
   group: 'sorted-set',
-  since: '1.2.0',
-  summary: 'Returns the members of a sorted set with ranks, scores or names in a range.',
-  complexity: 'O(N), where N is the size of the sorted set',
+  since: '6.2.0',
+  summary: 'Returns random members of a sorted set. With a negative count, they may repeat.',
+  complexity: 'O(log(N)) for each returned member, where N is the size of the sorted set',
   arguments: [
     KEY,
-    { name: 'start', type: 'string' },
-    { name: 'stop', type: 'string' },
-    optionalChoice('sortby', ['BYSCORE', 'BYLEX'].map(word)),
-    { ...word('REV'), optional: true },
-    LIMIT,
-    WITH_SCORES,
+    {
+      name: 'options',
+      type: 'block',
+      optional: true,
+      arguments: [{ name: 'count', type: 'integer' }, WITH_SCORES],
+    },
   ],
   runs: 'keys',
-  execute: (context, args) => readRange(context, args, {}),
+  execute: (context, args) => randomElements(context, args, 'zset'),
 };
 
-/** redis.io/commands/zrevrange */
-const zrevrange: Command = {
-  ...zrange,
-  name: 'zrevrange',
-  summary: 'Returns the members of a sorted set with ranks in a range, in descending order.',
-  arguments: [KEY, ...RANK_RANGE, WITH_SCORES],
+/** redis.io/commands/zscan */
+const zscan: Command = {
+  ...zrandmember,
+  name: 'zscan',
+  arity: -3,
+  since: '2.8.0',
+  summary: 'Iterates over the members of a sorted set.',
+  complexity: 'O(log(N)+M) for each call, where N is the size of the sorted set and M the count',
+  arguments: SCAN_ARGUMENTS,
   runs: 'keys',
-  execute: (context, args) => readRange(context, args, { by: 'rank', isReverse: true }),
+  execute: (context, args) => scanElements(context, args, 'zset'),
 };
-
-/** redis.io/commands/zrangebyscore */
-const zrangebyscore: Command = {
-  ...zrange,
-  name: 'zrangebyscore',
-  since: '1.0.5',
-  summary: 'Returns the members of a sorted set with scores in a range.',
-  arguments: [KEY, ...SCORE_RANGE, WITH_SCORES, LIMIT],
-  runs: 'keys',
-  execute: (context, args) => readRange(context, args, { by: 'score', isReverse: false }),
-};
-
-/**
- * Runs ZRANGE, ZREVRANGE or ZRANGEBYSCORE.
- *
- * @param implied the options that the command implies
- */
-function readRange(
-  context: KeyContext,
-  args: readonly ByteString[],
-  implied: ImpliedOptions,
-): Reply {
-  const query = parseRangeQuery(args, implied);
-  if ('kind' in query) return query;
-  return readCollection(context, args[1] ?? '', 'zset', (set) => {
-    const entries = query.select(entriesOf(set));
-    context.meter.step(entries.length);
-    if (!query.withScores) return bulks(entries.map(([member]) => member));
-    return {
-      kind: 'pairs',
-      entries: entries.map(([member, score]) => [bulk(member), double(score)]),
-    };
-  });
-}
 
 export const sortedSetCommands: readonly Command[] = [
   zadd,
   zincrby,
   zrem,
-  zremrangebyscore,
-  zremrangebyrank,
   zscore,
   zmscore,
   zrank,
+  zrevrank,
   zcard,
-  zcount,
-  zrange,
-  zrevrange,
-  zrangebyscore,
+  zrandmember,
+  zscan,
 ];

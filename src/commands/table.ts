@@ -19,7 +19,10 @@ import { pubsubCommands } from './pubsub.ts';
 import { scriptCommands } from './scripts.ts';
 import { createSentinel } from './sentinel.ts';
 import { serverCommands } from './server.ts';
+import { setAlgebraCommands } from './set-algebra.ts';
 import { setCommands } from './sets.ts';
+import { sortedSetPopCommands } from './sorted-set-pops.ts';
+import { sortedSetRangeCommands } from './sorted-set-ranges.ts';
 import { sortedSetCommands } from './sorted-sets.ts';
 import { stringCommands } from './strings.ts';
 import { throttle } from './throttle.ts';
@@ -38,6 +41,9 @@ export const allCommands: readonly Command[] = [
   ...listMoveCommands,
   ...setCommands,
   ...sortedSetCommands,
+  ...sortedSetRangeCommands,
+  ...sortedSetPopCommands,
+  ...setAlgebraCommands,
   ...keyCommands,
   ...expiryCommands,
   ...scriptCommands,

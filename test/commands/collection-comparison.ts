@@ -145,7 +145,12 @@ function areSame([command]: readonly ByteString[], own: ByteString, theirs: Byte
     }
     case 'SCAN':
       return sortedItems(own.slice(11)).join() === sortedItems(theirs.slice(11)).join();
+    case 'SDIFF':
+    case 'SINTER':
     case 'SMEMBERS':
+    case 'SPOP':
+    case 'SRANDMEMBER':
+    case 'SUNION':
       return (
         firstLine(own) === firstLine(theirs) &&
         sortedItems(own).join() === sortedItems(theirs).join()

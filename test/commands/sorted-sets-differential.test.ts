@@ -66,6 +66,44 @@ function equalScores(draw: Draw): readonly ByteString[] {
   return draw.several(() => ['0', draw.member()]);
 }
 
+/** Returns `numkeys`, which is occasionally wrong, and the keys. */
+function countedKeys(draw: Draw): readonly ByteString[] {
+  const keys = draw.several(draw.key);
+  return [draw.prng.oneIn(12) ? draw.integer() : String(keys.length), ...keys];
+}
+
+/** Returns the inputs of ZUNION or a similar command, and options that it may not have. */
+function algebraArguments(draw: Draw, usual: readonly ByteString[] = []): readonly ByteString[] {
+  const { prng } = draw;
+  const [numkeys = '', ...keys] = countedKeys(draw);
+  const options: (readonly ByteString[])[] = [usual];
+  if (prng.oneIn(2)) options.push(['weights', ...keys.map(() => score(draw))]);
+  if (prng.oneIn(2)) options.push(['AGGREGATE', prng.pick(['SUM', 'min', 'MAX', 'MAX', 'AVG'])]);
+  if (prng.oneIn(12)) options.push([prng.pick(['WEIGHTS', 'AGGREGATE', 'LIMIT', 'WITHSCORES'])]);
+  if (prng.oneIn(12)) options.push(['LIMIT', draw.integer()]);
+  return [numkeys, ...keys, ...(prng.oneIn(2) ? options : options.reverse()).flat()];
+}
+
+function storedRange(draw: Draw): readonly ByteString[] {
+  const { prng } = draw;
+  const [make, by] = prng.pick([
+    [rank, []],
+    [bound, ['BYSCORE']],
+    [memberBound, ['BYLEX']],
+  ] as const);
+  const options = prng.oneIn(3) ? rangeOptions(draw) : [];
+  return [make(draw), make(draw), ...by, ...(prng.oneIn(2) ? ['REV'] : []), ...options];
+}
+
+function multiPop(draw: Draw): readonly ByteString[] {
+  const { prng } = draw;
+  const count = (): ByteString[] => ['count', draw.integer()];
+  const options = prng.pick([[], [], count(), count(), [...count(), ...count()], ['COUNT']]);
+  return [...countedKeys(draw), prng.pick(['MIN', 'max', 'MIN', 'MAX', 'LEFT']), ...options];
+}
+
+const timeout = ({ prng }: Draw): ByteString => prng.pick(['x', '-1', '']);
+
 compareCollections('sorted sets', {
   readAll: ['ZRANGE', '0', '-1', 'WITHSCORES'],
   shapes: [
@@ -80,7 +118,7 @@ compareCollections('sorted sets', {
     (draw) => ['ZREM', draw.key(), ...draw.several(draw.member)],
     (draw) => ['ZREMRANGEBYSCORE', draw.key(), bound(draw), bound(draw)],
     (draw) => ['ZREMRANGEBYRANK', draw.key(), rank(draw), rank(draw)],
-    ({ key, member, prng }) => [prng.pick(['ZSCORE', 'ZRANK']), key(), member()],
+    ({ key, member, prng }) => [prng.pick(['ZSCORE', 'ZRANK', 'ZREVRANK']), key(), member()],
     (draw) => ['ZMSCORE', draw.key(), ...draw.several(draw.member)],
     ({ key }) => ['ZCARD', key()],
     (draw) => ['ZCOUNT', draw.key(), bound(draw), bound(draw)],
@@ -101,6 +139,49 @@ compareCollections('sorted sets', {
     ],
     (draw) => ['ZREVRANGE', draw.key(), rank(draw), rank(draw), ...rangeOptions(draw)],
     (draw) => ['ZRANGEBYSCORE', draw.key(), bound(draw), bound(draw), ...rangeOptions(draw)],
+    (draw) => ['ZREVRANGEBYSCORE', draw.key(), bound(draw), bound(draw), ...rangeOptions(draw)],
+    (draw) => [
+      ...[draw.prng.pick(['ZRANGEBYLEX', 'ZREVRANGEBYLEX']), draw.key()],
+      ...[memberBound(draw), memberBound(draw), ...rangeOptions(draw)],
+    ],
+    (draw) => [
+      ...[draw.prng.pick(['ZLEXCOUNT', 'ZREMRANGEBYLEX']), draw.key()],
+      ...[memberBound(draw), memberBound(draw)],
+    ],
+  ],
+});
+
+compareCollections('pops and algebra of sorted sets', {
+  readAll: ['ZRANGE', '0', '-1', 'WITHSCORES'],
+  shapes: [
+    ...Array.from({ length: 5 }, () => (draw: Draw) => [
+      'ZADD',
+      draw.key(),
+      ...draw.several(() => [score(draw), draw.member()]),
+    ]),
+    (draw) => ['SADD', draw.key(), ...draw.several(draw.member)],
+    ({ key }) => ['ZRANGE', key(), '0', '-1', 'WITHSCORES'],
+    (draw) => ['ZRANGESTORE', draw.key(), draw.key(), ...storedRange(draw)],
+    (draw) => ['ZUNION', ...algebraArguments(draw, ['WITHSCORES'])],
+    (draw) => ['ZINTER', ...algebraArguments(draw, ['withscores'])],
+    (draw) => ['ZDIFF', ...countedKeys(draw), 'WITHSCORES'],
+    (draw) => [
+      draw.prng.pick(['zunion', 'ZINTER', 'ZDIFF', 'ZINTERCARD']),
+      ...algebraArguments(draw),
+    ],
+    (draw) => ['ZINTERCARD', ...countedKeys(draw), 'LIMIT', draw.integer()],
+    (draw) => ['ZUNIONSTORE', draw.key(), ...algebraArguments(draw)],
+    (draw) => [
+      draw.prng.pick(['ZINTERSTORE', 'ZDIFFSTORE']),
+      draw.key(),
+      ...algebraArguments(draw),
+    ],
+    ({ key, prng }) => [prng.pick(['ZPOPMIN', 'ZPOPMAX']), key()],
+    ({ key, prng, integer }) => [prng.pick(['ZPOPMIN', 'ZPOPMAX']), key(), integer()],
+    (draw) => ['ZMPOP', ...multiPop(draw)],
+    // An invalid timeout keeps Redis from waiting, and shows the order of the checks.
+    (draw) => ['BZMPOP', timeout(draw), ...multiPop(draw)],
+    (draw) => [draw.prng.pick(['BZPOPMIN', 'BZPOPMAX']), draw.key(), timeout(draw)],
   ],
 });
 
@@ -124,6 +205,70 @@ compareWithRedis('sorted sets', {
     ...['ZADD z 1', 'ZADD z NX 1', 'ZADD z 1 a 2', 'ZADD z NX XX', 'ZREM z', 'ZSCORE z', 'ZCARD'],
     ...['ZCOUNT z 1', 'ZINCRBY z 1', 'ZRANGE z 0', 'ZREVRANGE z 0', 'ZRANGEBYSCORE z 0'],
     ...['ZREMRANGEBYSCORE z 0', 'ZREMRANGEBYRANK z 0 1 2', 'ZRANK z', 'ZMSCORE z'],
+  ],
+  'pops, scans and algebra with a wrong number of arguments': [
+    ...['ZPOPMIN', 'ZPOPMAX z 1 2', 'ZMPOP 1 z', 'BZMPOP 0 1 z', 'BZPOPMIN z', 'BZPOPMAX z'],
+    ...['ZRANDMEMBER', 'ZSCAN z', 'ZUNION 1', 'ZINTER 1', 'ZDIFF 1', 'ZINTERCARD 1'],
+    ...['ZUNIONSTORE d 1', 'ZINTERSTORE d 1', 'ZDIFFSTORE d 1', 'ZRANGESTORE d z 0', 'ZREVRANK z'],
+    ...['ZLEXCOUNT z -', 'ZREMRANGEBYLEX z -', 'ZRANGEBYLEX z -', 'ZREVRANGEBYLEX z +'],
+    ...['ZREVRANGEBYSCORE z 0', 'ZREVRANK z a WITHSCORE'],
+  ],
+  'ZRANDMEMBER of a sorted set that leaves no choice': [
+    ...['FLUSHALL', 'SET text x', 'ZADD z 1.5 m'],
+    ...['z', 'missing', 'text'].flatMap((key) =>
+      [
+        ...['', '0', '1', '-3', '5', 'x', '1 x', 'x x', '1 WITHSCORES x', '-9223372036854775808'],
+        ...['0', '1', '-2', '9', '9223372036854775807'].map((count) => `${count} withscores`),
+      ].map((rest) => `ZRANDMEMBER ${key} ${rest}`),
+    ),
+    'FLUSHALL',
+  ],
+  ZSCAN: [
+    ...['FLUSHALL', 'SET text x', 'ZADD z -inf a 1.5 ab 2 b 1703340000123 c'],
+    ...['z', 'missing', 'text'].flatMap((key) =>
+      ['0', 'x', '0 MATCH a*', '0 MATCH 2 COUNT 99', '0 COUNT 0', '0 COUNT', '0 TYPE zset'].map(
+        (rest) => `ZSCAN ${key} ${rest}`,
+      ),
+    ),
+    'FLUSHALL',
+  ],
+  'a stored result replaces any value and its expiry': [
+    ...['ZADD z 1 a 2 b', 'SET d x EX 100', 'ZUNIONSTORE d 1 z', 'TTL d', 'EXPIRE d 100'],
+    ...['ZINTERSTORE d 2 d z WEIGHTS 1 0', 'TTL d', 'EXPIRE d 100', 'ZRANGESTORE d d 0 0', 'TTL d'],
+    ...[
+      'ZRANGE d 0 -1 WITHSCORES',
+      'SET d x',
+      'ZRANGESTORE d missing 0 -1',
+      'EXISTS d',
+      'FLUSHALL',
+    ],
+  ],
+  'WATCH notices pops and stored results': [
+    'ZADD y 0 a 0 b 0 c 0 d 0 e',
+    ...watched('ZDIFFSTORE z 2 y y', 'ZUNIONSTORE z 1 y', 'ZUNIONSTORE z 1 z', 'ZPOPMIN z 0'),
+    ...watched('ZPOPMAX z', 'ZMPOP 2 y z MIN', 'BZPOPMIN z 0', 'ZREMRANGEBYLEX z [x +'),
+    ...watched('ZREMRANGEBYLEX z - [b', 'ZRANGESTORE y z 0 0', 'ZRANGESTORE z y 5 6', 'ZPOPMIN z'),
+    'FLUSHALL',
+  ],
+  'keys of pops and algebra': [
+    ...['ZUNIONSTORE d 2 a b WEIGHTS 1 2', 'ZINTERSTORE d 3 a b', 'ZDIFFSTORE d 0 a'],
+    ...['ZUNIONSTORE d x a', 'ZUNION 1 a b', 'ZINTERCARD 2 a b LIMIT 1', 'ZRANGESTORE d a 0 1'],
+    ...['ZMPOP 2 a b MIN', 'BZMPOP 0 2 a b MAX', 'BZMPOP 0 9 a MAX', 'BZPOPMIN a b 0'],
+  ].map((call) => `COMMAND GETKEYSANDFLAGS ${call}`),
+  'pops and algebra in scripts': [
+    'ZADD z 1 a 2 b 3 c 4 d 5 e 6 f',
+    ...[
+      ...[
+        "'zpopmin', 'z'",
+        "'zpopmax', 'z', 1",
+        "'zmpop', 1, 'z', 'min'",
+        "'zunion', 1, 'z', 'withscores'",
+      ],
+      ...["'bzmpop', 0, 1, 'missing', 'min'", "'bzpopmin', 'z', 0", "'zscan', 'z', 0"],
+    ].flatMap((call) =>
+      [2, 3].map((resp) => `EVAL "redis.setresp(${resp}); return redis.pcall(${call})" 0`),
+    ),
+    'FLUSHALL',
   ],
   'arguments are checked before the type of the key': [
     'SET s x',

@@ -65,6 +65,31 @@ const cases: Readonly<Record<string, readonly string[]>> = {
   'a watched list that a waiting client empties': [
     ...['a: BLPOP q 0', 'b: WATCH q', 'd: RPUSH q x', 'b: MULTI | PING | EXEC'],
   ],
+  'pops of a sorted set with members': [
+    'a: ZADD z 1 a 2 b 3 c 4 d 5 e | BZPOPMIN z 0 | BZPOPMAX missing z 0 | BZMPOP 0 2 missing z MAX',
+    'a: SET s x | BZPOPMIN s z 0 | BZMPOP 0 2 s z MIN | BZMPOP 0 2 z s MIN COUNT 9 | EXISTS z',
+    'a: done',
+  ],
+  'members of a sorted set for each client, in order': [
+    ...['a: BZPOPMAX y z 0', 'b: BZMPOP 0 2 y z MIN COUNT 2', 'c: BZPOPMIN z 0', 'blocked?'],
+    ...['d: ZADD z 1 a 2 b 3 c', 'blocked?', 'd: ZINCRBY z 1.5 x', 'blocked?', 'd: EXISTS z'],
+  ],
+  'timeouts for sorted sets': [
+    ...['a: BZPOPMIN z 0.01 | BZPOPMAX y z 0.001 | BZMPOP 0.01 1 z MIN', 'a: done'],
+    ...[
+      'a: MULTI | BZPOPMIN z 0 | BZMPOP 0 1 z MAX | ZADD z 1 a | BZPOPMAX z 0 | EXEC',
+      'blocked?',
+    ],
+    ...['a: BZMPOP 0 1 z MIN', 'd: CLIENT UNBLOCK <a>', 'blocked?'],
+  ],
+  'a stored sorted set wakes clients': [
+    ...['a: BZPOPMIN z 0', 'd: SADD s m | ZUNIONSTORE z 1 s', 'blocked?', 'a: BZMPOP 0 1 z MAX'],
+    ...['d: ZADD y 1 a 2 b | ZRANGESTORE z y 0 -1', 'blocked?', 'd: ZCARD z'],
+  ],
+  'clients that wait for a list and for a sorted set in one key': [
+    ...['a: BLPOP k 0', 'b: BZPOPMIN j k 0', 'c: BZMPOP 0 2 j k MIN', 'd: SET j x'],
+    ...['d: ZADD k 1 a 2 b', 'blocked?', 'b: BZPOPMAX k 0', 'd: RPUSH k x', 'blocked?'],
+  ],
   'CLIENT UNBLOCK': [
     ...['a: BLPOP q 0 | PING', 'b: BRPOP q 0 | PING', 'c: BLPOP q 0 | PING', 'blocked?'],
     ...['d: CLIENT UNBLOCK <a>', 'blocked?', 'd: CLIENT UNBLOCK <b> error', 'blocked?'],

@@ -453,6 +453,7 @@ export function shownReply(reply: Reply): unknown {
     case 'integer':
       return Number(reply.value);
     case 'bulk':
+    case 'double':
       return reply.value;
     case 'null':
     case 'null-array':
