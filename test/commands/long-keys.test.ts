@@ -10,14 +10,14 @@ test('the commands that may write and accept a long key are known not to create 
   const accepting = allCommands
     .filter(({ flags, keys }) => flags.includes('write') && (keys.first > 0 || keys.countAt))
     .filter((command) => {
-      const keys = command.keys.countAt === undefined ? [longKey, longKey] : ['1', longKey];
+      const keys = [1, 2, 3].map((at) => (at === command.keys.countAt ? '1' : longKey));
       return refuseLongArguments(command, [command.name, ...keys, 'x']) === undefined;
     });
   expect(accepting.map(({ name }) => name).sort()).toEqual(
     [
       ...['del', 'delex', 'delifeq', 'getdel', 'unlink', 'kforce', 'kmunlock', 'kunlock'],
       ...['expire', 'expireat', 'getex', 'kextend', 'persist', 'pexpire', 'pexpireat'],
-      ...['lpop', 'lrem', 'ltrim', 'rpop'],
+      ...['lmpop', 'lpop', 'lrem', 'ltrim', 'rpop'],
     ].sort(),
   );
 });

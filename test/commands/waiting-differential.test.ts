@@ -66,7 +66,7 @@ const cases: Readonly<Record<string, readonly string[]>> = {
     ...['a: BLPOP q 0', 'b: WATCH q', 'd: RPUSH q x', 'b: MULTI | PING | EXEC'],
   ],
   'pops of a sorted set with members': [
-    'a: ZADD z 1 a 2 b 3 c 4 d 5 e | BZPOPMIN z 0 | BZPOPMAX missing z 0 | BZMPOP 0 2 missing z MAX',
+    'a: ZADD z 1 a 2 b 3 c 4 d 5 e | BZPOPMIN z 0 | BZPOPMAX y z 0 | BZMPOP 0 2 y z MAX',
     'a: SET s x | BZPOPMIN s z 0 | BZMPOP 0 2 s z MIN | BZMPOP 0 2 z s MIN COUNT 9 | EXISTS z',
     'a: done',
   ],
@@ -221,10 +221,10 @@ async function play(port: number, protocol: 2 | 3, steps: readonly string[]): Pr
   };
   const settle = async (): Promise<void> => {
     await eventually('all clients have their replies or are blocked', settledMsMax, async () => {
+      // The replies come first. Otherwise, the list could be older than a request that ends a wait.
+      const states = Array.from(clients, ([name, { hasAllReplies }]) => ({ name, hasAllReplies }));
       const blocked = (await blockedLines()).map((line) => / name=(\w+)/.exec(line)?.[1]);
-      const isSettled = [...clients].every(
-        ([name, client]) => client.hasAllReplies !== blocked.includes(name),
-      );
+      const isSettled = states.every((each) => each.hasAllReplies !== blocked.includes(each.name));
       return isSettled || undefined;
     });
   };

@@ -30,6 +30,11 @@ const cases: Readonly<Record<string, readonly Step[]>> = {
     ...['other HSET h f w', 'me SISMEMBER s m', 'other SADD s m', 'me ZSCORE z m'],
     ...['other ZADD z 1 m', 'me LLEN l', 'other RPUSH l m', 'me LLEN l', 'other LPOP l'],
   ],
+  'set algebra': [
+    ...['me CLIENT TRACKING ON', 'me ZUNION 2 y z', 'other ZADD z 1 m', 'other ZUNIONSTORE y 1 z'],
+    ...['me SINTERCARD 2 s t', 'other SADD s m', 'other SMOVE s t m', 'me ZINTERSTORE d 2 y z'],
+    ...['other ZPOPMIN y', 'me ZSCAN d 0', 'other ZRANGESTORE d y 0 -1'],
+  ],
   'commands that only write, or that change nothing': [
     ...['me CLIENT TRACKING ON', 'me SET a 1', 'me DEL a', 'other SET a 1', 'me GET a'],
     ...['other SET a 2 NX', 'other DEL x', 'other GET a', 'other DEL a'],
