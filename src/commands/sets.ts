@@ -108,7 +108,8 @@ const spop: Command = {
     if (typeof count !== 'number') return count;
     return changeCollection(context, key, 'set', (set) => {
       const members = pickDistinct(context, set, count);
-      for (const { name } of members) set.delete(name);
+      if (members.length === set.size) set.deleteRange(0, set.size);
+      else for (const { name } of members) set.delete(name);
       return countText === undefined ? bulkOrNull(members[0]?.name) : setReply(members);
     });
   },
