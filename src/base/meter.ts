@@ -45,6 +45,7 @@ export class TimeLimit implements Meter {
   readonly #limitMs: () => number;
   #stepsLeft = 0;
   #startMs: number | undefined;
+  #quickCallCount = 0;
 
   constructor({ nowMs, limitMs }: TimeLimitOptions) {
     this.#nowMs = nowMs;
@@ -55,6 +56,17 @@ export class TimeLimit implements Meter {
   begin(): void {
     this.#stepsLeft = limits.stepsPerClockRead;
     this.#startMs = undefined;
+    this.#quickCallCount = 0;
+  }
+
+  /**
+   * Counts a script's call of a command that takes only microseconds. Lock libraries make a few for
+   * each waiter or reader. That takes several times longer on a busy machine, or on a new leader
+   * whose code isn't optimized yet, and a rollback would cost a holder its lock. So these calls
+   * extend the limit, unless there are more than such a loop needs.
+   */
+  countQuickCall(): void {
+    this.#quickCallCount += 1;
   }
 
   /**
@@ -75,6 +87,16 @@ export class TimeLimit implements Meter {
     const nowMs = this.#nowMs();
     this.#startMs ??= nowMs;
     const limitMs = this.#limitMs();
-    if (nowMs - this.#startMs > limitMs) throw new TimeLimitExceeded(limitMs);
+    const usedMs = nowMs - this.#startMs;
+    if (usedMs > limitMs && usedMs > this.#extended(limitMs)) throw new TimeLimitExceeded(limitMs);
+  }
+
+  #extended(limitMs: number): number {
+    const count = this.#quickCallCount;
+    if (count > limits.quickCallCountMax) return limitMs;
+    return Math.min(
+      limitMs * (1 + count / limits.quickCallsPerTimeLimit),
+      limits.extendedTimeMsMax,
+    );
   }
 }

@@ -303,6 +303,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     const command = this.commands.find(args);
     if (command === undefined) return this.#refuseUnknown(args);
     this.meter.step(stepsOf(command));
+    if (command.flags.includes('fast')) this.server.timeLimit.countQuickCall();
     const refusal = this.#findRefusal(command, args);
     if (refusal !== undefined) return this.#refuse(command, refusal);
     if (this.#savepoint === undefined && mayLeaveEffects(command)) {

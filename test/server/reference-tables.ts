@@ -131,7 +131,12 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['databases for `SELECT`', count(limits.databaseCount), refused],
   ],
   'Commands, transactions and scripts': [
-    ['run time', '100 ms (`--command-time-limit`)', undone],
+    [
+      'run time',
+      `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms for a script that ` +
+        `calls thousands of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}`,
+      undone,
+    ],
     ['reply', bytes(limits.replyBytesMax), undone],
     [
       'transaction',

@@ -1,0 +1,31 @@
+import { expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { TimeLimit, TimeLimitExceeded } from '../../src/base/meter.ts';
+
+/** Returns the time after which a unit of work with this many quick calls is stopped. */
+function stoppedAfterMs(limitMs: number, callCount: number): number {
+  let nowMs = 0;
+  const limit = new TimeLimit({ nowMs: () => nowMs, limitMs: () => limitMs });
+  limit.countQuickCall();
+  limit.begin();
+  for (let at = 0; at < callCount; at += 1) limit.countQuickCall();
+  for (; ; nowMs += 1) {
+    try {
+      limit.step(limits.stepsPerClockRead);
+    } catch (thrown) {
+      if (thrown instanceof TimeLimitExceeded) return nowMs - 1;
+      throw thrown;
+    }
+  }
+}
+
+test.each([
+  [100, 0, 100],
+  [100, 2_500, 200],
+  [100, 10_000, 250],
+  [100, 30_001, 100],
+  [10, 5_000, 30],
+  [1_000, 10_000, 1_000],
+])('with a limit of %i ms, %i quick calls may take %i ms', (limitMs, callCount, expectedMs) => {
+  expect(stoppedAfterMs(limitMs, callCount)).toBe(expectedMs);
+});
