@@ -75,10 +75,13 @@ export function storeCollection(
 ): Reply {
   if (members.length > limits.elementCountMax) return TOO_MANY_ELEMENTS;
   const draft = new Draft(type, 0, undefined, context.meter);
-  for (const { name, score = 0 } of members) {
-    if (type === 'set') draft.set(name);
-    else draft.setScore(name, score);
-  }
+  draft.applyAll(
+    members.map(({ name, score = 0 }) =>
+      type === 'set'
+        ? { kind: 'set', name, value: '' }
+        : { kind: 'set-score', name, value: '', score },
+    ),
+  );
   return store(context, key, draft, undefined) ?? integer(draft.size);
 }
 

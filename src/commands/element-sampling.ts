@@ -2,7 +2,8 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { Prng } from '../base/prng.ts';
-import type { Collection, Element } from '../keyspace/collection.ts';
+import type { Collection } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import {
   array,
   bulk,

@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Element } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import {
   array,
   bulk,

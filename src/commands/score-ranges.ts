@@ -1,5 +1,6 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
-import type { Collection, Element } from '../keyspace/collection.ts';
+import type { Collection } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import { type ErrorReply, error } from '../resp/reply.ts';
 import { parseNumber } from '../script/number-text.ts';
 import { upToNul } from '../script/value.ts';

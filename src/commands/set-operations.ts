@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Meter } from '../base/meter.ts';
-import type { Collection, Element } from '../keyspace/collection.ts';
+import type { Collection } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import type { ScoredMember } from './sorted-set-ranges.ts';
 
 /* Computes unions, intersections and differences of sets and sorted sets. */

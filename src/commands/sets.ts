@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Element } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import { array, bulk, bulkOrNull, integer, ONE, type Reply, ZERO } from '../resp/reply.ts';
 import { parsePopCount, SYNTAX_ERROR } from './arguments.ts';
 import { changeCollection, readCollection } from './collections.ts';

@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Element } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import { array, bulk, double, type Reply } from '../resp/reply.ts';
 import { parsePopCount, SYNTAX_ERROR } from './arguments.ts';
 import { POP_COUNT, parseMultiPop, popFirst, refuseTimeout, TIMEOUT, waitFor } from './blocking.ts';

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Meter } from '../base/meter.ts';
-import { Collection, type Element } from '../keyspace/collection.ts';
+import { Collection } from '../keyspace/collection.ts';
+import type { Element } from '../keyspace/element.ts';
 import { array, bulk, double, type ErrorReply, integer, type Reply } from '../resp/reply.ts';
 import {
   changeCollection,

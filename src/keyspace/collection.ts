@@ -2,24 +2,19 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { hashBytes, mix } from './digest.ts';
+import {
+  compareNames,
+  compareScores,
+  compareValues,
+  type Element,
+  elementOf,
+  sortByName,
+} from './element.ts';
 import type { ValueType } from './lease.ts';
 import { RankedTree } from './ranked-tree.ts';
 
 /** A type whose values consist of elements. */
 export type ElementType = Exclude<ValueType, 'string'>;
-
-/** A field of a hash, an item of a list, a member of a set, or a holder (`holders.ts`). */
-export interface Element {
-  /** Unique in its collection, except in a list, where it is empty. */
-  readonly name: ByteString;
-  readonly value: ByteString;
-  /** Orders the elements. In a hash or set it is `id`, and in a list it is a position. */
-  readonly score: number;
-  /** Counts the additions to the collection. Names the element's row in checkpoints. */
-  readonly id: number;
-  /** Orders the elements for lookups and scans. */
-  readonly nameHash: number;
-}
 
 /** A change of elements. Replicas that apply it to equal collections get equal ones. */
 export type Edit =
@@ -270,8 +265,25 @@ export class Draft extends Collection {
     if (!removed.every(isRepeated)) this.#removesOwner = true;
   }
 
-  /** Repeats a change of another replica's draft. */
-  apply(edit: Edit): void {
+  /** Makes several changes, such as those of another replica's draft. */
+  applyAll(edits: readonly Edit[]): void {
+    if (this.size === 0 && edits.length > 64 && this.#load(edits)) return;
+    for (const edit of edits) this.#apply(edit);
+  }
+
+  /** Adds an element as it was stored, without recording a change. */
+  restore(element: Element): void {
+    this.content.nextId = Math.max(this.content.nextId, element.id + 1);
+    this.#put(undefined, element);
+  }
+
+  /** Returns the finished version. The draft must not change afterwards. */
+  finish(id: number, nextId: number = this.nextId): Collection {
+    this.content.nextId = nextId;
+    return new Collection(this.type, id, this.content);
+  }
+
+  #apply(edit: Edit): void {
     switch (edit.kind) {
       case 'set':
         return void this.set(edit.name, edit.value);
@@ -290,16 +302,26 @@ export class Draft extends Collection {
     }
   }
 
-  /** Adds an element as it was stored, without recording a change. */
-  restore(element: Element): void {
-    this.content.nextId = Math.max(this.content.nextId, element.id + 1);
-    this.#put(undefined, element);
-  }
-
-  /** Returns the finished version. The draft must not change afterwards. */
-  finish(id: number, nextId: number = this.nextId): Collection {
-    this.content.nextId = nextId;
-    return new Collection(this.type, id, this.content);
+  /** Fills an empty draft in bulk. Does nothing and returns false unless each edit adds a name. */
+  #load(edits: readonly Edit[]): boolean {
+    const { content } = this;
+    if (content.byName === undefined || content.byValue !== undefined) return false;
+    const elements: Element[] = [];
+    for (const edit of edits) {
+      this.#meter?.step();
+      if (edit.kind !== 'set' && edit.kind !== 'set-score') return false;
+      const id = content.nextId + elements.length;
+      elements.push(elementOf(edit.name, edit.value, edit.kind === 'set' ? id : edit.score, id));
+    }
+    const byName = sortByName(elements);
+    if (byName.some((each, at) => at > 0 && byName[at - 1]?.name === each.name)) return false;
+    for (const element of elements) this.#count(element, 1);
+    for (const edit of edits) this.edits.push(edit);
+    content.nextId += elements.length;
+    content.byName = RankedTree.ofSorted(byName, compareNames);
+    content.byScore = RankedTree.ofSorted(elements.sort(compareScores), compareScores);
+    this.#addsOwner = true;
+    return true;
   }
 
   #record(edit: Edit, textBytes: number): void {
@@ -379,19 +401,6 @@ export class Draft extends Collection {
   }
 }
 
-/** Creates an element. All get the same fields in the same order, so that V8 can optimize them. */
-export function elementOf(name: ByteString, value: ByteString, score: number, id: number): Element {
-  if (name !== hashed.name) hashed = { name, hash: hashName(name) };
-  return { name, value, score, id, nameHash: hashed.hash };
-}
-
-/** A command looks up a name before it sets it. */
-let hashed = { name: '', hash: hashName('') };
-
-function hashName(name: ByteString): number {
-  return mix(hashBytes(name, 0), 0, 0) >>> 2;
-}
-
 /** Memory that a collection and each of its elements take in addition to their text. */
 const collectionOverheadBytes = 800;
 const elementOverheadBytes = 200;
@@ -411,25 +420,6 @@ function emptyContent(type: ElementType): Content {
     digest: 0,
     found: undefined,
   };
-}
-
-/** Compares by score, then by the bytes of the names, as Redis does in sorted sets. */
-function compareScores(one: Element, other: Element): number {
-  if (one.score !== other.score) return one.score < other.score ? -1 : 1;
-  return compareText(one.name, other.name);
-}
-
-function compareNames(one: Element, other: Element): number {
-  return one.nameHash - other.nameHash || compareText(one.name, other.name);
-}
-
-function compareValues(one: Element, other: Element): number {
-  return compareText(one.value, other.value) || compareText(one.name, other.name);
-}
-
-function compareText(one: ByteString, other: ByteString): number {
-  if (one === other) return 0;
-  return one < other ? -1 : 1;
 }
 
 function isSameOwner(value: ByteString, next: ByteString): boolean {

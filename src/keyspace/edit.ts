@@ -68,7 +68,7 @@ function elementsAfter(
   const isPacked = source !== undefined && elements === undefined;
   if (edited !== undefined && !isPacked) return edited.finish(id);
   const draft = isPacked ? unpack(source) : (elements?.draft() ?? new Draft(type));
-  for (const edit of edits) draft.apply(edit);
+  draft.applyAll(edits);
   return draft.finish(id);
 }
 

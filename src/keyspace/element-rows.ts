@@ -2,8 +2,9 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Base } from './base.ts';
-import { type Collection, Draft, type Element, elementOf } from './collection.ts';
+import { type Collection, Draft } from './collection.ts';
 import { readScore } from './edit.ts';
+import { type Element, elementOf } from './element.ts';
 import { type Lease, valueTypes } from './lease.ts';
 import { scoreText } from './packed.ts';
 

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
-import type { Collection, Draft, Element } from './collection.ts';
+import type { Collection, Draft } from './collection.ts';
+import type { Element } from './element.ts';
 import { isGrantOf } from './grant.ts';
 import { type Hold, holdOf, type OwnedHold, valueOfHold } from './hold.ts';
 import { type Lease, leaseOf, NEVER } from './lease.ts';

@@ -15,6 +15,14 @@ export class RankedTree<Item> {
     return new RankedTree(new BTreeEx<Item, Item>(undefined, compare, nodeSizeMax));
   }
 
+  /** @param items distinct and in order */
+  static ofSorted<Item>(
+    items: Item[],
+    compare: (one: Item, other: Item) => number,
+  ): RankedTree<Item> {
+    return new RankedTree(BTreeEx.bulkLoad(items, items, nodeSizeMax, compare));
+  }
+
   get size(): number {
     return this.#tree.size;
   }
@@ -25,8 +33,7 @@ export class RankedTree<Item> {
 
   /** Returns a new tree with the items that pass `test`. Takes O(n). */
   filter(test: (item: Item) => boolean): RankedTree<Item> {
-    const items = this.slice(0, this.size).filter(test);
-    return new RankedTree(BTreeEx.bulkLoad(items, items, nodeSizeMax, this.#tree._compare));
+    return RankedTree.ofSorted(this.slice(0, this.size).filter(test), this.#tree._compare);
   }
 
   /** Returns the item that compares equal to `probe`. */

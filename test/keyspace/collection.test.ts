@@ -100,6 +100,16 @@ test.each([
   expect(full.changesUntil(atOnce).map(({ length }) => length)).toEqual([end - start, 1]);
 });
 
+test.each([3_000, 100])('loading %i names in bulk equals adding them one by one', (nameCount) => {
+  const [oneByOne, inBulk] = [new Draft('zset'), new Draft('zset')];
+  for (let at = 0; at < 3_000; at += 1) oneByOne.setScore(`${at % nameCount}`, (at * 37) % 11);
+  inBulk.applyAll(oneByOne.edits);
+  const [first, second] = [oneByOne, inBulk].map((set) => {
+    return [set.slice(), set.scan(0, 5_000), set.digest, set.memoryBytes, set.edits];
+  });
+  expect(first).toEqual(second);
+});
+
 test('a scan returns every element that stays, exactly once, while others come and go', () => {
   const set = new Draft('set');
   for (let at = 0; at < 2_000; at += 1) set.set(`${at % 2 === 0 ? 'stays' : 'goes'} ${at}`);
