@@ -20,6 +20,12 @@ export function formatGeneral(value: number, precision: number, alternate: boole
   if (precision >= 16 && !alternate && Number.isSafeInteger(value) && value !== 0)
     return `${value}`;
   const digits = Math.max(1, precision);
+  // Scripts get every score as text, and most scores are times in ms. Exact rounding would take a
+  // quarter of the time of a script that updates a sorted set.
+  if (!alternate && value !== 0 && Number.isSafeInteger(value)) {
+    const text = `${value}`;
+    if (text.length - (value < 0 ? 1 : 0) <= digits) return text;
+  }
   const scientific = formatExponent(value, digits - 1, false);
   const exponent = Number(scientific.slice(scientific.indexOf('e') + 1));
   if (exponent < -4 || exponent >= digits) {

@@ -81,6 +81,10 @@ return string.format("%.99f",0.1)
 %%
 return string.format("%f",1e300)
 %%
+return string.format("%g %g %g %.0g %.1g %#g %g",999999,-999999,-1000000,7,15,12,-0)
+%%
+return string.format("%.17g %.15g %.16g",2^53-1,2^53-1,-1700000000000)
+%%
 return string.format("%g %g %g %g",100000,1000000,0.0001,0.00001)
 %%
 return string.format("%#g %#g",1,1e10)
