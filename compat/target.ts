@@ -1,5 +1,8 @@
+import { expect } from 'vitest';
 import {
+  redisIsMissing,
   type ServerKind,
+  type ServerOptions,
   type ServerProcess,
   serverKinds,
   startServer,
@@ -17,6 +20,30 @@ export const targetHasTokens = targetKind === 'fencepost';
 
 export async function startTarget(args: readonly string[] = []): Promise<ServerProcess> {
   return await startServer({ kind: targetKind, args });
+}
+
+/** For tests that run with Redis as their control every time, provided that it is installed. */
+export const targetAndControl: readonly ServerKind[] =
+  targetKind === 'redis' || redisIsMissing ? [targetKind] : ['redis', targetKind];
+
+/** Runs `use` with a new server, and checks its log with `expectNoHiddenErrors`. */
+export async function withServer<Result>(
+  options: ServerOptions,
+  use: (server: ServerProcess) => Promise<Result>,
+): Promise<Result> {
+  const server = await startServer(options);
+  try {
+    return await use(server);
+  } finally {
+    await server.stop();
+    expectNoHiddenErrors(server);
+  }
+}
+
+/** Libraries hide some errors, such as those of a watchdog, but Fencepost logs them. */
+export function expectNoHiddenErrors({ output }: ServerProcess): void {
+  const lines = output.split('\n');
+  expect.soft(lines.filter((line) => /Fencepost lacks|was rolled back/.test(line))).toEqual([]);
 }
 
 function readTargetKind(): ServerKind {

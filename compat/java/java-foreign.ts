@@ -12,7 +12,13 @@ import {
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
-import { startTarget, targetKind } from '../target.ts';
+import {
+  expectNoHiddenErrors,
+  startTarget,
+  targetAndControl,
+  targetKind,
+  withServer,
+} from '../target.ts';
 
 /*
  * Tests lock libraries for Java. Maven only compiles the project in this folder and downloads its
@@ -25,6 +31,9 @@ interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
   /** The name of its package without the group. */
   readonly artifact: string;
 }
+
+/** The system properties of a JUnit test. */
+type Properties = Readonly<Record<string, string | number | boolean>>;
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 const classpathFile = `${folder}target/classpath`;
@@ -40,6 +49,7 @@ if (skipped === undefined) {
   describeLibraries();
   describeRedissonFailover();
   describeRedisson();
+  describeRedissonAtScale();
 } else {
   console.warn(`the Java clients are skipped: ${skipped}`);
 }
@@ -165,6 +175,43 @@ function describeRedisson(): void {
   });
 }
 
+function describeRedissonAtScale(): void {
+  describe.each(targetAndControl)('Redisson at scale on %s', { timeout: junitMsMax }, (kind) => {
+    const run = (method: string, properties: Properties, args: readonly string[] = []) =>
+      withServer({ kind, args }, ({ port }) =>
+        runJunit(`RedissonScaleTest#${method}`, { ports: port, ...properties }),
+      );
+
+    test('a fair lock serves 2,000 waiters in order, except those that time out', () =>
+      run('fairLockServesWaitersInOrder', {}));
+
+    test('2,000 readers exclude a writer for two minutes', async () => {
+      const method = 'readersExcludeWriterForTwoMinutes';
+      if (kind === 'redis') return await run(method, {});
+      await onCluster(1, async (ports, group) => {
+        await group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', '3');
+        const leader = group.server(3);
+        try {
+          await runJunit(`RedissonScaleTest#${method}`, { ports, leader: leader.pid });
+        } finally {
+          for (const id of [1, 2, 3]) expectNoHiddenErrors(group.server(id));
+        }
+        expect(leader.isRunning).toBe(false);
+      });
+    });
+
+    test('a rate limiter grants and reclaims 5,000 permits', () =>
+      run('rateLimiterGrantsAndReclaimsPermits', {}));
+
+    test('the tokens of RFencedLock keep growing under --max-ttl', () => {
+      // The time to live that Redisson requests by default.
+      const maxTtl = 30;
+      const args = kind === 'redis' ? [] : ['--max-ttl', String(maxTtl)];
+      return run('fencedLockTokensOutliveMaxTtl', { maxTtl }, args);
+    });
+  });
+}
+
 async function onCluster(
   partitionCount: number,
   use: (ports: string, group: NodeGroup) => Promise<void>,
@@ -177,14 +224,16 @@ async function onCluster(
   }
 }
 
-/** Runs a test class. Its output, which names the failed tests, becomes part of the error. */
-async function runJunit(
-  name: string,
-  properties: Readonly<Record<string, string | number | boolean>>,
-): Promise<void> {
+/**
+ * Runs JUnit. Its output, which names the failed tests, becomes part of the error.
+ *
+ * @param name a class, or `Class#method`
+ */
+async function runJunit(name: string, properties: Properties): Promise<void> {
   const given = Object.entries(properties).map(([key, value]) => `-D${key}=${value}`);
   const junit = ['org.junit.platform.console.ConsoleLauncher', 'execute', '--disable-banner'];
-  const args = [...given, ...javaArgs(), ...junit, `--select-class=fencepost.${name}`];
+  const selection = `--select-${name.includes('#') ? 'method' : 'class'}=fencepost.${name}`;
+  const args = [...given, ...javaArgs(), ...junit, selection];
   const failure = await promisify(execFile)('java', args, { timeout: junitMsMax }).then(
     () => undefined,
     (error: { stdout: string }) => error.stdout || String(error),
