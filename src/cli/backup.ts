@@ -1,6 +1,5 @@
 import fs from 'node:fs';
 import { open } from 'node:fs/promises';
-import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../base/errors.ts';
 import type { ClientOptions } from '../client/client.ts';
@@ -8,7 +7,8 @@ import { Connection } from '../client/connection.ts';
 import { ReplyError } from '../client/errors.ts';
 import { readBackup, restore, verifyBackup } from '../node/restore.ts';
 import { Config, clusterSettings, readSettings } from '../server/config.ts';
-import { diskError, nodeDisk, syncFolder } from '../store/platform.ts';
+import { diskError, nodeDisk } from '../store/platform.ts';
+import { publishDraft } from '../store/replace-file.ts';
 import type { Texts } from './connection-options.ts';
 import { formatTable, type Output } from './output.ts';
 
@@ -29,8 +29,7 @@ export async function backup(file: string, options: ClientOptions, output: Outpu
       await target.close();
     }
     await verifyBackup(draft);
-    fs.renameSync(draft, file);
-    syncFolder(nodeDisk, path.dirname(file));
+    publishDraft(nodeDisk, { file, draft });
   } catch (failure) {
     if (file !== '-') fs.rmSync(draft, { force: true });
     throw failure instanceof ReplyError ? failure : diskError(failure, `writing ${file}`);

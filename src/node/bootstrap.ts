@@ -5,14 +5,8 @@ import { crc32c } from '../base/crc32c.ts';
 import type { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { protocolVersions } from '../base/versions.ts';
-import {
-  type Disk,
-  diskError,
-  makeFolders,
-  nodeDisk,
-  syncFolder,
-  writeFileSync,
-} from '../store/platform.ts';
+import { type Disk, diskError, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
+import { replaceFileOn } from '../store/replace-file.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import {
   type ReceivedRefusal,
@@ -66,9 +60,7 @@ const foundingFileName = 'cluster-founding';
 export function storeFounding(folder: string, founding: Founding, disk: Disk = nodeDisk): void {
   const file = path.join(folder, foundingFileName);
   makeFolders(disk, folder);
-  writeFileSync(disk, `${file}.new`, encodeFounding(founding));
-  disk.renameSync(`${file}.new`, file);
-  syncFolder(disk, folder);
+  replaceFileOn(disk, { file }, encodeFounding(founding));
 }
 
 /** Returns the founding record; undefined if it is missing or unreadable. */

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
-import { open, readFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { FencepostError } from '../base/errors.ts';
-import { nodeDisk, syncFolder, systemCode } from '../store/platform.ts';
+import { systemCode } from '../store/platform.ts';
+import { replaceFile } from '../store/replace-file.ts';
 import type { PeerTls } from '../transport/transport.ts';
 
 /** The cluster settings from the command line, environment or configuration file. */
@@ -104,17 +105,9 @@ export function textOf({ host, port }: Endpoint): string {
  * Stores the secret in the data folder, readable only by its owner. Must complete before the
  * partitions are created, because later starts then treat the folder as complete and need no flags.
  */
-export async function storeSecret(folder: string, secret: Buffer | undefined): Promise<void> {
+export function storeSecret(folder: string, secret: Buffer | undefined): void {
   if (secret === undefined) return;
-  const file = await open(path.join(folder, secretFileName), 'w', 0o600);
-  try {
-    await file.chmod(0o600);
-    await file.writeFile(secret);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  syncFolder(nodeDisk, folder);
+  replaceFile(path.join(folder, secretFileName), secret, { mode: 0o600 });
 }
 
 /** @throws FencepostError `DATA_FOLDER_UNUSABLE` if the file is unreadable or empty */

@@ -251,7 +251,7 @@ async function enter(
   const identity = { clusterId, nodeId, incarnation, peers: known };
   deleteFounding(folder);
   const store = await open({ ...identity, peerAddress: textOf(listen) });
-  await storeSecret(folder, secret);
+  storeSecret(folder, secret);
   await createPartitions(store, partitionCount, []);
   const start = { ...identity, listen, secret, ...connectionsOf(cluster) };
   return { store, partitionCount, founders: [], cluster: start };
@@ -270,7 +270,7 @@ async function beginAsFounder(
   const { nodeId, clusterId, incarnation, peerAddress } = store.identity;
   const cluster = withPeers(options.cluster, nodeId, peers);
   const secret = cluster.secret ?? (await storedSecret(folder));
-  await storeSecret(folder, secret);
+  storeSecret(folder, secret);
   const founders = [...peers.keys()];
   await createPartitions(store, partitionCount, founders);
   deleteFounding(folder);
@@ -337,7 +337,7 @@ async function openKnown(options: NodeOptions, store: Store): Promise<OpenData> 
   const listen = laterListenAddress(cluster, peers, peerAddress);
   const secret = flags?.secret ?? (await storedSecret(options.dataFolder));
   // It may have changed since the last start.
-  await storeSecret(options.dataFolder, secret);
+  storeSecret(options.dataFolder, secret);
   const connections = connectionsOf(cluster);
   const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...connections };
   return { store, partitionCount, founders, cluster: start };

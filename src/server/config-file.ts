@@ -1,8 +1,6 @@
-import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
-import path from 'node:path';
 import { FencepostError } from '../base/errors.ts';
-import { nodeDisk, syncFolder } from '../store/platform.ts';
+import { replaceFile } from '../store/replace-file.ts';
 
 /*
  * The configuration file (`--config`). It has the syntax of redis.conf: one setting per line, a
@@ -72,25 +70,9 @@ export function rewriteConfigFile(
   file: string,
   changes: ReadonlyMap<string, string | undefined>,
 ): void {
-  // Replace the target of a symbolic link, not the link.
-  const target = fs.realpathSync(file);
-  if (!fs.statSync(target).isFile()) throw new Error('it is not a regular file');
-  const text = rewriteConfig(fs.readFileSync(target, 'utf8'), changes);
-  const draft = `${target}.${randomUUID()}`;
-  const { mode } = fs.statSync(target);
-  try {
-    const descriptor = fs.openSync(draft, 'wx', mode);
-    try {
-      fs.writeFileSync(descriptor, text);
-      fs.fsyncSync(descriptor);
-    } finally {
-      fs.closeSync(descriptor);
-    }
-    fs.renameSync(draft, target);
-  } finally {
-    fs.rmSync(draft, { force: true });
-  }
-  syncFolder(nodeDisk, path.dirname(target));
+  // Reading a pipe again would block.
+  if (!fs.statSync(file).isFile()) throw new Error('it is not a regular file');
+  replaceFile(file, rewriteConfig(fs.readFileSync(file, 'utf8'), changes));
 }
 
 const rewriteMark = '# Added by CONFIG REWRITE';

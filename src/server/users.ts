@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { closeSync, fsyncSync, openSync, readFileSync, renameSync, writeSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import type { Logger } from 'pino';
-import { byteStringOfText } from '../base/byte-string.ts';
+import { byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { loadRequest } from '../commands/acl.ts';
@@ -10,6 +10,7 @@ import { allCommands } from '../commands/table.ts';
 import { type AclFile, parseAclFile, Users } from '../commands/users.ts';
 import type { Node } from '../node/node.ts';
 import type { Worker } from '../scheduler/turn.ts';
+import { replaceFile } from '../store/replace-file.ts';
 import type { Config } from './config.ts';
 import type { SessionServices } from './session.ts';
 
@@ -35,22 +36,9 @@ function aclFileOf(path: string): AclFile | undefined {
   return {
     path,
     read: () => readFileSync(path, 'latin1'),
-    write: (text) => replaceFile(path, text),
+    // The file contains password hashes, so only its owner may read it.
+    write: (text) => replaceFile(path, bytesOf(text), { mode: 0o600 }),
   };
-}
-
-/** Writes a new file and renames it, so that a crash leaves either the old or the new content. */
-function replaceFile(path: string, text: string): void {
-  const newPath = `${path}.new`;
-  // The file contains password hashes, so only its owner may read it.
-  const file = openSync(newPath, 'w', 0o600);
-  try {
-    writeSync(file, text, null, 'latin1');
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
-  renameSync(newPath, path);
 }
 
 function readFirstUsers(users: Users, file: AclFile): void {

@@ -1,11 +1,11 @@
-import path from 'node:path';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { crc32c } from '../base/crc32c.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { checkVersion, logVersions } from '../base/versions.ts';
 import { type Index, indexOf } from '../raft/types.ts';
 import { emptyLog, type LogEnd } from './log-format.ts';
-import { type Disk, type StoreTimers, syncFolder, writeAll, writeAllSync } from './platform.ts';
+import { type Disk, type StoreTimers, writeAll, writeAllSync } from './platform.ts';
+import { replaceFileOn } from './replace-file.ts';
 import type { CreateIdentity, Identity } from './store.ts';
 
 /*
@@ -187,19 +187,10 @@ export function newIdentity(create: CreateIdentity): IdentityRecord {
 
 /** Atomically creates or replaces the identity file, with `record` in both slots. */
 export function createIdentity(disk: Disk, file: string, record: IdentityRecord): ReadIdentity {
-  const draft = `${file}.new`;
-  const descriptor = disk.openSync(draft, 'w');
-  try {
-    const bytes = Buffer.alloc(2 * slotBytes);
-    encodeIdentity(record, 1).copy(bytes, 0);
-    encodeIdentity(record, 2).copy(bytes, slotBytes);
-    writeAllSync(disk, descriptor, bytes, 0);
-    disk.fdatasyncSync(descriptor);
-  } finally {
-    disk.closeSync(descriptor);
-  }
-  disk.renameSync(draft, file);
-  syncFolder(disk, path.dirname(file));
+  const bytes = Buffer.alloc(2 * slotBytes);
+  encodeIdentity(record, 1).copy(bytes, 0);
+  encodeIdentity(record, 2).copy(bytes, slotBytes);
+  replaceFileOn(disk, { file }, bytes);
   return { record, generation: 2 };
 }
 

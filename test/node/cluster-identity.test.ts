@@ -16,9 +16,9 @@ afterEach(() => rmSync(folder, { recursive: true }));
 
 test('stores the secret in a file that only its owner can read', async () => {
   expect(await storedSecret(folder)).toBeUndefined();
-  await storeSecret(folder, undefined);
+  storeSecret(folder, undefined);
   expect(await storedSecret(folder)).toBeUndefined();
-  await storeSecret(folder, Buffer.from('a secret of a cluster'));
+  storeSecret(folder, Buffer.from('a secret of a cluster'));
   expect((await storedSecret(folder))?.toString()).toBe('a secret of a cluster');
   expect(statSync(path.join(folder, 'cluster-secret')).mode & 0o777).toBe(0o600);
 });
