@@ -184,6 +184,7 @@ function Details({ id, grant, left }) {
     ],
     ['Ended', end !== 'held' && end !== 'deleted' && time(endMs)],
     ['Reason', last.reason],
+    ['Changed by', clientText(last.actorName, last.actorAddress, last.actorUser)],
     ['Forced by', clientText(last.forcedByName, last.forcedByAddress, last.forcedByUser)],
   ];
   return html`

@@ -5,6 +5,7 @@ import { FencepostError } from '../base/errors.ts';
 import type { ClientOptions } from '../client/client.ts';
 import { Connection } from '../client/connection.ts';
 import { ReplyError } from '../client/errors.ts';
+import { fenceFloorKey } from '../commands/fence.ts';
 import { readBackup, restore, verifyBackup } from '../node/restore.ts';
 import { Config, clusterSettings, readSettings } from '../server/config.ts';
 import { diskError, nodeDisk } from '../store/platform.ts';
@@ -70,7 +71,9 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
     const databases = Array.from({ length: base.databaseCount }, (_, db) => db);
     const sizeOf = (total: number, db: number): number => total + base.size(db);
     const keys = databases.reduce(sizeOf, 0);
-    const values = databases.map((db) => base.hiddenDatabaseOf(db)).reduce(sizeOf, 0);
+    const hidden = databases.map((db) => base.hiddenDatabaseOf(db));
+    const floors = hidden.filter((db) => base.find(db, fenceFloorKey) !== undefined);
+    const values = hidden.reduce(sizeOf, 0) - floors.length;
     return { partition: at + 1, lastToken: base.lastToken, keys, values };
   });
   const scripts = partitions[0]?.base.scripts.size ?? 0;
@@ -110,14 +113,12 @@ export async function restoreBackup(source: string, flags: Texts, output: Output
     peers,
     nodeId: nodeId || 1,
   });
-  const again = `--tokens-above ${tokensAbove + 1}`;
   output.print(
     { data: folder, tokensAbove },
     [
       `restored ${source} to ${folder}; new tokens start above ${tokensAbove}`,
       'Locks that were acquired or extended after the backup are missing or expire too early.',
       'Wait until they would have expired before you start the server.',
-      `If you ever restore the same backup again, add ${again}.`,
     ].join('\n'),
   );
 }

@@ -5,7 +5,10 @@ export function eventCells(event: HistoryEvent): readonly (string | number | nul
   const { timeMs, token, owner, count = 0, reason } = event;
   const forcedBy = event.forcedByName || addressOf(event.forcedByAddress, event.forcedByUser);
   const forced = `by ${forcedBy}${reason ? `: ${reason}` : ''}`;
-  const details = event.event === 'forced' ? forced : count > 1 ? `${count} times` : '';
+  const actor =
+    event.actorName || (event.actorAddress && addressOf(event.actorAddress, event.actorUser));
+  const others = [count > 1 && `${count} times`, actor && `by ${actor}`].filter(Boolean).join(', ');
+  const details = event.event === 'forced' ? forced : others;
   const time = new Date(timeMs).toISOString();
   return [time, event.event, token, owner, clientOf(event), details];
 }

@@ -12,6 +12,10 @@ export interface HistoryEvent
   readonly forcedByName?: string;
   readonly forcedByAddress?: string;
   readonly forcedByUser?: string;
+  /** Only if another connection than the holder's has caused the event, other than by force. */
+  readonly actorName?: string;
+  readonly actorAddress?: string;
+  readonly actorUser?: string;
 }
 
 interface Client {

@@ -328,14 +328,14 @@ function expiryReply(
 }
 
 /**
- * Returns the remaining time to live. It is 0 if the lease has passed its expiry, but the server
- * still keeps it because of the lease guard.
+ * Returns the remaining time to live. Once that is over, returns what is left of the lease guard,
+ * because waiters sleep for this time and would otherwise retry without a pause.
  */
 export function remainingMs(
-  { keyspace }: KeyContext,
-  { expiresAtMs }: Pick<Lease, 'expiresAtMs'>,
+  { keyspace: { nowMs } }: KeyContext,
+  { expiresAtMs, serverExpiresAtMs }: Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>,
 ): number {
-  return Math.max(0, expiresAtMs - keyspace.nowMs);
+  return Math.max(0, (expiresAtMs > nowMs ? expiresAtMs : serverExpiresAtMs) - nowMs);
 }
 
 /** Converts log time to Unix time. */

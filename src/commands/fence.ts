@@ -4,6 +4,12 @@ import { NOT_AN_INTEGER, parseInteger } from './arguments.ts';
 import { type Command, ONE_KEY } from './command.ts';
 
 /**
+ * The hidden key with the smallest token that KFENCE accepts for any resource. A restore sets it,
+ * because resources may have seen any token of the old cluster after the backup.
+ */
+export const fenceFloorKey = 'fence-floor:';
+
+/**
  * `KFENCE resource token`, for resources that can't compare fencing tokens themselves. Remembers
  * the largest token of each resource until the database is flushed.
  */
@@ -30,8 +36,10 @@ export const kfence: Command = {
     if (token === undefined) return NOT_AN_INTEGER;
     const hiddenDb = keyspace.base.hiddenDatabaseOf(db);
     const key = `fence:${resource}`;
-    const largest = parseInteger(keyspace.find(hiddenDb, key)?.value ?? '0') ?? 0;
-    if (token < largest) return ZERO;
+    const tokenIn = (name: string) =>
+      parseInteger(keyspace.find(hiddenDb, name)?.value ?? '0') ?? 0;
+    const largest = tokenIn(key);
+    if (token < largest || token < tokenIn(fenceFloorKey)) return ZERO;
     if (token > largest) keyspace.put(hiddenDb, key, text, NEVER);
     return ONE;
   },

@@ -2,9 +2,10 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
 import { holderOf, isRateLimit } from '../keyspace/grant.ts';
+import type { Hold } from '../keyspace/hold.ts';
 import { findHold, firstHoldersOf, holderCountOf, isLock, modeOf } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER, splitAddress } from '../keyspace/lease.ts';
-import type { LockEvent } from '../keyspace/lock-history.ts';
+import type { Cause, LockEvent } from '../keyspace/lock-history.ts';
 import {
   array,
   bulk,
@@ -75,10 +76,7 @@ function fieldsOf(
   };
 }
 
-function holderFields(
-  context: KeyContext,
-  holder: Pick<Lease, 'token' | 'expiresAtMs' | 'grant'> & { readonly owner?: ByteString },
-) {
+function holderFields(context: KeyContext, holder: Hold & { readonly owner?: ByteString }) {
   const client = holderOf(holder);
   return {
     owner: bulkOrNull(holder.owner),
@@ -273,9 +271,9 @@ const khistory: Command = {
   },
 };
 
-/** The client is the holder. If another client forced the release, further fields name it. */
+/** The client is the holder. If another client caused the event, further fields name it. */
 function describeEvent(context: KeyContext, event: LockEvent): Reply {
-  const { kind, count, force } = event;
+  const { kind, count, cause } = event;
   return map({
     event: bulk(kind),
     'time-ms': integer(toUnixMs(context, event.atMs)),
@@ -283,17 +281,18 @@ function describeEvent(context: KeyContext, event: LockEvent): Reply {
     token: integer(event.token),
     ...clientFields(holderOf(event)),
     ...(kind === 'extended' && { count: integer(count) }),
-    ...(force && forceFields(force)),
+    ...(cause && causeFields(cause)),
   });
 }
 
-function forceFields({ reason, name, peerAddress: text }: NonNullable<LockEvent['force']>) {
-  const { peerAddress, account } = splitAddress(text);
+function causeFields(cause: Cause): Readonly<Record<string, Reply>> {
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  const prefix = cause.kind === 'force' ? 'forced-by' : 'actor';
   return {
-    reason: bulk(reason),
-    'forced-by-name': bulk(name),
-    'forced-by-address': bulk(peerAddress),
-    'forced-by-user': bulk(account.name),
+    ...(cause.kind === 'force' && { reason: bulk(cause.reason) }),
+    [`${prefix}-name`]: bulk(cause.name),
+    [`${prefix}-address`]: bulk(peerAddress),
+    [`${prefix}-user`]: bulk(account.name),
   };
 }
 

@@ -32,6 +32,9 @@ export const Event = z
     forcedByName: z.string().optional(),
     forcedByAddress: z.string().optional(),
     forcedByUser: z.string().optional(),
+    actorName: z.string().optional(),
+    actorAddress: z.string().optional(),
+    actorUser: z.string().optional(),
   })
   .openapi('Event');
 

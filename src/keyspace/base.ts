@@ -227,6 +227,7 @@ export class Base {
       case 'spublish':
       case 'origin':
       case 'force':
+      case 'actor':
         return undefined;
       case 'script':
         this.#scripts.set(effect.sha1, effect.source);

@@ -59,6 +59,11 @@ export type AppliedEffect =
       readonly name: ByteString;
       readonly reason: ByteString;
     }
+  /**
+   * Names the client that makes the next change, if it isn't the one that acquired the lease, or
+   * that flushes a database. Changes nothing itself. Needs `editsVersion`.
+   */
+  | { readonly kind: 'actor'; readonly peerAddress: ByteString; readonly name: ByteString }
   /** Adds a script to the script cache (SCRIPT LOAD, EVAL). */
   | { readonly kind: 'script'; readonly sha1: ByteString; readonly source: ByteString }
   /** Empties the script cache (SCRIPT FLUSH). */
@@ -91,6 +96,7 @@ export function isKeyEffect(effect: Effect): effect is KeyEffect {
     case 'spublish':
     case 'origin':
     case 'force':
+    case 'actor':
     case 'script':
     case 'flush-scripts':
       return false;
@@ -155,6 +161,7 @@ const kindCodes = {
   /** Not an effect: a block that may precede the effects, and changes no state. */
   receipts: 18,
   edit: 19,
+  actor: 20,
 } as const;
 
 const writer = new ByteWriter(64 * 1024);
@@ -272,6 +279,10 @@ function encodeEffect(effect: Effect): void {
       writer.string(effect.peerAddress);
       writer.string(effect.name);
       return writer.string(effect.reason);
+    case 'actor':
+      writer.u8(kindCodes.actor);
+      writer.string(effect.peerAddress);
+      return writer.string(effect.name);
     case 'script':
       writer.u8(kindCodes.script);
       writer.string(effect.sha1);
@@ -388,6 +399,8 @@ function decodeEffect(reader: ByteReader): Effect {
       const [peerAddress, name] = [reader.string(), reader.string()];
       return { kind: 'force', peerAddress, name, reason: reader.string() };
     }
+    case kindCodes.actor:
+      return { kind: 'actor', peerAddress: reader.string(), name: reader.string() };
     case kindCodes.script:
       return { kind: 'script', sha1: reader.string(), source: reader.string() };
     case kindCodes['flush-scripts']:

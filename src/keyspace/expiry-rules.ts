@@ -4,7 +4,7 @@ import { NEVER } from './lease.ts';
 
 export interface ExpiryOptions {
   /** The margin for clock drift, as a percentage of a lease's remaining time (`lease-guard`). */
-  readonly leaseGuardPercent: number;
+  readonly leaseGuardPercent: number | 'auto';
   /** The longest time to live of a lease, in ms (`max-ttl`); 0, the default, allows any. */
   readonly ttlMsMax?: (() => number) | undefined;
 }
@@ -22,7 +22,7 @@ export const WITHOUT_EXPIRY: Expiry = {
 
 /** Decides when leases expire. All times are log times. */
 export class ExpiryRules {
-  readonly #guardPercent: number;
+  readonly #guardPercent: ExpiryOptions['leaseGuardPercent'];
   readonly #ttlMsMax: () => number;
 
   constructor({ leaseGuardPercent, ttlMsMax = () => 0 }: ExpiryOptions) {
@@ -41,7 +41,7 @@ export class ExpiryRules {
     if (isImplied && latestMs === Number.POSITIVE_INFINITY) return WITHOUT_EXPIRY;
     const expiresAtMs = isImplied ? latestMs : Math.min(requestedMs, latestMs);
     const remainingMs = Math.max(0, expiresAtMs - nowMs);
-    const guardMs = Math.ceil((remainingMs * this.#guardPercent) / 100);
+    const guardMs = Math.ceil(this.#guardMs(remainingMs));
     return { expiresAtMs, serverExpiresAtMs: expiresAtMs + guardMs, isImplied };
   }
 
@@ -65,5 +65,12 @@ export class ExpiryRules {
     const { expiresAtMs, serverExpiresAtMs } = existing;
     const isImplied = hasImpliedExpiry(existing);
     return isImplied && isCounter ? WITHOUT_EXPIRY : { expiresAtMs, serverExpiresAtMs, isImplied };
+  }
+
+  /** By default 1 % up to 100 ms, or 0.1 % if that is more: 1 % of a day would be 14 minutes. */
+  #guardMs(remainingMs: number): number {
+    const percent = this.#guardPercent;
+    if (percent !== 'auto') return (remainingMs * percent) / 100;
+    return Math.max(Math.min(remainingMs / 100, 100), remainingMs / 1_000);
   }
 }

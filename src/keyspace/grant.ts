@@ -104,8 +104,14 @@ export function grantedAtMs({ grant }: Granted): number {
  * already names this client. The time stays that of the collection's creation.
  */
 export function grantAfterJoin(joined: Granted, client: Holder): PackedGrant | undefined {
-  if (joined.grant.includes(` ${addressWithUser(client)} `)) return undefined;
-  return encodeClientGrant('', grantedAtMs(joined), client);
+  return isGrantTo(joined, client) ? undefined : encodeClientGrant('', grantedAtMs(joined), client);
+}
+
+/** Returns whether this client acquired the lease, on the same connection. */
+export function isGrantTo({ grant }: Granted, client: Holder): boolean {
+  const address = addressWithUser(client);
+  const start = grant.indexOf(' ', grant.indexOf(' ') + 1) + 1;
+  return start > 0 && grant.startsWith(address, start) && grant[start + address.length] === ' ';
 }
 
 /** Returns whether the lease expires only because of `max-ttl`: its client asked for no expiry. */

@@ -6,4 +6,11 @@ export class KeyCounts {
   missCount = 0;
   /** Keys that expired. */
   expiredCount = 0;
+
+  /** Counts a read, and returns its result. */
+  countRead<Found>(found: Found | undefined): Found | undefined {
+    if (found === undefined) this.missCount += 1;
+    else this.hitCount += 1;
+    return found;
+  }
 }

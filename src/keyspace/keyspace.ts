@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Base, secondsOf } from './base.ts';
 import { Draft } from './collection.ts';
@@ -8,7 +9,6 @@ import {
   type AppliedEffect,
   type AppliedKeyEffect,
   type Effect,
-  isKeyEffect,
   keyOf,
   leaseAfter,
   type PublishEffect,
@@ -21,6 +21,7 @@ import {
   grantAfterUse,
   hasImpliedExpiry,
   isGrantOf,
+  isGrantTo,
   markImpliedExpiry,
   type PackedGrant,
   RATE_LIMIT,
@@ -30,6 +31,7 @@ import {
   findHold,
   type HolderMode,
   hasExpired,
+  holderCountOf,
   isDue,
   leaseOfHolders,
   modeOf,
@@ -51,7 +53,7 @@ import {
 import { LockHistory } from './lock-history.ts';
 import { Overlay, type ScanRequest, type ScanStep } from './overlay.ts';
 import { collectionOf } from './packed.ts';
-import { reserveUseOf } from './reserve.ts';
+import { type GrowthLimit, reserveUseOf } from './reserve.ts';
 import { effectsOfDraft, effectsOfLease, type Update, type UpdateEffects } from './update.ts';
 import { Watches } from './watches.ts';
 
@@ -83,14 +85,6 @@ interface PendingEntry {
   readonly index: number;
   readonly effects: readonly Effect[];
   readonly effectBytes: number;
-}
-
-/** How much a keyspace may grow before the node measures its memory again. */
-interface GrowthLimit {
-  /** Limit for all effects together, in bytes. */
-  readonly bytes: number;
-  /** Higher limit that applies if the effects grant only small leases that expire soon. */
-  readonly lockBytes: number;
 }
 
 /**
@@ -263,7 +257,7 @@ export class Keyspace {
 
   /** Like `find`, but counts a hit or a miss for INFO. */
   read(db: number, key: ByteString): Lease | undefined {
-    return this.#count(this.find(db, key));
+    return this.counts.countRead(this.find(db, key));
   }
 
   /** Like `find`, but doesn't count as a use. */
@@ -278,7 +272,7 @@ export class Keyspace {
 
   /** Like `read`, but doesn't count as a use (TTL, EXISTS, TYPE, OBJECT). */
   inspect(db: number, key: ByteString): Lease | undefined {
-    return this.#count(this.peek(db, key));
+    return this.counts.countRead(this.peek(db, key));
   }
 
   /**
@@ -325,7 +319,8 @@ export class Keyspace {
    * @returns false if nothing has changed, because older members can't store so large a collection
    */
   putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): boolean {
-    const held = source !== undefined || this.find(db, key) !== undefined;
+    const replaced = source === undefined ? this.find(db, key) : undefined;
+    const held = source !== undefined || replaced !== undefined;
     const { client } = this;
     const joined = source && client && draft.addsOwner ? grantAfterJoin(source, client) : undefined;
     const minted = source === undefined || draft.removesOwner || joined !== undefined;
@@ -335,7 +330,7 @@ export class Keyspace {
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
     const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
-    return this.#putDraft(draft, { lease, source, minted, isExtension: false }, held);
+    return this.#putDraft(draft, { lease, source, minted, isExtension: false }, held, replaced);
   }
 
   /**
@@ -344,6 +339,7 @@ export class Keyspace {
    */
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
     const moved = leaseOf({ ...lease, ...this.#moveExpiry(lease, expiresAtMs) });
+    this.#noteActor(lease);
     this.#putLease({ lease: moved, source: lease, minted: false, isExtension: true }, true);
     return moved;
   }
@@ -379,6 +375,7 @@ export class Keyspace {
     const { token } = hold;
     const holders = collectionOf(lease).draft();
     setHold(holders, owner, { token, ...this.#moveExpiry(hold, expiresAtMs) });
+    this.#noteActor(hold);
     this.#putHolders(lease, holders, true);
     return token;
   }
@@ -386,10 +383,13 @@ export class Keyspace {
   /** Releases the hold of one owner. The other holders keep the lock. */
   release({ db, key }: Lease, owner: ByteString): void {
     const lease = this.find(db, key);
-    const holders = lease?.type === 'holders' ? collectionOf(lease).draft() : undefined;
-    holders?.delete(owner);
-    if (lease === undefined || holders === undefined || holders.size === 0) this.delete(db, key);
-    else this.#putHolders(lease, holders, false);
+    const hold = lease && findHold(lease, owner);
+    if (lease === undefined || hold === undefined) return;
+    this.#noteActor(hold);
+    if (holderCountOf(lease) === 1) return this.#add({ kind: 'delete', db, key }, true);
+    const holders = collectionOf(lease).draft();
+    holders.delete(owner);
+    this.#putHolders(lease, holders, false);
   }
 
   /**
@@ -400,16 +400,19 @@ export class Keyspace {
     const { db } = source;
     // The edit that moves elements needs them in their old place.
     if (source.elements === undefined) this.delete(db, source.key);
-    const held = this.find(db, key) !== undefined;
+    const replaced = this.find(db, key);
+    if (replaced !== undefined) this.#noteActor(replaced);
     const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
     const lease = leaseOf({ ...source, key, token: tokenOf(this.#lastToken + 1), grant });
-    this.#putLease({ lease, source, minted: true, isExtension: false }, held);
+    this.#putLease({ lease, source, minted: true, isExtension: false }, replaced !== undefined);
     if (source.elements !== undefined) this.delete(db, source.key);
   }
 
   /** Deletes the key and returns whether it existed. */
   delete(db: number, key: ByteString): boolean {
-    if (this.find(db, key) === undefined) return false;
+    const lease = this.find(db, key);
+    if (lease === undefined) return false;
+    this.#noteActor(lease);
     this.#add({ kind: 'delete', db, key }, true);
     return true;
   }
@@ -421,6 +424,7 @@ export class Keyspace {
       if (this.find(db, key) === undefined) continue;
       this.#watches.touch(db, key, this.#effects.length);
     }
+    if (this.size(db) > 0 && !this.base.isHidden(db)) this.#noteActor(undefined);
     this.#push({ kind: 'flush', db }, 0);
     this.#overlay.flush(db);
   }
@@ -649,24 +653,9 @@ export class Keyspace {
       logged.kind === 'edit'
         ? (this.#overlay.findResolved(logged) ?? base.resolve(logged))
         : logged;
-    if (effect.kind === 'flush' && isOwn && !base.isHidden(effect.db)) {
-      history.counts.events.flushed += base.size(effect.db);
-    }
-    const previous = base.apply(effect, timeMs);
-    if (effect.kind === 'force') {
-      history.addForce(effect);
-    } else if (isKeyEffect(effect)) {
-      const isCounted = isOwn && !base.isHidden(keyOf(effect).db);
-      history.isReplaying = timeMs < this.#reportedUntilMs;
-      history.add(effect, previous, timeMs, isCounted);
-    }
+    history.isReplaying = timeMs < this.#reportedUntilMs;
+    const previous = history.follow(effect, base, timeMs, isOwn);
     onEffect?.(effect, previous);
-  }
-
-  #count(lease: Lease | undefined): Lease | undefined {
-    if (lease === undefined) this.counts.missCount += 1;
-    else this.counts.hitCount += 1;
-    return lease;
   }
 
   #find(db: number, key: ByteString, useSeconds: number): Lease | undefined {
@@ -677,6 +666,7 @@ export class Keyspace {
   #put(db: number, key: ByteString, value: ByteString, expiry: Expiry): Lease {
     const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
     const source = this.find(db, key);
+    if (source !== undefined && !this.base.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
       const grant = this.#newGrant();
@@ -710,10 +700,12 @@ export class Keyspace {
     this.#putDraft(holders, { lease, source, minted: false, isExtension }, true);
   }
 
-  #putDraft(draft: Draft, update: Update, held: boolean): boolean {
+  #putDraft(draft: Draft, update: Update, held: boolean, replaced?: Lease): boolean {
     const effects = effectsOfDraft(draft, update, this.mayEdit);
-    if (effects !== undefined) this.#addUpdate(effects, held);
-    return effects !== undefined;
+    if (effects === undefined) return false;
+    if (replaced !== undefined) this.#noteActor(replaced);
+    this.#addUpdate(effects, held);
+    return true;
   }
 
   #putLease(update: Update, held: boolean): void {
@@ -756,6 +748,16 @@ export class Keyspace {
     this.#noteChange(db, key);
     this.#push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
     this.#overlay.set(db, key, effect, held);
+  }
+
+  /** Precedes a change of a hold, so that its history can name another client that makes it. */
+  #noteActor(hold: Hold | undefined): void {
+    const { client } = this;
+    if (client === undefined || client.peerAddress === '') return;
+    if ((hold !== undefined && isGrantTo(hold, client)) || !this.mayEdit()) return;
+    const name = client.name.slice(0, limits.forwardedNameBytesMax);
+    this.#push({ kind: 'actor', peerAddress: addressWithUser(client), name }, name.length);
+    this.#overlay.pushUndo();
   }
 
   /** Precedes the effect that changes a key. */

@@ -2,7 +2,15 @@ import { type ByteString, bytesOf, writeByteString } from '../base/byte-string.t
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
-import { type AppliedKeyEffect, type Effect, keyOf, leaseAfter } from './effect.ts';
+import type { Base } from './base.ts';
+import {
+  type AppliedEffect,
+  type AppliedKeyEffect,
+  type Effect,
+  isKeyEffect,
+  keyOf,
+  leaseAfter,
+} from './effect.ts';
 import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
 import type { Hold as HoldOfLease } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
@@ -22,14 +30,23 @@ export interface LockEvent extends Hold {
   readonly atMs: number;
   /** The number of successive extensions. `atMs` is the time of the last one. */
   readonly count: number;
-  /** Who removed the holder, and why; only set if `kind` is `forced`. */
-  readonly force: ForceEffect | undefined;
+  /** The client that caused the event, unless that is the holder. Always set for `forced`. */
+  readonly cause: Cause | undefined;
 }
 
-/** Receives the events of all keys in the order of the log, without `count`. */
-export type LockEventListener = (key: ByteString, event: Omit<LockEvent, 'count'>) => void;
+/** FLUSHALL or FLUSHDB deleted the keys of one database in one partition. */
+export interface FlushEvent extends Pick<LockEvent, 'db' | 'atMs' | 'cause'> {
+  readonly kind: 'flushed';
+  readonly keyCount: number;
+}
 
-type ForceEffect = Extract<Effect, { kind: 'force' }>;
+/** Receives all events in the order of the log. The key of a flush is ''. */
+export type LockEventListener = (
+  key: ByteString,
+  event: Omit<LockEvent, 'count'> | FlushEvent,
+) => void;
+
+export type Cause = Extract<Effect, { kind: 'force' | 'actor' }>;
 
 /** The upper bounds of the buckets for wait and hold times: 10 ms to a day. */
 const lockMsBounds = [
@@ -84,8 +101,7 @@ export class LockHistory {
   readonly #onEvent: LockEventListener | undefined;
   #recent: EventPage | undefined;
   #older: EventPage | undefined;
-  /** Describes the next change, if KFORCE made it. */
-  #force: ForceEffect | undefined;
+  #cause: Cause | undefined;
   #isCounted = false;
 
   /** @param onEvent unlike the history, it also receives the grants of ordinary locks */
@@ -94,9 +110,32 @@ export class LockHistory {
     this.#onEvent = onEvent;
   }
 
-  /** Records who forced the next change. */
-  addForce(effect: ForceEffect): void {
-    this.#force = effect;
+  /**
+   * Applies a committed effect to the base, and records its events.
+   *
+   * @param isOwn whether this replica ran the command, so that it counts the change
+   * @returns the result of `Base.apply`
+   */
+  follow(effect: AppliedEffect, base: Base, atMs: number, isOwn: boolean): Lease | undefined {
+    if (effect.kind === 'flush' && !base.isHidden(effect.db)) {
+      this.#addFlush(effect.db, base.size(effect.db), atMs, isOwn);
+    }
+    const previous = base.apply(effect, atMs);
+    if (isKeyEffect(effect)) {
+      this.add(effect, previous, atMs, isOwn && !base.isHidden(keyOf(effect).db));
+    } else if (effect.kind === 'force' || effect.kind === 'actor') {
+      // KFORCE is followed by the actor of its release.
+      this.#cause ??= effect;
+    }
+    return previous;
+  }
+
+  #addFlush(db: number, keyCount: number, atMs: number, isCounted: boolean): void {
+    const cause = this.#cause;
+    this.#cause = undefined;
+    if (isCounted) this.counts.events.flushed += keyCount;
+    if (keyCount === 0 || this.isReplaying) return;
+    this.#onEvent?.('', { kind: 'flushed', db, keyCount, atMs, cause });
   }
 
   /**
@@ -122,7 +161,7 @@ export class LockHistory {
         this.#push(key, holdOf(previous), 'extended', atMs);
       }
     }
-    this.#force = undefined;
+    this.#cause = undefined;
     // The history doesn't record the grant of an ordinary lock.
     if (!isShared && next !== undefined && !isKept) {
       if (isCounted) this.counts.events.granted += 1;
@@ -162,7 +201,7 @@ export class LockHistory {
     const addGrant = (hold: Hold): void => {
       const client = holderOf(hold);
       if (client === undefined) return;
-      add({ ...hold, kind: 'granted', atMs: client.sinceMs, count: 1, force: undefined });
+      add({ ...hold, kind: 'granted', atMs: client.sinceMs, count: 1, cause: undefined });
     };
     for (const page of [this.#older, this.#recent]) {
       for (const event of page?.eventsOf(db, key, meter) ?? []) {
@@ -203,27 +242,24 @@ export class LockHistory {
     for (const hold of left.values()) this.#push(key, { ...hold, db }, 'granted', atMs);
   }
 
-  #push(key: ByteString, hold: Hold, kind: LockEvent['kind'], atMs: number): void {
-    if (this.#isCounted) this.counts.add(this.#force === undefined ? kind : 'forced', hold, atMs);
+  #push(key: ByteString, hold: Hold, change: LockEvent['kind'], atMs: number): void {
+    const kind = this.#cause?.kind === 'force' ? 'forced' : change;
+    if (this.#isCounted) this.counts.add(kind, hold, atMs);
     if (this.#onEvent !== undefined) this.#report(key, hold, kind, atMs);
     if (!isLockSized(key, hold)) return;
     this.#recent ??= new EventPage(this.#bytesMax / 2);
-    if (this.#recent.add(key, hold, kind, atMs, this.#force)) return;
+    if (this.#recent.add(key, hold, kind, atMs, this.#cause)) return;
     const older = this.#older;
     this.#older = this.#recent;
     this.#recent = older ?? new EventPage(this.#bytesMax / 2);
     this.#recent.clear();
-    this.#recent.add(key, hold, kind, atMs, this.#force);
+    this.#recent.add(key, hold, kind, atMs, this.#cause);
   }
 
   #report(key: ByteString, hold: Hold, kind: LockEvent['kind'], atMs: number): void {
     if (this.isReplaying) return;
     const { db, owner, token, grant } = hold;
-    const force = this.#force;
-    this.#onEvent?.(key, {
-      ...{ db, owner, token, grant, atMs, force },
-      kind: force === undefined ? kind : 'forced',
-    });
+    this.#onEvent?.(key, { kind, db, owner, token, grant, atMs, cause: this.#cause });
   }
 }
 
@@ -263,7 +299,7 @@ const unknownOwner = 0xffff;
 class EventPage {
   readonly #bytes: Buffer;
   readonly #numbers: DataView;
-  readonly #forces = new Map<number, ForceEffect>();
+  readonly #causes = new Map<number, Cause>();
   #length = 0;
 
   constructor(bytes: number) {
@@ -273,7 +309,7 @@ class EventPage {
 
   clear(): void {
     this.#length = 0;
-    this.#forces.clear();
+    this.#causes.clear();
   }
 
   /** Adds an event. Returns false if it doesn't fit. */
@@ -282,7 +318,7 @@ class EventPage {
     { db, owner, token, grant }: Hold,
     kind: LockEvent['kind'],
     atMs: number,
-    force: ForceEffect | undefined,
+    cause: Cause | undefined,
   ): boolean {
     const start = this.#length;
     const keyStart = start + headerBytes;
@@ -297,11 +333,11 @@ class EventPage {
     numbers.setUint16(start + 18, owner === undefined ? unknownOwner : owner.length);
     numbers.setUint16(start + 20, grant.length);
     numbers.setUint8(start + 22, db);
-    numbers.setUint8(start + 23, eventKinds.indexOf(force === undefined ? kind : 'forced'));
+    numbers.setUint8(start + 23, eventKinds.indexOf(kind));
     writeByteString(this.#bytes, keyStart, key);
     if (owner !== undefined) writeByteString(this.#bytes, ownerStart, owner);
     writeByteString(this.#bytes, grantStart, grant);
-    if (force !== undefined) this.#forces.set(start, force);
+    if (cause !== undefined) this.#causes.set(start, cause);
     this.#length = end;
     return true;
   }
@@ -328,7 +364,7 @@ class EventPage {
         kind: eventKinds[numbers.getUint8(start + 23)] ?? 'granted',
         atMs: numbers.getFloat64(start),
         count: 1,
-        force: this.#forces.get(start),
+        cause: this.#causes.get(start),
       };
     }
   }

@@ -250,6 +250,7 @@ export class Overlay {
       case 'spublish':
       case 'origin':
       case 'force':
+      case 'actor':
       case 'script':
       case 'flush-scripts':
         return;

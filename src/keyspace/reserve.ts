@@ -11,6 +11,14 @@ import { collectionOf } from './packed.ts';
  * draw on the reserve. But a lease must not lose its expiry, or the reserve would fill up for good.
  */
 
+/** How much a keyspace may grow before the node measures its memory again. */
+export interface GrowthLimit {
+  /** Limit for all effects together, in bytes. */
+  readonly bytes: number;
+  /** Higher limit that applies if the effects grant only small leases that expire soon. */
+  readonly lockBytes: number;
+}
+
 interface Layers {
   readonly base: Base;
   readonly overlay: Overlay;

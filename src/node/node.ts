@@ -136,7 +136,7 @@ export interface NodeOptions {
    */
   readonly partitionCount: number;
   /** See `KeyspaceOptions`. */
-  readonly leaseGuardPercent: number;
+  readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
   readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;

@@ -5,6 +5,7 @@ import path from 'node:path';
 import { ByteReader } from '../base/byte-codec.ts';
 import { assert, assertNever, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { fenceFloorKey } from '../commands/fence.ts';
 import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
 import { Draft } from '../keyspace/collection.ts';
@@ -25,12 +26,14 @@ import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
 import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
+import { folders } from '../store/recover.ts';
 import { type RecoveredPartition, Store } from '../store/store.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
 import { publicClusterId } from './cluster-identity.ts';
 import { describesMembers, firstIncarnation } from './member-record.ts';
-import { lossCountFor, recoverBase, tokenLeap } from './open-data.ts';
+import { recoverBase, tokenLeap } from './open-data.ts';
+import { firstRestoredToken } from './restored-tokens.ts';
 import { readRows } from './snapshot-transfer.ts';
 
 /** The data of a cluster, as of one log index for each partition. */
@@ -38,6 +41,8 @@ export interface Backup {
   readonly clusterId: string;
   /** Unix time; undefined if the data comes from a data folder. */
   readonly createdAtMs: number | undefined;
+  /** `createdAtMs`, or the Unix time at which the log of the data folder was last written. */
+  readonly savedAtMs: number;
   /** Starts with partition 0. */
   readonly partitions: readonly SavedPartition[];
 }
@@ -110,7 +115,7 @@ async function readFile(file: FileHandle): Promise<Backup> {
   for (const checkpoint of checkpoints) {
     partitions.push(await loadPartition({ checkpoint, entries: [], state: rows }));
   }
-  return { clusterId, createdAtMs, partitions };
+  return { clusterId, createdAtMs, savedAtMs: createdAtMs, partitions };
 }
 
 async function readAt(file: FileHandle, position: number, length: number): Promise<Buffer> {
@@ -129,7 +134,10 @@ async function readDataFolder(folder: string): Promise<Backup> {
       partitions.push(await loadPartition(recovered));
     }
     const clusterId = publicClusterId(store.identity.clusterId);
-    return { clusterId, createdAtMs: undefined, partitions };
+    const log = folders.log(folder);
+    const times = fs.readdirSync(log).map((name) => fs.statSync(path.join(log, name)).mtimeMs);
+    const savedAtMs = Math.floor(Math.max(fs.statSync(log).mtimeMs, ...times));
+    return { clusterId, createdAtMs: undefined, savedAtMs, partitions };
   } finally {
     await store.close();
   }
@@ -153,7 +161,7 @@ export interface RestoreOptions {
   readonly folder: string;
   /** 0 to keep the number of partitions. */
   readonly partitionCount: number;
-  /** The highest token that may have been used, if tokens have skipped ahead since the backup. */
+  /** The highest token that may have been used, if a repair has followed the backup; or 0. */
   readonly tokensAbove: number;
   /** The nodes of the new cluster, and the one that gets this folder; empty for a single node. */
   readonly peers: ReadonlyMap<number, string>;
@@ -179,10 +187,12 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
     const what = `${folder} is not empty: delete its content, or choose another folder with --data`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
   }
+  const lastToken = Math.max(...backup.partitions.map(({ base }) => base.lastToken));
+  const { savedAtMs } = backup;
+  const firstToken = firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs: Date.now() });
+  const lossCount = firstToken / tokenLeap;
   fs.rmSync(draft, { recursive: true, force: true });
   makeFolders(nodeDisk, draft);
-  const lastToken = Math.max(...backup.partitions.map(({ base }) => base.lastToken));
-  const lossCount = Math.max(Math.floor(lastToken / tokenLeap) + 1, lossCountFor(tokensAbove));
   const clusterId = randomBytes(16).toString('hex');
   const peerAddress = peers.get(nodeId) ?? '';
   let onFailure: (failure: FencepostError) => void = () => undefined;
@@ -197,13 +207,13 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
   });
   try {
     const count = options.partitionCount || backup.partitions.length - 1;
-    const written = writePartitions(store, backup, { count, firstToken: lossCount * tokenLeap });
+    const written = writePartitions(store, backup, { count, firstToken });
     await Promise.race([written, failed]);
   } finally {
     await store.close();
   }
   moveUp(draft, folder);
-  return lossCount * tokenLeap;
+  return firstToken;
 }
 
 /** The subfolder in which the data is created, so that no server can start with a part of it. */
@@ -233,6 +243,7 @@ async function writePartitions(
   for (const [id, { base, timeMs: savedAtMs }] of backup.partitions.entries()) {
     for (const lease of leasesOf(base)) {
       if (id === 0 && describesMembers(lease)) continue;
+      if (base.isHidden(lease.db) && lease.key === fenceFloorKey) continue;
       const target = id === 0 ? 0 : partitionOfSlot(slotOf(routingKeyOf(base, lease)), count);
       const partition = created[target];
       assert(partition !== undefined, 'every slot belongs to a partition');
@@ -243,6 +254,7 @@ async function writePartitions(
       created[0]?.base.apply({ kind: 'script', sha1, source }, timeMs);
     }
   }
+  for (const partition of created.slice(1)) await partition.fence(firstToken);
   for (const partition of created) await partition.save();
 }
 
@@ -313,6 +325,15 @@ class NewPartition {
     }
     this.base.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
     if (this.base.changedKeyCount >= limits.checkpointKeyCount) await this.save();
+  }
+
+  /** Makes KFENCE reject all tokens of the old cluster. */
+  async fence(lastOldToken: number): Promise<void> {
+    const fields = { key: fenceFloorKey, type: 'string', value: `${lastOldToken + 1}` } as const;
+    const hold = { token: tokenOf(0), expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
+    for (let db = 0; db < this.base.databaseCount; db += 1) {
+      await this.grant({ db: this.base.hiddenDatabaseOf(db), ...fields, ...hold, grant: '' }, 0);
+    }
   }
 
   /** Writes everything that has changed since the last call. */

@@ -74,6 +74,7 @@ function databaseOf(effect: Effect): number | undefined {
     case 'spublish':
     case 'origin':
     case 'force':
+    case 'actor':
     case 'script':
     case 'flush-scripts':
       return undefined;

@@ -511,6 +511,7 @@ export class Partition {
         this.#origin = effect.origin;
         return;
       case 'force':
+      case 'actor':
       case 'raise-token':
       case 'token-ceiling':
       case 'script':

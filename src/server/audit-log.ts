@@ -2,12 +2,13 @@ import { closeSync, openSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from 'pino';
-import { type ByteString, bytesOf } from '../base/byte-string.ts';
+import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { decodeText, isBinary } from '../base/lossless-text.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import { splitAddress } from '../keyspace/lease.ts';
-import type { LockEvent } from '../keyspace/lock-history.ts';
+import type { Cause, FlushEvent, LockEvent } from '../keyspace/lock-history.ts';
 import { LineLimiter } from '../transport/line-limiter.ts';
 import type { Statistics } from './info.ts';
 
@@ -55,10 +56,11 @@ export class AuditLog {
     }
   }
 
-  add(key: ByteString, event: Omit<LockEvent, 'count'>): void {
+  add(key: ByteString, event: Omit<LockEvent, 'count'> | FlushEvent): void {
     // Hidden databases store tokens and values, not locks.
     if (event.db >= limits.databaseCount) return;
-    const line = `${JSON.stringify(fieldsOf(key, event))}\n`;
+    const fields = event.kind === 'flushed' ? flushFieldsOf(event) : fieldsOf(key, event);
+    const line = `${jsonOf(fields)}\n`;
     // A character takes up to three bytes.
     if (this.#byteCount + 3 * line.length > this.#batch.length) return this.#lose(1);
     this.#byteCount += this.#batch.write(line, this.#byteCount);
@@ -140,43 +142,60 @@ const batchMs = 100;
 /** Only the group can read the file, because it names clients. */
 const fileMode = 0o640;
 
-function fieldsOf(key: ByteString, event: Omit<LockEvent, 'count'>) {
-  const { kind, db, token, owner, atMs, force } = event;
+type Fields = Readonly<Record<string, string | number | null>>;
+
+function fieldsOf(key: ByteString, event: Omit<LockEvent, 'count'>): Fields {
+  const { kind, db, token, owner, atMs, cause } = event;
   const client = holderOf(event);
   return {
     timeMs: Date.now(),
     event: kind,
-    name: textOf(key),
+    ...textField('name', key),
     db,
-    owner: owner === undefined ? null : shownOwner(owner),
+    ...ownerField(owner),
     token,
-    clientName: client === undefined ? null : textOf(client.name),
+    ...textField('clientName', client?.name),
     clientAddress: client?.peerAddress ?? null,
-    clientUser: client === undefined ? null : textOf(client.account.name),
-    ...(force && forceFieldsOf(force)),
+    ...textField('clientUser', client?.account.name),
+    ...(cause && causeFieldsOf(cause)),
     // The same on all nodes, unlike `timeMs`.
     logTimeMs: atMs,
   };
 }
 
-function forceFieldsOf({ reason, name, peerAddress: text }: NonNullable<LockEvent['force']>) {
-  const { peerAddress, account } = splitAddress(text);
+function flushFieldsOf({ kind, db, keyCount, atMs, cause }: FlushEvent): Fields {
+  const fields = { timeMs: Date.now(), event: kind, db, count: keyCount };
+  return { ...fields, ...(cause && causeFieldsOf(cause)), logTimeMs: atMs };
+}
+
+function causeFieldsOf(cause: Cause): Fields {
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  const prefix = cause.kind === 'force' ? 'forcedBy' : 'actor';
   return {
-    reason: textOf(reason),
-    forcedByName: textOf(name),
-    forcedByAddress: peerAddress,
-    forcedByUser: textOf(account.name),
+    ...(cause.kind === 'force' && textField('reason', cause.reason)),
+    ...textField(`${prefix}Name`, cause.name),
+    [`${prefix}Address`]: peerAddress,
+    ...textField(`${prefix}User`, account.name),
   };
 }
 
 /** The owner of a key that isn't a lock is its value, which can be long. */
-function shownOwner(owner: ByteString): string {
-  const { lockBytesMax } = limits;
-  return owner.length <= lockBytesMax ? textOf(owner) : `${textOf(owner.slice(0, lockBytesMax))}…`;
+function ownerField(owner: ByteString | undefined): Fields {
+  if (owner === undefined || owner.length <= limits.lockBytesMax) return textField('owner', owner);
+  return textField('owner', owner.slice(0, limits.lockBytesMax) + byteStringOfText('…'));
 }
 
-function textOf(bytes: ByteString): string {
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: most strings are ASCII
-  if (/^[\x00-\x7f]*$/.test(bytes)) return bytes;
-  return bytesOf(bytes).toString('utf8');
+/** Adds the bytes in base64 if they aren't UTF-8, because many JSON parsers would replace them. */
+function textField(name: string, bytes: ByteString | undefined): Fields {
+  if (bytes === undefined || /^[ -~]*$/.test(bytes)) return { [name]: bytes ?? null };
+  const text = decodeText(bytes);
+  if (!isBinary(text)) return { [name]: text };
+  return { [name]: text, [`${name}Base64`]: bytesOf(bytes).toString('base64') };
+}
+
+/** JSON allows characters in strings that terminals interpret or hide. */
+function jsonOf(fields: Fields): string {
+  return JSON.stringify(fields).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (found) =>
+    found.replace(/./gs, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`),
+  );
 }

@@ -360,12 +360,14 @@ const configurable = [
     name: 'lease-guard',
     flag: 'lease-guard',
     placeholder: 'percent',
-    kind: 'integer',
-    min: 0,
-    max: 100,
-    initial: '1',
+    kind: 'text',
+    pattern: /^(?:auto|100(?:\.0+)?|\d{1,2}(?:\.\d+)?|\.\d+)$/,
+    requirement: 'argument must be between 0 and 100 inclusive, or auto',
+    initial: 'auto',
     changes: 'start',
-    summary: 'Safety margin added to every lease to allow for clock drift',
+    summary:
+      'Margin for clock drift that the server adds to every lease, such as 0.5. `auto`: 1 % up ' +
+      'to 100 ms, or 0.1 % if that is more',
   },
   {
     name: 'max-ttl',

@@ -271,7 +271,7 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     // Leaders enforce the smallest `maxmemory` of all members.
     cluster_maxmemory: memory.clusterBytesMax,
     loop_delay_ms: Math.round(statistics.loopDelayMs),
-    lease_guard_percent: config.number('lease-guard'),
+    lease_guard_percent: config.text('lease-guard').replace('auto', '1'),
   };
   for (const partition of partitions) {
     const { id, ready, term, lastIndex, appliedIndex } = partition;

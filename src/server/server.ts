@@ -289,7 +289,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const node: Node = await startNode({
     dataFolder: config.text('dir'),
     partitionCount: config.number('partitions'),
-    leaseGuardPercent: config.number('lease-guard'),
+    leaseGuardPercent: leaseGuardOf(config.text('lease-guard')),
     ttlMsMax: ttlMsMaxOf(config),
     memoryBytesMax: memoryLimitOf(config),
     connectionBytes: () => registry.heldBytes,
@@ -662,4 +662,8 @@ function singleNodeGroup(
     outgoing: [],
     ...slotRangeOf(id, partitionCount),
   };
+}
+
+function leaseGuardOf(text: string): number | 'auto' {
+  return text === 'auto' ? text : Number(text);
 }

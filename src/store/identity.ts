@@ -29,6 +29,9 @@ const headBytes = 20;
 
 const magic = Buffer.from('FENCEID1', 'latin1');
 
+/** The fraction of `lossCount` ends a slot, where older builds ignore it. */
+const fractionScale = 2 ** 40;
+
 export interface PartitionFloor {
   /** The last index of the partition's log at the floor. */
   readonly index: Index;
@@ -42,7 +45,7 @@ export interface IdentityRecord {
   readonly incarnation: number;
   /**
    * How many times acknowledged entries may have been lost because of a repair or a restored
-   * backup.
+   * backup. Tokens start above this multiple of 2^40, so after `restore` it has a fraction.
    */
   readonly lossCount: number;
   /** The first segment of the log. */
@@ -98,7 +101,7 @@ export function encodeIdentity(record: IdentityRecord, generation: number): Buff
   writer.bytes(Buffer.from(record.clusterId, 'hex'));
   writer.varint(record.nodeId);
   writer.varint(record.incarnation);
-  writer.varint(record.lossCount);
+  writer.varint(Math.floor(record.lossCount));
   writer.varint(record.firstSegment);
   writer.varint(record.floor.segment);
   writer.varint(record.floor.offset);
@@ -115,6 +118,7 @@ export function encodeIdentity(record: IdentityRecord, generation: number): Buff
     writer.varint(nodeId);
     writeText(writer, address);
   }
+  if (record.lossCount % 1 > 0) writer.varint((record.lossCount % 1) * fractionScale);
   const bytes = writer.take();
   assert(
     bytes.length <= slotBytes,
@@ -136,7 +140,7 @@ function readSlot(file: Buffer, start: number, path: string): ReadIdentity | und
   const clusterId = reader.bytes(16).toString('hex');
   const nodeId = reader.varint();
   const incarnation = reader.varint();
-  const lossCount = reader.varint();
+  const wholeLossCount = reader.varint();
   const firstSegment = reader.varint();
   const segment = reader.varint();
   const offset = reader.varint();
@@ -148,8 +152,10 @@ function readSlot(file: Buffer, start: number, path: string): ReadIdentity | und
     const index = indexOf(reader.varint());
     partitions.set(partition, { index, checkpoint: indexOf(reader.varint()) });
   }
+  const addresses = readPeers(reader);
+  const lossCount = wholeLossCount + (reader.done ? 0 : reader.varint() / fractionScale);
   const node = { clusterId, nodeId, incarnation, lossCount };
-  const record = { ...node, firstSegment, floor, partitions, ...readPeers(reader) };
+  const record = { ...node, firstSegment, floor, partitions, ...addresses };
   return { record, generation };
 }
 

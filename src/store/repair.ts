@@ -217,7 +217,7 @@ function nextIdentity(plan: RepairPlan): IdentityRecord {
 
 /** Returns a number that increases with every repair. */
 function numberOf({ incarnation, lossCount }: IdentityRecord): number {
-  return Math.max(incarnation, lossCount + 1);
+  return Math.max(incarnation, Math.floor(lossCount) + 1);
 }
 
 /** Moves the part of the log after the cut to the folder `side`. */

@@ -15,7 +15,7 @@ export type LateBetween = (fromMs: number, toMs: number) => number;
 /** Replies contain whole milliseconds. */
 const roundingMs = 2;
 
-/** The server extends every lease by `lease-guard`, which is 1 % by default (design/time.md). */
+/** The server extends every lease by `lease-guard`, by default 1 % or less (design/time.md). */
 const guardShare = 0.01;
 
 export interface CheckedReads {

@@ -141,6 +141,28 @@ describe('a backup of a running server', () => {
     expect(renewed[2]).not.toBe(renewed[3]);
   });
 
+  test('is restored twice without repeating a token, and KFENCE rejects all old ones', async () => {
+    const tokens: number[] = [];
+    for (const name of ['first', 'second']) {
+      await run('restore', file, '--data', join(folder, name));
+      const client = await start([], join(folder, name));
+      for (const resource of ['resource', 'unknown']) {
+        expect(await client.send('KFENCE', resource, `${tokens[0] ?? 1_000}`)).toBe(0);
+      }
+      const script = "return tostring(redis.call('KLOCK', KEYS[1], 'me', 9000))";
+      const token = String(await client.send('EVAL', script, '1', 'new'));
+      expect(token).toBe(`${await client.send('KEXTEND', 'new', 'me', '9000')}`);
+      expect(await client.send('KFENCE', 'resource', token)).toBe(1);
+      tokens.push(Number(token));
+    }
+    const [first = 0, second = 0] = tokens;
+    expect(second).toBeGreaterThan(first);
+    await servers.pop()?.end('SIGTERM');
+    await run('repair', '--data', join(folder, 'second'), '--restored');
+    const repaired = await start([], join(folder, 'second'));
+    expect(await repaired.send('KLOCK', 'later', 'me', '9000')).toBeGreaterThan(second + 2 ** 39);
+  });
+
   test('is restored into the root folder of a new ext4 volume', async () => {
     const data = join(folder, 'volume');
     await mkdir(join(data, 'lost+found'), { recursive: true });

@@ -183,12 +183,12 @@ describe('the token of a lock', () => {
 });
 
 describe('the lease guard', () => {
-  test('extends each lease by 1 %, and PTTL returns 0 during the extra time', () => {
+  test('extends each lease by 1 %, and PTTL counts down the extra time', () => {
     const partition = onePartition(1);
     partition.runLine('KLOCK a me 10000');
     expect(text(partition.runLine('PTTL a'))).toBe(':10000');
     partition.advanceClock(10_050);
-    expect(text(partition.runLine('PTTL a'))).toBe(':0');
+    expect(text(partition.runLine('PTTL a'))).toBe(':50');
     expect(text(partition.runLine('KLOCK a you 1000'))).toBe('$-1');
     partition.advanceClock(50);
     expect(text(partition.runLine('KLOCK a you 1000'))).toBe(':2');

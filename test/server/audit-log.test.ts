@@ -83,6 +83,52 @@ test('each line names the event, the lock, its owner and the client', async () =
   expect(lines[5]).toMatchObject({ clientUser: 'default' });
 });
 
+test('a line names another client that acts on a lock, or flushes it', async () => {
+  const file = join(folder, 'audit.json');
+  const audit = new AuditLog({ file, log, statistics });
+  const run = auditedBy(audit);
+  run((keyspace) => {
+    for (const key of ['a', 'b', 'c', 'd']) keyspace.put(0, key, 'owner', 100);
+    for (const owner of ['one', 'two']) keyspace.join(0, 'shared', owner, 100, 'shared');
+    keyspace.put(0, 'd', 'owner', 200);
+  });
+  run((keyspace) => {
+    keyspace.client = { peerAddress: '10.0.0.2:1', name: 'cleaner', account: { name: 'bob' } };
+    keyspace.put(0, 'a', 'owner', 200);
+    keyspace.put(0, 'b', 'other', 200);
+    keyspace.delete(0, 'c');
+    for (const lease of keyspace.leases(0)) keyspace.release(lease, 'one');
+    for (const db of [0, 1]) keyspace.flush(db);
+  });
+  await audit.flush();
+  const lines = linesOf(file).slice(6);
+  expect(lines.map((line) => [line.event, line.name, line.clientName, line.actorName])).toEqual([
+    ['extended', 'd', 'billing', undefined],
+    ['extended', 'a', 'billing', 'cleaner'],
+    ['replaced', 'b', 'billing', 'cleaner'],
+    ['granted', 'b', 'cleaner', undefined],
+    ['released', 'c', 'billing', 'cleaner'],
+    ['released', 'shared', 'billing', 'cleaner'],
+    ['flushed', undefined, undefined, 'cleaner'],
+  ]);
+  expect(lines[6]).toMatchObject({ db: 0, count: 4, actorAddress: '10.0.0.2:1', actorUser: 'bob' });
+});
+
+test('names that are not UTF-8 stay distinct, and control characters are escaped', async () => {
+  const file = join(folder, 'audit.json');
+  const audit = new AuditLog({ file, log, statistics });
+  auditedBy(audit)((keyspace) => {
+    for (const key of ['\xff', '\xfe', '\xc2\x9b\xe2\x80\xae']) keyspace.put(0, key, '\x80', 100);
+  });
+  await audit.flush();
+  expect(linesOf(file)).toMatchObject([
+    { name: '\udcff', nameBase64: '/w==', ownerBase64: 'gA==' },
+    { name: '\udcfe', nameBase64: '/g==' },
+    { name: '\u009b\u202e' },
+  ]);
+  expect(readFileSync(file, 'latin1')).toMatch(/^[ -~\n]*$/);
+});
+
 test('a long owner is shortened', async () => {
   const file = join(folder, 'audit.json');
   const audit = new AuditLog({ file, log, statistics });
@@ -136,7 +182,7 @@ test('events that arrive faster than they are written are counted', async () => 
     token: tokenOf(1),
     grant: '',
   } as const;
-  const event = { ...hold, kind: 'granted', atMs: 1, force: undefined } as const;
+  const event = { ...hold, kind: 'granted', atMs: 1, cause: undefined } as const;
   const eventCount = Math.ceil(limits.auditQueueBytesMax / hold.owner.length);
   for (let count = 0; count < eventCount; count += 1) audit.add('report', event);
   await audit.flush();

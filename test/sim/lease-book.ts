@@ -172,6 +172,7 @@ export class LeaseBook {
       case 'spublish':
       case 'origin':
       case 'force':
+      case 'actor':
       case 'script':
       case 'flush-scripts':
         return;
