@@ -1,0 +1,34 @@
+import { createInterface } from 'node:readline';
+import { JobProcesses } from './job-processes.ts';
+
+/*
+ * A process that stops a job if `fencepost run` can't, because it was killed or stopped. Its
+ * arguments are the job's id and the time between SIGTERM and SIGKILL. It reads lines:
+ *
+ *   command PID      the command has started; `group PID` if it leads a process group
+ *   until MS         the lock can be trusted until this time of the system's monotonic clock
+ *
+ * The end of the input means that `run` is gone.
+ */
+
+const [id = '', graceMs] = process.argv.slice(2);
+const processes = new JobProcesses(id);
+const lines = createInterface({ input: process.stdin });
+let timer: NodeJS.Timeout | undefined;
+
+// A supervisor may signal all processes at once. The guard must outlive the job.
+for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR1']) process.on(signal, () => {});
+process.stdout.on('error', () => {}).write('ready\n');
+
+for await (const line of lines) {
+  const [kind, number] = line.split(' ');
+  if (kind !== 'until') {
+    processes.addCommand(Number(number), kind === 'group');
+    continue;
+  }
+  clearTimeout(timer);
+  const leftMs = Number(number) - Number(process.hrtime.bigint() / 1_000_000n);
+  timer = setTimeout(() => lines.close(), Math.min(leftMs, 2 ** 31 - 1));
+}
+await processes.stop(Number(graceMs));
+process.exit();

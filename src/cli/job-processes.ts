@@ -1,0 +1,134 @@
+import { execFileSync } from 'node:child_process';
+import fs from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+/** Lists the jobs that a process belongs to. All processes of a job inherit it. */
+export const jobVariable = 'FENCEPOST_JOB';
+
+interface ListedProcess {
+  readonly pid: number;
+  readonly parent: number;
+  readonly group: number;
+  /** Differs from that of an earlier process with the same id. */
+  readonly start: string;
+  readonly readEnvironment: () => string;
+}
+
+/**
+ * The processes that a command has started. One belongs to the job if it has the job's id in its
+ * environment, is in its process group, or descends from one that belongs to it. So neither a new
+ * session nor an empty environment alone hides it.
+ */
+export class JobProcesses {
+  readonly #id: string;
+  #group: number | undefined;
+  /** The processes of the last listing, which may since have lost their parents. */
+  #known = new Set<string>();
+
+  constructor(id: string) {
+    this.#id = id;
+  }
+
+  /** @param isGroup whether the command leads its own process group */
+  addCommand(pid: number, isGroup: boolean): void {
+    if (isGroup) this.#group = pid;
+    const listed = process.platform === 'linux' ? findProcess(pid) : undefined;
+    if (listed !== undefined) this.#known.add(nameOf(listed));
+  }
+
+  /** Returns the ids of the running processes. */
+  list(): readonly number[] {
+    // A process that forks and exits during one listing can hide its child from it.
+    const found = this.#listOnce();
+    return found.length > 0 ? found : this.#listOnce();
+  }
+
+  /** Sends SIGTERM, and SIGKILL after `graceMs`. Resolves when no process is left. */
+  async stop(graceMs: number): Promise<void> {
+    const killAtMs = performance.now() + graceMs;
+    let pids = this.list();
+    // Later processes may be cleaning up for the command, so they get no SIGTERM.
+    for (const signal of ['SIGTERM', 'SIGCONT'] as const) signalAll(pids, signal);
+    while (pids.length > 0) {
+      const leftMs = killAtMs - performance.now();
+      if (leftMs <= 0) signalAll(pids, 'SIGKILL');
+      await sleep(leftMs > 0 ? Math.min(leftMs, pollMs) : pollMs);
+      pids = this.list();
+    }
+  }
+
+  #listOnce(): readonly number[] {
+    const all = process.platform === 'linux' ? listFromProc() : listFromPs();
+    // Once a group is empty, its id may be used again.
+    if (!all.some(({ group }) => group === this.#group)) this.#group = undefined;
+    const found = new Set(
+      all.filter(
+        (each) =>
+          each.group === this.#group ||
+          this.#known.has(nameOf(each)) ||
+          each.readEnvironment().includes(this.#id),
+      ),
+    );
+    for (const { pid } of found) for (const each of all) if (each.parent === pid) found.add(each);
+    this.#known = new Set(Array.from(found, nameOf));
+    return Array.from(found, ({ pid }) => pid).filter((pid) => pid !== process.pid);
+  }
+}
+
+const pollMs = 20;
+
+/** A negative id stands for a process group. */
+export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, signal);
+    } catch {
+      // It has exited, or belongs to another user. Callers wait until it is no longer listed.
+    }
+  }
+}
+
+function nameOf({ pid, start }: ListedProcess): string {
+  return `${pid} ${start}`;
+}
+
+function listFromProc(): readonly ListedProcess[] {
+  const pids = fs.readdirSync('/proc').map(Number).filter(Number.isInteger);
+  return pids.flatMap((pid) => findProcess(pid) ?? []);
+}
+
+/** Reads /proc/PID/stat; see proc(5). Returns undefined if the process has exited. */
+function findProcess(pid: number): ListedProcess | undefined {
+  const stat = readOrEmpty(`/proc/${pid}/stat`);
+  // The name of the program precedes the fields, and can contain any character.
+  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  const [state, parent, group] = fields;
+  const [threadCount, start = ''] = [Number(fields[17]), fields[19]];
+  // The first thread of a process can exit before the others.
+  if (stat === '' || ((state === 'Z' || state === 'X') && threadCount <= 1)) return undefined;
+  const readEnvironment = (): string => readOrEmpty(`/proc/${pid}/environ`);
+  return { pid, parent: Number(parent), group: Number(group), start, readEnvironment };
+}
+
+function readOrEmpty(file: string): string {
+  try {
+    return fs.readFileSync(file, 'latin1');
+  } catch {
+    return '';
+  }
+}
+
+/** On macOS and the BSDs, `ps` appends the environment to the command. */
+function listFromPs(): readonly ListedProcess[] {
+  const columns = ['pid', 'ppid', 'pgid', 'stat', 'lstart', 'command'].map((name) => `-o${name}=`);
+  const environment = process.platform === 'darwin' ? '-E' : '-e';
+  const options = { encoding: 'latin1', maxBuffer: Number.POSITIVE_INFINITY } as const;
+  const lines = execFileSync('ps', ['-A', '-ww', environment, ...columns], options).split('\n');
+  return lines.flatMap((line) => {
+    const [, pid, parent, group, state = 'Z', start = ''] =
+      /^ *(\d+) +(\d+) +(\d+) +(\S+) +(.{24})/.exec(line) ?? [];
+    if (state.startsWith('Z')) return [];
+    const ids = { pid: Number(pid), parent: Number(parent), group: Number(group) };
+    return { ...ids, start, readEnvironment: () => line };
+  });
+}
