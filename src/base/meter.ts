@@ -19,8 +19,12 @@ export const stepsPerKey = 4;
 export class TimeLimitExceeded {
   readonly limitMs: number;
 
-  constructor(limitMs: number) {
+  /** Larger than `limitMs` if the limit was extended. */
+  readonly allowedMs: number;
+
+  constructor(limitMs: number, allowedMs: number = limitMs) {
     this.limitMs = limitMs;
+    this.allowedMs = allowedMs;
   }
 }
 
@@ -88,7 +92,9 @@ export class TimeLimit implements Meter {
     this.#startMs ??= nowMs;
     const limitMs = this.#limitMs();
     const usedMs = nowMs - this.#startMs;
-    if (usedMs > limitMs && usedMs > this.#extended(limitMs)) throw new TimeLimitExceeded(limitMs);
+    if (usedMs <= limitMs) return;
+    const allowedMs = Math.max(limitMs, this.#extended(limitMs));
+    if (usedMs > allowedMs) throw new TimeLimitExceeded(limitMs, Math.floor(allowedMs));
   }
 
   #extended(limitMs: number): number {

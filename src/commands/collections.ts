@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Collection, Draft } from '../keyspace/collection.ts';
+import { bytesOfEdits } from '../keyspace/edit.ts';
 import type { CollectionType, Lease } from '../keyspace/lease.ts';
 import { collectionOf } from '../keyspace/packed.ts';
 import { type ErrorReply, error, integer, type Reply, WRONG_TYPE } from '../resp/reply.ts';
@@ -94,6 +95,8 @@ function store(
 ): ErrorReply | undefined {
   if (draft.size > limits.elementCountMax) return TOO_MANY_ELEMENTS;
   if (draft.textBytes > limits.collectionBytesMax) return COLLECTION_TOO_LONG;
+  // A command can set one field many times.
+  if (bytesOfEdits(draft.edits) > 2 * limits.collectionBytesMax) return COLLECTION_TOO_LONG;
   if (draft.size === 0) keyspace.delete(db, key);
   else if (!keyspace.putCollection(db, key, draft, source)) return TOO_LARGE_FOR_OLDER;
   return undefined;

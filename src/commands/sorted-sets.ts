@@ -124,6 +124,7 @@ function incrementScore(
   [[member, increment] = ['', 0]]: readonly (readonly [ByteString, number])[],
   options: ReadonlySet<AddOption>,
 ): Reply {
+  set.isCounter = true;
   const current = set.find(member)?.score;
   const score = current === undefined ? increment : current + increment;
   if (!isAllowed(current, score, options)) return NULL;

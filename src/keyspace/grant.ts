@@ -99,14 +99,6 @@ export function grantedAtMs({ grant }: Granted): number {
   return ms;
 }
 
-/**
- * Returns the grant of a collection to which a client adds an element; undefined if the grant
- * already names this client. The time stays that of the collection's creation.
- */
-export function grantAfterJoin(joined: Granted, client: Holder): PackedGrant | undefined {
-  return isGrantTo(joined, client) ? undefined : encodeClientGrant('', grantedAtMs(joined), client);
-}
-
 /** Returns whether this client acquired the lease, on the same connection. */
 export function isGrantTo({ grant }: Granted, client: Holder): boolean {
   const address = addressWithUser(client);

@@ -17,7 +17,6 @@ import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './
 import {
   encodeClientGrant,
   encodeGrant,
-  grantAfterJoin,
   grantAfterUse,
   hasImpliedExpiry,
   isGrantOf,
@@ -74,12 +73,9 @@ export interface KeyspaceOptions extends ExpiryOptions {
 export type EffectListener = (effect: AppliedEffect, previous: Lease | undefined) => void;
 
 /** A point in the current turn to which `rollback` returns. */
-export interface Savepoint {
-  readonly effectCount: number;
-  readonly effectBytes: number;
+export type Savepoint = Pick<Keyspace, 'effectCount' | 'effectBytes' | 'lastToken'> & {
   readonly grownBytes: number;
-  readonly lastToken: Token;
-}
+};
 
 interface PendingEntry {
   readonly index: number;
@@ -113,6 +109,8 @@ export class Keyspace {
   /** The last `origin` effect of this turn; undefined if there is none. */
   #recordedOrigin: ByteString | undefined;
   #lastToken: Token;
+  /** `#lastToken` at the last savepoint, which precedes each command, script and transaction. */
+  #savedToken = 0;
   #nowMs = 0;
   #horizonMs = 0;
   /** Log time, in seconds, at which this replica first ran commands. */
@@ -311,8 +309,8 @@ export class Keyspace {
   }
 
   /**
-   * Stores a collection. It gets a new token if another owner may now hold the lock: if it is new,
-   * loses an element, or gets one from another client (design/locks.md).
+   * Stores a collection. It gets a new token if another owner may now hold the lock: see
+   * design/locks.md.
    *
    * @param source the lease from which the draft was made, as returned by `find`. It passes on its
    *   expiry. Without one, the collection replaces any value of the key.
@@ -321,12 +319,12 @@ export class Keyspace {
   putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): boolean {
     const replaced = source === undefined ? this.find(db, key) : undefined;
     const held = source !== undefined || replaced !== undefined;
-    const { client } = this;
-    const joined = source && client && draft.addsOwner ? grantAfterJoin(source, client) : undefined;
-    const minted = source === undefined || draft.removesOwner || joined !== undefined;
+    // The additions of the script or transaction that got the token are one acquisition.
+    const isJoined = draft.addsOwner && source !== undefined && source.token <= this.#savedToken;
+    const minted = source === undefined || draft.removesOwner || isJoined;
     const token = minted ? tokenOf(this.#lastToken + 1) : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
-    const grant = markImpliedExpiry(joined ?? source?.grant ?? this.#newGrant(), expiry.isImplied);
+    const grant = markImpliedExpiry(source?.grant ?? this.#newGrant(), expiry.isImplied);
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
     const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
@@ -526,6 +524,7 @@ export class Keyspace {
 
   savepoint(): Savepoint {
     this.#overlay.markSavepoint();
+    this.#savedToken = this.#lastToken;
     return {
       effectCount: this.#effects.length,
       effectBytes: this.#effectBytes,

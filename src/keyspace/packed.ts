@@ -24,9 +24,10 @@ import { type Lease, tokenOf } from './lease.ts';
 /** Returns the elements of a lease that isn't a string. */
 export function collectionOf(lease: Lease, meter?: Meter): Collection {
   if (lease.elements !== undefined) return lease.elements;
-  if (lease === latest?.lease) return latest.collection;
-  const known = isLong(lease) ? recent.find(lease) : undefined;
-  if (known !== undefined) return known;
+  const { type, value } = lease;
+  if (value === latest?.value && type === latest.collection.type) return latest.collection;
+  const known = isLong(lease) ? recent.find(value) : undefined;
+  if (known?.type === type) return known;
   meter?.step(lease.value.length >>> 4);
   const collection = unpack(lease);
   rememberUnpacked(lease, collection);
@@ -35,14 +36,14 @@ export function collectionOf(lease: Lease, meter?: Meter): Collection {
 
 /** Saves the next command from decoding the packed value of `lease`. */
 export function rememberUnpacked(lease: Lease, collection: Collection): void {
-  latest = { lease, collection };
-  if (isLong(lease)) recent.set(lease, collection, collection.memoryBytes);
+  latest = { value: lease.value, collection };
+  if (isLong(lease)) recent.set(lease.value, collection, collection.memoryBytes);
 }
 
 /** The commands of a script mostly use the same key. */
-let latest: { readonly lease: Lease; readonly collection: Collection } | undefined;
+let latest: { readonly value: ByteString; readonly collection: Collection } | undefined;
 
-const recent = new RecentMap<Lease, Collection>(limits.unpackedBytesMax);
+const recent = new RecentMap<ByteString, Collection>(limits.unpackedBytesMax);
 
 function isLong({ value }: Lease): boolean {
   return value.length > limits.lockBytesMax;

@@ -1,7 +1,7 @@
 import { limits } from '../base/limits.ts';
 import type { Base } from './base.ts';
 import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
-import { isCollection, type Lease, NEVER, valueBytesOf } from './lease.ts';
+import { isCollection, type Lease, NEVER } from './lease.ts';
 import type { Overlay } from './overlay.ts';
 import { collectionOf } from './packed.ts';
 
@@ -41,7 +41,9 @@ export function reserveUseOf(
     if (lease.expiresAtMs === NEVER) return 'other';
     if (isExtension(effect)) continue;
     if (lease.expiresAtMs > nowMs + limits.lockMsMax) return 'other';
-    if (!isSmall(key.length + valueBytesOf(lease))) return 'other';
+    const { value, elements } = lease;
+    const textBytes = value.length + (elements ? elements.size + elements.textBytes : 0);
+    if (!isSmall(key.length + textBytes)) return 'other';
     use = 'lock';
   }
   return use;

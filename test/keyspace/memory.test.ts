@@ -157,6 +157,16 @@ describe('a keyspace at its memory limit', () => {
     expect(fits(keyspace, persist)).toBe(false);
   });
 
+  test('grants a small lock from the reserve, even if it is no longer packed', () => {
+    const keyspace = full(10_000);
+    keyspace.setExpiry(putElements(keyspace, [0, 'k'], 'hash', ...'abcdefghi'), 5_000);
+    expect(keyspace.find(0, 'k')?.elements?.size).toBe(9);
+    expect(fits(keyspace, () => putElements(keyspace, [0, 'k'], 'hash', 'a', 'b'))).toBe(true);
+    expect(fits(keyspace, () => putElements(keyspace, [0, 'k'], 'hash', 'a'.repeat(500)))).toBe(
+      false,
+    );
+  });
+
   test('extends and releases leases even without a reserve', () => {
     const keyspace = full(-1);
     expect(fits(keyspace, () => keyspace.put(0, 'lock', 'owner', 5_000))).toBe(false);

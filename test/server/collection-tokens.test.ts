@@ -50,10 +50,11 @@ describe.each([
     expect(await tokenAfter(second.replaceAll(/\bA\b/g, a))).toBeGreaterThan(token);
   });
 
-  test('gets a larger token whenever another client adds an element', async () => {
+  test('gets a larger token for each new element, but one for a whole acquisition', async () => {
     const first = await tokenAfter(`ZADD k 1 ${a}`);
-    const second = await tokenAfter('ZADD k 2 B', other);
-    expect([second, await tokenAfter('ZADD k 3 C')]).toEqual([first + 1, first + 2]);
+    const second = await tokenAfter('ZADD k 2 B');
+    const third = await tokenAfter('MULTI; ZADD k 3 C; ZADD k 3 write; EXEC');
+    expect([second, third]).toEqual([first + 1, first + 2]);
   });
 
   test.each([
@@ -91,6 +92,7 @@ describe('--max-ttl', () => {
     'SET j 0; RENAME j k; INCR k',
     'SET k 0 EX 30; PERSIST k; INCR k',
     'HINCRBY k tokens 1',
+    'ZINCRBY k 1 tokens',
     'HSET k tokens 0; HINCRBY k tokens 1',
   ])('never resets the counter of %s', async (lines) => {
     expect(await run(`${lines}; TTL k`)).toBe(-1);
