@@ -46,7 +46,8 @@ export class JobProcesses {
   /** Sends SIGTERM, and SIGKILL after `graceMs`. Resolves when no process is left. */
   async stop(graceMs: number): Promise<void> {
     const killAtMs = performance.now() + graceMs;
-    let pids = this.list();
+    const stopped = this.list();
+    let pids = stopped;
     // Later processes may be cleaning up for the command, so they get no SIGTERM.
     for (const signal of ['SIGTERM', 'SIGCONT'] as const) signalAll(pids, signal);
     while (pids.length > 0) {
@@ -55,6 +56,9 @@ export class JobProcesses {
       await sleep(leftMs > 0 ? Math.min(leftMs, pollMs) : pollMs);
       pids = this.list();
     }
+    // A check of a pid file takes a zombie for a running process. Not every init reaps them.
+    const endMs = Math.min(killAtMs, performance.now() + reapMsMax);
+    while (performance.now() < endMs && stopped.some(isZombie)) await sleep(pollMs);
   }
 
   #listOnce(): readonly number[] {
@@ -77,6 +81,8 @@ export class JobProcesses {
 
 const pollMs = 20;
 
+const reapMsMax = 3_000;
+
 /** A negative id stands for a process group. */
 export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void {
   for (const pid of pids) {
@@ -86,6 +92,10 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
       // It has exited, or belongs to another user. Callers wait until it is no longer listed.
     }
   }
+}
+
+function isZombie(pid: number): boolean {
+  return readOrEmpty(`/proc/${pid}/stat`).includes(') Z ');
 }
 
 function nameOf({ pid, start }: ListedProcess): string {
