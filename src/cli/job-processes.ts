@@ -57,7 +57,7 @@ export class JobProcesses {
       pids = this.list();
     }
     // A check of a pid file takes a zombie for a running process. Not every init reaps them.
-    const endMs = Math.min(killAtMs, performance.now() + reapMsMax);
+    const endMs = performance.now() + reapMsMax;
     while (performance.now() < endMs && stopped.some(isZombie)) await sleep(pollMs);
   }
 
