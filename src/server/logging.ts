@@ -1,4 +1,6 @@
 import { type Logger, pino } from 'pino';
+import { jsonText } from '../base/json-text.ts';
+import { displayText, quoteText } from '../base/lossless-text.ts';
 
 interface LogOptions {
   /** `debug`, `info`, `warn`, `error` or `silent`. */
@@ -10,12 +12,12 @@ interface LogOptions {
 
 /**
  * Creates the process-wide logger. It writes each line either as readable text, with the time, the
- * level, the message and its details, or as a JSON object.
+ * level, the message and its details, or as a JSON object. Both formats escape what clients can
+ * put into a message or a detail, so pass names and owners as lossless text (`decodeText`).
  */
 export function createLogger({ level, format, write }: LogOptions): Logger {
-  const destination = {
-    write: format === 'json' ? write : (line: string) => write(formatText(line)),
-  };
+  const encode = format === 'json' ? jsonText : formatText;
+  const destination = { write: (line: string) => write(`${encode(JSON.parse(line))}\n`) };
   return pino(
     { level, base: null, formatters: { level: (label) => ({ level: label }) } },
     destination,
@@ -31,26 +33,28 @@ export function levelOfRedis(level: number): 'debug' | 'info' | 'warn' {
 /** Fields that `formatText` shows without a name. */
 const unnamedFields = new Set(['time', 'level', 'msg', 'err']);
 
-/**
- * Converts a JSON line from pino to text, such as `2026-01-31T12:00:00.000Z info  ready port=7379`.
- */
-function formatText(line: string): string {
-  const fields: unknown = JSON.parse(line);
-  if (!isRecord(fields)) return line;
+/** Converts the fields from pino to text: `2026-01-31T12:00:00.000Z info  ready port=7379`. */
+function formatText(fields: Readonly<Record<string, unknown>>): string {
   const head = `${new Date(Number(fields.time)).toISOString()} ${String(fields.level).padEnd(5)}`;
   const details = Object.entries(fields)
     .filter(([name]) => !unnamedFields.has(name))
     .map(([name, value]) => ` ${name}=${quote(value)}`);
-  const stack = isRecord(fields.err) ? `\n${fields.err.stack ?? fields.err.message}` : '';
-  return `${head} ${fields.msg ?? ''}${details.join('')}${stack}\n`;
+  const text = String(fields.msg ?? '');
+  const message = fields.source === 'script' ? displayText(text) : escapeLines(text);
+  const { err } = fields;
+  const stack = isRecord(err) ? `\n${escapeLines(String(err.stack ?? err.message))}` : '';
+  return `${head} ${message}${details.join('')}${stack}`;
 }
 
-/** JSON allows these characters in strings, but terminals interpret them. */
-const controls = /[\u007f-\u009f\u2028\u2029]/g;
+/** Indents all lines after the first, so that none of them looks like a log line of its own. */
+function escapeLines(text: string): string {
+  const escapeOne = (found: string) =>
+    displayText(found) === found ? found : quoteText(found).slice(1, -1);
+  return text.replace(/[^\n -~]/gu, escapeOne).replace(/\n(?! )/g, '\n  ');
+}
 
 function quote(value: unknown): string {
-  const escaped = (each: string) => `\\u${each.charCodeAt(0).toString(16).padStart(4, '0')}`;
-  return JSON.stringify(value).replace(controls, escaped);
+  return typeof value === 'string' ? quoteText(value) : jsonText(value);
 }
 
 function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {

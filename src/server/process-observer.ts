@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
-import { type ByteString, bytesOf } from '../base/byte-string.ts';
+import type { ByteString } from '../base/byte-string.ts';
+import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type { CommandObserver, Rollback, Sender, SessionPort } from '../commands/context.ts';
 import type { Monitors } from '../commands/monitor.ts';
@@ -81,7 +82,9 @@ export class ProcessObserver implements SessionObserver {
   scriptLogged(level: 'debug' | 'info' | 'warn', message: string): void {
     if (!this.#log.isLevelEnabled(level)) return;
     const suppressed = this.#scriptLimiter.admit('script', message);
-    if (suppressed !== undefined) this.#log[level](suppressed > 0 ? { suppressed } : {}, message);
+    if (suppressed === undefined) return;
+    // Without the source, a script could write lines that look like the server's own.
+    this.#log[level]({ source: 'script', ...(suppressed > 0 && { suppressed }) }, message);
   }
 
   messageDropped(): void {
@@ -144,7 +147,7 @@ export class ProcessObserver implements SessionObserver {
       'address, or only one address (docs/clients.md#redlock-libraries)';
     // One warning per hour is enough, whichever locks are affected.
     if (this.#redlockLimiter.admit('', message) === undefined) return;
-    this.#log.warn({ key: textOf(key) }, message);
+    this.#log.warn({ key: decodeText(key) }, message);
   }
 
   commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void {
@@ -172,7 +175,7 @@ export class ProcessObserver implements SessionObserver {
     if (suppressed === undefined) return;
     const command = (script?.[0] ?? 'exec').toUpperCase();
     const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
-    this.#log.warn({ command, limit, ...details, error: refusal.text }, message);
+    this.#log.warn({ command, limit, ...details, error: decodeText(refusal.text) }, message);
   }
 
   /** Updates the rates. Warns if the event loop was blocked since the last sample. */
@@ -202,14 +205,14 @@ export class ProcessObserver implements SessionObserver {
       return this.#warn('', message, { blockedMs });
     }
     const { name, peerAddress, clientName } = this.#longest;
-    const details = { clientName, blockedMs, commandMs };
+    const details = { clientName: decodeText(clientName), blockedMs, commandMs };
     this.#warn(peerAddress, `${name.toUpperCase()} blocked the event loop`, details);
   }
 
   #logCommand(sender: Sender, args: readonly ByteString[]): void {
     const { peerAddress, account, name } = sender;
     const command = shownCommand(args);
-    const user = textOf(account.name);
+    const user = decodeText(account.name);
     const source = `${user}@${hostOf(peerAddress)} ${name}`;
     const suppressed = this.#administrationLimiter.admit(source, command);
     if (suppressed === undefined) return;
@@ -275,15 +278,26 @@ function shownCommand(args: readonly ByteString[]): string {
   const shown = (isAcl ? args.slice(0, 3) : args).map((arg, at) =>
     /^requirepass$/i.test(args[at - 1] ?? '') ? '***' : arg,
   );
-  return textOf(shown.join(' ').slice(0, shownCommandLength));
+  return shortened(shown.slice(0, shownCommandLength).map(asWord).join(' '));
+}
+
+/** Quotes an argument whose ends wouldn't be clear. The logger escapes the other bytes. */
+function asWord(arg: ByteString): ByteString {
+  const start = arg.slice(0, shownCommandLength + 1);
+  return /^$|^"| /.test(start) ? `"${start.replace(/["\\]/g, '\\$&')}"` : start;
+}
+
+function shortened(bytes: ByteString): string {
+  const start = decodeText(bytes.slice(0, shownCommandLength));
+  return bytes.length > shownCommandLength ? `${start}...` : start;
 }
 
 /** @param suppressed how many such lines about the client were omitted */
 function clientFields({ peerAddress, account, name }: Sender, suppressed: number): object {
   return {
     client: peerAddress,
-    user: textOf(account.name),
-    ...(name !== '' && { name: textOf(name) }),
+    user: decodeText(account.name),
+    ...(name !== '' && { name: decodeText(name) }),
     ...(suppressed > 0 && { suppressed }),
   };
 }
@@ -296,16 +310,12 @@ function scriptFields([command = '', script = '', keyCount, key]: readonly ByteS
     script: isHash
       ? script.toLowerCase()
       : createHash('sha1').update(script, 'latin1').digest('hex'),
-    ...(hasKey && { key: textOf(key.slice(0, shownCommandLength)) }),
+    ...(hasKey && { key: shortened(key) }),
   };
 }
 
 function hostOf(address: string): string {
   return address.replace(/:[0-9]+$/, '');
-}
-
-function textOf(bytes: ByteString): string {
-  return bytesOf(bytes).toString('utf8');
 }
 
 interface LongCommand {

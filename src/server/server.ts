@@ -1,8 +1,9 @@
 import { createHash, randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
-import { type ByteString, bytesOf } from '../base/byte-string.ts';
+import type { ByteString } from '../base/byte-string.ts';
 import { assert, type FencepostError } from '../base/errors.ts';
+import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import { protocolVersions } from '../base/versions.ts';
 import {
@@ -184,7 +185,7 @@ export class Server implements ServerPort {
   }
 
   log(level: number, message: ByteString): void {
-    this.observer.scriptLogged(levelOfRedis(level), bytesOf(message).toString('utf8'));
+    this.observer.scriptLogged(levelOfRedis(level), decodeText(message));
   }
 
   info(sections: readonly ByteString[]): ByteString {

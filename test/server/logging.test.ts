@@ -1,5 +1,9 @@
+import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { decodeText, displayText, quoteText } from '../../src/base/lossless-text.ts';
 import { createLogger } from '../../src/server/logging.ts';
+import { anyBytes, bytesIn, invisible } from '../harness/any-bytes.ts';
+import { seedOf } from '../seed.ts';
 
 function lines(format: string, level = 'info') {
   const written: string[] = [];
@@ -17,7 +21,7 @@ test('a log line in text format contains the time, level, message and details', 
 test('the text format escapes control characters in details', () => {
   const { written, log } = lines('text');
   log.warn({ key: 'ä\n\x1b\x9b\u2028' }, 'careful');
-  expect(written[0]).toContain(' key="ä\\n\\u001b\\u009b\\u2028"\n');
+  expect(written[0]).toContain(' key="ä\\n\\x1b\\xc2\\x9b\\xe2\\x80\\xa8"\n');
 });
 
 test('the stack trace of an error follows its log line', () => {
@@ -40,4 +44,28 @@ test("lines below the log level aren't written, and the level can be changed", (
   log.level = 'debug';
   log.debug('loud');
   expect(written.map((line) => line.split(' ').at(-1))).toEqual(['loud\n']);
+});
+
+test('a message or stack trace with line breaks cannot look like another log line', () => {
+  const { written, log } = lines('text');
+  log.error(new Error('a\nb\x1b'), 'one\ntwo\u202e');
+  expect(written[0]).toContain(' error one\n  two\\xe2\\x80\\xae\nError: a\n  b\\x1b\n    at ');
+});
+
+test('any bytes in a message or a detail are escaped, and can be recovered', () => {
+  const check = (bytes: string): void => {
+    const text = decodeText(bytes);
+    const [json, plain] = ['json', 'text'].map((format) => {
+      const { written, log } = lines(format);
+      log.warn({ source: 'script', key: text }, text);
+      const line = written.join('').slice(0, -1);
+      expect(line).not.toMatch(invisible);
+      return line;
+    });
+    const fields = JSON.parse(json ?? '');
+    expect([bytesIn(fields, 'msg'), bytesIn(fields, 'key')]).toEqual([bytes, bytes]);
+    const rest = plain?.replace(/^\S+ warn {2}/, '');
+    expect(rest).toBe(`${displayText(text)} source="script" key=${quoteText(text)}`);
+  };
+  fc.assert(fc.property(anyBytes, check), { seed: seedOf(), numRuns: 1_000 });
 });
