@@ -51,7 +51,7 @@ export class EventReader {
   readonly #client: Client;
   readonly #lockCountMax: number;
   /** The events that were already returned, or are older than the reader. */
-  readonly #known = new Map<string, ReadonlySet<string>>();
+  readonly #known = new Map<string, { ids: ReadonlySet<string>; lastMs: number }>();
   /** Locks that aren't in `#known` may have older events, which aren't returned. */
   #sinceMs: number;
 
@@ -76,14 +76,16 @@ export class EventReader {
     const events = await findEvents(this.#client, name);
     const known = this.#known.get(name);
     const added = events.filter((event) =>
-      known ? !known.has(idOf(event)) : event.timeMs >= this.#sinceMs,
+      known ? !known.ids.has(idOf(event)) : event.timeMs >= this.#sinceMs,
     );
     this.#known.delete(name);
-    this.#known.set(name, new Set(events.map(idOf)));
-    const [oldest] = this.#known.keys();
+    const lastMs = Math.max(0, ...events.map(({ timeMs }) => timeMs));
+    this.#known.set(name, { ids: new Set(events.map(idOf)), lastMs });
+    const [oldest] = this.#known;
     if (this.#known.size > this.#lockCountMax && oldest !== undefined) {
-      this.#known.delete(oldest);
-      this.#sinceMs = Math.max(this.#sinceMs, ...events.map(({ timeMs }) => timeMs));
+      this.#known.delete(oldest[0]);
+      // A later time would hide events of the locks that are still to be read.
+      this.#sinceMs = Math.max(this.#sinceMs, oldest[1].lastMs);
     }
     return added;
   }
