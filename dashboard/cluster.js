@@ -40,19 +40,18 @@ export function healthOf({ data, error, receivedAtMs }) {
   const spare = spareCount(data);
   if (leaderless.length > 0 || spare < 0) {
     const isTotal = spare < 0 || leaderless.length === partitions.length;
-    const title = isTotal ? 'Locks are unavailable' : 'Some locks are unavailable';
+    const title = isTotal ? 'The service is down' : 'The service is partly down';
     const text = spare < 0 ? 'Less than a majority of the nodes is reachable.' : `${state}.`;
     return { level: 'bad', title, text };
   }
   const down = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
-  const title = 'All locks are available';
+  const title = 'The service is working';
   if (down.length === 0) {
     const text = nodes.length > 1 ? `All ${nodes.length} nodes are up.` : 'This is a single node.';
     return { level: 'good', title, text };
   }
   const names = down.length === 1 ? `Node ${down[0]} is` : `Nodes ${down.join(' and ')} are`;
-  const text =
-    spare > 0 ? 'Another node may fail.' : 'If another node fails, they become unavailable.';
+  const text = spare > 0 ? 'Another node may fail.' : 'If another node fails, it stops working.';
   return { level: 'warning', title: `${names} unreachable`, text: `${title}. ${text}` };
 }
 

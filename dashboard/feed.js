@@ -1,3 +1,5 @@
+import { withExactFields } from './names.js';
+
 /** The server gives up on a partition without a leader after four seconds. */
 const timeoutMs = 6_000;
 
@@ -36,7 +38,8 @@ export function urlOf(path) {
   // `origin` contains no password.
   const url = new URL(path, location.origin + location.pathname);
   const db = new URLSearchParams(location.search).get('db');
-  if (db !== null) url.searchParams.set('db', db);
+  // `searchParams` would replace the bytes in the query that aren't UTF-8.
+  if (db !== null) url.search += `${url.search && '&'}db=${encodeURIComponent(db)}`;
   return url;
 }
 
@@ -51,7 +54,8 @@ export function urlOf(path) {
 export async function request(path, options) {
   const signal = AbortSignal.timeout(timeoutMs);
   const response = await fetch(urlOf(path), { signal, ...options });
-  const body = response.status === 204 ? null : await response.json();
+  const text = response.status === 204 ? 'null' : await response.text();
+  const body = JSON.parse(text, text.includes('Base64"') ? withExactFields : undefined);
   if (!response.ok) throw new ResponseError(response.status, body.detail);
   return body;
 }

@@ -1,3 +1,5 @@
+import { displayText } from './names.js';
+
 const space = '\u00a0';
 
 /** Formats a number with thousands separators. */
@@ -57,7 +59,16 @@ export function wholeSeconds(ms) {
  */
 export function clientText(name, address, user) {
   const client = [name, address].filter(Boolean).join(' at ');
-  return !user || user === 'default' ? client : `${client} (user ${user})`;
+  return !user || user === 'default' ? client : `${client} (user ${displayText(user)})`;
+}
+
+/**
+ * Formats an owner. It is null if a library keeps the lock in a collection.
+ *
+ * @param {string | null} owner
+ */
+export function ownerText(owner) {
+  return owner === null ? undefined : displayText(owner);
 }
 
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });

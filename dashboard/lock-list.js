@@ -1,13 +1,15 @@
 import { Feed, request } from './feed.js';
-import { count, plural, wholeSeconds } from './format.js';
+import { count, ownerText, plural, wholeSeconds } from './format.js';
 import { html } from './html.js';
+import { displayText, encodePercents, patternsOf } from './names.js';
 import { Example, Problem } from './notices.js';
 import { Component } from './packages/preact.js';
 import { TimeLeft } from './time-left.js';
 
 /**
  * @import { LockInfo } from '../src/client/lock-info.ts'
- * @typedef {{ locks: LockInfo[], next: string, examined: number }} Page
+ * @typedef {readonly (string | null)[]} Position the cursor of each pattern; null at its end
+ * @typedef {{ locks: LockInfo[], next: Position | undefined, examined: number }} Page
  */
 
 const pageLength = 20;
@@ -21,8 +23,8 @@ const searchLength = 10;
  * @extends {Component<{}>}
  */
 export class LockList extends Component {
-  /** `cursors` are those of the pages up to the current one. */
-  state = { search: '', cursors: ['0'] };
+  /** `cursors` are the starts of the pages up to the current one. The first is empty. */
+  state = { search: '', cursors: /** @type {Position[]} */ ([[]]) };
   /** @type {Feed<Page>} */
   #feed = new Feed(
     () => this.#load(),
@@ -32,28 +34,33 @@ export class LockList extends Component {
   /** @returns {Promise<Page>} */
   async #load() {
     const { search, cursors } = this.state;
-    const pattern = /[*?[]/.test(search) || search === '' ? search || '*' : `*${search}*`;
-    const query = `v1/locks?pattern=${encodeURIComponent(pattern)}`;
+    const queries = patternsOf(search).map((each) => `v1/locks?pattern=${encodePercents(each)}`);
     /** @type {Map<string, LockInfo>} */
     const found = new Map();
     /** @param {{ locks: LockInfo[] }} page */
     const add = ({ locks }) => {
       for (const lock of locks) if (!found.has(lock.name)) found.set(lock.name, lock);
     };
-    if (cursors.length === 1) add(await request(`${query}&sort=waiters&count=${pageLength}`));
-    let next = cursors.at(-1) ?? '0';
+    for (const query of cursors.length === 1 ? queries : []) {
+      add(await request(`${query}&sort=waiters&count=${pageLength}`));
+    }
+    const next = [...(cursors.at(-1) ?? [])];
+    const hasMore = () => next.some((cursor) => cursor !== null);
     let examined = 0;
     const length = search === '' ? pageLength : 1_000;
     do {
-      const page = await request(`${query}&count=${length}&cursor=${next}`);
-      page.locks.sort((/** @type {LockInfo} */ a, /** @type {LockInfo} */ b) =>
-        a.name < b.name ? -1 : 1,
-      );
-      add(page);
-      next = page.cursor;
+      for (const [at, query] of queries.entries()) {
+        if (next[at] === null) continue;
+        const page = await request(`${query}&count=${length}&cursor=${next[at] ?? 0}`);
+        page.locks.sort((/** @type {LockInfo} */ a, /** @type {LockInfo} */ b) =>
+          a.name < b.name ? -1 : 1,
+        );
+        add(page);
+        next[at] = page.cursor === '0' ? null : page.cursor;
+      }
       examined += length;
-    } while (next !== '0' && found.size < pageLength && examined < searchLength * length);
-    return { locks: [...found.values()], next, examined };
+    } while (hasMore() && found.size < pageLength && examined < searchLength * length);
+    return { locks: [...found.values()], next: hasMore() ? next : undefined, examined };
   }
 
   componentDidMount() {
@@ -64,7 +71,7 @@ export class LockList extends Component {
     this.#feed.stop();
   }
 
-  /** @param {{ search?: string, cursors: string[] }} change */
+  /** @param {{ search?: string, cursors: Position[] }} change */
   #show(change) {
     this.setState(change, () => void this.#feed.start());
   }
@@ -83,13 +90,13 @@ export class LockList extends Component {
             value=${search}
             onInput=${(
               /** @type {Event & { currentTarget: HTMLInputElement }} */ { currentTarget },
-            ) => this.#show({ search: currentTarget.value, cursors: ['0'] })}
+            ) => this.#show({ search: currentTarget.value, cursors: [[]] })}
           />
         </header>
         <${Problem} error=${error} />
         ${data && (data.locks.length > 0 ? table(data.locks, ageMs) : this.#emptyText(data))}
         ${
-          (cursors.length > 1 || (data && data.next !== '0')) &&
+          (cursors.length > 1 || data?.next) &&
           html`
           <p class="buttons">
             <button
@@ -101,8 +108,8 @@ export class LockList extends Component {
             </button>
             <button
               type="button"
-              disabled=${data === undefined || data.next === '0'}
-              onClick=${() => data && this.#show({ cursors: [...cursors, data.next] })}
+              disabled=${data?.next === undefined}
+              onClick=${() => data?.next && this.#show({ cursors: [...cursors, data.next] })}
             >
               ${search === '' ? 'Next' : 'Search further'}
             </button>
@@ -116,7 +123,7 @@ export class LockList extends Component {
   /** @param {Page} page */
   #emptyText({ next, examined }) {
     const { search, cursors } = this.state;
-    if (next !== '0') return html`<p>None of these ${count(examined)} locks matches.</p>`;
+    if (next) return html`<p>None of these ${count(examined)} locks matches.</p>`;
     if (search !== '') return html`<p>No lock that is held now matches “${search}”.</p>`;
     if (cursors.length > 1) return html`<p>There are no more locks.</p>`;
     return html`
@@ -145,13 +152,13 @@ function table(locks, ageMs) {
       <tbody>
         ${locks.map(({ name, holders, holderCount = holders.length, ttlMs, waiters }) => {
           const [holder] = holders;
-          const owner = holder?.owner ?? holder?.clientName ?? 'unknown';
+          const owner = ownerText(holder?.owner ?? null) ?? holder?.clientName ?? 'unknown';
           const heldMs = holder?.heldMs ?? null;
           const others = holderCount > 1 ? ` and ${plural(holderCount - 1, 'other')}` : '';
           return html`
             <tr key=${name}>
               <th scope="row">
-                <a class="name" href=${`#/locks/${encodeURIComponent(name)}`}>${name}</a>
+                <a class="name" href=${`#/locks/${encodePercents(name)}`}>${displayText(name)}</a>
               </th>
               <td class="number">${waiters === 0 ? '' : count(waiters)}</td>
               <td class="holder code">${owner}${others}</td>

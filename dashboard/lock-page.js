@@ -1,6 +1,7 @@
 import { Feed, ResponseError, request } from './feed.js';
-import { clientText, count, plural, wholeSeconds } from './format.js';
+import { clientText, count, ownerText, plural, wholeSeconds } from './format.js';
 import { html } from './html.js';
+import { base64Of, displayText, lockPath } from './names.js';
 import { Example, Problem } from './notices.js';
 import { Component, createRef } from './packages/preact.js';
 import { TimeLeft } from './time-left.js';
@@ -16,7 +17,9 @@ import { grantId, grantsOf, Timeline } from './timeline.js';
 
 const sharedText = 'Clients that share the lock have the same token.';
 
-/** How many waiting clients and grants to show at first. */
+const noResponse = 'The server did not respond, so the lock may or may not be released.';
+
+/** How many holders, waiting clients and grants to show at first. */
 const shortLength = 12;
 
 /**
@@ -25,11 +28,15 @@ const shortLength = 12;
  * @extends {Component<{ name: string }>}
  */
 export class LockPage extends Component {
-  /** `forced` is the holder that the user is about to release. */
-  state = { showsAll: false, forced: /** @type {HolderInfo | undefined} */ (undefined) };
+  state = {
+    showsAll: false,
+    /** Selects holders by their owner or client. */
+    search: '',
+    /** The holder that the user is about to release. */
+    forced: /** @type {HolderInfo | undefined} */ (undefined),
+  };
   /** @type {import('preact').RefObject<HTMLElement | null>} */
   #heading = createRef();
-  #path = `v1/locks/${encodeURIComponent(this.props.name)}`;
   #feed = new Feed(
     () => this.#load(),
     () => this.setState({}),
@@ -37,13 +44,14 @@ export class LockPage extends Component {
 
   /** @returns {Promise<Data>} */
   async #load() {
+    const { name } = this.props;
     const [lock, { waiters }, { events }] = await Promise.all([
-      request(this.#path).catch((error) => {
+      request(lockPath(name)).catch((error) => {
         if (error instanceof ResponseError && error.status === 404) return null;
         throw error;
       }),
-      request(`${this.#path}/waiters`),
-      request(`${this.#path}/history`),
+      request(lockPath(name, '/waiters')),
+      request(lockPath(name, '/history')),
     ]);
     return { lock, waiters, events };
   }
@@ -64,13 +72,13 @@ export class LockPage extends Component {
     return html`
       <main>
         <p><a href="#/">← All locks</a></p>
-        <h1 class="name" tabindex="-1" ref=${this.#heading}>${name}</h1>
+        <h1 class="name" tabindex="-1" ref=${this.#heading}>${displayText(name)}</h1>
         <${Problem} error=${error} />
         ${data && this.#sections(data)}
         ${
           forced &&
           html`
-            <${ForceDialog} path=${this.#path} holder=${forced} onClose=${this.#closeDialog} />
+            <${ForceDialog} name=${name} holder=${forced} onClose=${this.#closeDialog} />
           `
         }
       </main>
@@ -94,11 +102,7 @@ export class LockPage extends Component {
     const shown = showsAll ? grants : grants.slice(0, shortLength);
     return html`
       <div class="columns">
-        <section>
-          <h2>${holders.length > 1 ? `${holders.length} holders` : 'Holder'}</h2>
-          ${holders.length === 0 && html`<p class="quiet">The lock is free.</p>`}
-          ${holders.map((holder) => this.#holder(holder, ageMs))}
-        </section>
+        ${this.#holders(holders, ageMs)}
         <section>
           <h2>${waiterCount === 0 ? 'Waiting clients' : plural(waiterCount, 'waiting client')}</h2>
           ${waiters.length === 0 && html`<p class="quiet">No client waits for this lock.</p>`}
@@ -141,6 +145,40 @@ export class LockPage extends Component {
   }
 
   /**
+   * A lock can have thousands of holders, so the page shows the first ones and a search.
+   *
+   * @param {readonly HolderInfo[]} holders
+   * @param {number} ageMs
+   */
+  #holders(holders, ageMs) {
+    const { search } = this.state;
+    const found = search === '' ? holders : holders.filter((each) => matches(each, search));
+    const rest = found.length - shortLength;
+    return html`
+      <section>
+        <h2>${holders.length > 1 ? plural(holders.length, 'holder') : 'Holder'}</h2>
+        ${holders.length === 0 && html`<p class="quiet">The lock is free.</p>`}
+        ${
+          (holders.length > shortLength || search !== '') &&
+          html`
+            <input
+              type="search"
+              aria-label="Search holders by owner or client"
+              placeholder="Owner or client"
+              value=${search}
+              onInput=${(
+                /** @type {Event & { currentTarget: HTMLInputElement }} */ { currentTarget },
+              ) => this.setState({ search: currentTarget.value })}
+            />
+          `
+        }
+        ${found.slice(0, shortLength).map((holder) => this.#holder(holder, ageMs))}
+        ${rest > 0 && html`<p class="quiet">Search to find the other ${count(rest)}.</p>`}
+      </section>
+    `;
+  }
+
+  /**
    * @param {HolderInfo} holder
    * @param {number} ageMs
    */
@@ -163,18 +201,26 @@ export class LockPage extends Component {
   }
 }
 
+/**
+ * @param {ClientInfo} holder
+ * @param {string} search
+ */
+function matches({ owner, clientName, clientAddress, clientUser }, search) {
+  const texts = [ownerText(owner), clientText(clientName, clientAddress, clientUser)];
+  return texts.some((text) => text?.includes(search));
+}
+
 /** @param {ClientInfo} props */
 function Client({ owner, clientName, clientAddress, clientUser }) {
   const client = clientText(clientName, clientAddress, clientUser);
-  return html`
-    <span class="client"><b>${owner ?? 'unknown owner'}</b> <small>${client}</small></span>
-  `;
+  const text = ownerText(owner) ?? 'unknown owner';
+  return html`<span class="client"><b>${text}</b> <small>${client}</small></span>`;
 }
 
 /**
  * Asks for a reason before it releases a lock.
  *
- * @extends {Component<{ path: string, holder: HolderInfo, onClose: () => void }>}
+ * @extends {Component<{ name: string, holder: HolderInfo, onClose: () => void }>}
  */
 class ForceDialog extends Component {
   state = { problem: '' };
@@ -193,15 +239,15 @@ class ForceDialog extends Component {
     // Not a later lease of the same owner, which may work again.
     const condition = owner === null ? undefined : { 'If-Match': `"${token}"` };
     try {
-      await request(`${this.props.path}/force`, {
+      await request(lockPath(this.props.name, '/force'), {
         method: 'POST',
         headers: { 'Content-Type': 'application/json', ...condition },
-        body: JSON.stringify({ reason, owner: owner ?? undefined }),
+        body: JSON.stringify({ reason, ownerBase64: owner === null ? undefined : base64Of(owner) }),
       });
       this.#close();
     } catch (error) {
       const isResponse = error instanceof ResponseError;
-      this.setState({ problem: isResponse ? error.message : 'The server did not respond.' });
+      this.setState({ problem: isResponse ? error.message : noResponse });
     }
   };
 
@@ -215,8 +261,9 @@ class ForceDialog extends Component {
         <form onSubmit=${this.#submit}>
           <h2 id="force-title">Release this lock?</h2>
           <p>
-            <b class="code">${holder.owner ?? 'The owner'}</b> loses the lock immediately, and the
-            next client gets it. The owner may not notice, and continue to work.
+            <b class="code">${ownerText(holder.owner) ?? 'The owner'}</b> loses the lock
+            immediately, and the next client gets it. The owner may not notice, and continue to
+            work.
           </p>
           <label for="reason">Reason</label>
           <input

@@ -3,6 +3,7 @@ import { Feed, isForbidden, request } from './feed.js';
 import { html } from './html.js';
 import { LockList } from './lock-list.js';
 import { LockPage } from './lock-page.js';
+import { decodePercents, displayText } from './names.js';
 import { Numbers, withSample } from './numbers.js';
 import { Component, render } from './packages/preact.js';
 
@@ -38,7 +39,7 @@ class Page extends Component {
       ({ error }) => error !== undefined && !isForbidden(error),
     );
     const name = lockName();
-    document.title = name === undefined ? 'Fencepost' : `${name} – Fencepost`;
+    document.title = name === undefined ? 'Fencepost' : `${displayText(name)} – Fencepost`;
     const { data: cluster } = this.#cluster;
     const lags = this.#stats.data?.lags ?? [];
     return html`
@@ -69,12 +70,8 @@ class Page extends Component {
 
 /** Returns the lock that the address names: `#/locks/NAME`. */
 function lockName() {
-  const [, name] = /^#\/locks\/(.+)/.exec(location.hash) ?? [];
-  try {
-    return name && decodeURIComponent(name);
-  } catch {
-    return name;
-  }
+  const [, name] = /^#\/locks\/(.*)/.exec(location.hash) ?? [];
+  return name && decodePercents(name);
 }
 
 render(html`<${Page} />`, document.body);

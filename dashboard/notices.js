@@ -1,5 +1,6 @@
 import { ResponseError, urlOf } from './feed.js';
 import { html } from './html.js';
+import { lockPath } from './names.js';
 
 /**
  * Shows a command that acquires a lock.
@@ -8,7 +9,7 @@ import { html } from './html.js';
  */
 export function Example({ name }) {
   // An apostrophe would end the quotes of the shell.
-  const url = urlOf(`v1/locks/${encodeURIComponent(name)}`).href.replaceAll("'", '%27');
+  const url = urlOf(lockPath(name)).href.replaceAll("'", '%27');
   const body = '{"owner": "worker-1", "ttlMs": 60000}';
   return html`
     <pre><code>curl -X PUT '${url}' --json '${body}'</code></pre>

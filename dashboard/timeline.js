@@ -1,5 +1,6 @@
-import { clientText, count, duration, plural, time, wholeSeconds } from './format.js';
+import { clientText, count, duration, ownerText, plural, time, wholeSeconds } from './format.js';
 import { html } from './html.js';
+import { displayText } from './names.js';
 
 /**
  * @import { HistoryEvent } from '../src/client/lock-events.ts'
@@ -35,12 +36,13 @@ import { html } from './html.js';
 export function grantsOf(events, holders, ageMs) {
   /** @type {Map<string, Grant>} */
   const grants = new Map();
+  const holdersById = new Map(holders.map((holder) => [grantId(holder), holder]));
   for (const event of events) {
     const { token, owner, clientName, clientAddress, clientUser, timeMs } = event;
     const id = grantId(event);
     let grant = grants.get(id);
     if (event.event === 'granted') {
-      const holder = holders.find((holder) => grantId(holder) === id);
+      const holder = holdersById.get(id);
       const heldMs = holder === undefined ? 0 : (holder.heldMs ?? 0) + ageMs;
       grant = {
         id,
@@ -136,7 +138,7 @@ export function Timeline({ grants }) {
                 ${step && html`<span class="step" style=${step}></span>`}
               </span>
               <span class="end">${endText(grant)}</span>
-              <span class="owner">${grant.owner ?? grant.clientName}</span>
+              <span class="owner">${ownerText(grant.owner) ?? grant.clientName}</span>
             </button>
             <${Details} id=${id} grant=${grant} left=${percent(Math.min(to, 0.6) * 0.6)} />
           </li>
@@ -175,7 +177,7 @@ const meanings = {
 function Details({ id, grant, left }) {
   const { owner, startMs, endMs, end, extended, last } = grant;
   const rows = [
-    ['Owner', owner],
+    ['Owner', ownerText(owner)],
     ['Client', clientText(grant.clientName, grant.clientAddress, grant.clientUser)],
     ['Granted', time(startMs)],
     [
@@ -183,7 +185,7 @@ function Details({ id, grant, left }) {
       extended && `${plural(extended.count ?? 1, 'time')}, last at ${time(extended.timeMs)}`,
     ],
     ['Ended', end !== 'held' && end !== 'deleted' && time(endMs)],
-    ['Reason', last.reason],
+    ['Reason', last.reason && displayText(last.reason)],
     ['Changed by', clientText(last.actorName, last.actorAddress, last.actorUser)],
     ['Forced by', clientText(last.forcedByName, last.forcedByAddress, last.forcedByUser)],
   ];
