@@ -114,11 +114,15 @@ export const limits = {
   /** Maximum number of TLS handshakes in progress. Each takes about 40 KB. */
   tlsHandshakeCountMax: 1_000,
   /**
-   * Maximum number of connections to the HTTP port, and of HTTP requests that run commands at the
-   * same time. The difference is left for health checks.
+   * Maximum number of connections to the HTTP port, of HTTP requests that wait for a lock, and of
+   * others that run commands at the same time. The difference is left for event streams, logins
+   * and health checks.
    */
-  httpConnectionCountMax: 2_000,
+  httpConnectionCountMax: 3_000,
+  httpWaiterCountMax: 1_000,
   httpRequestCountMax: 1_000,
+  /** Maximum size of the URL and headers of an HTTP request. The longest name fits, encoded. */
+  httpHeaderBytesMax: 64 * 1024,
   /** Time that an HTTP client has to send the headers of a request, and the whole request. */
   httpHeadersMs: 10_000,
   httpRequestMs: 30_000,

@@ -2,9 +2,11 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { HttpBindings } from '@hono/node-server';
 import { OpenAPIHono } from '@hono/zod-openapi';
-import type { Context } from 'hono';
+import type { Context, MiddlewareHandler } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import { limits } from '../base/limits.ts';
+import { decodeText, isBinary } from '../base/lossless-text.ts';
+import { Admission } from './admission.ts';
 import { refuseOtherHosts, refuseOtherSites } from './browser-guard.ts';
 import { Connection } from './connection.ts';
 import { addDashboardRoutes } from './dashboard.ts';
@@ -12,6 +14,7 @@ import { addEventRoute } from './events.ts';
 import { addClusterRoutes, addInspectionRoutes } from './inspection.ts';
 import { addKahunaRoutes } from './kahuna.ts';
 import { addLockRoutes } from './locks.ts';
+import { pathOf } from './names.ts';
 import { findProblem, Problem, respondWith } from './problem.ts';
 
 /** What the HTTP port needs from the server. */
@@ -44,6 +47,8 @@ export interface Env {
   Variables: {
     /** Runs a command with the credentials of the request; see `Connection.call`. */
     readonly call: Connection['call'];
+    /** Logs in, and returns whether there is room for another request that waits for a lock. */
+    readonly admitWaiter: () => Promise<boolean>;
   };
 }
 
@@ -52,6 +57,7 @@ export type App = OpenAPIHono<Env>;
 /** Creates the routes of the HTTP port. */
 export function createApp({ version, backend, onBug }: AppOptions): App {
   const app = new OpenAPIHono<Env>({
+    getPath: pathOf,
     defaultHook: (result) => {
       if (result.success) return;
       const issues = result.error.issues.map(
@@ -74,26 +80,14 @@ export function createApp({ version, backend, onBug }: AppOptions): App {
 
   const limitBody = bodyLimit({ maxSize: limits.httpBodyBytesMax });
   app.on(['DELETE', 'PATCH', 'POST', 'PUT'], '*', limitBody);
-  let requestCount = 0;
+  const admission = new Admission();
   app.use(async (c, next) => {
     refuseOtherSites(c);
     if (backend().isOpen()) refuseOtherHosts(c);
     c.header('Cache-Control', 'no-store');
-    let connection: Connection | undefined;
-    c.set('call', async (...args) => {
-      if (connection === undefined) {
-        if (requestCount >= limits.httpRequestCountMax) throw new Problem(503, 'too many requests');
-        connection = connect(c, backend());
-        requestCount += 1;
-        void connection.closed.then(() => {
-          requestCount -= 1;
-        });
-      }
-      return await connection.call(...args);
-    });
     await next();
-    connection?.close();
   });
+  app.use(provideCalls(backend, admission));
   app.get('/metrics', async (c) => {
     // Checks the login.
     await c.var.call('PING');
@@ -102,12 +96,43 @@ export function createApp({ version, backend, onBug }: AppOptions): App {
   addLockRoutes(app);
   addInspectionRoutes(app);
   addClusterRoutes(app);
-  addEventRoute(app, backend);
+  addEventRoute(app, backend, admission);
   addKahunaRoutes(app);
   addDocument(app, version);
   addDashboardRoutes(app);
   refuseOtherMethods(app);
   return app;
+}
+
+/** Lets the routes run commands. The first one opens the connection of the request. */
+function provideCalls(backend: () => Backend, admission: Admission): MiddlewareHandler<Env> {
+  return async (c, next) => {
+    const { incoming } = c.env;
+    let connection: Connection | undefined;
+    let opened: Promise<Connection> | undefined;
+    const open = async (): Promise<Connection> => {
+      connection = connect(c, backend());
+      await connection.ready;
+      if (!admission.admit(incoming, 'command')) throw new Problem(503, 'too many requests');
+      return connection;
+    };
+    c.set('call', async (...args) => {
+      opened ??= open();
+      return await (await opened).call(...args);
+    });
+    c.set('admitWaiter', async () => {
+      opened ??= open();
+      await opened;
+      return admission.admit(incoming, 'waiter');
+    });
+    try {
+      await next();
+    } finally {
+      connection?.close();
+      // An event stream continues after its route has returned.
+      for (const kind of ['command', 'waiter'] as const) admission.release(incoming, kind);
+    }
+  };
 }
 
 /** Responds with 405 instead of 404 if only the method is wrong. */
@@ -173,7 +198,9 @@ function credentialsOf(header: string | undefined): readonly [string, string] | 
   if (!isBasic && scheme.toLowerCase() !== 'bearer') {
     throw new Problem(401, 'the authorization must be Basic or Bearer');
   }
-  const text = isBasic ? Buffer.from(value, 'base64').toString('utf8') : value;
+  const decoded = decodeText(Buffer.from(value, isBasic ? 'base64' : 'latin1'));
+  // curl sends a header as UTF-8, `fetch` and Python as Latin-1.
+  const text = !isBasic && isBinary(decoded) ? value : decoded;
   const colon = text.indexOf(':');
   return [text.slice(0, Math.max(0, colon)) || 'default', text.slice(colon + 1)];
 }

@@ -1,7 +1,7 @@
 import { Duplex } from 'node:stream';
 import RedisParser from 'redis-parser';
+import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { replyErrorOf } from '../client/errors.ts';
-import { encodeRequest } from '../client/request.ts';
 
 /** The server closed the connection without a reply, for example because it is stopping. */
 export class ConnectionClosedError extends Error {
@@ -28,19 +28,23 @@ interface ConnectionOptions {
 /**
  * A client connection within this process. Each HTTP request that runs commands has its own, so the
  * server authenticates, queues, limits and cancels these commands like those of any other client.
+ * Arguments and replies are lossless text.
  */
 export class Connection {
   /** Resolves when the connection has closed. */
   readonly closed: Promise<void>;
+  /** Resolves when the commands of `setup` have succeeded. */
+  readonly ready: Promise<unknown>;
   readonly #stream: Duplex;
   readonly #requests: Request[] = [];
-  readonly #ready: Promise<unknown>;
   /** Why the connection can't be used. */
   #failure: Error | undefined;
 
   constructor({ accept, setup, onMessage }: ConnectionOptions) {
     const parser = new RedisParser({
-      returnReply: (reply) => {
+      returnBuffers: true,
+      returnReply: (bytes) => {
+        const reply = decodeReply(bytes);
         const [kind, , message] = Array.isArray(reply) ? reply : [];
         if (onMessage !== undefined && kind === 'message') onMessage(message);
         else this.#requests.shift()?.resolve(reply);
@@ -68,8 +72,8 @@ export class Connection {
       });
     });
     accept(this.#stream);
-    this.#ready = Promise.all(setup.map((command) => this.#send(command)));
-    this.#ready.catch(() => {});
+    this.ready = Promise.all(setup.map((command) => this.#send(command)));
+    this.ready.catch(() => {});
   }
 
   /**
@@ -79,7 +83,7 @@ export class Connection {
    * @throws ConnectionClosedError
    */
   async call(...args: readonly (string | number)[]): Promise<unknown> {
-    await this.#ready;
+    await this.ready;
     return await this.#send(args);
   }
 
@@ -98,4 +102,15 @@ export class Connection {
     reply.catch(() => {});
     return reply;
   }
+}
+
+function encodeRequest(args: readonly (string | number)[]): Buffer {
+  const values = args.map((arg) => encodeText(String(arg)).toString('latin1'));
+  const parts = values.map((value) => `$${value.length}\r\n${value}\r\n`);
+  return Buffer.from(`*${args.length}\r\n${parts.join('')}`, 'latin1');
+}
+
+function decodeReply(reply: unknown): unknown {
+  if (Array.isArray(reply)) return reply.map(decodeReply);
+  return Buffer.isBuffer(reply) ? decodeText(reply) : reply;
 }

@@ -2,6 +2,7 @@ import { type IncomingMessage, type RequestListener, Server, type ServerResponse
 import type { Socket } from 'node:net';
 import { getRequestListener } from '@hono/node-server';
 import { limits } from '../base/limits.ts';
+import { isAdmitted } from './admission.ts';
 import type { App } from './app.ts';
 
 /**
@@ -17,6 +18,7 @@ export class HttpServer extends Server {
   constructor(app: App) {
     super({
       headersTimeout: limits.httpHeadersMs,
+      maxHeaderSize: limits.httpHeaderBytesMax,
       requestTimeout: limits.httpRequestMs,
       connectionsCheckingInterval: limits.httpHeadersMs / 2,
     });
@@ -45,8 +47,9 @@ export class HttpServer extends Server {
   /** Returns false if no connection is idle. */
   #closeIdlest(): boolean {
     for (const [socket, responses] of this.#responses) {
-      // A client that sends its request slowly, or doesn't read the response, counts as idle.
-      if (responses.some(({ req, writableEnded }) => req.complete && !writableEnded)) continue;
+      // A client that sends its request slowly, waits for the reply to a wrong password, or doesn't
+      // read the response counts as idle.
+      if (responses.some(({ req }) => isAdmitted(req))) continue;
       this.#responses.delete(socket);
       socket.destroy();
       return true;
@@ -68,8 +71,16 @@ export class HttpServer extends Server {
     if (current.length === 2) return void socket.destroy();
     this.#responses.delete(socket);
     this.#responses.set(socket, [...current, response]);
+    request.url = request.url?.replace(lockPath, acceptableName);
     this.#handle(request, response);
   }
+}
+
+const lockPath = /^\/v1\/locks\/[^/?#]+/;
+
+/** Hono's adapter refuses a backslash and `%2E` in a path, so they get their other spellings. */
+function acceptableName(path: string): string {
+  return path.replace(/%2e/gi, '.').replaceAll('\\', '%5C');
 }
 
 /**

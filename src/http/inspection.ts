@@ -2,14 +2,27 @@ import { createRoute, z } from '@hono/zod-openapi';
 import { clusterStatusOf } from '../client/cluster-status.ts';
 import { decodeMap, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import type { App } from './app.ts';
-import { changeLease, headers, json, Lock, params, query } from './locks.ts';
-import { Problem, problemOf } from './problem.ts';
+import { checkFields } from './fields.ts';
+import {
+  changeLease,
+  exactBytes,
+  headers,
+  json,
+  Lock,
+  lockQuery,
+  ownerFields,
+  params,
+  query,
+} from './locks.ts';
+import { findOwner, findQuery, nameOf, shown } from './names.ts';
+import { Problem, problemOf, respond } from './problem.ts';
 
 /* Routes for operators: locks, waiting clients, and the state of the cluster. */
 
 const Waiter = z
   .object({
     owner: z.string().nullable(),
+    ownerBase64: exactBytes,
     mode: z.string().nullable(),
     waitingMs: z.int(),
     clientName: z.string().nullable(),
@@ -23,6 +36,7 @@ export const Event = z
     event: z.enum(['granted', 'extended', 'released', 'expired', 'replaced', 'forced']),
     timeMs: z.int().openapi({ description: 'Unix time' }),
     owner: z.string().nullable(),
+    ownerBase64: exactBytes,
     token: z.int(),
     clientName: z.string().nullable(),
     clientAddress: z.string().nullable(),
@@ -105,7 +119,7 @@ const waiters = createRoute({
   method: 'get',
   path: '/v1/locks/{name}/waiters',
   summary: 'Lists the clients that wait for a lock, the next one first',
-  request: { params, query },
+  request: { params, query: lockQuery },
   responses: {
     200: { description: 'The clients', content: json(z.object({ waiters: z.array(Waiter) })) },
     default: problemOf('An error'),
@@ -116,7 +130,7 @@ const history = createRoute({
   method: 'get',
   path: '/v1/locks/{name}/history',
   summary: 'Returns the latest events of a lock, the oldest one first',
-  request: { params, query },
+  request: { params, query: lockQuery },
   responses: {
     200: { description: 'The events', content: json(z.object({ events: z.array(Event) })) },
     default: problemOf('An error'),
@@ -126,17 +140,17 @@ const history = createRoute({
 const force = createRoute({
   method: 'post',
   path: '/v1/locks/{name}/force',
-  summary: 'Releases a lock that another client holds',
+  summary: 'Releases a lock that another client holds; with an owner, only if that one holds it',
   request: {
     params,
-    query,
+    query: lockQuery,
     headers,
     body: {
       required: true,
       content: json(
         z.object({
           reason: z.string().min(1).openapi({ example: 'the worker hangs' }),
-          owner: z.string().min(1).optional().openapi({ description: 'Only if it holds the lock' }),
+          ...ownerFields,
         }),
       ),
     },
@@ -182,14 +196,16 @@ const stats = createRoute({
 });
 
 export function addInspectionRoutes(app: App): void {
+  checkFields(app, [list, waiters, history, force]);
+
   app.openapi(list, async (c) => {
-    const { pattern, cursor, count, sort } = c.req.valid('query');
-    const options = ['MATCH', pattern, 'COUNT', count];
+    const { cursor, count, sort } = c.req.valid('query');
+    const options = ['MATCH', findQuery(c, 'pattern') ?? '*', 'COUNT', count];
     const readPage = async (...command: readonly (string | number)[]) => {
       const [next, locks] = [await c.var.call('KLOCKS', ...command)].flat();
       return { cursor: String(next), locks: readLocks(locks) };
     };
-    if (sort === undefined) return c.json(await readPage(cursor, ...options), 200);
+    if (sort === undefined) return respond(c, await readPage(cursor, ...options), 200);
     const locks: LockInfo[] = [];
     // There is one page for each partition.
     for (let next: string | undefined; next !== '0'; ) {
@@ -198,28 +214,29 @@ export function addInspectionRoutes(app: App): void {
       next = page.cursor;
     }
     locks.sort((left, right) => right.waiters - left.waiters);
-    return c.json({ cursor: '0', locks: locks.slice(0, count) }, 200);
+    return respond(c, { cursor: '0', locks: locks.slice(0, count) }, 200);
   });
 
   app.openapi(waiters, async (c) => {
-    const reply = await c.var.call('KWAITERS', c.req.valid('param').name);
-    return c.json({ waiters: readList(Waiter, reply) }, 200);
+    const reply = await c.var.call('KWAITERS', nameOf(c));
+    return respond(c, { waiters: readList(Waiter, reply) }, 200);
   });
 
   app.openapi(history, async (c) => {
-    const reply = await c.var.call('KHISTORY', c.req.valid('param').name);
-    return c.json({ events: readList(Event, reply) }, 200);
+    const reply = await c.var.call('KHISTORY', nameOf(c));
+    return respond(c, { events: readList(Event, reply) }, 200);
   });
 
   app.openapi(force, async (c) => {
-    const { name } = c.req.valid('param');
-    const { owner, reason } = c.req.valid('json');
+    const name = nameOf(c);
+    const owner = findOwner(c.req.valid('json'));
+    const { reason } = c.req.valid('json');
     if (owner !== undefined) {
       await changeLease(c, { name, owner }, ['KFORCE', name, 'OWNER', owner, reason]);
     } else if (c.req.header('if-match') !== undefined) {
       throw new Problem(400, 'If-Match needs an owner');
-    } else if ((await c.var.call('KFORCE', name, reason)) === 0) {
-      throw new Problem(404, `the lock '${name}' is free`);
+    } else if ((await c.var.call('KFORCE', name, asReason(reason))) !== 1) {
+      throw new Problem(404, `the lock ${shown(name)} is free`);
     }
     return c.body(null, 204);
   });
@@ -266,6 +283,11 @@ export function addClusterRoutes(app: App): void {
 
 /** The start of the fields `lag-node1`, `lag-node2` and so on. */
 const lagField = 'lagNode';
+
+/** KFORCE would take the reason `owner` for its option. */
+function asReason(reason: string): string {
+  return /^owner$/i.test(reason) ? `${reason} ` : reason;
+}
 
 function readLocks(reply: unknown): LockInfo[] {
   if (!Array.isArray(reply)) return [];

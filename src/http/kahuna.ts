@@ -1,8 +1,10 @@
 import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
+import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import { lockInfoOf } from '../client/lock-info.ts';
 import type { App, Env } from './app.ts';
-import { json } from './locks.ts';
-import { findProblem, Problem, problemOf } from './problem.ts';
+import { checkFields } from './fields.ts';
+import { json, query } from './locks.ts';
+import { findProblem, Problem, problemOf, respond } from './problem.ts';
 
 /*
  * The lock API of Kahuna (github.com/kahunakv/kahuna), for clients that were written for it. Every
@@ -15,7 +17,6 @@ const types = {
   extended: 2,
   unlocked: 3,
   found: 4,
-  unknown: 99,
   invalid: 100,
   retry: 101,
   missing: 102,
@@ -39,10 +40,11 @@ const Response = z
   .object({
     type: z.int().openapi({
       description:
-        '0: locked, 1: busy, 2: extended, 3: unlocked, 4: found, 99: the outcome is unknown, ' +
-        '100: invalid input, 101: try again, 102: no such lock, 103: another owner',
+        '0: locked, 1: busy, 2: extended, 3: unlocked, 4: found, 100: invalid input, ' +
+        '101: try again, 102: no such lock, 103: another owner',
     }),
     fencingToken: z.int(),
+    detail: z.string().optional().openapi({ description: 'Why the input is invalid' }),
     owner: z.base64().optional(),
     expires: z
       .object({ n: z.int(), l: z.int().openapi({ description: 'Unix time in ms' }), c: z.int() })
@@ -55,7 +57,8 @@ type Result = z.infer<typeof Response>;
 interface Call {
   readonly call: Env['Variables']['call'];
   readonly resource: string;
-  readonly owner: string;
+  /** The forms in which the owner can be stored. New locks get the first. */
+  readonly owners: readonly string[];
   readonly expiresMs: number;
   /** `EPHEMERAL`, or nothing. */
   readonly options: readonly string[];
@@ -63,18 +66,23 @@ interface Call {
 
 /** The routes by the last part of their path. */
 const actions: Readonly<Record<string, (call: Call) => Promise<Result>>> = {
-  'try-lock': async ({ call, resource, owner, expiresMs, options }) => {
+  'try-lock': async ({ call, resource, owners: [owner = ''], expiresMs, options }) => {
     const token = await call('KLOCK', resource, owner, expiresMs, ...options);
     return token === null ? resultOf(types.busy) : resultOf(types.locked, Number(token));
   },
-  'try-extend': async ({ call, resource, owner, expiresMs, options }) => {
-    const token = await call('KEXTEND', resource, owner, expiresMs, ...options);
-    if (token !== null) return resultOf(types.extended, Number(token));
+  'try-extend': async ({ call, resource, owners, expiresMs, options }) => {
+    for (const owner of owners) {
+      const token = await call('KEXTEND', resource, owner, expiresMs, ...options);
+      if (token !== null) return resultOf(types.extended, Number(token));
+    }
     return await notHeld({ call, resource });
   },
-  'try-unlock': async ({ call, resource, owner, options }) => {
-    const count = await call('KUNLOCK', resource, owner, ...options);
-    return count === 1 ? resultOf(types.unlocked) : await notHeld({ call, resource });
+  'try-unlock': async ({ call, resource, owners, options }) => {
+    for (const owner of owners) {
+      const count = await call('KUNLOCK', resource, owner, ...options);
+      if (count === 1) return resultOf(types.unlocked);
+    }
+    return await notHeld({ call, resource });
   },
   'get-info': async ({ call, resource }) => {
     const lock = lockInfoOf(await call('KGET', resource), resource);
@@ -90,27 +98,28 @@ const actions: Readonly<Record<string, (call: Call) => Promise<Result>>> = {
 };
 
 export function addKahunaRoutes(app: App): void {
-  const kahuna = new OpenAPIHono<Env>();
-  kahuna.onError((failure, c) => c.json(resultOf(typeOf(failure))));
+  const kahuna = new OpenAPIHono<Env>({ defaultHook: app.defaultHook ?? (() => {}) });
+  kahuna.onError((failure, c) => respond(c, resultOfFailure(failure), 200));
   for (const [name, action] of Object.entries(actions)) {
     const route = createRoute({
       method: 'post',
       path: `/v1/locks/${name}`,
       summary: `Kahuna: ${name}`,
-      request: { body: { required: true, content: json(Request) } },
+      request: { query, body: { required: true, content: json(Request) } },
       responses: {
         200: { description: 'The result', content: json(Response) },
         401: problemOf('The client has to log in'),
       },
     });
+    checkFields(kahuna, [route]);
     kahuna.openapi(route, async (c) => {
       const { resource, owner, lockId, expiresMs, durability } = c.req.valid('json');
-      const decoded = decodeOwner(owner ?? lockId ?? '');
-      if (decoded === '' && name !== 'get-info') throw new Problem(400, 'the owner is missing');
+      const encoded = owner ?? lockId ?? '';
+      if (encoded === '' && name !== 'get-info') throw new Problem(400, 'the owner is missing');
       const result = await action({
         call: c.var.call,
         resource,
-        owner: decoded,
+        owners: ownersOf(encoded),
         expiresMs: Math.ceil(expiresMs),
         options: durability === 0 ? ['EPHEMERAL'] : [],
       });
@@ -128,28 +137,41 @@ async function notHeld({ call, resource }: Pick<Call, 'call' | 'resource'>): Pro
   return resultOf((await call('KGET', resource)) === null ? types.missing : types.otherOwner);
 }
 
-/** @throws Error if the client has to log in, or if only a bug can cause the failure */
-function typeOf(failure: Error): number {
-  const status = findProblem(failure)?.status ?? 500;
-  if (status === 500 || status === 401) throw failure;
-  if (status === 503 || status === 507) return types.retry;
-  return status === 504 ? types.unknown : types.invalid;
+/**
+ * All four requests may be repeated, also if their outcome is unknown (504): an owner that holds
+ * the lock keeps its token, and only its own lease is extended or released.
+ *
+ * @throws Error if the client has to log in, or if only a bug can cause the failure
+ */
+function resultOfFailure(failure: Error): Result {
+  const problem = findProblem(failure);
+  if (problem === undefined || [401, 500].includes(problem.status)) throw failure;
+  if ([503, 504, 507].includes(problem.status)) return resultOf(types.retry);
+  return { ...resultOf(types.invalid), detail: problem.message };
 }
 
 /**
- * Owners are bytes in this API, and text in the others. Bytes that aren't text remain in base64,
- * after this prefix.
+ * This API stores an owner that isn't text in base64, after this prefix. Stored locks and nodes of
+ * other versions depend on it.
  */
 const binaryPrefix = 'base64:';
 
+/** A client of the Redis protocol may have stored the bytes themselves. */
+function ownersOf(base64: string): readonly string[] {
+  const stored = decodeOwner(base64);
+  const raw = decodeText(Buffer.from(base64, 'base64'));
+  return raw !== stored && encodeOwner(raw) === encodeOwner(stored) ? [stored, raw] : [stored];
+}
+
 function decodeOwner(base64: string): string {
   const bytes = Buffer.from(base64, 'base64');
-  const text = bytes.toString('utf8');
-  const isText = Buffer.from(text).equals(bytes) && !text.startsWith(binaryPrefix);
+  const text = decodeText(bytes);
+  const isText = !isBinary(text) && !text.startsWith(binaryPrefix);
   return isText ? text : `${binaryPrefix}${bytes.toString('base64')}`;
 }
 
 function encodeOwner(owner: string): string {
-  if (owner.startsWith(binaryPrefix)) return owner.slice(binaryPrefix.length);
-  return Buffer.from(owner).toString('base64');
+  const rest = owner.slice(binaryPrefix.length);
+  const isEncoded = owner.startsWith(binaryPrefix) && decodeOwner(rest) === owner;
+  return isEncoded ? rest : encodeText(owner).toString('base64');
 }

@@ -5,23 +5,40 @@ import { limits } from '../base/limits.ts';
 import { replyErrorOf } from '../client/errors.ts';
 import { type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import type { App, Env } from './app.ts';
-import { Problem, problemOf } from './problem.ts';
+import { checkFields } from './fields.ts';
+import { base64, findQuery, getOwner, nameOf, shown } from './names.ts';
+import { Problem, problemOf, respond } from './problem.ts';
 
 /*
  * Locks as HTTP resources: PUT acquires a lock, PATCH extends it, DELETE releases it, and the
  * fencing token is the entity tag.
  */
 
-const name = z.string().min(1).openapi({ example: 'backup' });
-const owner = z.string().min(1).openapi({ example: 'worker-1' });
+const name = z.string().openapi({ example: 'backup' });
+const owner = z.string().openapi({ example: 'worker-1' });
 const token = z.int().openapi({ example: 42, description: 'The fencing token' });
 const ttlMs = z.int().min(1).openapi({ example: 30_000, description: 'The time to live' });
 
-const Lease = z.object({ name, owner, token }).openapi('Lease');
+/** Follows a field of a response; see `jsonText`. */
+export const exactBytes = z
+  .string()
+  .optional()
+  .openapi({ description: "The exact bytes, only if they aren't UTF-8" });
+
+/** A request has one of these. */
+export const ownerFields = {
+  owner: owner.optional(),
+  ownerBase64: base64.optional().openapi({ description: 'Instead of `owner`, for any bytes' }),
+};
+
+const Lease = z
+  .object({ name, nameBase64: exactBytes, owner, ownerBase64: exactBytes, token })
+  .openapi('Lease');
 
 const Holder = z
   .object({
     owner: z.string().nullable(),
+    ownerBase64: exactBytes,
     token,
     ttlMs: z.int().openapi({ description: '-1 if the lease never expires' }),
     heldMs: z.int().nullable(),
@@ -32,9 +49,10 @@ const Holder = z
   .openapi('Holder');
 
 /** The fields of `LockInfo`. */
-export const Lock = Holder.pick({ owner: true, token: true, ttlMs: true })
+export const Lock = Holder.pick({ owner: true, ownerBase64: true, token: true, ttlMs: true })
   .extend({
     name,
+    nameBase64: exactBytes,
     mode: z.enum(['exclusive', 'shared', 'limit']).nullable(),
     waiters: z.int().openapi({ description: 'How many clients wait for the lock' }),
     holders: z.array(Holder).readonly(),
@@ -42,11 +60,19 @@ export const Lock = Holder.pick({ owner: true, token: true, ttlMs: true })
   })
   .openapi('Lock');
 
-export const params = z.object({ name });
+export const params = z.object({
+  name: name.min(1).openapi({ description: 'Percent-encoded bytes, or `-` if it is in the query' }),
+});
 
 /** `connect` selects the database. */
 export const query = z.object({
   db: z.coerce.number().int().min(0).max(15).optional().openapi({ description: 'The database' }),
+});
+
+/** The query of the routes for one lock. */
+export const lockQuery = query.extend({
+  name: z.string().optional().openapi({ description: 'For the names `.`, `..` and the empty one' }),
+  nameBase64: base64.optional().openapi({ description: 'Instead of `name`' }),
 });
 
 export const headers = z.object({
@@ -66,13 +92,13 @@ const acquire = createRoute({
   summary: 'Acquires a lock, or repeats its acquisition',
   request: {
     params,
-    query,
+    query: lockQuery,
     body: {
       required: true,
       content: json(
         z
           .object({
-            owner,
+            ...ownerFields,
             ttlMs,
             waitMs: z.int().min(0).default(0).openapi({ description: 'Maximum time to wait' }),
             shared: z.boolean().optional().openapi({ description: 'Allow other readers' }),
@@ -102,7 +128,7 @@ const get = createRoute({
   method: 'get',
   path: '/v1/locks/{name}',
   summary: 'Returns who holds a lock',
-  request: { params, query },
+  request: { params, query: lockQuery },
   responses: {
     200: { description: 'The lock is held', content: json(Lock) },
     404: problemOf('The lock is free'),
@@ -116,9 +142,9 @@ const extend = createRoute({
   summary: 'Replaces the time to live of a lock',
   request: {
     params,
-    query,
+    query: lockQuery,
     headers,
-    body: { required: true, content: json(z.object({ owner, ttlMs })) },
+    body: { required: true, content: json(z.object({ ...ownerFields, ttlMs })) },
   },
   responses: {
     200: { description: 'Extended', content: json(Lease) },
@@ -133,7 +159,7 @@ const release = createRoute({
   method: 'delete',
   path: '/v1/locks/{name}',
   summary: 'Releases a lock',
-  request: { params, query: query.extend({ owner }), headers },
+  request: { params, query: lockQuery.extend(ownerFields), headers },
   responses: {
     204: { description: 'Released' },
     404: problemOf('The lock is free'),
@@ -144,45 +170,52 @@ const release = createRoute({
 });
 
 export function addLockRoutes(app: App): void {
+  checkFields(app, [acquire, get, extend, release]);
+
   app.openapi(acquire, async (c) => {
-    const { name } = c.req.valid('param');
-    const { owner, ttlMs, waitMs, shared, limit } = c.req.valid('json');
+    const name = nameOf(c);
+    const owner = getOwner(c.req.valid('json'));
+    const { ttlMs, waitMs, shared, limit } = c.req.valid('json');
     if (c.req.header('if-match') !== undefined) {
       throw new Problem(400, 'PUT acquires a lock; use PATCH to extend it with If-Match');
     }
     const mode = [...(shared ? ['SHARED'] : []), ...(limit === undefined ? [] : ['LIMIT', limit])];
+    // Without room to wait, the request can still get a lock that is free, or its owner's.
+    const isRefused = waitMs > 0 && !(await c.var.admitWaiter());
     const [before, reply] = await Promise.all([
       // Only the status of the response depends on it.
       findLock(c, name).catch(() => null),
-      c.var.call('KLOCK', name, owner, ttlMs, ...mode, 'WAIT', waitMs, 'GET'),
+      c.var.call('KLOCK', name, owner, ttlMs, ...mode, 'WAIT', isRefused ? 0 : waitMs, 'GET'),
     ]);
     if (typeof reply !== 'number') {
-      const detail = `another owner holds the lock '${name}'`;
+      if (isRefused) throw new Problem(503, 'too many requests wait for locks');
+      const detail = `another owner holds the lock ${shown(name)}`;
       throw new Problem(409, detail, { holder: lockInfoOf(reply, name) });
     }
     c.header('ETag', `"${reply}"`);
-    return c.json({ name, owner, token: reply }, holdOf(before, owner) ? 200 : 201);
+    return respond(c, { name, owner, token: reply }, holdOf(before, owner) ? 200 : 201);
   });
 
   app.openapi(get, async (c) => {
-    const { name } = c.req.valid('param');
+    const name = nameOf(c);
     const lock = await findLock(c, name);
     if (lock === null) throw notHeld(name, lock);
     c.header('ETag', `"${lock.token}"`);
-    return c.json(lock, 200);
+    return respond(c, lock, 200);
   });
 
   app.openapi(extend, async (c) => {
-    const { name } = c.req.valid('param');
-    const { owner, ttlMs } = c.req.valid('json');
+    const name = nameOf(c);
+    const owner = getOwner(c.req.valid('json'));
+    const { ttlMs } = c.req.valid('json');
     const token = await changeLease(c, { name, owner }, ['KEXTEND', name, owner, ttlMs]);
     c.header('ETag', `"${token}"`);
-    return c.json({ name, owner, token }, 200);
+    return respond(c, { name, owner, token }, 200);
   });
 
   app.openapi(release, async (c) => {
-    const { name } = c.req.valid('param');
-    const { owner } = c.req.valid('query');
+    const name = nameOf(c);
+    const owner = getOwner({ ...c.req.valid('query'), owner: findQuery(c, 'owner') });
     await changeLease(c, { name, owner }, ['KUNLOCK', name, owner]);
     return c.body(null, 204);
   });
@@ -198,8 +231,8 @@ function holdOf(lock: LockInfo | null, owner: string) {
 
 /** @param lock null if it is free */
 function notHeld(name: string, lock: LockInfo | null): Problem {
-  if (lock === null) return new Problem(404, `the lock '${name}' is free`);
-  return new Problem(409, `another owner holds the lock '${name}'`, { holder: lock });
+  if (lock === null) return new Problem(404, `the lock ${shown(name)} is free`);
+  return new Problem(409, `another owner holds the lock ${shown(name)}`, { holder: lock });
 }
 
 /** How often to try again if other clients change the lock in the meantime. */
@@ -228,12 +261,13 @@ export async function changeLease(
     const hold = holdOf(lock, owner);
     if (hold === undefined) throw notHeld(name, lock);
     if (!expected.includes(String(hold.token))) {
-      throw new Problem(412, `'${owner}' holds the lock '${name}' with token ${hold.token}`);
+      const has = `with token ${hold.token}`;
+      throw new Problem(412, `${shown(owner)} holds the lock ${shown(name)} ${has}`);
     }
     const [, , replies] = await Promise.all([call('MULTI'), call(...command), call('EXEC')]);
     const [reply] = Array.isArray(replies) ? replies : [];
     if (reply instanceof Error) throw replyErrorOf(reply.message);
     if (Number(reply) > 0) return Number(reply);
   }
-  throw new Problem(503, `other clients keep changing the lock '${name}'`);
+  throw new Problem(503, `other clients keep changing the lock ${shown(name)}`);
 }

@@ -1,8 +1,10 @@
 import { STATUS_CODES } from 'node:http';
 import { z } from '@hono/zod-openapi';
-import type { Context } from 'hono';
+import type { Context, TypedResponse } from 'hono';
 import { HTTPException } from 'hono/http-exception';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
+import type { JSONParsed } from 'hono/utils/types';
+import { jsonText } from '../base/json-text.ts';
 import { ReplyError } from '../client/errors.ts';
 import { ConnectionClosedError } from './connection.ts';
 
@@ -39,7 +41,6 @@ export class Problem extends Error {
  * are caused by the request.
  */
 const statuses: Readonly<Record<string, ContentfulStatusCode>> = {
-  'ERR max number of clients reached': 503,
   'ERR this owner already holds the lock in another mode': 409,
   NOAUTH: 401,
   WRONGPASS: 401,
@@ -76,7 +77,18 @@ export function respondWith(c: Context, { status, message, fields }: Problem): R
   }
   if (status === 503) c.header('Retry-After', '1');
   const title = STATUS_CODES[status];
-  return c.json({ title, status, detail: message, ...fields }, status, {
+  return c.body(jsonText({ title, status, detail: message, ...fields }), status, {
     'Content-Type': 'application/problem+json',
   });
+}
+
+/** Like `c.json`, for a body that contains names or owners; see `jsonText`. */
+export function respond<Body, Status extends ContentfulStatusCode>(
+  c: Context,
+  body: Body,
+  status: Status,
+): Response & TypedResponse<JSONParsed<Body>, Status, 'json'> {
+  const response: Response = c.body(jsonText(body), status, { 'Content-Type': 'application/json' });
+  // `as`: the type only lets the compiler compare the body with the OpenAPI document.
+  return response as Response & TypedResponse<JSONParsed<Body>, Status, 'json'>;
 }

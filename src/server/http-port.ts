@@ -68,6 +68,11 @@ export class HttpPort {
       const servers = await listenAll(address, () => {
         const server = new HttpServer(app);
         if (tls !== undefined) handshakes.push(requireTls(server, tls));
+        // Otherwise, a waiter whose machine is gone would stay in the queue.
+        server.on('connection', (socket) => {
+          const seconds = config.number('tcp-keepalive');
+          if (seconds > 0) socket.setKeepAlive(true, seconds * 1000);
+        });
         return server;
       });
       const addresses = servers.map(addressOf);

@@ -199,14 +199,14 @@ export class Listener {
       stream.destroy();
       return false;
     }
-    const reason = this.#findRefusal(socket, remoteAddress);
+    const reason = this.#findRefusal(stream, socket, remoteAddress);
     if (reason === undefined) return true;
     this.#options.services.observer.connectionRefused(textOf(remoteAddress, remotePort), reason);
     refuse(stream, refusals[reason]);
     return false;
   }
 
-  #findRefusal(socket: Socket, remoteAddress: string): keyof typeof refusals | undefined {
+  #findRefusal(stream: Duplex, socket: Socket, remoteAddress: string) {
     const { protectedMode, passwordRequired, certificateRequired } = this.#options.settings;
     const isLocal = isLoopbackAddress(remoteAddress);
     if (protectedMode && !passwordRequired && !isLocal) return 'protected mode';
@@ -214,6 +214,8 @@ export class Listener {
     if (certificateRequired && socket instanceof TLSSocket && !hasValidCertificate(socket)) {
       return 'no certificate';
     }
+    // HTTP has its own limits. Its holders need a new session for every extension.
+    if (stream !== socket) return undefined;
     return this.#makeRoomFor(remoteAddress) ? undefined : 'maxclients';
   }
 

@@ -65,7 +65,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
   const see = (text: string) => page.locator(`::-p-text(${text})`).wait();
 
   test('a new server shows how to take a lock', async () => {
-    await see('All locks are available');
+    await see('The service is working');
     await see('curl -X PUT');
   });
 
@@ -115,6 +115,55 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     expect(tokens).toEqual(['Token 2', 'Token 1']);
     expect(decodeURIComponent(new URL(page.url()).hash)).toBe(`#/locks/${name}`);
     expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(name);
+  });
+
+  test.each([
+    ['id:\xff\x80', '\\xff', '"id:\\xff\\x80"'],
+    ['..', '..', '..'],
+    ['', '""', '""'],
+    ['App\\Jobs[1]', 'App\\Jobs[1', 'App\\Jobs[1]'],
+  ])('the lock %j is found, shown and released', async (name, search, shown) => {
+    await client.sendAll([
+      ['SELECT', '2'],
+      ['KLOCK', name, '\xfe\xe2\x80\xae', '60000'],
+      ['KLOCK', 'id:\xfe\x80', 'ann', '60000'],
+    ]);
+    await page.goto('about:blank');
+    await page.goto(`${http.url}/?db=2`);
+    await page.locator('input[type=search]').fill(search);
+    await page.waitForFunction(`document.querySelectorAll('table.locks a').length === 1`);
+    await page.locator('table.locks a').click();
+    await page.locator('::-p-text(Force release)').click();
+    expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
+    expect(await page.$eval('dialog b', (b) => b.textContent)).toBe('"\\xfe\\xe2\\x80\\xae"');
+    await page.locator('dialog input').fill('stuck');
+    await page.locator('::-p-text(Release the lock)').click();
+    await see('The lock is free');
+    expect(await client.send('KEYS', '*')).toHaveLength(1);
+    await client.send('SELECT', '0');
+  });
+
+  test('one of 10,000 holders can be found and released', async () => {
+    const join = (_: unknown, at: number) => ['KLOCK', 'crowd', `w${at}`, '600000', 'SHARED'];
+    await client.sendAll(Array.from({ length: 10_000 }, join));
+    await page.goto(http.url);
+    await see('9,999');
+    await page.goto(`${http.url}/#/locks/crowd`);
+    await see('Search to find the other 9,988');
+    await page.locator('input[type=search]').fill('w9999');
+    await page.waitForFunction(`document.querySelectorAll('.lease').length === 1`);
+    await page.locator('::-p-text(Force release)').click();
+    await page.locator('dialog input').fill('stuck');
+    await page.locator('::-p-text(Release the lock)').click();
+    await see('9,999');
+    expect(
+      await client.sendAll([
+        ['KUNLOCK', 'crowd', 'w9999'],
+        ['KUNLOCK', 'crowd', 'w0'],
+      ]),
+    ).toEqual([0, 1]);
+    await page.goto('about:blank');
+    await page.goto(http.url);
   });
 
   test('a restricted user sees its own locks', async () => {

@@ -31,7 +31,9 @@ async function* readEvents(
     const messages = received.split('\n\n');
     received = messages.pop() ?? '';
     for (const message of messages) {
-      yield message.startsWith('data: ') ? JSON.parse(message.slice('data: '.length)) : message;
+      const [content = '', id] = message.split('\nid: ');
+      expect(id).toMatch(/^[0-9]+$/);
+      yield content.startsWith('data: ') ? JSON.parse(content.slice('data: '.length)) : content;
     }
   }
 }
@@ -73,6 +75,65 @@ test('a user sees only the locks that it may read, and their events', async () =
   const { body } = await http.ask('GET', '/v1/locks', { headers: { ...bob } });
   expect(body).toMatchObject({ cursor: '0', locks: [{ name: 'app:1' }] });
   expect((await http.ask('GET', '/v1/events', { headers: { ...eve } })).status).toBe(403);
+});
+
+test.each([
+  ['', { 'last-event-id': '7' }],
+  ['?lastEventId=0', {}],
+])(
+  'a client that reconnects (%s %o) learns that it may have missed events',
+  async (query, headers) => {
+    const end = new AbortController();
+    const events = readEvents(`${http.url}/v1/events${query}`, end.signal, headers);
+    expect((await events.next()).value).toBe(': connected');
+    expect((await events.next()).value).toBe('event: missed\ndata: 0');
+    await client.send('KLOCK', `again${query}`, 'ann', '60000');
+    expect((await events.next()).value).toMatchObject({ name: `again${query}`, event: 'granted' });
+    end.abort();
+  },
+);
+
+test('a flush, and more events than the history keeps, are reported as missed', async () => {
+  const end = new AbortController();
+  const events = readEvents(`${http.url}/v1/events?pattern=busy`, end.signal);
+  expect((await events.next()).value).toBe(': connected');
+  await client.send('FLUSHALL');
+  expect((await events.next()).value).toBe('event: missed\ndata: 0');
+  const pair = [
+    ['KLOCK', 'busy', 'ann', '60000'],
+    ['KUNLOCK', 'busy', 'ann'],
+  ];
+  await client.sendAll(Array.from({ length: 1_000 }, () => pair).flat());
+  let count = 0;
+  for await (const message of events) {
+    if (message === 'event: missed\ndata: 1') break;
+    count += 1;
+  }
+  expect(count).toBeLessThan(2_000);
+  end.abort();
+});
+
+test('with more locks than a stream remembers, every grant is sent or counted', async () => {
+  const end = new AbortController();
+  const events = readEvents(`${http.url}/v1/events?pattern=many:*`, end.signal);
+  expect((await events.next()).value).toBe(': connected');
+  const lock = (name: string) => ['KLOCK', `many:${name}`, 'ann', '600000'];
+  const names = new Set<string>();
+  let missedCount = 0;
+  for (const round of [1, 2]) {
+    const commands = Array.from({ length: 1_000 }, (_, at) => lock(`${round}:${at}`));
+    // A lock that is read early has a later event than those that are read after it.
+    await client.sendAll(commands);
+    await client.send('KUNLOCK', `many:${round}:500`, 'ann');
+    await client.sendAll([lock(`${round}:last`)]);
+    while (names.size + missedCount < round * 1_001) {
+      const { value } = await events.next();
+      if (typeof value === 'string') missedCount += Number(value.split('data: ')[1]);
+      else names.add((value as { name: string }).name);
+    }
+  }
+  expect(names.size).toBeGreaterThanOrEqual(2_000 - missedCount);
+  end.abort();
 });
 
 test('a graceful stop ends streams and requests that wait', async () => {

@@ -86,6 +86,16 @@ test('clients that wait leave room for health checks', async () => {
   expect(await statusOf('/v1/locks/a')).toBe('404');
 });
 
+test('requests that wait for the reply to their login leave room for others', async () => {
+  const login = 'GET /metrics HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer wrong\r\n\r\n';
+  for (let count = 1; count <= 20; count += 1) {
+    (await open()).write(login);
+    await vi.waitFor(() => expect(commands).toHaveLength(count), { interval: 2, timeout: 30_000 });
+  }
+  reply = '+PONG\r\n';
+  expect(await statusOf('/metrics')).toBe('200');
+});
+
 test('an event stream ends if its client stops reading', async () => {
   reply = '*0\r\n';
   const accepted = once(server, 'connection');

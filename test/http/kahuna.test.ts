@@ -1,4 +1,8 @@
+import { once } from 'node:events';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { type Backend, createApp } from '../../src/http/app.ts';
+import { HttpServer as Server } from '../../src/http/http-server.ts';
+import { addressOf } from '../../src/server/listener.ts';
 import { Connection } from '../harness/connection.ts';
 import { HttpServer } from './http-client.ts';
 
@@ -67,4 +71,45 @@ test('invalid input has the type 100', async () => {
   expect(await call('try-lock', { resource: 'a', owner })).toMatchObject({ type: 100 });
   expect(await call('try-lock', { owner, expiresMs: 60_000 })).toMatchObject({ type: 100 });
   expect(await call('get-info', [])).toMatchObject({ type: 100 });
+});
+
+test('invalid input is explained, and unknown fields are ignored', async () => {
+  const lock = { resource: 'e', owner, expiresMs: 60_000 };
+  const detailOf = async (body: object) =>
+    Reflect.get(Object(await call('try-lock', body)), 'detail');
+  expect(await detailOf({ ...lock, owner: 'worker-1' })).toMatch(/^owner: .*base64/);
+  expect(await detailOf({ ...lock, db: 1 })).toMatch(/use the query parameter 'db'/);
+  expect(await call('try-lock', { ...lock, consistency: 1 })).toMatchObject({ type: 0 });
+});
+
+test.each(['\xff\x00', 'base64:not base64'])(
+  'the owner %j of another client is usable',
+  async (bytes) => {
+    const client = await Connection.open(http.process.port);
+    await client.send('KLOCK', 'f', bytes, '60000');
+    const lock = { resource: 'f', owner: btoa(bytes), expiresMs: 60_000 };
+    expect(await call('get-info', { resource: 'f' })).toMatchObject({ owner: lock.owner });
+    expect(await call('try-extend', lock)).toMatchObject({ type: 2 });
+    expect(await call('try-unlock', lock)).toMatchObject({ type: 3 });
+    client.close();
+  },
+);
+
+test('after a change of leader, every request has the type 101', async () => {
+  const backend: Backend = {
+    connect: (stream) =>
+      stream.on('data', () => stream.write('-UNCERTAIN the leader was lost\r\n')),
+    isOpen: () => true,
+    checks: () => ({}),
+    metrics: async () => '',
+  };
+  const server = new Server(createApp({ version: '', backend: () => backend, onBug: () => {} }));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const mock = new HttpServer(http.process, addressOf(server).port);
+  const body = { resource: 'a', owner, expiresMs: 60_000 };
+  for (const action of ['try-lock', 'try-extend', 'try-unlock', 'get-info']) {
+    const response = await mock.ask('POST', `/v1/locks/${action}`, { body });
+    expect(response.body).toEqual({ type: 101, fencingToken: 0 });
+  }
+  server.close();
 });

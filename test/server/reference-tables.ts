@@ -247,19 +247,21 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'connections',
       count(limits.httpConnectionCountMax),
-      'the connection that has been idle the longest is closed, so health checks always work',
+      'the oldest one that is idle or has not logged in is closed',
     ],
     [
-      'requests in progress, such as those that wait for a lock',
-      count(limits.httpRequestCountMax),
-      'the status 503',
+      'requests that wait for a lock',
+      count(limits.httpWaiterCountMax),
+      'the status 503 if the lock is taken',
     ],
+    ['other requests in progress', count(limits.httpRequestCountMax), 'the status 503'],
     ['clients that receive events', count(limits.httpEventStreamCountMax), 'the status 503'],
     [
       'time in which the connection of such a client accepts no data',
       `${limits.httpEventStallMs / 1000} s`,
       'the connection is closed',
     ],
+    ['URL and headers of a request', bytes(limits.httpHeaderBytesMax), 'the status 431'],
     ['body of a request', bytes(limits.httpBodyBytesMax), 'the status 413'],
   ],
   'Memory and cluster': [

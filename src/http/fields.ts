@@ -1,0 +1,152 @@
+import { type RouteConfig, z } from '@hono/zod-openapi';
+import type { Context } from 'hono';
+import { lossyText } from '../base/json-text.ts';
+import { decodeText } from '../base/lossless-text.ts';
+import type { App, Env } from './app.ts';
+import { nameOf, shown } from './names.ts';
+import { Problem } from './problem.ts';
+
+/*
+ * A request with `wait_ms`, or with `db` in its body, would succeed and do something else than its
+ * sender meant. So fields that resemble one of the route's own are rejected. All others are
+ * ignored, and so is a field that only repeats the value that applies anyway.
+ */
+
+type Place = 'body' | 'query' | 'header';
+
+interface Field {
+  readonly name: string;
+  readonly place: Place;
+  readonly schema: z.ZodType;
+}
+
+type Values = Readonly<Record<Place, Readonly<Record<string, unknown>>>>;
+
+type Route = RouteConfig & { getRoutingPath(): string };
+
+/** Checks the fields of requests to the routes. Call it before you add their handlers. */
+export function checkFields(app: App, routes: readonly Route[]): void {
+  for (const route of routes) {
+    const { query, headers, body } = route.request ?? {};
+    const content = body?.content['application/json'];
+    const fields = [
+      ...fieldsOf(content !== undefined && 'schema' in content && content.schema, 'body'),
+      ...fieldsOf(query, 'query'),
+      ...fieldsOf(headers, 'header'),
+    ];
+    app.on(route.method, route.getRoutingPath(), async (c, next) => {
+      const values = { body: await readBody(c), query: c.req.query(), header: c.req.header() };
+      const mistakes = findMistakes(c, fields, values);
+      if (mistakes.length > 0) throw new Problem(400, mistakes.join('; '));
+      await next();
+    });
+  }
+}
+
+function fieldsOf(schema: unknown, place: Place): readonly Field[] {
+  if (!(schema instanceof z.ZodObject)) return [];
+  return Object.entries(schema.shape).map(([name, each]) => ({ name, place, schema: each }));
+}
+
+/** Returns the fields of a JSON body. The route reports a body that isn't JSON. */
+async function readBody({ req }: Context<Env>): Promise<Values['body']> {
+  const size = req.header('content-length') ?? req.header('transfer-encoding') ?? '0';
+  if (size === '0') return {};
+  const text = decodeText(Buffer.from(await req.arrayBuffer())).replace(/^\ufeff/, '');
+  // Hono would replace bytes that aren't UTF-8, and different owners would become the same.
+  Object.assign(req.bodyCache, { text: Promise.resolve(text) });
+  try {
+    return { ...(text.trimStart().startsWith('{') && JSON.parse(text)) };
+  } catch {
+    return {};
+  }
+}
+
+function findMistakes(c: Context<Env>, fields: readonly Field[], values: Values): string[] {
+  const mistakes: string[] = [];
+  for (const place of ['body', 'query'] as const) {
+    for (const [name, value] of Object.entries(values[place])) {
+      if (value === null || fields.some((it) => it.name === name && it.place === place)) continue;
+      const meant = findMeant(fields, values, [name, value]);
+      if (meant === undefined || isRepetition(c, meant, values, value)) continue;
+      mistakes.push(`the ${places[place]} ${shown(name)} has no effect: use ${formOf(meant)}`);
+    }
+  }
+  return mistakes;
+}
+
+const places = { body: 'body field', query: 'query parameter', header: 'header' } as const;
+
+/** Returns the field that the sender of an unknown one probably meant. */
+function findMeant(
+  fields: readonly Field[],
+  values: Values,
+  [name, value]: readonly [string, unknown],
+): Field | undefined {
+  const word = wordOf(name);
+  // Responses describe a shared lock like this.
+  if (word === 'mode' && value === 'shared') return fields.find((it) => it.name === 'shared');
+  return (
+    fields.find((field) => wordOf(field.name) === word) ??
+    fields.find((field) => synonyms[field.name]?.test(word)) ??
+    // `"shard": 7` isn't a typing error, because `shared` is true or false.
+    fields.find(
+      (field) =>
+        isTypo(word, wordOf(field.name)) &&
+        values[field.place][field.name] === undefined &&
+        field.schema.safeParse(value).success,
+    )
+  );
+}
+
+function wordOf(name: string): string {
+  return name.toLowerCase().replace(/[\s_.-]|\[\]$/g, '');
+}
+
+const unit = '(in)?(ms|millis|milliseconds|s|secs?|seconds)?';
+const timeToLive = new RegExp(`^(ttl|expires?|expiry|lease(time)?|px)${unit}$`);
+
+/** What other APIs, and Fencepost's own commands, call these fields. */
+const synonyms: Readonly<Record<string, RegExp>> = {
+  ttlMs: timeToLive,
+  expiresMs: timeToLive,
+  waitMs: new RegExp(`^((max)?wait(time|timeout)?|timeout)${unit}$`),
+  db: /^database$/,
+  owner: /^ownerid$/,
+  pattern: /^(match|prefix)$/,
+  count: /^limit$/,
+};
+
+/** Returns whether one letter after the first is added, missing or wrong, or two are swapped. */
+function isTypo(word: string, right: string): boolean {
+  let at = 0;
+  while (at < right.length && word[at] === right[at]) at += 1;
+  if (at === 0 || right.length < typoLengthMin) return false;
+  const [rest, rightRest] = [word.slice(at), right.slice(at)];
+  const swapped = `${rest[1]}${rest[0]}${rest.slice(2)}`;
+  return (
+    [rest.slice(1), swapped].includes(rightRest) ||
+    [rest, rest.slice(1)].includes(rightRest.slice(1))
+  );
+}
+
+/** Shorter words, such as `sort`, are one letter away from too many others. */
+const typoLengthMin = 5;
+
+/** Clients send a response back as a request, or the owner in both the query and the body. */
+function isRepetition(c: Context<Env>, field: Field, values: Values, value: unknown): boolean {
+  if (field.name === 'name') return lossyText(String(value)) === lossyText(nameOf(c));
+  if (field.name === 'nameBase64') {
+    return decodeText(Buffer.from(String(value), 'base64')) === nameOf(c);
+  }
+  if (field.name === 'shared' && value === 'shared') return values.body.shared === true;
+  const applied = values[field.place][field.name] ?? defaults[field.name];
+  return applied !== undefined && typeof value !== 'object' && String(applied) === String(value);
+}
+
+const defaults: Readonly<Record<string, unknown>> = { db: 0, waitMs: 0, shared: false };
+
+function formOf({ name, place }: Field): string {
+  if (name === 'name') return 'the path, /v1/locks/NAME';
+  return `the ${places[place]} '${name}'${name.endsWith('Ms') ? ', in milliseconds' : ''}`;
+}
