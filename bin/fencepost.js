@@ -4,6 +4,9 @@
  * Therefore, it has no `import` statements and no top-level `await`, and loads everything else
  * after the version check.
  */
+// Without a listener, SIGUSR1 makes Node.js open a debugger port, which has no password.
+process.on('SIGUSR1', () => {});
+
 const { node } = process.versions;
 
 if (Number(node.split('.')[0]) < 20) {

@@ -19,6 +19,9 @@ export const receiptsVersion = 11;
 /** The first protocol version in which log entries contain edits, and snapshots element rows. */
 export const editsVersion = 12;
 
+/** The first protocol version whose nodes accept ACL rules for commands that only Redis has. */
+export const redisRulesVersion = 12;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

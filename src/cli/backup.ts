@@ -94,7 +94,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
  * stopped node.
  */
 export async function restoreBackup(source: string, flags: Texts, output: Output): Promise<void> {
-  const readFile = (file: string): string => fs.readFileSync(file, 'utf8');
+  const readFile = (file: string): Buffer => fs.readFileSync(file);
   const config = new Config(readSettings({ flags, environment: process.env, readFile }));
   const { nodeId, peers } = clusterSettings(config, readFile);
   // Several nodes with a restored folder would be separate clusters that grant the same locks.

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
-import { FencepostError } from '../base/errors.ts';
 import { parseRedisUrl } from '../client/redis-url.ts';
+import { readPasswordFile } from '../server/secret-files.ts';
 import { type CallOptions, sendCommand } from './call.ts';
 import {
   type Assessment,
@@ -76,11 +76,7 @@ function connectionOf(text: string, flags: CheckFlags): Omit<CallOptions, 'outpu
 }
 
 function readPassword({ requirepassFile: path }: CheckFlags): string | undefined {
-  try {
-    return path === undefined ? undefined : readFileSync(path, 'utf8').split(/\r?\n/, 1)[0];
-  } catch (cause) {
-    throw new FencepostError('BAD_OPTION', `--requirepass-file: cannot read ${path}`, cause);
-  }
+  return path === undefined ? undefined : readPasswordFile(path, (file) => readFileSync(file));
 }
 
 /** A server that doesn't know AUTH quotes its arguments, or the beginning of them. */

@@ -6,6 +6,8 @@ import { FencepostError } from '../base/errors.ts';
 import type { ClientOptions } from '../client/client.ts';
 import { Config, readSettings } from '../server/config.ts';
 import { variableOf } from '../server/config-table.ts';
+import { parseTlsFiles } from '../server/pem-files.ts';
+import { forFlag } from '../server/secret-files.ts';
 import type { CallOptions, ServerAddress } from './call.ts';
 import { writeError, writeUsageError } from './exit-codes.ts';
 
@@ -119,7 +121,7 @@ function ownServerOptions(options: Texts): Omit<CallOptions, 'nodes'> & ServerAd
   const names = ['host', 'port', ...(requirepassFile === undefined ? passwordFlags : [])] as const;
   const variables = names.map((flag) => variableOf({ flag }));
   const environment = Object.fromEntries(variables.map((name) => [name, process.env[name]]));
-  const readFile = (path: string) => readFileSync(path, 'utf8');
+  const readFile = (path: string) => readFileSync(path);
   const config = new Config(readSettings({ flags, environment, readFile }));
   return {
     host: reachableHost(config.hosts),
@@ -157,12 +159,13 @@ function tlsOptions({ tls, cacert, cert, key }: TlsFlags): ConnectionOptions | u
 export function readTlsFiles({ cacert, cert, key }: TlsFlags): ConnectionOptions {
   const read = (path: string | undefined) => {
     try {
-      return path === undefined ? undefined : readFileSync(path);
+      return path === undefined ? undefined : { path, content: readFileSync(path) };
     } catch (cause) {
       throw new FencepostError('BAD_OPTION', `cannot read the certificate ${path}`, cause);
     }
   };
-  return { ca: read(cacert), cert: read(cert), key: read(key) };
+  const files = { ca: read(cacert), cert: read(cert), key: read(key) };
+  return forFlag('TLS', () => parseTlsFiles(files));
 }
 
 /**

@@ -35,8 +35,9 @@ const repeatedSignalMs = 250;
  */
 export async function serve(options: ServeOptions): Promise<number> {
   const { flags, environment, writeLine, createsCluster = false, onStarted } = options;
-  const readFile = (path: string) => readFileSync(path, 'utf8');
-  const sources = { flags, environment, readFile };
+  const readFile = (path: string) => readFileSync(path);
+  const warnings: string[] = [];
+  const sources = { flags, environment, readFile, warn: (text: string) => warnings.push(text) };
   const config = new Config(readSettings(sources), sources);
   const log = createLogger({
     level: config.text('loglevel'),
@@ -44,6 +45,7 @@ export async function serve(options: ServeOptions): Promise<number> {
     write: writeLine,
   });
   nameNode(log, config.number('node-id'));
+  for (const warning of warnings) log.warn(warning);
   for (const name of unknownVariables(environment)) log.warn(`ignoring ${name}: unknown setting`);
   exitOnBrokenInvariants(log);
   const ending = new Ending(log);
@@ -99,6 +101,7 @@ class Ending {
     }
     // SIGHUP is sent when a terminal closes. The server ignores it, as Redis does.
     process.on('SIGHUP', () => log.info('ignored SIGHUP: settings are only read at startup'));
+    process.on('SIGUSR1', () => log.info('ignored SIGUSR1: no log file needs to be reopened'));
   }
 
   begin(cause: string, exitCode: number): void {

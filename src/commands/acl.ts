@@ -1,6 +1,7 @@
 import { asciiLower, asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { redisRulesVersion } from '../base/versions.ts';
 import { defaultUserName } from '../keyspace/lease.ts';
 import {
   array,
@@ -35,6 +36,7 @@ import {
   describeChannels,
   describeKeyPattern,
   FIRST_USER,
+  findRedisRule,
   flagsOf,
   hasSpaces,
   isPasswordRule,
@@ -453,7 +455,8 @@ function ruleContext({ commands, server, meter }: SessionContext): RuleContext {
 }
 
 /** Stores the users in partition 0, unless that exceeds a limit. */
-function storeUsers({ server, keyspace }: KeyContext, users: UserMap): ErrorReply | undefined {
+function storeUsers(context: KeyContext, users: UserMap): ErrorReply | undefined {
+  const { server, keyspace } = context;
   if (users.size > limits.userCountMax) {
     return error(`ERR there can be at most ${limits.userCountMax} users`);
   }
@@ -465,6 +468,24 @@ function storeUsers({ server, keyspace }: KeyContext, users: UserMap): ErrorRepl
       return error(`ERR the rules of a user are longer than ${limits.userBytesMax} bytes`);
     }
   }
-  server.users.store(keyspace, users);
+  const refusal = refuseRedisRules(context, users);
+  if (refusal === undefined) server.users.store(keyspace, users);
+  return refusal;
+}
+
+/** An older node would write such a rule with ACL SAVE, and then fail to start with that file. */
+function refuseRedisRules(context: KeyContext, users: UserMap): ErrorReply | undefined {
+  const { server, keyspace } = context;
+  if ((server.cluster?.protocolVersion ?? Infinity) >= redisRulesVersion) return undefined;
+  const stored = server.users.areStoredIn(keyspace)
+    ? server.users.latestStored(keyspace)
+    : undefined;
+  const { commands } = ruleContext(context);
+  for (const [name, user] of users) {
+    const rule = findRedisRule(user, commands);
+    const known = stored?.get(name);
+    if (rule === undefined || (known && findRedisRule(known, commands))) continue;
+    return error(`ERR the rule '${rule}' names a missing command; upgrade all nodes first`);
+  }
   return undefined;
 }

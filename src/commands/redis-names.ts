@@ -1,5 +1,5 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
-import type { CommandTable } from './command.ts';
+import { type CommandTable, findByFullName } from './command.ts';
 
 /**
  * The purpose of a Redis command. `core` covers keys, strings, the four kinds of collections,
@@ -128,6 +128,25 @@ export function findMissingName(
   const prefix = modulePrefixes.find((each) => name.startsWith(each));
   return prefix === undefined ? undefined : `${prefix}*`;
 }
+
+/**
+ * Returns whether the name in an ACL rule is a command or category that only Redis has. Such a rule
+ * has no effect, but is kept: a later version may have the command.
+ */
+export function isOnlyInRedis(commands: CommandTable, name: ByteString): boolean {
+  if (findByFullName(commands, name) !== undefined) return false;
+  if (redisCommands.has(name) || moduleCategories.includes(name)) return true;
+  if (!/^[a-z0-9._|-]+$/.test(name) || name.length > nameBytesMax) return false;
+  if (modulePrefixes.some((prefix) => name.startsWith(prefix))) return true;
+  // A first argument, as in `+debug|sleep`.
+  const [command = '', argument, ...more] = name.split('|');
+  const isMissing = redisCommands.has(command) && commands.findByName(command) === undefined;
+  return (
+    isMissing && !redisCommands.has(`${command}|help`) && Boolean(argument) && more.length === 0
+  );
+}
+
+const moduleCategories = '@bloom @cms @cuckoo @json @search @tdigest @timeseries @topk'.split(' ');
 
 /** The modules that Redis 8 includes. */
 const modulePrefixes = ['bf.', 'cf.', 'cms.', 'ft.', 'json.', 'tdigest.', 'topk.', 'ts.'];

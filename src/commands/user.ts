@@ -2,6 +2,7 @@ import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import type { Meter } from '../base/meter.ts';
 import { categories } from './categories.ts';
 import { type CommandTable, findByFullName } from './command.ts';
+import { isOnlyInRedis } from './redis-names.ts';
 
 /** What a user may do, according to the rules of one ACL selector. */
 export interface Selector {
@@ -258,6 +259,7 @@ function addKeyPattern(selector: Selector, rule: ByteString): Selector | ByteStr
 /** Returns why `+name`, `-name` or a category is invalid, if it is. */
 function findCommandProblem(rule: ByteString, table: CommandTable): ByteString | undefined {
   const name = asciiLower(rule.slice(1));
+  if (isOnlyInRedis(table, name)) return undefined;
   if (name.startsWith('@')) {
     return categories.some((category) => `@${category}` === name) ? undefined : UNKNOWN_COMMAND;
   }
@@ -269,6 +271,12 @@ function findCommandProblem(rule: ByteString, table: CommandTable): ByteString |
   if (command.name.includes('|')) return FIRST_ARG;
   if (at === name.length - 1) return SYNTAX;
   return command.subcommands === undefined ? undefined : UNKNOWN_COMMAND;
+}
+
+/** Returns a rule for a command that Fencepost lacks, if the user has one. */
+export function findRedisRule(user: User, table: CommandTable): ByteString | undefined {
+  const rules = [user, ...user.selectors].flatMap(({ commands }) => commands);
+  return rules.find((rule) => isOnlyInRedis(table, rule.slice(1)));
 }
 
 /** Adds a rule for commands, which replaces earlier rules for the same name or its subcommands. */

@@ -138,6 +138,17 @@ export class Users {
     return this.#first;
   }
 
+  /** The users whose stored rules differ from those in `aclfile`, or that only one of them has. */
+  get differingNames(): readonly ByteString[] {
+    const [ofFile, current] = [this.#withPassword(this.#first), this.all];
+    const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
+      const user = users.get(name);
+      return user && describeUser({ ...user, passwords: user.passwords.toSorted() });
+    };
+    const names = [...new Set([...ofFile.keys(), ...current.keys()])].sort();
+    return names.filter((name) => rulesIn(ofFile, name) !== rulesIn(current, name));
+  }
+
   find(name: ByteString): Account | undefined {
     return this.#accounts.get(name);
   }

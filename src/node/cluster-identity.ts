@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { FencepostError } from '../base/errors.ts';
+import { isComment } from '../base/saved-text.ts';
 import { systemCode } from '../store/platform.ts';
 import { replaceFile } from '../store/replace-file.ts';
 import type { PeerTls } from '../transport/transport.ts';
@@ -120,7 +121,10 @@ export async function storedSecret(folder: string): Promise<Buffer | undefined> 
     if (systemCode(failure) === 'ENOENT') return undefined;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', `${file} cannot be read`, failure);
   }
-  if (secret.length > 0) return secret;
+  // Releases stored the comments in the secret file as secrets.
+  const lines = secret.toString('latin1').split('\n');
+  const kept = lines.filter((line) => line.includes('\r') || !isComment(line)).join('\n');
+  if (kept !== '') return Buffer.from(kept, 'latin1');
   // An empty secret would let anyone authenticate.
   const what = `${file} is empty: start the node with --cluster-secret-file`;
   throw new FencepostError('DATA_FOLDER_UNUSABLE', what);

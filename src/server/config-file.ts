@@ -1,29 +1,106 @@
 import fs from 'node:fs';
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError, messageOf } from '../base/errors.ts';
+import { decodeText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
+import { decodeSavedText, encodeSavedText, placeOf } from '../base/saved-text.ts';
 import { replaceFile } from '../store/replace-file.ts';
+import { checkSetting, findSetting } from './config-table.ts';
+import { findDanger, isHarmless } from './redis-settings.ts';
+import { findOddity, forFlag, notUtf8, type ReadFile } from './secret-files.ts';
 
 /*
  * The configuration file (`--config`). It has the syntax of redis.conf: one setting per line, a
  * name followed by its value. Values with spaces need quotes. Lines that start with # are comments.
  */
 
-/** A setting in a configuration file. */
-interface Directive {
-  readonly name: string;
-  readonly values: readonly string[];
-  /** Names the file and line for error messages. */
-  readonly source: string;
+export interface ConfigFile {
+  /** Validated values by name. */
+  readonly values: ReadonlyMap<string, string>;
+  /** The settings of Redis that have no meaning here. */
+  readonly ignored: ReadonlySet<string>;
+  readonly warnings: readonly string[];
 }
 
-/** @throws FencepostError `BAD_OPTION` if quotes are unbalanced */
-export function parseConfigFile(file: string, text: string): readonly Directive[] {
-  return text.split('\n').flatMap((line, at) => {
-    const words = splitLine(line);
-    const source = `${file}, line ${at + 1}`;
-    if (words === undefined) throw new FencepostError('BAD_OPTION', `${source}: unbalanced quotes`);
-    const [name, ...values] = words;
-    return name === undefined ? [] : [{ name: name.toLowerCase(), values, source }];
-  });
+/**
+ * Reads a configuration file and those that it includes.
+ *
+ * @throws FencepostError `BAD_OPTION`, with one line for each error
+ */
+export function readConfigFile(file: string, readFile: ReadFile): ConfigFile {
+  const reader = new ConfigReader(readFile);
+  forFlag('--config', () => reader.read(file));
+  if (reader.errors.length > 0) throw new FencepostError('BAD_OPTION', reader.errors.join('\n'));
+  return reader;
+}
+
+class ConfigReader implements ConfigFile {
+  readonly values = new Map<string, string>();
+  readonly ignored = new Set<string>();
+  readonly warnings: string[] = [];
+  readonly errors: string[] = [];
+  readonly #readFile: ReadFile;
+  /** The files that are being read, to detect a cycle. */
+  readonly #open = new Set<string>();
+
+  constructor(readFile: ReadFile) {
+    this.#readFile = readFile;
+  }
+
+  read(file: string): void {
+    const { lines } = decodeSavedText(this.#readFile(file), file);
+    this.#open.add(file);
+    for (const [at, line] of lines.entries()) {
+      const words = splitLine(line);
+      const place = placeOf(file, at);
+      const problem = words === undefined ? 'unbalanced quotes' : this.#apply(words, place);
+      if (problem !== undefined) this.errors.push(`${place}: ${problem}`);
+    }
+    this.#open.delete(file);
+  }
+
+  /** @returns the reason if the line is invalid */
+  #apply([first, ...values]: readonly string[], place: string): string | undefined {
+    if (first === undefined) return undefined;
+    const name = first.toLowerCase();
+    const value = values.join(' ');
+    const danger = findDanger(name, value);
+    if (danger !== undefined) return `'${name}' is not supported: ${danger}`;
+    const setting = name === 'config-file' ? undefined : findSetting(name);
+    if (setting?.changes === 'never' || isHarmless(name)) {
+      if (value !== setting?.initial) this.ignored.add(name);
+      return undefined;
+    }
+    if (setting === undefined && name !== 'include') {
+      // The line may be a password, or contain one: `requirepass=…`.
+      const isName = values.length > 0 && /^[a-z]+([-_][a-z]+)*$/.test(name);
+      return isName ? `unknown setting '${name}'` : 'expected a setting, a space and its value';
+    }
+    if (values.slice(1).some((word) => word.startsWith('#'))) {
+      return `'${name}' is followed by a comment; put that in a line of its own`;
+    }
+    // Only `bind` takes several values.
+    if (values.length === 0 || (values.length > 1 && name !== 'bind')) {
+      return `'${name}' needs one value, got ${values.length}; put quotes around spaces`;
+    }
+    if (isBinary(value)) return `${notUtf8}, in which \\xe4 is \\xc3\\xa4`;
+    if (setting === undefined) return this.#include(value);
+    const checked = checkSetting(setting, value);
+    if (!checked.ok) return `${checked.problem}, got '${value}'`;
+    const oddity = name === 'requirepass' ? findOddity(value) : undefined;
+    if (oddity !== undefined) this.warnings.push(`${place}: the password includes ${oddity}`);
+    this.values.set(name, checked.text);
+    return undefined;
+  }
+
+  #include(file: string): string | undefined {
+    if (this.#open.has(file)) return `${file} includes itself`;
+    if (/[*?[]/.test(file)) return "'include' takes no wildcards; name each file";
+    try {
+      this.read(file);
+      return undefined;
+    } catch (failure) {
+      return `cannot include the file: ${messageOf(failure)}`;
+    }
+  }
 }
 
 /**
@@ -34,7 +111,7 @@ function splitLine(line: string): readonly string[] | undefined {
   const text = line.trim();
   if (text.startsWith('#')) return [];
   const words: string[] = [];
-  const word = /\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"']+))(?=\s|$)/y;
+  const word = /\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"']+))(?=\s|$)/sy;
   while (word.lastIndex < text.length) {
     const [, escaped, literal, plain] = word.exec(text) ?? [];
     if (escaped !== undefined) words.push(withoutEscapes(escaped));
@@ -53,15 +130,19 @@ const escapes: Readonly<Record<string, string>> = {
   a: '\x07',
 };
 
+/** As in Redis, `\xHH` is a byte, not a character. */
 function withoutEscapes(text: string): string {
-  return text.replaceAll(/\\(?:x([0-9a-fA-F]{2})|(.))/g, (_, hex?: string, char = '') =>
-    hex === undefined ? (escapes[char] ?? char) : String.fromCharCode(Number.parseInt(hex, 16)),
-  );
+  const bytes = encodeText(text)
+    .toString('latin1')
+    .replaceAll(/\\(?:x([0-9a-fA-F]{2})|(.))/gs, (_, hex?: string, char = '') =>
+      hex === undefined ? (escapes[char] ?? char) : String.fromCharCode(Number.parseInt(hex, 16)),
+    );
+  return decodeText(bytes);
 }
 
 /**
  * Changes settings in a configuration file (CONFIG REWRITE). Replaces the file atomically, and
- * keeps its other lines as they are.
+ * keeps its other lines, its encoding and its line ends.
  *
  * @param changes undefined removes a setting
  * @throws Error if the file can't be written
@@ -72,7 +153,9 @@ export function rewriteConfigFile(
 ): void {
   // Reading a pipe again would block.
   if (!fs.statSync(file).isFile()) throw new Error('it is not a regular file');
-  replaceFile(file, rewriteConfig(fs.readFileSync(file, 'utf8'), changes));
+  const saved = decodeSavedText(fs.readFileSync(file), file);
+  const lines = rewriteConfig(saved.lines.join('\n'), changes).split('\n');
+  replaceFile(file, encodeSavedText({ ...saved, lines }));
 }
 
 const rewriteMark = '# Added by CONFIG REWRITE';
@@ -83,16 +166,20 @@ export function rewriteConfig(
   changes: ReadonlyMap<string, string | undefined>,
 ): string {
   const written = new Set<string>();
-  const lines = text.split('\n').flatMap((line) => {
-    const name = splitLine(line)?.[0]?.toLowerCase() ?? '';
+  const given = text.split('\n');
+  const names = given.map((line) => splitLine(line)?.[0]?.toLowerCase() ?? '');
+  // An included file may have the same settings, so the new values must come after it.
+  const includeAt = names.lastIndexOf('include');
+  const lines = given.flatMap((line, at) => {
+    const name = names[at] ?? '';
     if (!changes.has(name)) return [line];
     const value = changes.get(name);
     // If the file contains a setting several times, only the last value would count.
-    if (value === undefined || written.has(name)) return [];
+    if (value === undefined || written.has(name) || at < includeAt) return [];
     written.add(name);
     return [`${name} ${quote(value)}`];
   });
-  const added = [...changes].flatMap(([name, value]) =>
+  const added = [...changes].flatMap(([name, value = includeAt === -1 ? undefined : '']) =>
     value === undefined || written.has(name) ? [] : [`${name} ${quote(value)}`],
   );
   if (added.length === 0) return lines.join('\n');
@@ -102,7 +189,5 @@ export function rewriteConfig(
 }
 
 function quote(value: string): string {
-  if (/^[^\s"'#][^\s"']*$/.test(value)) return value;
-  const escaped = value.replaceAll(/["\\]/g, '\\$&').replaceAll('\n', '\\n');
-  return `"${escaped.replaceAll('\r', '\\r').replaceAll('\t', '\\t')}"`;
+  return /^[^\s"'#\p{Cc}][^\s"'\p{Cc}]*$/u.test(value) ? value : quoteText(value);
 }

@@ -422,6 +422,7 @@ const configurable = [
     placeholder: 'level',
     kind: 'choice',
     choices: ['debug', 'info', 'warn', 'error', 'silent'],
+    synonyms: { verbose: 'info', notice: 'info', warning: 'warn', nothing: 'silent' },
     initial: 'info',
     changes: 'live',
     summary: 'Log level: `debug`, `info`, `warn`, `error` or `silent`',
@@ -522,6 +523,10 @@ const fixedSettings = [
 
 export const settings = [...configurable, ...fixedSettings] as const;
 
+export function findSetting(name: string): Setting | undefined {
+  return settings.find((setting) => setting.name === name);
+}
+
 export type ChosenSetting = (typeof configurable)[number];
 
 export const chosenSettings: readonly ChosenSetting[] = configurable;
@@ -571,7 +576,12 @@ export type Setting = SettingInfo &
     /** A size in bytes. Accepts units such as `64kb`, as Redis does. */
     | { readonly kind: 'bytes'; readonly min: number; readonly max: number }
     | { readonly kind: 'yes-no' }
-    | { readonly kind: 'choice'; readonly choices: readonly string[] }
+    | {
+        readonly kind: 'choice';
+        readonly choices: readonly string[];
+        /** Redis' names for some of the choices. */
+        readonly synonyms?: Readonly<Record<string, string>>;
+      }
     | { readonly kind: 'event-flags' }
   );
 
@@ -605,7 +615,8 @@ export function checkSetting(setting: Setting, given: string): Checked {
     }
     case 'choice': {
       const lower = given.toLowerCase();
-      const choice = setting.choices.find((each) => each.toLowerCase() === lower);
+      const wanted = setting.synonyms?.[lower] ?? lower;
+      const choice = setting.choices.find((each) => each.toLowerCase() === wanted);
       if (choice !== undefined) return valid(choice);
       const choices = setting.choices.join(', ');
       return invalid(`argument(s) must be one of the following: ${choices}`);

@@ -1,17 +1,19 @@
 import { splitAddress } from '../base/address.ts';
-import { asciiLower, type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
+import { asciiLower, type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { assert, FencepostError, messageOf } from '../base/errors.ts';
 import { Glob } from '../base/glob.ts';
+import { decodeText, isBinary } from '../base/lossless-text.ts';
 import type { Meter } from '../base/meter.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterOptions } from '../node/cluster-identity.ts';
 import { type ErrorReply, error } from '../resp/reply.ts';
 import type { PeerTls } from '../transport/transport.ts';
-import { parseConfigFile, rewriteConfigFile } from './config-file.ts';
+import { readConfigFile, rewriteConfigFile } from './config-file.ts';
 import {
   type ChosenSetting,
   checkSetting,
   chosenSettings,
+  findSetting,
   type NumberName,
   type Setting,
   settings,
@@ -20,6 +22,7 @@ import {
   type YesNoName,
 } from './config-table.ts';
 import { isLoopback } from './discovery.ts';
+import { type ReadFile, readPasswordFile, readSecretFile } from './secret-files.ts';
 
 /** Values of settings, keyed by the names that CONFIG GET and SET use. */
 type SettingTexts = ReadonlyMap<string, string>;
@@ -62,7 +65,8 @@ export class Config implements ConfigPort {
   get hosts(): readonly string[] {
     return this.text('bind')
       .split(/[\s,]+/)
-      .filter((host) => host !== '');
+      .filter((host) => host !== '')
+      .map((host) => host.replace('::*', '::'));
   }
 
   /** Calls `listener` now and after every change to the setting. */
@@ -97,11 +101,12 @@ export class Config implements ConfigPort {
   set(pairs: readonly (readonly [ByteString, ByteString])[]): ErrorReply | undefined {
     const wanted = new Map<Setting, string>();
     for (const [givenName, value] of pairs) {
-      const setting = settingsByName.get(asciiLower(givenName));
+      const setting = findSetting(asciiLower(givenName));
       if (setting === undefined) {
         return error(`ERR Unknown option or number of arguments for CONFIG SET - '${givenName}'`);
       }
-      const text = bytesOf(value).toString('utf8');
+      const text = decodeText(value);
+      if (isBinary(text)) return setFailure(setting.name, 'argument must be UTF-8');
       if (setting.changes !== 'live' && text !== this.#texts.get(setting.name)) {
         return setFailure(setting.name, "can't set immutable config");
       }
@@ -161,11 +166,7 @@ export class Config implements ConfigPort {
 /** Why clients can't log in with certificates (`tls-auth-clients-user`). */
 export const noClientCertificates = 'CN needs client certificates, but tls-auth-clients is no';
 
-const settingsByName: ReadonlyMap<string, Setting> = new Map(
-  settings.map((setting) => [setting.name, setting]),
-);
-
-function setFailure(name: string, problem: string): ErrorReply {
+export function setFailure(name: string, problem: string): ErrorReply {
   return error(`ERR CONFIG SET failed (possibly related to argument '${name}') - ${problem}`);
 }
 
@@ -174,7 +175,9 @@ export interface SettingSources {
   /** Values by flag name, without dashes. */
   readonly flags: Readonly<Record<string, string | undefined>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
-  readonly readFile: (path: string) => string;
+  readonly readFile: ReadFile;
+  /** Receives the reasons why a valid setting may not be what its author meant. */
+  readonly warn?: (message: string) => void;
 }
 
 const NO_SOURCES: SettingSources = { flags: {}, environment: {}, readFile: () => '' };
@@ -186,23 +189,76 @@ const NO_SOURCES: SettingSources = { flags: {}, environment: {}, readFile: () =>
  * @throws FencepostError `BAD_OPTION` if a value is invalid
  */
 export function readSettings(sources: SettingSources): SettingTexts {
-  const { readFile } = sources;
+  const { readFile, warn } = sources;
   const given = new Map<string, string>();
+  const errors: string[] = [];
   for (const setting of chosenSettings) {
     const found = findGiven(setting, sources);
     if (found === undefined) continue;
     const { source, text } = found;
     const checked = checkSetting(setting, text);
-    if (!checked.ok) {
-      throw new FencepostError('BAD_OPTION', `${source}: ${checked.problem}, got '${text}'`);
-    }
-    given.set(setting.name, checked.text);
+    if (checked.ok) given.set(setting.name, checked.text);
+    else errors.push(`${source}: ${checked.problem}, got '${text}'`);
   }
-  const configFile = given.get('config-file') ?? '';
-  const all = new Map([...readConfigFile(configFile, given, readFile), ...given]);
+  if (errors.length > 0) throw new FencepostError('BAD_OPTION', errors.join('\n'));
+  const all = withConfigFile(given, sources);
   const file = all.get('requirepass-file') ?? '';
-  if (file !== '') all.set('requirepass', readPassword(file, all, readFile));
+  if (file === '') return all;
+  if ((all.get('requirepass') ?? '') !== '') {
+    const both = '--requirepass and --requirepass-file are both set';
+    throw new FencepostError('BAD_OPTION', `${both}; use only one of them`);
+  }
+  return all.set('requirepass', readPasswordFile(file, readFile, warn));
+}
+
+const passwordNames: readonly string[] = ['requirepass', 'requirepass-file'];
+
+/** Adds the settings of the configuration file that `given` doesn't override. */
+function withConfigFile(given: SettingTexts, sources: SettingSources): Map<string, string> {
+  const { readFile, warn } = sources;
+  const file = given.get('config-file') ?? '';
+  if (file === '') {
+    warnOfEmptyValues(given, new Map(), sources);
+    return new Map(given);
+  }
+  const { values, ignored, warnings } = readConfigFile(file, readFile);
+  // A password given elsewhere, in whatever form, overrides the one in this file.
+  const hasPassword = passwordNames.some((name) => given.has(name));
+  const kept = [...values].filter(([name]) => !hasPassword || !passwordNames.includes(name));
+  const all = new Map([...kept, ...given]);
+  const hasNoPort = !given.has('port') && all.get('port') === '0' && !Number(all.get('tls-port'));
+  if (ignored.has('unixsocket') && hasNoPort) {
+    const problem = "'unixsocket' is not supported, and 'port 0' would open a random TCP port";
+    throw new FencepostError('BAD_OPTION', `${file}: ${problem}`);
+  }
+  for (const warning of warnings) warn?.(warning);
+  if (ignored.size > 0) {
+    warn?.(`${file}: ignoring settings that have no meaning here: ${[...ignored].join(', ')}`);
+  }
+  warnOfEmptyValues(given, values, sources);
   return all;
+}
+
+/** An empty flag or variable is often a mistake in a template, and can turn the password off. */
+function warnOfEmptyValues(
+  given: SettingTexts,
+  ofFile: SettingTexts,
+  sources: SettingSources,
+): void {
+  for (const setting of chosenSettings) {
+    if (given.get(setting.name) !== '') continue;
+    const isPassword = passwordNames.includes(setting.name);
+    const names = isPassword ? passwordNames : [setting.name];
+    if (names.some((name) => given.get(name))) continue;
+    const variable = variableOf(setting);
+    const inFile = names.find((name) => ofFile.get(name));
+    if (!sources.environment[variable] && inFile === undefined) continue;
+    const other = inFile === undefined ? variable : `'${inFile}' in ${given.get('config-file')}`;
+    const result = isPassword ? ', so that password is not required' : '';
+    sources.warn?.(
+      `${findGiven(setting, sources)?.source} is empty and overrides ${other}${result}`,
+    );
+  }
 }
 
 /** Returns the value of the setting's flag or, without one, of its variable. */
@@ -234,7 +290,11 @@ function changesForFile(
     const found = findGiven(setting, sources);
     if (changed === undefined || found === undefined) continue;
     // The file of --requirepass-file may already contain the new password.
-    const given = readSettings({ ...sources, flags: { ...sources.flags, config: '' } });
+    const given = readSettings({
+      ...sources,
+      flags: { ...sources.flags, config: '' },
+      warn: () => {},
+    });
     if (given.get(name) !== changed) {
       const advice = 'change it there first';
       throw new Error(`at the next start, ${found.source} would override '${name}'; ${advice}`);
@@ -243,49 +303,6 @@ function changesForFile(
     if (name === 'requirepass') forFile.delete('requirepass-file');
   }
   return forFile;
-}
-
-function readConfigFile(
-  file: string,
-  given: SettingTexts,
-  readFile: SettingSources['readFile'],
-): SettingTexts {
-  const found = new Map<string, string>();
-  if (file === '') return found;
-  const directives = parseConfigFile(file, readText('--config', file, readFile));
-  for (const { name, values, source } of directives) {
-    const invalid = (problem: string) => new FencepostError('BAD_OPTION', `${source}: ${problem}`);
-    const value = values.join(' ');
-    const setting = settingsByName.get(name);
-    if (setting === undefined || name === 'config-file') {
-      const advice = name === 'user' ? '; put users into a file of their own, see --aclfile' : '';
-      throw invalid(`unknown setting '${name}'${advice}`);
-    }
-    if (setting.changes === 'never' && value !== setting.initial) {
-      throw invalid(`'${name}' is always '${setting.initial}'; remove this line`);
-    }
-    // Only `bind` takes several values.
-    if (values.length === 0 || (values.length > 1 && name !== 'bind')) {
-      throw invalid(`'${name}' needs one value, got ${values.length}; put quotes around spaces`);
-    }
-    const checked = checkSetting(setting, value);
-    if (!checked.ok) throw invalid(`${checked.problem}, got '${value}'`);
-    found.set(name, checked.text);
-  }
-  // A password given elsewhere, in whatever form, overrides the one in this file.
-  const passwords = ['requirepass', 'requirepass-file'];
-  const isOverridden = passwords.some((name) => given.has(name));
-  if (isOverridden) for (const name of passwords) found.delete(name);
-  return found;
-}
-
-function readText(flag: string, file: string, readFile: SettingSources['readFile']): string {
-  try {
-    return readFile(file);
-  } catch (cause) {
-    const reason = messageOf(cause);
-    throw new FencepostError('BAD_OPTION', `${flag}: ${reason}`, cause);
-  }
 }
 
 /** Variables of the commands for locks, which a server may inherit. */
@@ -304,43 +321,23 @@ export function unknownVariables(environment: SettingSources['environment']): re
     .sort();
 }
 
-function readPassword(
-  file: string,
-  given: SettingTexts,
-  readFile: SettingSources['readFile'],
-): string {
-  if ((given.get('requirepass') ?? '') !== '') {
-    const both = '--requirepass and --requirepass-file are both set';
-    throw new FencepostError('BAD_OPTION', `${both}; use only one of them`);
-  }
-  const [password = ''] = readText('--requirepass-file', file, readFile).split(/\r?\n/, 1);
-  if (password !== '') return password;
-  throw new FencepostError('BAD_OPTION', `--requirepass-file: the first line of ${file} is empty`);
-}
-
-/** Minimum length of the cluster secret. A shorter one could be guessed. */
-const secretBytesMin = 16;
-
 /**
  * Returns the cluster settings. After the first start they may be empty, because the data folder
  * stores the cluster's members.
  *
  * @throws FencepostError `BAD_OPTION`
  */
-export function clusterSettings(
-  config: Config,
-  readFile: (path: string) => string,
-  tls?: PeerTls,
-): ClusterOptions {
+export function clusterSettings(config: Config, readFile: ReadFile, tls?: PeerTls): ClusterOptions {
   const peers = parsePeers(config.text('peers'));
   const nodeId = config.number('node-id');
+  const secretFile = config.text('cluster-secret-file');
   return {
     nodeId,
     peers,
     onlyJoins: config.yes('join'),
     peerPort: config.number('peer-port'),
     peerHost: config.text('peer-bind'),
-    secret: readSecret(config.text('cluster-secret-file'), readFile),
+    secret: secretFile === '' ? undefined : readSecretFile(secretFile, readFile),
     tls,
     clientAddress: (peerAddress) => announcedAddress(config, peerAddress ?? peers.get(nodeId)),
     clientTlsPort: config.number('tls-port') || undefined,
@@ -385,28 +382,4 @@ function parsePeers(list: string): ReadonlyMap<number, string> {
     peers.set(nodeId, address);
   }
   return peers;
-}
-
-/** Reads the cluster secret. While it is being replaced, the file has two lines. */
-function readSecret(file: string, readFile: (path: string) => string): Buffer | undefined {
-  if (file === '') return undefined;
-  let secrets: readonly string[];
-  try {
-    secrets = readFile(file)
-      .trim()
-      .split(/\s*\n\s*/);
-  } catch (cause) {
-    const reason = messageOf(cause);
-    throw new FencepostError('BAD_OPTION', `--cluster-secret-file: ${reason}`, cause);
-  }
-  if (secrets.length > 2) {
-    const problem = `${file} has ${secrets.length} lines, but at most two secrets can be valid`;
-    throw new FencepostError('BAD_OPTION', `--cluster-secret-file: ${problem}`);
-  }
-  if (secrets.every((secret) => Buffer.byteLength(secret) >= secretBytesMin)) {
-    return Buffer.from(secrets.join('\n'));
-  }
-  const problem = `a secret in ${file} is shorter than ${secretBytesMin} characters`;
-  const advice = "generate one with 'openssl rand -hex 32'";
-  throw new FencepostError('BAD_OPTION', `--cluster-secret-file: ${problem}; ${advice}`);
 }

@@ -45,6 +45,7 @@ import {
 } from './listener.ts';
 import { levelOfRedis } from './logging.ts';
 import { ProcessObserver } from './process-observer.ts';
+import type { ReadFile } from './secret-files.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
@@ -114,7 +115,8 @@ export class Server implements ServerPort {
     this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
     this.config = {
       match: (patterns, meter) => config.match(patterns, meter).map((pair) => this.#resolve(pair)),
-      set: (pairs) => this.#refusePassword(pairs) ?? config.set(pairs),
+      set: (pairs) =>
+        this.#refusePassword(pairs) ?? options.certificates?.reloadFor(pairs) ?? config.set(pairs),
       rewrite: () => config.rewrite(),
       resetStatistics: () => this.statistics.reset(status().keyCounts),
     };
@@ -216,8 +218,7 @@ const HAS_OWN_PASSWORD = error(
 interface StartOptions {
   readonly config: Config;
   readonly log: Logger;
-  /** Returns the content of a file named in a setting. */
-  readonly readFile: (path: string) => string;
+  readonly readFile: ReadFile;
   /** Whether an empty node asks for a new cluster without waiting for `cluster init`. */
   readonly createsCluster?: boolean;
   /** Called by SHUTDOWN. The caller should then call `stop`. */

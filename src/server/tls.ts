@@ -1,4 +1,3 @@
-import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import {
@@ -9,10 +8,14 @@ import {
   type TLSSocket,
 } from 'node:tls';
 import type { Logger } from 'pino';
+import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
+import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
 import type { PeerTls } from '../transport/transport.ts';
-import { type Config, noClientCertificates } from './config.ts';
+import { type Config, noClientCertificates, setFailure } from './config.ts';
+import { certificatesIn, type FileContent, parseTlsFiles } from './pem-files.ts';
+import { forFlag } from './secret-files.ts';
 
 /** How often to check whether the certificate files have changed. */
 const checkMs = 2_000;
@@ -22,8 +25,7 @@ const warningMsMax = 14 * 86_400_000;
 const warningIntervalMs = 86_400_000;
 
 interface Loaded {
-  /** The contents of the files. */
-  readonly texts: readonly string[];
+  readonly files: readonly FileContent[];
   readonly options: SecureContextOptions;
   readonly context: SecureContext;
   readonly expiresAtMs: number;
@@ -55,7 +57,7 @@ export class CertificateFiles implements Certificates {
     this.#paths = paths;
     this.#log = log;
     try {
-      this.#loaded = load(paths.map((path) => readFileSync(path, 'utf8')));
+      this.#loaded = load(this.#readNow());
     } catch (failure) {
       throw new FencepostError('BAD_OPTION', `TLS certificates: ${messageOf(failure)}`, failure);
     }
@@ -76,6 +78,21 @@ export class CertificateFiles implements Certificates {
     this.#servers.push(server);
   }
 
+  /**
+   * Loads the files now if CONFIG SET names one of them again. That is how scripts renew the
+   * certificate of Redis, and they rely on the reply.
+   */
+  reloadFor(pairs: readonly (readonly [ByteString, ByteString])[]): ErrorReply | undefined {
+    const [name] = pairs.find(([each]) => /^tls-(cert|key|ca-cert)-file$/i.test(each)) ?? [];
+    if (name === undefined) return undefined;
+    try {
+      this.#use(this.#readNow());
+      return undefined;
+    } catch (failure) {
+      return setFailure(name, byteStringOfText(messageOf(failure)));
+    }
+  }
+
   stop(): void {
     this.#isStopped = true;
     clearTimeout(this.#timer);
@@ -90,18 +107,29 @@ export class CertificateFiles implements Certificates {
     this.#timer.unref();
   }
 
+  #readNow(): readonly FileContent[] {
+    return this.#paths.map((path) => ({ path, content: readFileSync(path) }));
+  }
+
   async #reload(): Promise<void> {
     try {
-      const texts: string[] = [];
+      const files: FileContent[] = [];
       // One after the other: if their disk hangs, the other threads can still sync the log.
-      for (const path of this.#paths) texts.push(await readFile(path, 'utf8'));
-      if (texts.every((text, at) => text === this.#loaded.texts[at])) return;
-      this.#loaded = load(texts);
+      for (const path of this.#paths) files.push({ path, content: await readFile(path) });
+      this.#use(files);
     } catch (failure) {
-      return this.#report(messageOf(failure));
+      this.#report(messageOf(failure));
     }
-    for (const server of this.#servers) server.setSecureContext(this.#loaded.options);
+  }
+
+  /** @throws Error if the files can't be used; the old ones then stay in use */
+  #use(files: readonly FileContent[]): void {
+    const old = this.#loaded;
+    const isSame = files.every(({ content }, at) => old.files[at]?.content.equals(content));
+    if (!isSame) this.#loaded = load(files);
     this.#problem.count = 0;
+    if (isSame) return;
+    for (const server of this.#servers) server.setSecureContext(this.#loaded.options);
     this.#warnedAtMs = Number.NEGATIVE_INFINITY;
     this.#log.info({ expires: new Date(this.expiresAtMs) }, 'loaded the changed TLS certificates');
   }
@@ -125,27 +153,21 @@ export class CertificateFiles implements Certificates {
 }
 
 /** @throws Error if the certificates are invalid or don't match the key */
-function load(texts: readonly string[]): Loaded {
-  const [cert, key, ca] = texts;
+function load(files: readonly FileContent[]): Loaded {
+  const { cert, key, ca } = parseTlsFiles({ cert: files[0], key: files[1], ca: files[2] });
   const chain = certificatesIn(cert);
   const authorities = certificatesIn(ca);
-  if (ca !== undefined && authorities.length === 0) throw new Error('no certificate authority');
   const issuers = authorities.filter((each) => chain.some((one) => one.checkIssued(each)));
   const expiresAtMs = Math.min(...[...chain, ...issuers].map(({ validTo }) => Date.parse(validTo)));
   const lifetimeMs = expiresAtMs - Date.parse(chain[0]?.validFrom ?? '');
   const options: SecureContextOptions = { cert, key, ...(ca !== undefined && { ca }) };
   return {
-    texts,
+    files,
     options,
-    context: createSecureContext(options),
+    context: forFlag(files.map(({ path }) => path).join(', '), () => createSecureContext(options)),
     expiresAtMs,
     warnAtMs: expiresAtMs - Math.min(lifetimeMs / 5, warningMsMax),
   };
-}
-
-function certificatesIn(text = ''): readonly X509Certificate[] {
-  const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
-  return blocks.map((block) => new X509Certificate(block));
 }
 
 /**

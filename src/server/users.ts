@@ -1,9 +1,11 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { Logger } from 'pino';
-import { byteStringOfText, bytesOf } from '../base/byte-string.ts';
+import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { decodeText, encodeText } from '../base/lossless-text.ts';
+import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 import { loadRequest } from '../commands/acl.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
@@ -35,10 +37,23 @@ function aclFileOf(path: string): AclFile | undefined {
   if (path === '') return undefined;
   return {
     path,
-    read: () => readFileSync(path, 'latin1'),
+    read: () => readAclFile(path),
     // The file contains password hashes, so only its owner may read it.
     write: (text) => replaceFile(path, bytesOf(text), { mode: 0o600 }),
   };
+}
+
+/** Returns the file as `parseAclFile` expects it. Comments become empty lines. */
+function readAclFile(path: string): ByteString {
+  const lines = decodeSavedText(readFileSync(path), path).lines.map((line, at) => {
+    if (/^\s*#/.test(line)) return '';
+    // The rule after a tab would become part of the password.
+    if (/ [><][^ ]*\t+[^ \t]/.test(line)) {
+      throw new Error(`${placeOf(path, at)}: a tab follows a password; separate rules by spaces`);
+    }
+    return line.replaceAll('\t', ' ').replace(/^ *user +/i, 'user ');
+  });
+  return encodeText(lines.join('\n')).toString('latin1');
 }
 
 function readFirstUsers(users: Users, file: AclFile): void {
@@ -73,7 +88,9 @@ export async function followUsers(
 ): Promise<void> {
   const { server, registry, turn } = services;
   const { users } = server;
-  await waitForUsers(node, services);
+  await waitForUsers(node, services, () => {
+    if (!options.loadsFile) warnOfDifferences(users, options.log);
+  });
   const worker: Worker = {
     isQueued: false,
     work: () => {
@@ -96,6 +113,7 @@ export async function followUsers(
 async function waitForUsers(
   node: Node,
   { server: { users }, registry }: SessionServices,
+  onCurrent: () => void,
 ): Promise<void> {
   users.isCurrent = false;
   await new Promise<void>((resolve) => {
@@ -109,6 +127,7 @@ async function waitForUsers(
           if (authenticated && lacksPassword) session.closeAfterReply();
         }
         users.isCurrent = true;
+        onCurrent();
         clearTimeout(timer);
         resolve();
       });
@@ -117,11 +136,21 @@ async function waitForUsers(
   });
 }
 
+/** Redis reads the file at every start, so operators expect a restart to apply their changes. */
+function warnOfDifferences({ file, differingNames }: Users, log: Logger): void {
+  if (file === undefined || differingNames.length === 0) return;
+  log.warn(
+    { file: file.path, users: differingNames.map((name) => decodeText(name)) },
+    'the ACL file differs from the stored users, which apply: run ACL LOAD to use the file, or ' +
+      'ACL SAVE to update it',
+  );
+}
+
 /**
  * Stores the users of the ACL file in partition 0, if it has none or if the file replaces them.
  * Tries again after an error: the partition may have no leader yet.
  */
-function storeFirstUsers(users: Users, node: Node, options: UsersAtStart): void {
+function storeFirstUsers(users: Users, node: Node, options: UsersAtStart, hasWarned = false): void {
   const { loadsFile, log } = options;
   const { file, areStored, first } = users;
   if (file === undefined || (areStored && !loadsFile)) return;
@@ -132,7 +161,16 @@ function storeFirstUsers(users: Users, node: Node, options: UsersAtStart): void 
       if (isStored) log.warn({ file: file.path }, 'replaced all users with those in the ACL file');
       else log.warn({ reason: reply.text }, 'cannot replace the users yet');
     }
-    if (!isStored) setTimeout(() => storeFirstUsers(users, node, options), retryMs).unref();
+    // An older leader rejects rules for commands that it doesn't know.
+    const isRefused = !isStored && reply.text.startsWith('ERR');
+    if (isRefused && !loadsFile && !hasWarned) {
+      log.warn({ reason: reply.text }, 'cannot store the users of the ACL file yet');
+    }
+    if (!isStored)
+      setTimeout(
+        () => storeFirstUsers(users, node, options, hasWarned || isRefused),
+        retryMs,
+      ).unref();
   });
 }
 

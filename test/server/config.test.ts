@@ -156,13 +156,18 @@ describe('the configuration file', () => {
     ['prot 1', "my.conf, line 2: unknown setting 'prot'"],
     ['config-file x', "my.conf, line 2: unknown setting 'config-file'"],
     ['port', "my.conf, line 2: 'port' needs one value, got 0"],
-    ['port 1 # comment', "my.conf, line 2: 'port' needs one value, got 3"],
+    ['port 1 # comment', "my.conf, line 2: 'port' is followed by a comment"],
     ['dir "a', 'my.conf, line 2: unbalanced quotes'],
     ['dir "a"b', 'my.conf, line 2: unbalanced quotes'],
-    ['appendonly no', "my.conf, line 2: 'appendonly' is always 'yes'"],
-    ['save 900 1', "my.conf, line 2: 'save' is always ''; remove this line"],
-    ['rename-command KEYS ""', "my.conf, line 2: unknown setting 'rename-command'"],
-    ['user a on', "my.conf, line 2: unknown setting 'user'; put users into a file of their own"],
+    ['rename-command KEYS ""', "my.conf, line 2: 'rename-command' is not supported"],
+    ['user a on', "my.conf, line 2: 'user' is not supported: put users into a file of their own"],
+    ['replicaof a 1', "my.conf, line 2: 'replicaof' is not supported"],
+    ['cluster-enabled yes', "my.conf, line 2: 'cluster-enabled' is not supported"],
+    ['tls-protocols TLSv1.3', "my.conf, line 2: 'tls-protocols' is not supported"],
+    ['cluster-secret-fil a', "my.conf, line 2: unknown setting 'cluster-secret-fil'"],
+    ['requirepass "p\\xe4ss"', 'my.conf, line 2: the value is not UTF-8'],
+    ['include my.conf', 'my.conf, line 2: my.conf includes itself'],
+    ['unixsocket /a\nport 0', "'port 0' would open a random TCP port"],
   ])('an error names the file and the line: %s', (line, message) => {
     expect(() => withFile(`\n${line}`)).toThrow(message);
   });

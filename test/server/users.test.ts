@@ -115,7 +115,7 @@ test('ACL SAVE and LOAD use the file, and the users survive a restart without it
 
 test('requirepass is the password of the default user until that user gets its own', async () => {
   expect(await admin.send('CONFIG', 'SET', 'requirepass', 'old')).toBe('OK');
-  expect(await admin.send('ACL', 'SETUSER', 'default', '-debug|x')).toBeInstanceOf(Error);
+  expect(await admin.send('ACL', 'SETUSER', 'default', '-get|x')).toBeInstanceOf(Error);
   expect(await admin.send('ACL', 'SETUSER', 'default', '-monitor')).toBe('OK');
   const old = await logIn('default', 'old');
   expect(await admin.send('CONFIG', 'SET', 'requirepass', 'new')).toBe('OK');
