@@ -32,6 +32,48 @@ test('a lock taken over HTTP on one node is seen and released on the others', as
   expect(cluster).toMatchObject({ node: 2, state: 'ok', nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] });
 });
 
+test('Kahuna requests and event streams recover from the loss of a leader', async () => {
+  const lock = { owner: btoa('ann'), expiresMs: 600_000 };
+  const [, leader = 1] = await group.leaders();
+  const other = nodeAt((leader % 3) + 1);
+  const typeOf = async (action: string, resource: string): Promise<unknown> => {
+    const { body } = await other.ask('POST', `/v1/locks/${action}`, {
+      body: { ...lock, resource },
+    });
+    return Reflect.get(Object(body), 'type');
+  };
+  // Enough names that some are in a partition of the leader.
+  const names = Array.from({ length: 20 }, (_, at) => `kahuna:${at}`);
+  for (const name of names) expect(await typeOf('try-lock', name)).toBe(0);
+  const lastId = /^id: (.+)$/m.exec(await readUntil(nodeAt(leader), {}, '\n\n'))?.[1] ?? '';
+
+  group.server(leader).signal('SIGSTOP');
+  const unlocked = names.map(async (name) => {
+    let type: unknown = 101;
+    while (type === 101) type = await typeOf('try-unlock', name);
+    return type;
+  });
+  await Promise.race(unlocked);
+  await group.end(leader, 'SIGKILL');
+  for (const type of await Promise.all(unlocked)) expect([3, 102]).toContain(type);
+  await group.start(leader);
+  await untilReady(leader);
+  for (const node of [other, nodeAt(leader)]) {
+    const received = await readUntil(node, { 'last-event-id': lastId }, 'data: ');
+    expect(received).toContain('event: missed');
+  }
+}, 60_000);
+
+async function readUntil(node: HttpServer, headers: Record<string, string>, end: string) {
+  const { body } = await fetch(`${node.url}/v1/events`, { headers });
+  let received = '';
+  for await (const chunk of body ?? []) {
+    received += Buffer.from(chunk).toString();
+    if (received.includes(end)) break;
+  }
+  return received;
+}
+
 /** Waits until the node is ready. Returns what it has reported before. */
 async function untilReady(id: number): Promise<string> {
   const reports = new Set<string>();
