@@ -252,7 +252,7 @@ describe('the package', () => {
   test('has tests only in folders with a counterpart in src', () => {
     const testPaths = files.map(({ path }) => path).filter((path) => path.startsWith('test/'));
     const sourceFolders = readdirSync(`${root}/src`);
-    const programs = ['bench', 'chaos', 'checker', 'harness', 'mutants', 'release', 'sim'];
+    const programs = ['bench', 'chaos', 'checker', 'fuzz', 'harness', 'mutants', 'release', 'sim'];
     const own = ['tidy', 'faults', 'cluster', ...programs];
     expect(listOf(testsWithoutSource(testPaths, sourceFolders, own))).toEqual([]);
     expect(testsWithoutSource(['test/lost/a.test.ts'], sourceFolders, own)).toHaveLength(1);

@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { type ByteString, bytesOf } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { checkVersion, keyspaceVersions } from '../base/versions.ts';
-import type { Base, StoredTokens } from './base.ts';
+import { type Base, databaseCountWithHidden, type StoredTokens } from './base.ts';
 import type { FrozenLease } from './changes.ts';
 import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import {
@@ -59,7 +59,10 @@ export function beginRestore(base: Base, meta: Buffer): void {
 
 /** Restores one row of a checkpoint. Rows must come in the order of their keys. */
 export function restoreRow(base: Base, [rowKey, value]: Row): void {
-  const kind = rowKey[0];
+  const [kind, db = Number.NaN] = [rowKey[0], rowKey[1]];
+  if (kind !== SCRIPT_ROW && !(db < databaseCountWithHidden(base.databaseCount))) {
+    throw new FencepostError('DATA_DAMAGED', `a checkpoint row has the database ${db}`);
+  }
   if (kind === LEASE_ROW) {
     base.restoreLease(leaseOfRow([rowKey, value], (...stored) => takeElements(base, ...stored)));
   } else if (kind === ELEMENT_ROW) {

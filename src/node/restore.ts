@@ -61,7 +61,6 @@ export interface SavedPartition {
  */
 export async function readBackup(source: string): Promise<Backup> {
   if (Store.findIdentity(source) !== undefined) return await readDataFolder(source);
-  // The decoders assume that their input is valid.
   await verifyBackup(source);
   const file = await open(source);
   try {
@@ -97,25 +96,37 @@ export async function verifyBackup(source: string): Promise<void> {
 }
 
 async function readFile(file: FileHandle): Promise<Backup> {
+  const end = (await file.stat()).size - backupHashBytes;
   let position = backupMagic.length;
   const nextRecord = async (): Promise<Buffer> => {
-    const length = (await readAt(file, position, 4)).readUInt32LE(0);
+    const length = new ByteReader(await readAt(file, position, 4)).u32();
     position += 4 + length;
+    if (position > end || length > limits.peerPacketBytesMax) throw damaged('a record is too long');
     return await readAt(file, position - length, length);
   };
   async function* rows(): AsyncGenerator<readonly KeyAndValue[]> {
-    for (;;) {
+    for (let last: Buffer | undefined; ; ) {
       const batch = readRows(new ByteReader(await nextRecord()));
       if (batch.length === 0) return;
+      for (const [key] of batch) {
+        if (last !== undefined && key.compare(last) <= 0) throw damaged('its rows are not sorted');
+        last = key;
+      }
       yield batch;
     }
   }
   const { clusterId, createdAtMs, checkpoints } = decodeHeader(await nextRecord());
+  const isPlausible = checkpoints.length > 1 && !Number.isNaN(new Date(createdAtMs).getTime());
+  if (!isPlausible) throw damaged('its header is invalid');
   const partitions: SavedPartition[] = [];
   for (const checkpoint of checkpoints) {
     partitions.push(await loadPartition({ checkpoint, entries: [], state: rows }));
   }
   return { clusterId, createdAtMs, savedAtMs: createdAtMs, partitions };
+}
+
+function damaged(why: string): FencepostError {
+  return new FencepostError('DATA_DAMAGED', `the backup is damaged: ${why}`);
 }
 
 async function readAt(file: FileHandle, position: number, length: number): Promise<Buffer> {

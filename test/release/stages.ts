@@ -15,7 +15,7 @@ export interface Stage {
 }
 
 export interface StageOptions {
-  /** The length of the stages `sim`, `chaos` and `porcupine`. */
+  /** The length of the stages `sim`, `fuzz`, `chaos` and `porcupine`. */
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
@@ -51,6 +51,11 @@ export const stages: readonly Stage[] = [
     name: 'sim',
     summary: 'the simulator on new seeds',
     steps: ({ minutes }) => [program('sim', '--seconds', `${Math.ceil(minutes * 60)}`, '--jobs=2')],
+  },
+  {
+    name: 'fuzz',
+    summary: 'changed inputs for the parsers of requests, scripts, settings and backups',
+    steps: ({ minutes }) => [program('fuzz', '--seconds', `${Math.ceil(minutes * 15)}`)],
   },
   { name: 'mutants', summary: 'every class of known bugs', steps: () => [program('mutants')] },
   {
