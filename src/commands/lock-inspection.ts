@@ -2,8 +2,15 @@ import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { stepsPerKey } from '../base/meter.ts';
 import { holderOf, isRateLimit } from '../keyspace/grant.ts';
-import type { Hold } from '../keyspace/hold.ts';
-import { findHold, firstHoldersOf, holderCountOf, isLock, modeOf } from '../keyspace/holders.ts';
+import type { Hold, OwnedHold } from '../keyspace/hold.ts';
+import {
+  findHold,
+  firstHoldersOf,
+  holderCountOf,
+  holdersOf,
+  isLock,
+  modeOf,
+} from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER, splitAddress } from '../keyspace/lease.ts';
 import type { Cause, LockEvent } from '../keyspace/lock-history.ts';
 import {
@@ -19,7 +26,7 @@ import {
   ZERO,
 } from '../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from './arguments.ts';
-import { type Command, KEY, NO_KEYS, ONE_KEY, word } from './command.ts';
+import { type Command, KEY, NO_KEYS, ONE_KEY, word, wrongArity } from './command.ts';
 import type { KeyContext, WaitingCommand } from './context.ts';
 import { remainingMs, timeReply, toUnixMs } from './expiry.ts';
 import { scanLeases } from './keys.ts';
@@ -29,21 +36,27 @@ import { scanLeases } from './keys.ts';
  * maps, to which later versions may add fields.
  */
 
-/** `KGET key` */
+/** `KGET key [OWNER owner]`. With `OWNER`, describes only that holder, or returns nil. */
 export const kget: Command = {
   name: 'kget',
-  arity: 2,
+  arity: -2,
   flags: ['readonly', 'fast'],
   keys: ONE_KEY,
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Returns the holders of a lock and the number of waiting clients, or nil if it is free.',
-  complexity: 'O(N), where N is the number of holders',
-  arguments: [KEY],
+  complexity: 'O(N), where N is the number of holders; O(log(N)) with OWNER',
+  arguments: [KEY, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
   runs: 'keys',
   execute(context, args) {
-    const lease = context.keyspace.read(context.db, args[1] ?? '');
-    return lease === undefined ? NULL : map(fieldsOf(context, lease, limits.holderCountMax));
+    const [, key = '', option = 'OWNER', owner] = args;
+    if (args.length !== 2 && args.length !== 4) return wrongArity('kget');
+    if (asciiUpper(option) !== 'OWNER') return SYNTAX_ERROR;
+    const lease = context.keyspace.read(context.db, key);
+    if (lease === undefined) return NULL;
+    if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
+    const hold = findHold(lease, owner);
+    return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));
   },
 };
 
@@ -56,10 +69,10 @@ export function describeLock(context: KeyContext, lease: Lease): Reply {
 function fieldsOf(
   context: KeyContext,
   lease: Lease,
-  listedMax: number = limits.listedHolderCountMax,
+  listed: readonly OwnedHold[] = firstHoldersOf(lease, limits.listedHolderCountMax),
 ): Readonly<Record<string, Reply>> {
   const count = holderCountOf(lease);
-  const holders = firstHoldersOf(lease, listedMax).map((holder) => {
+  const holders = listed.map((holder) => {
     context.meter.step(stepsPerKey);
     return holderFields(context, holder);
   });
@@ -72,7 +85,7 @@ function fieldsOf(
     mode: modeReply(lease),
     waiters: integer(context.waitersOf(lease.db, lease.key).length),
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
-    ...(count > listedMax && { 'holder-count': integer(count) }),
+    ...(count > listed.length && { 'holder-count': integer(count) }),
   };
 }
 

@@ -1,9 +1,10 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
 import type { ZodType } from 'zod';
+import { messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { replyErrorOf } from '../client/errors.ts';
-import { type LockInfo, lockInfoOf } from '../client/lock-info.ts';
+import { type HolderInfo, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import type { App, Env } from './app.ts';
 import { checkFields } from './fields.ts';
 import { base64, findQuery, getOwner, nameOf, shown } from './names.ts';
@@ -184,7 +185,7 @@ export function addLockRoutes(app: App): void {
     const isRefused = waitMs > 0 && !(await c.var.admitWaiter());
     const [before, reply] = await Promise.all([
       // Only the status of the response depends on it.
-      findLock(c, name).catch(() => null),
+      findHold(c, name, owner).catch(() => undefined),
       c.var.call('KLOCK', name, owner, ttlMs, ...mode, 'WAIT', isRefused ? 0 : waitMs, 'GET'),
     ]);
     if (typeof reply !== 'number') {
@@ -193,7 +194,7 @@ export function addLockRoutes(app: App): void {
       throw new Problem(409, detail, { holder: lockInfoOf(reply, name) });
     }
     c.header('ETag', `"${reply}"`);
-    return respond(c, { name, owner, token: reply }, holdOf(before, owner) ? 200 : 201);
+    return respond(c, { name, owner, token: reply }, before ? 200 : 201);
   });
 
   app.openapi(get, async (c) => {
@@ -225,8 +226,17 @@ async function findLock(c: Context<Env>, name: string): Promise<LockInfo | null>
   return lockInfoOf(await c.var.call('KGET', name), name);
 }
 
-function holdOf(lock: LockInfo | null, owner: string) {
-  return lock?.holders.find((holder) => holder.owner === owner);
+/** Avoids listing all holders, unless the leader is too old for that. */
+async function findHold(
+  c: Context<Env>,
+  name: string,
+  owner: string,
+): Promise<HolderInfo | undefined> {
+  const reply = await c.var.call('KGET', name, 'OWNER', owner).catch((failure: unknown) => {
+    if (!messageOf(failure).includes('wrong number of arguments')) throw failure;
+    return c.var.call('KGET', name);
+  });
+  return lockInfoOf(reply, name)?.holders.find((holder) => holder.owner === owner);
 }
 
 /** @param lock null if it is free */
@@ -257,9 +267,8 @@ export async function changeLease(
     throw notHeld(name, await findLock(c, name));
   }
   for (let tries = 0; tries < tryCountMax; tries += 1) {
-    const [, lock] = await Promise.all([call('WATCH', name), findLock(c, name)]);
-    const hold = holdOf(lock, owner);
-    if (hold === undefined) throw notHeld(name, lock);
+    const [, hold] = await Promise.all([call('WATCH', name), findHold(c, name, owner)]);
+    if (hold === undefined) throw notHeld(name, await findLock(c, name));
     if (!expected.includes(String(hold.token))) {
       const has = `with token ${hold.token}`;
       throw new Problem(412, `${shown(owner)} holds the lock ${shown(name)} ${has}`);

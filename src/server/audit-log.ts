@@ -2,10 +2,11 @@ import { closeSync, openSync } from 'node:fs';
 import { open, rename } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from 'pino';
-import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
+import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
+import { jsonText } from '../base/json-text.ts';
 import { limits } from '../base/limits.ts';
-import { decodeText, isBinary } from '../base/lossless-text.ts';
+import { decodeText } from '../base/lossless-text.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import { splitAddress } from '../keyspace/lease.ts';
 import type { Cause, FlushEvent, LockEvent } from '../keyspace/lock-history.ts';
@@ -60,7 +61,7 @@ export class AuditLog {
     // Hidden databases store tokens and values, not locks.
     if (event.db >= limits.databaseCount) return;
     const fields = event.kind === 'flushed' ? flushFieldsOf(event) : fieldsOf(key, event);
-    const line = `${jsonOf(fields)}\n`;
+    const line = `${jsonText(fields)}\n`;
     // A character takes up to three bytes.
     if (this.#byteCount + 3 * line.length > this.#batch.length) return this.#lose(1);
     this.#byteCount += this.#batch.write(line, this.#byteCount);
@@ -150,13 +151,13 @@ function fieldsOf(key: ByteString, event: Omit<LockEvent, 'count'>): Fields {
   return {
     timeMs: Date.now(),
     event: kind,
-    ...textField('name', key),
+    name: textOf(key),
     db,
-    ...ownerField(owner),
+    owner: textOf(owner && shortened(owner)),
     token,
-    ...textField('clientName', client?.name),
+    clientName: textOf(client?.name),
     clientAddress: client?.peerAddress ?? null,
-    ...textField('clientUser', client?.account.name),
+    clientUser: textOf(client?.account.name),
     ...(cause && causeFieldsOf(cause)),
     // The same on all nodes, unlike `timeMs`.
     logTimeMs: atMs,
@@ -172,30 +173,21 @@ function causeFieldsOf(cause: Cause): Fields {
   const { peerAddress, account } = splitAddress(cause.peerAddress);
   const prefix = cause.kind === 'force' ? 'forcedBy' : 'actor';
   return {
-    ...(cause.kind === 'force' && textField('reason', cause.reason)),
-    ...textField(`${prefix}Name`, cause.name),
+    ...(cause.kind === 'force' && { reason: textOf(cause.reason) }),
+    [`${prefix}Name`]: textOf(cause.name),
     [`${prefix}Address`]: peerAddress,
-    ...textField(`${prefix}User`, account.name),
+    [`${prefix}User`]: textOf(account.name),
   };
 }
 
 /** The owner of a key that isn't a lock is its value, which can be long. */
-function ownerField(owner: ByteString | undefined): Fields {
-  if (owner === undefined || owner.length <= limits.lockBytesMax) return textField('owner', owner);
-  return textField('owner', owner.slice(0, limits.lockBytesMax) + byteStringOfText('…'));
+function shortened(owner: ByteString): ByteString {
+  const { lockBytesMax } = limits;
+  return owner.length <= lockBytesMax
+    ? owner
+    : owner.slice(0, lockBytesMax) + byteStringOfText('…');
 }
 
-/** Adds the bytes in base64 if they aren't UTF-8, because many JSON parsers would replace them. */
-function textField(name: string, bytes: ByteString | undefined): Fields {
-  if (bytes === undefined || /^[ -~]*$/.test(bytes)) return { [name]: bytes ?? null };
-  const text = decodeText(bytes);
-  if (!isBinary(text)) return { [name]: text };
-  return { [name]: text, [`${name}Base64`]: bytesOf(bytes).toString('base64') };
-}
-
-/** JSON allows characters in strings that terminals interpret or hide. */
-function jsonOf(fields: Fields): string {
-  return JSON.stringify(fields).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (found) =>
-    found.replace(/./gs, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`),
-  );
+function textOf(bytes: ByteString | undefined): string | null {
+  return bytes === undefined || /^[ -~]*$/.test(bytes) ? (bytes ?? null) : decodeText(bytes);
 }

@@ -82,6 +82,8 @@ describe('KLOCK with LIMIT', () => {
     expect(run('KLOCK a late 1000 LIMIT 10000')).toBe(null);
     const textOf = (line: string) => encodeReply(partition.runLine(line), 2);
     expect(textOf('KGET a')).toContain('holders\r\n*10000\r\n');
+    expect(textOf('KGET a OWNER o7')).toMatch(/o7\r\n.*:8\r\n.*holders\r\n\*1\r\n.*:10000\r\n$/s);
+    expect(run('KGET a OWNER late')).toBe(null);
     for (const line of ['KLOCKS', 'KLOCK a late 1000 LIMIT 10000 GET']) {
       expect(textOf(line)).toMatch(/holders\r\n\*1000\r\n.*holder-count\r\n:10000\r\n$/s);
     }
