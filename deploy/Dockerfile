@@ -22,8 +22,10 @@ VOLUME /data
 EXPOSE 7379 8379 17379
 # The user `node`. Kubernetes needs the number to verify that it isn't root.
 USER 1000
-# The client port opens after the recovery. Exit code 1 is an error reply, such as NOAUTH if the user
-# `default` is turned off. Such a server is healthy, too.
-HEALTHCHECK --start-period=5m --timeout=10s CMD fencepost call PING || [ $? = 1 ]
+# With TLS, only /livez answers without a client certificate. Without TLS, PING decides: exit code 1 is
+# an error reply, such as NOAUTH if the user `default` is turned off. Such a server is healthy, too.
+HEALTHCHECK --start-period=5m --timeout=10s CMD \
+  node -e "https.get('https://127.0.0.1:${FENCEPOST_HTTP_PORT:-none}/livez', { rejectUnauthorized: false }, \
+  (reply) => process.exit(reply.statusCode === 200 ? 0 : 1))" 2>/dev/null || fencepost call PING || [ $? = 1 ]
 ENTRYPOINT ["fencepost"]
 CMD ["serve"]

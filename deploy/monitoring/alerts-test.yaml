@@ -20,7 +20,13 @@ tests:
       - { series: 'fencepost_audit_events_lost_total{job="fencepost"}', values: 7x240 }
       - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
       - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
+      - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="a"}', values: 0x240 }
+      - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 0x240 }
+      - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="b"}', values: 8000x240 }
+      - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="b"}', values: 9000x240 }
     alert_rule_test:
+      - { eval_time: 1h, alertname: FencepostCertificateExpiresSoon }
+      - { eval_time: 1h, alertname: FencepostCertificateExpired }
       - { eval_time: 1h, alertname: FencepostDown }
       - { eval_time: 1h, alertname: FencepostNodeDown }
       - { eval_time: 1h, alertname: FencepostNoLeader }
@@ -45,6 +51,15 @@ tests:
       - expr: count(ALERTS{alertname="FencepostNoLeader", alertstate="firing"}) or vector(0)
         eval_time: 90s
         exp_samples: [{ labels: '{}', value: 1 }]
+
+  - name: two errors that are a minute apart never page
+    interval: 15s
+    input_series:
+      - { series: 'fencepost_error_replies_total{job="fencepost", code="UNCERTAIN"}', values: 0x40 1x3 2x60 }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="FencepostClientErrors", alertstate="firing"}[30m])
+        eval_time: 25m
+        exp_samples: []
 
   - name: a page follows only if no node answers
     interval: 15s
@@ -81,6 +96,8 @@ tests:
       - { series: 'fencepost_event_loop_delay_seconds_bucket{le="0.25"}', values: 0+149x240 }
       - { series: fencepost_memory_used_bytes, values: 85x240 }
       - { series: fencepost_memory_max_bytes, values: 100x240 }
+      - { series: fencepost_tls_certificate_warning_timestamp_seconds, values: 1000x240 }
+      - { series: fencepost_tls_certificate_expiry_timestamp_seconds, values: 3000x200 }
       - { series: fencepost_lock_longest_wait_seconds, values: 0+15x240 }
       - { series: 'fencepost_lock_releases_total{reason="released"}', values: 0+1x240 }
       - { series: 'fencepost_lock_releases_total{reason="expired"}', values: 0+1x240 }
@@ -101,6 +118,8 @@ tests:
           - { labels: '{alertname="FencepostSlowNetwork"}', value: 1 }
           - { labels: '{alertname="FencepostEventLoopBlocked"}', value: 1 }
           - { labels: '{alertname="FencepostMemoryNearlyFull"}', value: 1 }
+          - { labels: '{alertname="FencepostCertificateExpiresSoon"}', value: 1 }
+          - { labels: '{alertname="FencepostCertificateExpired"}', value: 1 }
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
           - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }

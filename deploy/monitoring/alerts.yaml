@@ -48,8 +48,9 @@ groups:
             as described in docs/operate/cluster.md.
 
       - alert: FencepostClientErrors
+        # The window is much shorter than `for`, so errors that have stopped don't page.
         expr: >-
-          sum by (job, code) (rate(fencepost_error_replies_total{code=~"CLUSTERDOWN|UNCERTAIN|OOM"}[5m])) > 0
+          sum by (job, code) (rate(fencepost_error_replies_total{code=~"CLUSTERDOWN|UNCERTAIN|OOM"}[2m])) > 0
         for: 5m
         labels:
           severity: page
@@ -111,10 +112,32 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: '{{ $labels.instance }} uses more than 80 % of maxmemory'
+          summary: '{{ $labels.instance }} uses more than 80 % of its memory limit'
           runbook: >-
-            At 100 %, only small locks are granted. Look for keys without an expiry, or raise maxmemory on all
-            nodes: docs/operate/troubleshoot.md, "Commands return OOM".
+            At 100 %, only small locks are granted. Look for keys without an expiry, or raise the limit on all
+            nodes: the heap if fencepost_memory_heap_used_bytes is near its maximum, otherwise maxmemory. See
+            docs/operate/troubleshoot.md, "Commands return OOM".
+
+      - alert: FencepostCertificateExpiresSoon
+        expr: (fencepost_tls_certificate_warning_timestamp_seconds > 0) < time()
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'the TLS certificate of {{ $labels.instance }} expires soon'
+          runbook: >-
+            Replace it, or the authority if that expires first: docs/operate/tls.md. If you have already done so,
+            the log says why the new files were refused.
+
+      # Prometheus can't scrape a node whose certificate has expired, so this uses its last value.
+      - alert: FencepostCertificateExpired
+        expr: (last_over_time(fencepost_tls_certificate_expiry_timestamp_seconds[1h]) > 0) < time()
+        labels:
+          severity: page
+        annotations:
+          summary: 'the TLS certificate of {{ $labels.instance }} has expired'
+          runbook: >-
+            New connections fail. Replace the certificate, which needs no restart: docs/operate/tls.md.
 
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds > 600

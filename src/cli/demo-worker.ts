@@ -7,6 +7,9 @@ import { FencepostClient } from '../client/client.ts';
  * doesn't notice in between that it has lost the lock.
  */
 
+// Without a listener, SIGUSR1 makes Node.js open a debugger port.
+process.on('SIGUSR1', () => {});
+
 const [address = '', ttlMs] = process.argv.slice(2);
 const client = new FencepostClient({ nodes: [address] });
 const lock = await client.acquire('report', { ttlMs: Number(ttlMs), waitMs: 60_000 });

@@ -15,6 +15,9 @@ import type { RunningServer } from '../server/server.ts';
 const startMsMax = 120_000;
 const pollMs = 20;
 
+// Without a listener, SIGUSR1 makes Node.js open a debugger port.
+process.on('SIGUSR1', () => {});
+
 const [folder = ''] = process.argv.slice(2);
 let hasFailed = false;
 // After a failed start, the parent deletes the folder.

@@ -447,6 +447,16 @@ export function timeLimitReply(thrown: unknown, consequence = NOTHING_WRITTEN): 
 /** The error that Redis returns if a command would exceed `maxmemory`. */
 export const OUT_OF_MEMORY = error("OOM command not allowed when used memory > 'maxmemory'.");
 
+/** Starts like Redis' error, which clients may look for. */
+export const OUT_OF_HEAP = error(
+  `${OUT_OF_MEMORY.text} Long values fill their share of V8's heap: raise --max-old-space-size.`,
+);
+
+/** Returns the error for a write while memory is full. */
+export function outOfMemory({ isLimitedByHeap }: Keyspace): ErrorReply {
+  return isLimitedByHeap ? OUT_OF_HEAP : OUT_OF_MEMORY;
+}
+
 /** Commands that remove the expiry of a lease. Redis runs them even if memory is full. */
 const persisting: ReadonlySet<string> = new Set(['persist', 'getex']);
 

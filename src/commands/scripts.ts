@@ -27,7 +27,7 @@ import {
   type Counted,
   isRefused,
   type KeyContext,
-  OUT_OF_MEMORY,
+  outOfMemory,
   type Rollback,
   type ServerPort,
   type SessionPort,
@@ -207,7 +207,7 @@ export function runOverKeyspace(
     meter: context.meter,
     protocol: 2,
   });
-  if (run.refusal === OUT_OF_MEMORY) run.reportRollback('maxmemory', run.refusal);
+  if (run.refusal === outOfMemory(run.keyspace)) run.reportRollback('maxmemory', run.refusal);
   if (run.refusal !== undefined) return run.undo({ ...run.refusal, isCounted: true });
   if (outcome.limited && outcome.reply.kind === 'error') {
     run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
@@ -393,8 +393,8 @@ class ScriptRun implements ScriptHost, KeyContext {
     if (!isRefused(this.keyspace, command, args)) return undefined;
     // As in Redis, a script can handle the error if its first write is refused. If a later write is
     // refused, the script stops, because its work is already half done.
-    if (this.#savepoint !== undefined) this.refusal = OUT_OF_MEMORY;
-    return OUT_OF_MEMORY;
+    if (this.#savepoint !== undefined) this.refusal = outOfMemory(this.keyspace);
+    return outOfMemory(this.keyspace);
   }
 
   /**

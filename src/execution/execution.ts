@@ -7,7 +7,9 @@ import {
   type KeyContext,
   mayAddData,
   NOTHING_WRITTEN,
+  OUT_OF_HEAP,
   OUT_OF_MEMORY,
+  outOfMemory,
   type QueuedCommand,
   type Rollback,
   type Sender,
@@ -71,11 +73,15 @@ const REPLY_TOO_LONG = replyTooLong(NOTHING_WRITTEN);
 const TRANSACTION_OUT_OF_MEMORY = error(
   `EXECABORT Transaction discarded because of: ${OUT_OF_MEMORY.text}`,
 );
+const TRANSACTION_OUT_OF_HEAP = error(
+  `EXECABORT Transaction discarded because of: ${OUT_OF_HEAP.text}`,
+);
 /** The limit of each error that rolls back a transaction, except for the time limit. */
 const transactionLimits: ReadonlyMap<Reply, Rollback['limit']> = new Map([
   [TOO_LARGE, 'written_bytes'],
   [REPLY_TOO_LONG, 'reply_size'],
   [TRANSACTION_OUT_OF_MEMORY, 'maxmemory'],
+  [TRANSACTION_OUT_OF_HEAP, 'maxmemory'],
 ]);
 const TOO_MANY_WAITING = error(
   `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
@@ -498,7 +504,7 @@ export class Execution {
     const savepoint = keyspace.savepoint();
     const needsReserve = keyspace.isFull && mayAddData(command);
     this.#server.timeLimit.begin();
-    let refusal = OUT_OF_MEMORY;
+    let refusal = outOfMemory(keyspace);
     let limit: Rollback['limit'] = 'maxmemory';
     try {
       const reply = command.execute(context.enter(session, 'nothing'), args);
@@ -544,12 +550,13 @@ export class Execution {
     const { keyspace } = context;
     const { effectCount } = keyspace;
     const effectBytesMax = keyspace.effectBytes + limits.transactionEffectBytesMax;
+    const full = keyspace.isLimitedByHeap ? TRANSACTION_OUT_OF_HEAP : TRANSACTION_OUT_OF_MEMORY;
     const replies: Reply[] = [];
     let bytes = 0;
     const run = this.observed();
     for (const queued of queue) {
       this.#server.timeLimit.step(stepsOf(queued.command));
-      if (isRefused(keyspace, queued.command, queued.args)) return TRANSACTION_OUT_OF_MEMORY;
+      if (isRefused(keyspace, queued.command, queued.args)) return full;
       const session = sessionFor(queued);
       keyspace.origin = session.origin;
       keyspace.client = session;
@@ -560,7 +567,7 @@ export class Execution {
       if (keyspace.effectBytes > effectBytesMax) return TOO_LARGE;
     }
     const needsReserve = keyspace.isFull && queue.some(({ command }) => mayAddData(command));
-    if (needsReserve && !keyspace.fitsReserve({ effectCount })) return TRANSACTION_OUT_OF_MEMORY;
+    if (needsReserve && !keyspace.fitsReserve({ effectCount })) return full;
     return array(replies);
   }
 

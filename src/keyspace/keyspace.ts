@@ -183,10 +183,11 @@ export class Keyspace {
     this.#grownBytes = 0;
   }
 
-  /**
-   * Whether the memory limit has been reached. Only changes that pass `fitsReserve` are then
-   * allowed.
-   */
+  get isLimitedByHeap(): boolean {
+    return this.#growthLimit.isOfHeap === true;
+  }
+
+  /** Whether memory is full. Only changes that pass `fitsReserve` are then allowed. */
   get isFull(): boolean {
     return this.#grownBytes > this.#growthLimit.bytes;
   }

@@ -17,6 +17,8 @@ export interface GrowthLimit {
   readonly bytes: number;
   /** Higher limit that applies if the effects grant only small leases that expire soon. */
   readonly lockBytes: number;
+  /** Whether V8's heap determines `bytes`, and not `maxmemory`. */
+  readonly isOfHeap?: boolean;
 }
 
 interface Layers {

@@ -2,6 +2,7 @@ import { totalmem } from 'node:os';
 import type { Base } from '../keyspace/base.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { NEVER } from '../keyspace/lease.ts';
+import type { GrowthLimit } from '../keyspace/reserve.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ControlMessage } from './administration.ts';
 import { findMember, type Member, memberDb } from './member-record.ts';
@@ -16,6 +17,20 @@ export interface MemoryStatus {
   readonly connectionBytes: number;
   /** The smallest `maxmemory` of all members, which applies to the whole cluster. */
   readonly clusterBytesMax: number;
+  /** The part of `dataBytes` that is on V8's heap: long values and large collections. */
+  readonly heapBytes: number;
+  /** The limit for `heapBytes` on this node. */
+  readonly heapBytesMax: number;
+}
+
+/**
+ * Returns the `usedBytes` at which writes are refused if all kinds of data grow in proportion:
+ * `maxmemory`, or less if the heap is full first.
+ */
+export function effectiveBytesMax(status: MemoryStatus): number {
+  const { usedBytes, clusterBytesMax, heapBytes, heapBytesMax } = status;
+  if (heapBytes === 0) return clusterBytesMax;
+  return Math.min(clusterBytesMax, Math.floor((usedBytes / heapBytes) * heapBytesMax));
 }
 
 interface MemoryOptions {
@@ -79,23 +94,30 @@ export class Memory {
     const logBytes = sum(partitions, ({ raft }) => raft.logBytes);
     const connectionBytes = this.#options.connectionBytes();
     const usedBytes = dataBytes + logBytes + connectionBytes;
-    return { usedBytes, dataBytes, connectionBytes, clusterBytesMax: smallest().bytesMax };
+    return {
+      usedBytes,
+      dataBytes,
+      connectionBytes,
+      clusterBytesMax: smallest().bytesMax,
+      heapBytes: sum(partitions, ({ keyspace }) => keyspace.base.longLeaseBytes),
+      heapBytesMax: Math.floor(this.#options.heapBytesMax * heapShare),
+    };
   }
 
   /** Called every tick. */
   update(): void {
-    const { partitions, heapBytesMax } = this.#options;
+    const { partitions } = this.#options;
     const { status } = this;
-    const { dataBytes, clusterBytesMax } = status;
-    const longBytes = sum(partitions, ({ keyspace }) => keyspace.base.longLeaseBytes);
+    const { dataBytes, clusterBytesMax, heapBytes, heapBytesMax } = status;
     const usage = this.#tightestUsage(status);
-    const bytes = Math.min(usage.bytesMax - usage.usedBytes, heapBytesMax * heapShare - longBytes);
+    const bytes = Math.min(usage.bytesMax - usage.usedBytes, heapBytesMax - heapBytes);
+    const isOfHeap = bytes < usage.bytesMax - usage.usedBytes;
     const reserveBytes = Math.max(clusterBytesMax * reserveShare, reserveBytesMin);
     const lockBytes = clusterBytesMax + reserveBytes - dataBytes;
     // Partition 0 is exempt, because the cluster needs its data to run.
     for (const { id, keyspace } of partitions)
-      if (id > 0) keyspace.setGrowthLimit({ bytes, lockBytes });
-    this.#report(bytes < 0, usage);
+      if (id > 0) keyspace.setGrowthLimit({ bytes, lockBytes, isOfHeap });
+    this.#report({ bytes, lockBytes, isOfHeap }, usage, status);
   }
 
   /**
@@ -110,13 +132,19 @@ export class Memory {
     return own.bytesMax - own.usedBytes < shared.bytesMax - shared.usedBytes ? own : shared;
   }
 
-  #report(isFull: boolean, { nodeId, bytesMax, usedBytes }: Usage): void {
-    if (isFull === this.#isFull || (!isFull && usedBytes > bytesMax * roomyShare)) return;
+  #report(limit: GrowthLimit, usage: Usage, { heapBytes, heapBytesMax }: MemoryStatus): void {
+    const { nodeId, bytesMax, usedBytes } = usage;
+    const isFull = limit.bytes < 0;
+    const isRoomy = usedBytes <= bytesMax * roomyShare && heapBytes <= heapBytesMax * roomyShare;
+    if (isFull === this.#isFull || (!isFull && !isRoomy)) return;
     this.#isFull = isFull;
-    const details = { usedBytes, maxmemory: bytesMax, ...(nodeId > 0 && { ofNode: nodeId }) };
+    const details = limit.isOfHeap
+      ? { heapBytes, heapBytesMax }
+      : { usedBytes, maxmemory: bytesMax, ...(nodeId > 0 && { ofNode: nodeId }) };
     if (isFull) {
       const message = 'memory is full: refusing commands that add data, except for locks';
-      this.#options.log(message, details, 'warn');
+      const cause = "; long values fill their share of V8's heap, raise --max-old-space-size";
+      this.#options.log(limit.isOfHeap ? message + cause : message, details, 'warn');
     } else {
       this.#options.log('memory is available again: accepting all commands', details);
     }

@@ -95,7 +95,14 @@ export function statusOf(
 /** The status of a node that has no data yet. */
 export const emptyStatus = statusOf([], {
   log: { segmentCount: 0, turnsInFlight: 0, bytesSinceCheckpoint: 0, checkpointCount: 0 },
-  memory: { usedBytes: 0, dataBytes: 0, connectionBytes: 0, clusterBytesMax: 0 },
+  memory: {
+    usedBytes: 0,
+    dataBytes: 0,
+    connectionBytes: 0,
+    clusterBytesMax: 0,
+    heapBytes: 0,
+    heapBytesMax: 0,
+  },
   waiting: { count: 0, longestMs: 0 },
   diskCounts: new DiskCounts(),
   peerCounts: undefined,

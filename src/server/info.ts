@@ -5,6 +5,7 @@ import { limits } from '../base/limits.ts';
 import { type ClusterView, redundancyOf } from '../commands/cluster-view.ts';
 import { type Rollback, type ServerPort, subscriptionCount } from '../commands/context.ts';
 import { raftLine } from '../commands/fencepost.ts';
+import { effectiveBytesMax } from '../node/memory.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Config } from './config.ts';
@@ -19,7 +20,7 @@ export interface InfoSources {
   readonly status: () => NodeStatus;
   readonly cluster: () => ClusterView;
   /** Undefined if the server has no TLS certificate. */
-  readonly certificates: { readonly expiresAtMs: number } | undefined;
+  readonly certificates: { readonly expiresAtMs: number; readonly warnAtMs?: number } | undefined;
   readonly wallMicros: () => number;
   readonly uptimeSeconds: () => number;
   /** 40 hexadecimal digits, different after each start. */
@@ -270,6 +271,9 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     checkpoints: log.checkpointCount,
     // Leaders enforce the smallest `maxmemory` of all members.
     cluster_maxmemory: memory.clusterBytesMax,
+    effective_maxmemory: effectiveBytesMax(memory),
+    heap_data_bytes: memory.heapBytes,
+    heap_data_bytes_max: memory.heapBytesMax,
     loop_delay_ms: Math.round(statistics.loopDelayMs),
     lease_guard_percent: config.text('lease-guard').replace('auto', '1'),
   };

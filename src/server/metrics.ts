@@ -2,6 +2,7 @@ import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Histogram as Buckets } from '../base/histogram.ts';
 import { redundancyOf } from '../commands/cluster-view.ts';
 import { rollbackLimits } from '../commands/context.ts';
+import { effectiveBytesMax } from '../node/memory.ts';
 import type { NodeStatus, PartitionStatus } from '../node/status.ts';
 import type { InfoSources } from './info.ts';
 import { fencepostVersion } from './version.ts';
@@ -280,8 +281,30 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   },
   fencepost_memory_max_bytes: {
     type: 'gauge',
-    help: 'The smallest maxmemory of all members. Above it, only small locks are granted.',
-    read: ({ status, config }) => status.memory.clusterBytesMax || config.number('maxmemory'),
+    help:
+      "The smallest maxmemory of all members, or less if this node's heap will be full first. " +
+      'Above it, only small locks are granted.',
+    read: ({ status, config }) => effectiveBytesMax(status.memory) || config.number('maxmemory'),
+  },
+  fencepost_memory_heap_used_bytes: {
+    type: 'gauge',
+    help: "The part of the used memory that is on V8's heap: long values and large collections.",
+    read: ({ status }) => status.memory.heapBytes,
+  },
+  fencepost_memory_heap_max_bytes: {
+    type: 'gauge',
+    help: 'The limit for that part, which follows from --max-old-space-size of Node.js.',
+    read: ({ status }) => status.memory.heapBytesMax,
+  },
+  fencepost_tls_certificate_expiry_timestamp_seconds: {
+    type: 'gauge',
+    help: 'When the certificate or one of its issuers expires, in seconds since 1970; 0: no TLS.',
+    read: ({ certificates }) => (certificates?.expiresAtMs ?? 0) / 1000,
+  },
+  fencepost_tls_certificate_warning_timestamp_seconds: {
+    type: 'gauge',
+    help: 'When the server starts to warn of that expiry, in seconds since 1970; 0: no TLS.',
+    read: ({ certificates }) => (certificates?.warnAtMs ?? 0) / 1000,
   },
   process_resident_memory_bytes: {
     type: 'gauge',

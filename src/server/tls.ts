@@ -73,6 +73,11 @@ export class CertificateFiles implements Certificates {
     return this.#loaded.expiresAtMs;
   }
 
+  /** When it is time to replace the certificate. */
+  get warnAtMs(): number {
+    return this.#loaded.warnAtMs;
+  }
+
   keepCurrent(server: Server): void {
     server.setSecureContext(this.#loaded.options);
     this.#servers.push(server);

@@ -227,14 +227,16 @@ export async function openLevelState(folder: string): Promise<StateBackend> {
   } catch (error) {
     throw openError(error, folder);
   }
-  return new LevelState(database);
+  return new LevelState(database, folder);
 }
 
 class LevelState implements StateBackend {
   readonly #database: Database;
+  readonly #folder: string;
 
-  constructor(database: Database) {
+  constructor(database: Database, folder: string) {
     this.#database = database;
+    this.#folder = folder;
   }
 
   iterate(range: RowRange): StateIterator {
@@ -252,8 +254,22 @@ class LevelState implements StateBackend {
     return {
       put: (key, value) => void batch.put(key, value),
       delete: (key) => void batch.del(key),
-      write: () => batch.write({ sync: true }),
+      write: async () => {
+        await batch.write({ sync: true });
+        await this.#syncFolder();
+      },
     };
+  }
+
+  /** LevelDB may have written the batch to a new file, and doesn't sync that file's name. */
+  async #syncFolder(): Promise<void> {
+    if (!canSyncFolders()) return;
+    const folder = await fs.promises.open(this.#folder, 'r');
+    try {
+      await folder.sync();
+    } finally {
+      await folder.close();
+    }
   }
 
   clear(range: RowRange): Promise<void> {

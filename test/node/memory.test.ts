@@ -1,10 +1,11 @@
 import { describe, expect, test } from 'vitest';
+import { outOfMemory } from '../../src/commands/context.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
 import type { ControlMessage } from '../../src/node/administration.ts';
 import { type Member, recordMember } from '../../src/node/member-record.ts';
-import { MemberMemories, Memory } from '../../src/node/memory.ts';
+import { effectiveBytesMax, MemberMemories, Memory } from '../../src/node/memory.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 
 const megabyte = 1024 * 1024;
@@ -111,8 +112,16 @@ describe('the memory of a node', () => {
     commit(partition);
     memoryOf([partition], 100 * megabyte, { heapBytesMax: 20 * megabyte });
     expect(partition.keyspace.isFull).toBe(false);
-    memoryOf([partition], 100 * megabyte, { heapBytesMax: 10 * megabyte });
+    const { memory, lines } = memoryOf([partition], 100 * megabyte, {
+      heapBytesMax: 10 * megabyte,
+    });
     expect(partition.keyspace.isFull).toBe(true);
+    expect(effectiveBytesMax(memory.status)).toBe(4 * megabyte);
+    expect(lines).toEqual([expect.stringMatching(/^warn memory is full.*V8's heap/)]);
+    expect(outOfMemory(partition.keyspace).text).toMatch(/^OOM .* 'maxmemory'\. .*V8's heap/);
+    const small = memoryOf([partition], megabyte, { heapBytesMax: 10 * megabyte });
+    expect(effectiveBytesMax(small.memory.status)).toBe(megabyte);
+    expect(outOfMemory(partition.keyspace).text).not.toContain('heap');
   });
 
   test('reports once that it is full, even at startup, and once that it has room again', () => {

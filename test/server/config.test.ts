@@ -76,7 +76,7 @@ describe('the settings table', () => {
 
   test('the health check of the image accepts error replies', () => {
     const text = readFileSync(new URL('../../deploy/Dockerfile', import.meta.url), 'utf8');
-    const [, check = ''] = /^HEALTHCHECK .* CMD (.+)$/m.exec(text) ?? [];
+    const [, check = ''] = /^HEALTHCHECK .* CMD (.+)$/m.exec(text.replaceAll('\\\n', '')) ?? [];
     const statusAfter = (exitCode: number) =>
       spawnSync('sh', ['-c', `fencepost() { return ${exitCode}; }; ${check}`]).status;
     expect([exitCodes.done, exitCodes.failed].map(statusAfter)).toEqual([0, 0]);
