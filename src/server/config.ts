@@ -232,6 +232,7 @@ function withConfigFile(given: SettingTexts, sources: SettingSources): Map<strin
     throw new FencepostError('BAD_OPTION', `${file}: ${problem}`);
   }
   for (const warning of warnings) warn?.(warning);
+  if (values.size === 0) warn?.(`${file} contains no settings`);
   if (ignored.size > 0) {
     warn?.(`${file}: ignoring settings that have no meaning here: ${[...ignored].join(', ')}`);
   }

@@ -9,6 +9,7 @@ import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 import { loadRequest } from '../commands/acl.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
+import { FIRST_USER } from '../commands/user.ts';
 import { type AclFile, parseAclFile, Users } from '../commands/users.ts';
 import type { Node } from '../node/node.ts';
 import type { Worker } from '../scheduler/turn.ts';
@@ -50,6 +51,10 @@ function readAclFile(path: string): ByteString {
     // The rule after a tab would become part of the password.
     if (/ [><][^ ]*\t+[^ \t]/.test(line)) {
       throw new Error(`${placeOf(path, at)}: a tab follows a password; separate rules by spaces`);
+    }
+    // As part of a pattern, a rule such as `-flushall` would have no effect.
+    if (/^user(?! )\p{Zs}|(?! )\p{Zs}([-+~&%>(]|off\b)/u.test(line)) {
+      throw new Error(`${placeOf(path, at)}: a no-break space; separate rules by plain spaces`);
     }
     return line.replaceAll('\t', ' ').replace(/^ *user +/i, 'user ');
   });
@@ -137,8 +142,12 @@ async function waitForUsers(
 }
 
 /** Redis reads the file at every start, so operators expect a restart to apply their changes. */
-function warnOfDifferences({ file, differingNames }: Users, log: Logger): void {
-  if (file === undefined || differingNames.length === 0) return;
+function warnOfDifferences({ file, first, differingNames }: Users, log: Logger): void {
+  if (file === undefined) return;
+  if ([...first.values()].every((user) => user === FIRST_USER)) {
+    log.warn({ file: file.path }, 'the ACL file contains no users');
+  }
+  if (differingNames.length === 0) return;
   log.warn(
     { file: file.path, users: differingNames.map((name) => decodeText(name)) },
     'the ACL file differs from the stored users, which apply: run ACL LOAD to use the file, or ' +

@@ -37,6 +37,8 @@ function server(settings: Readonly<Record<string, string>> = {}): Server {
           dataBytes: 2_000,
           connectionBytes: 500,
           clusterBytesMax: 10_000,
+          heapBytes: 0,
+          heapBytesMax: 5_000,
         },
         partitions: [
           { ...partition, id: 0, lastToken: 0, leaseCount: 0 },

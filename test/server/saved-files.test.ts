@@ -187,6 +187,10 @@ describe('a configuration file', () => {
     ]);
   });
 
+  test('without settings causes a warning', () => {
+    expect(settingsOf('').warnings).toEqual(['c contains no settings']);
+  });
+
   test('reports all errors at once, and no password', () => {
     const text = 'requirepass=hunter\nhunter\nrequirepass a hunter\nuser a >hunter\nport 1\nport x';
     expect(() => settingsOf(text)).toThrow(/^(c, line [1-46]: (?!.*hunter).*\n?){5}$/);
@@ -220,6 +224,14 @@ describe('a configuration file', () => {
   });
 });
 
+test.each([
+  ['user a on >hunter\t~*', 'line 1: a tab follows a password'],
+  ['user a on +@all ~a\u00a0-flushall', 'line 1: a no-break space'],
+])('an ACL file is refused if a rule would be lost: %j', (line, message) => {
+  const config = new Config(new Map([['aclfile', write('acl', line)]]));
+  expect(() => createUsers(config)).toThrow(message);
+});
+
 test('a server keeps rules for missing commands, and warns if the ACL file differs', async () => {
   const rules = '+@all -debug -function|flush -json.set -@search +debug|sleep';
   const admin = `user admin on >a ~* &* ${rules}\n`;
@@ -244,4 +256,6 @@ test('a server keeps rules for missing commands, and warns if the ACL file diffe
   expect(await logOfStart()).not.toContain('ACL file differs');
   write('users.acl', admin);
   expect(await logOfStart()).toMatch(/warn +the ACL file differs .* users=\["former"\]/);
+  write('users.acl', '');
+  expect(await logOfStart()).toContain('the ACL file contains no users');
 });

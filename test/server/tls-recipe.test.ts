@@ -35,7 +35,7 @@ test.each(shells)('the certificates from %s pass the strict checks of Python 3.1
   expect(output).toBe('server.crt: OK\nclient.crt: OK\n');
 });
 
-test("the page's server grants a lock, reports its expiry and passes the health check", async () => {
+test("the page's server grants a lock, reports its expiry and is healthy", async () => {
   const cwd = createCertificates('sh');
   const [port, httpPort] = [await findFreePort(), await findFreePort()];
   const program = `"${process.execPath}" "${commandIn(repositoryFolder())}"`;
