@@ -1,10 +1,18 @@
 /**
  * The package's export `fencepost`: the first client, kept for programs that were written for it.
- * Its behaviour is frozen, so it shares no code with `fencepost/client`.
+ * It gets no new features, and shares only the checks of options with `fencepost/client`.
  */
 import { randomUUID } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { Redis, type RedisOptions } from 'ioredis';
+import { encodeText } from './base/lossless-text.ts';
+import {
+  badOption,
+  readMs,
+  readOptions,
+  readText,
+  warnAboutOption,
+} from './client/option-values.ts';
 
 /** @deprecated Use `ClientOptions` from `fencepost/client`. */
 export type ConnectionOptions = Omit<RedisOptions, 'replyMapping'>;
@@ -35,7 +43,7 @@ export class FencepostClient {
    */
   constructor(connection: Redis | ConnectionOptions = { port: 7379 }) {
     this.#ownsConnection = !isConnection(connection);
-    this.#redis = isConnection(connection) ? connection : new Redis(connection);
+    this.#redis = isConnection(connection) ? connection : openConnection(connection);
   }
 
   /**
@@ -45,11 +53,14 @@ export class FencepostClient {
    * @throws the server's error, or that of ioredis if the connection is lost
    */
   async acquire(key: string, options: AcquireOptions): Promise<Lease | undefined> {
-    const { ttlMs, owner = randomUUID(), waitMs = 0 } = options;
+    // The server checks `ttlMs`.
+    const readers = { ttlMs: Number, owner: (value: unknown) => value, waitMs: readMs };
+    const { ttlMs = 0, waitMs = 0 } = readOptions(options, readers, 'acquire');
+    const { owner = randomUUID() } = options;
     const giveUpAtMs = performance.now() + waitMs;
     for (let attempt = 0; ; attempt += 1) {
       const sentAtMs = performance.now();
-      const token = await this.#redis.call('KLOCK', key, owner, ttlMs);
+      const token = await this.#redis.call('KLOCK', keyOn(this.#redis, key), owner, ttlMs);
       // With the option `stringNumbers`, ioredis returns the token as a string.
       if (token !== null) {
         return new Lease(this.#redis, { key, owner, token: Number(token), ttlMs, sentAtMs });
@@ -141,7 +152,12 @@ export class Lease {
    */
   async extend(ttlMs: number = this.#ttlMs): Promise<boolean> {
     const sentAtMs = performance.now();
-    const token = await this.#redis.call('KEXTEND', this.key, this.owner, ttlMs);
+    const token = await this.#redis.call(
+      'KEXTEND',
+      keyOn(this.#redis, this.key),
+      this.owner,
+      ttlMs,
+    );
     if (this.#released || Number(token) !== this.token) {
       this.#trustedUntilMs = 0;
       return false;
@@ -157,7 +173,9 @@ export class Lease {
     this.#aborter = undefined;
     this.#released = true;
     this.#trustedUntilMs = 0;
-    return Number(await this.#redis.call('KUNLOCK', this.key, this.owner)) === 1;
+    return (
+      Number(await this.#redis.call('KUNLOCK', keyOn(this.#redis, this.key), this.owner)) === 1
+    );
   }
 
   /**
@@ -196,6 +214,41 @@ export class Lease {
  */
 function isConnection(given: Redis | ConnectionOptions): given is Redis {
   return typeof given === 'object' && given !== null && 'call' in given;
+}
+
+/** Also accepts `url` and `database`, which ioredis would silently ignore. */
+function openConnection(given: ConnectionOptions): Redis {
+  // ioredis takes a port or a URL too.
+  if (typeof given !== 'object' || given === null) return new Redis(given);
+  const { url, database, ...options }: ConnectionOptions & { url?: string; database?: number } =
+    given;
+  for (const [name, value] of Object.entries(options)) {
+    const isKnown = name in defaultOptions() || otherOptions.test(name);
+    if (!isKnown && value !== undefined) warnAboutOption(name, 'The deprecated FencepostClient');
+  }
+  if (url && (options.host || options.port || options.path || options.sentinels)) {
+    throw badOption("url can't be combined with host, port, path or sentinels");
+  }
+  const db = options.db ?? database;
+  if (database !== undefined && Number(db) !== Number(database)) {
+    throw badOption('the database is set twice, with different values');
+  }
+  const all = { ...options, ...(db !== undefined && { db }) };
+  return url ? new Redis(url, all) : new Redis(all);
+}
+
+function defaultOptions(): object {
+  return Reflect.get(Redis, 'defaultOptions');
+}
+
+/** The options of ioredis that have no default. */
+const otherOptions =
+  /^(tls|path|Connector|monitor|scripts)$|^(sentinel|himport|show|preferred)|Timeout|Queue$/;
+
+/** ioredis adds its `keyPrefix` only to the keys of commands that it knows. */
+function keyOn(redis: Redis, key: string): string | Buffer {
+  const prefix = redis.options?.keyPrefix;
+  return prefix ? encodeText(readText(prefix, 'keyPrefix') + readText(key, 'key')) : key;
 }
 
 /** Grows from 10 to 200 ms, with jitter so that waiting clients don't retry in step. */

@@ -1,5 +1,6 @@
 /** The package's export `fencepost/client`. It must not load any code of the server. */
 export { FencepostError } from './base/errors.ts';
+export { displayText, encodeText } from './base/lossless-text.ts';
 export { type AcquireOptions, type ClientOptions, FencepostClient } from './client/client.ts';
 export type { ElectionOptions } from './client/election.ts';
 export {
@@ -14,3 +15,4 @@ export type { IoredisConnection } from './client/ioredis-options.ts';
 export type { LockEvent } from './client/lease.ts';
 export type { Lock } from './client/lock.ts';
 export type { HolderInfo, LockInfo } from './client/lock-info.ts';
+export type { NodeOptions } from './client/settings.ts';

@@ -2,9 +2,10 @@ import fs from 'node:fs';
 import { open } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../base/errors.ts';
-import type { ClientOptions } from '../client/client.ts';
 import { Connection } from '../client/connection.ts';
 import { ReplyError } from '../client/errors.ts';
+import { timerMsMax } from '../client/nodes.ts';
+import { type ClientOptions, readSettings as readClientSettings } from '../client/settings.ts';
 import { fenceFloorKey } from '../commands/fence.ts';
 import { readBackup, restore, verifyBackup } from '../node/restore.ts';
 import { Config, clusterSettings, readSettings } from '../server/config.ts';
@@ -40,22 +41,34 @@ export async function backup(file: string, options: ClientOptions, output: Outpu
 }
 
 /** Requests a backup from the first node that can provide it. */
-async function* piecesFrom({ nodes = [], ...login }: ClientOptions): AsyncGenerator<Buffer> {
+async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
+  const {
+    addresses,
+    loginOf,
+    timeoutMs = timerMsMax,
+  } = readClientSettings(options, 'fencepost-backup');
   let failure: unknown;
-  for (const node of nodes) {
-    const connection = new Connection(node, { ...login, name: 'fencepost-backup' });
+  for (const node of addresses) {
+    const connection = new Connection(node, loginOf(node));
+    const request = (...words: readonly string[]) => {
+      const timer = setTimeout(() => connection.close(), Math.min(timeoutMs, timerMsMax));
+      return connection.sendForBytes(words).finally(() => clearTimeout(timer));
+    };
     let hasBegun = false;
     try {
-      let piece = await connection.sendForBytes(['FENCEPOST', 'BACKUP']);
+      let piece = await request('FENCEPOST', 'BACKUP');
       while (piece instanceof Buffer) {
         hasBegun = true;
         yield piece;
-        piece = await connection.sendForBytes(['FENCEPOST', 'BACKUP', 'NEXT']);
+        piece = await request('FENCEPOST', 'BACKUP', 'NEXT');
       }
       return;
     } catch (error) {
-      const isReply = error instanceof ReplyError;
-      failure = isReply ? error : new FencepostError('NO_REPLY', `no reply from ${node}`, error);
+      // A refusal or a mistake in the settings explains more than that another node is down.
+      if (error instanceof ReplyError || error instanceof FencepostError) failure = error;
+      else if (hasBegun || failure === undefined) {
+        failure = new FencepostError('NO_REPLY', `no reply from ${node}`, error);
+      }
       if (hasBegun) break;
     } finally {
       connection.close();

@@ -1,6 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
+import { FencepostError } from '../base/errors.ts';
 import { parseRedisUrl } from '../client/redis-url.ts';
+import { redisPort } from '../client/settings.ts';
 import { readPasswordFile } from '../server/secret-files.ts';
 import { type CallOptions, sendCommand } from './call.ts';
 import {
@@ -11,17 +13,14 @@ import {
   typedName,
   type Usage,
 } from './command-usage.ts';
-import { millisecondsOf, readTlsFiles, type TlsFlags } from './connection-options.ts';
+import {
+  type ClientFlags,
+  callOptionsOf,
+  listedNodes,
+  readTlsFiles,
+} from './connection-options.ts';
 import { exitCodes, writeError } from './exit-codes.ts';
 import { formatTable, type Output } from './output.ts';
-
-export interface CheckFlags extends Omit<TlsFlags, 'tls'> {
-  readonly tls?: boolean;
-  readonly user?: string;
-  readonly requirepassFile?: string;
-  readonly timeout: string;
-  readonly json?: boolean;
-}
 
 /**
  * `fencepost check`: reads the command statistics of a Redis server, and prints whether its clients
@@ -30,14 +29,17 @@ export interface CheckFlags extends Omit<TlsFlags, 'tls'> {
  * @returns the exit code
  * @throws FencepostError if the URL or an option is invalid
  */
-export async function check(url: string, flags: CheckFlags, output: Output): Promise<number> {
+export async function check(
+  url: string | undefined,
+  flags: ClientFlags,
+  output: Output,
+): Promise<number> {
   const connection = connectionOf(url, flags);
   let failure = '';
   const answer = await sendCommand(['INFO', 'commandstats'], {
     ...connection,
-    output: process.stdout,
     writeError: (line) => {
-      failure = explainFailure(line, connection.password);
+      failure = explainFailure(line, connection.nodes[0]?.login.password ?? '');
     },
   });
   const usages = answer.ok ? parseCommandStats(String(answer.reply)) : [];
@@ -53,29 +55,43 @@ export async function check(url: string, flags: CheckFlags, output: Output): Pro
   return assessment.verdict === 'blocked' ? exitCodes.blocked : exitCodes.done;
 }
 
-const redisPort = 6379;
-
 const NO_WORK =
   'the statistics show no command that uses a key. Redis resets them at a restart and with ' +
   'CONFIG RESETSTAT. Let the application run, and check the server that it writes to';
 
 /** Options override the URL. The statistics cover all databases, so the database is irrelevant. */
-function connectionOf(text: string, flags: CheckFlags): Omit<CallOptions, 'output' | 'writeError'> {
-  const { host, port = redisPort, username, password, usesTls } = parseRedisUrl(text);
-  const { cacert, cert, key } = flags;
-  const needsTls = usesTls || flags.tls || [cacert, cert, key].some((path) => path !== undefined);
+function connectionOf(argument: string | undefined, flags: ClientFlags): CallOptions {
+  const [given, other] = [...listedNodes(flags), ...(argument === undefined ? [] : [argument])];
+  if (other !== undefined || (given ?? flags.host ?? flags.port) === undefined) {
+    throw new FencepostError(
+      'BAD_OPTION',
+      'check needs one server: give its URL, or --host and --port',
+    );
+  }
+  const isUrl = argument !== undefined || given?.includes('://');
+  const url = given === undefined ? undefined : parseRedisUrl(isUrl ? given : `redis://${given}`);
+  const {
+    host = url?.host ?? '127.0.0.1',
+    port = url?.port ?? redisPort,
+    cacert,
+    cert,
+    key,
+  } = flags;
+  const needsTls =
+    url?.usesTls || flags.tls || [cacert, cert, key].some((path) => path !== undefined);
   // Hosted services choose the database by the server name, which Node.js doesn't send by default.
   const serverName = isIP(host) === 0 && { servername: host };
-  return {
-    nodes: [{ host, port }],
-    user: flags.user ?? username,
-    password: readPassword(flags) ?? password ?? process.env.REDISCLI_AUTH ?? '',
+  const options = {
+    host,
+    port,
+    username: flags.user ?? url?.username,
+    password: readPassword(flags) ?? url?.password ?? process.env.REDISCLI_AUTH,
     tls: needsTls ? { ...readTlsFiles({ cacert, cert, key }), ...serverName } : undefined,
-    timeoutMs: millisecondsOf(flags.timeout),
   };
+  return callOptionsOf(options, flags);
 }
 
-function readPassword({ requirepassFile: path }: CheckFlags): string | undefined {
+function readPassword({ requirepassFile: path }: ClientFlags): string | undefined {
   return path === undefined ? undefined : readPasswordFile(path, (file) => readFileSync(file));
 }
 

@@ -1,74 +1,78 @@
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
-import { type Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import type { ClientOptions } from '../client/client.ts';
+import { parseRedisUrl } from '../client/redis-url.ts';
+import {
+  type ClientOptions,
+  readSettings as readClientSettings,
+  splitNodes,
+} from '../client/settings.ts';
 import { Config, readSettings } from '../server/config.ts';
 import { variableOf } from '../server/config-table.ts';
 import { parseTlsFiles } from '../server/pem-files.ts';
 import { forFlag } from '../server/secret-files.ts';
-import type { CallOptions, ServerAddress } from './call.ts';
-import { writeError, writeUsageError } from './exit-codes.ts';
+import type { CallOptions } from './call.ts';
+import { findMilliseconds } from './duration.ts';
+import { writeError } from './exit-codes.ts';
 
 /** The values of options, as commander returns them. */
 export type Texts = Readonly<Record<string, string | undefined>>;
 
 const passwordFlags = ['requirepass', 'requirepass-file'] as const;
 
-/** Adds the options of commands that connect to one server. */
-export function withServerOptions(command: Command, timeoutMs: string): Command {
-  return withTlsOptions(command)
-    .configureOutput({
-      outputError: (text) =>
-        writeUsageError(text.replace(/unknown option '--node'/, '$&: use --host and --port')),
-    })
-    .option(
-      '--host <address>',
-      'address of the server (FENCEPOST_HOST, else the first of FENCEPOST_NODES that works)',
-    )
-    .option('--port <number>', 'port of the server (FENCEPOST_PORT, default 7379)')
-    .addOption(userOption())
-    .addOption(passwordOption())
-    .option('--timeout <ms>', 'how long to wait for the reply', timeoutMs);
+/**
+ * Adds the options that every command has for its connection.
+ *
+ * @param usesVariables false for another server, to which Fencepost's variables don't apply
+ */
+export function withConnectionOptions(
+  command: Command,
+  { timeout, usesVariables = true }: { timeout?: string; usesVariables?: boolean } = {},
+): Command {
+  const option = (flags: string, summary: string, variable?: string) =>
+    new Option(flags, usesVariables && variable ? `${summary} (${variable})` : summary);
+  const fileOption = (name: string, summary: string) => {
+    const file = new Option(`--${name} <file>`, `use TLS, with ${summary}`);
+    return usesVariables ? file.env(`FENCEPOST_${name.toUpperCase()}`) : file;
+  };
+  const addNodes = (text: string, others: readonly string[] = []) => [
+    ...others,
+    ...splitNodes(text),
+  ];
+  const options = [
+    option(
+      '--node <host:port>',
+      'a node, or its URL; repeat it for each',
+      'FENCEPOST_NODES',
+    ).argParser(addNodes),
+    option('--url <url>', 'redis://[user:password@]host:port[/db], or rediss:// for TLS'),
+    option('--host <address>', 'address of the server', 'FENCEPOST_HOST, default 127.0.0.1'),
+    option('--port <number>', 'port of the server', 'FENCEPOST_PORT, default 7379'),
+    option('--db <number>', 'database of the locks and keys').argParser(parseDatabase),
+    option('--user <name>', 'user to log in as', 'FENCEPOST_USER'),
+    option('--requirepass-file <file>', 'file with the password', 'FENCEPOST_REQUIREPASS_FILE'),
+    option('--tls', 'connect with TLS', 'FENCEPOST_TLS=yes').preset('yes'),
+    fileOption('cacert', 'the authority that issued the certificates'),
+    fileOption('cert', 'this certificate to log in'),
+    fileOption('key', 'this key of the certificate'),
+    option('--timeout <duration>', 'how long to wait for a reply; ms without a unit').default(
+      timeout,
+    ),
+  ];
+  for (const each of options) command.addOption(each);
+  return command;
 }
 
 /** Adds the options of commands that use `FencepostClient`, which needs only one working node. */
 export function withClientOptions(command: Command): Command {
-  return withTlsOptions(command)
-    .addOption(
-      new Option('--node <host:port>', 'a node of the cluster; repeat the option for each node')
-        .argParser((text, others: readonly string[]) => [...others, ...splitNodes(text)])
-        .env('FENCEPOST_NODES')
-        .default([], '127.0.0.1:7379'),
-    )
-    .addOption(userOption())
-    .addOption(passwordOption())
-    .option('--json', 'print JSON');
+  return withConnectionOptions(command).option('--json', 'print JSON');
 }
 
-function splitNodes(text: string): readonly string[] {
-  return text.split(',').flatMap((address) => address.trim() || []);
-}
-
-/** Adds the options of redis-cli for TLS. */
-function withTlsOptions(command: Command): Command {
-  const fileOption = (name: string, summary: string) =>
-    new Option(`--${name} <file>`, summary).env(`FENCEPOST_${name.toUpperCase()}`);
-  return command
-    .addOption(new Option('--tls', 'connect with TLS (FENCEPOST_TLS=yes)').preset('yes'))
-    .addOption(fileOption('cacert', 'use TLS, with the authority that issued the certificates'))
-    .addOption(fileOption('cert', 'use TLS, with this certificate to log in'))
-    .addOption(fileOption('key', 'use TLS, with this key of the certificate'));
-}
-
-function userOption(): Option {
-  return new Option('--user <name>', 'user to log in as').env('FENCEPOST_USER');
-}
-
-function passwordOption(): Option {
-  const summary = 'file whose first line is the password (FENCEPOST_REQUIREPASS_FILE)';
-  return new Option('--requirepass-file <file>', summary);
+function parseDatabase(text: string): number {
+  if (/^\d{1,9}$/.test(text)) return Number(text);
+  throw new InvalidArgumentError('It must be a number.');
 }
 
 const tlsVariable = 'FENCEPOST_TLS';
@@ -82,40 +86,87 @@ export interface TlsFlags {
 
 /** The values of these options. */
 export interface ClientFlags extends TlsFlags {
-  readonly node: readonly string[];
-  readonly user?: string;
-  readonly requirepassFile?: string;
-  readonly db?: number;
-  readonly json?: boolean;
-}
-
-/** @throws FencepostError if an option or variable is invalid */
-export function clientOptions(options: ClientFlags): ClientOptions {
-  const { node, user, requirepassFile, db: database, ...flags } = options;
-  const { host, port, password } = ownServerOptions({ requirepassFile, timeout: '0' });
-  const nodes = node.map((address) => (/:\d+$/.test(address) ? address : `${address}:${port}`));
-  const own = `${host.includes(':') ? `[${host}]` : host}:${port}`;
-  const tls = tlsOptions(flags);
-  return { nodes: nodes.length > 0 ? nodes : [own], username: user, password, database, tls };
+  readonly node?: readonly string[] | undefined;
+  readonly url?: string | undefined;
+  readonly host?: string | undefined;
+  readonly port?: string | undefined;
+  readonly user?: string | undefined;
+  readonly requirepassFile?: string | undefined;
+  readonly db?: number | undefined;
+  readonly timeout?: string | undefined;
+  readonly json?: boolean | undefined;
 }
 
 /**
- * Without another address, returns the nodes that the commands for locks use.
+ * Flags take precedence over variables, and so does the login in a URL.
+ *
+ * @param nodesVariable the nodes to use if no flag names a server
+ * @throws FencepostError if an option or variable is invalid
+ */
+export function clientOptions(
+  flags: ClientFlags,
+  nodesVariable = process.env.FENCEPOST_NODES ?? '',
+): ClientOptions {
+  const { host, port, timeout } = flags;
+  const listed = listedNodes(flags);
+  const hasAddress = listed.length > 0 || Boolean(host || port);
+  const nodes = hasAddress ? listed : splitNodes(nodesVariable);
+  const urls = nodes.filter((node) => node.includes('://')).map(parseRedisUrl);
+  const own = ownServerOptions(flags);
+  const withPort = (node: string) => (/:\d+$|:\/\//.test(node) ? node : `${node}:${own.port}`);
+  const usesOwnPassword = flags.requirepassFile !== undefined || !urls.some((url) => url.password);
+  const userVariable = urls.some((url) => url.username) ? undefined : process.env.FENCEPOST_USER;
+  return {
+    ...(nodes.length > 0
+      ? { nodes: nodes.map(withPort), host, port }
+      : { host: own.host, port: own.port }),
+    username: flags.user ?? userVariable,
+    password: usesOwnPassword ? own.password : undefined,
+    database: flags.db,
+    tls: tlsOptions(flags),
+    timeoutMs: timeout === undefined ? undefined : millisecondsOf(timeout),
+  };
+}
+
+/**
+ * Returns the addresses and URLs in `--node` and `--url`.
+ *
+ * @throws FencepostError if a flag has the value of another one
+ */
+export function listedNodes({ node = [], url, host, port }: ClientFlags): readonly string[] {
+  const fail = (problem: string) => new FencepostError('BAD_OPTION', problem);
+  if (/@|\/\//.test(`${host} ${port}`)) throw fail('use --url for a URL, not --host or --port');
+  if (url === undefined) return node;
+  if (node.length > 0) throw fail("--url can't be combined with --node");
+  parseRedisUrl(url);
+  return [url];
+}
+
+/**
+ * Returns the options of commands that connect to one server. On a server's machine, its own
+ * variables take precedence over `FENCEPOST_NODES`.
  *
  * @throws FencepostError if an option or variable is invalid
  */
-export function serverOptions(options: Texts): CallOptions {
-  const { host: ownHost, port: ownPort, ...common } = ownServerOptions(options);
-  const { host, port } = options;
-  const { FENCEPOST_HOST, FENCEPOST_PORT, FENCEPOST_NODES = '' } = process.env;
-  const hasAddress = [host, port, FENCEPOST_HOST, FENCEPOST_PORT].some(Boolean);
-  const nodes = hasAddress ? [] : splitNodes(FENCEPOST_NODES).map(splitAddress);
-  return { ...common, nodes: nodes.length > 0 ? nodes : [{ host: ownHost, port: ownPort }] };
+export function serverOptions(flags: ClientFlags): CallOptions {
+  const { FENCEPOST_HOST, FENCEPOST_PORT, FENCEPOST_NODES } = process.env;
+  const options = clientOptions(flags, FENCEPOST_HOST || FENCEPOST_PORT ? '' : FENCEPOST_NODES);
+  return callOptionsOf(options, flags);
 }
 
-/** Returns the address and login of the server that this environment configures. */
-function ownServerOptions(options: Texts): Omit<CallOptions, 'nodes'> & ServerAddress {
-  const { host, port, user, requirepassFile, timeout } = options;
+/** @throws FencepostError if the options contradict each other */
+export function callOptionsOf(options: ClientOptions, { timeout }: ClientFlags): CallOptions {
+  const { addresses, loginOf } = readClientSettings(options, '');
+  return {
+    nodes: addresses.map((address) => ({ ...splitAddress(address), login: loginOf(address) })),
+    output: process.stdout,
+    writeError,
+    timeoutMs: millisecondsOf(timeout),
+  };
+}
+
+/** Returns the address and password of the server that this environment configures. */
+function ownServerOptions({ host, port, requirepassFile }: ClientFlags) {
   const flags = { host, port, 'requirepass-file': requirepassFile };
   // A password file given on the command line overrides a password in the environment.
   const names = ['host', 'port', ...(requirepassFile === undefined ? passwordFlags : [])] as const;
@@ -126,12 +177,7 @@ function ownServerOptions(options: Texts): Omit<CallOptions, 'nodes'> & ServerAd
   return {
     host: reachableHost(config.hosts),
     port: config.number('port'),
-    user,
     password: config.text('requirepass'),
-    tls: tlsOptions(options),
-    output: process.stdout,
-    writeError,
-    timeoutMs: millisecondsOf(timeout),
   };
 }
 
@@ -155,7 +201,7 @@ function tlsOptions({ tls, cacert, cert, key }: TlsFlags): ConnectionOptions | u
   return readTlsFiles({ cacert, cert, key });
 }
 
-/** @throws FencepostError if a file can't be read */
+/** @throws FencepostError if a file can't be read or used */
 export function readTlsFiles({ cacert, cert, key }: TlsFlags): ConnectionOptions {
   const read = (path: string | undefined) => {
     try {
@@ -181,8 +227,10 @@ function reachableHost(listed: readonly string[]): string {
   return hosts.find((host) => /^(127\.|::1$|localhost$)/.test(host)) ?? hosts[0] ?? '127.0.0.1';
 }
 
-/** @throws FencepostError if the value of `--timeout` isn't a number */
-export function millisecondsOf(text = ''): number {
-  if (/^[0-9]{1,9}$/.test(text)) return Number(text);
-  throw new FencepostError('BAD_OPTION', `--timeout: argument must be a number, got '${text}'`);
+/** @throws FencepostError if the value of `--timeout` isn't a duration */
+function millisecondsOf(text = ''): number {
+  const timeoutMs = findMilliseconds(text);
+  if (timeoutMs !== undefined) return timeoutMs;
+  const problem = `argument must be a number, got '${text}'; a unit as in 1.5s is optional`;
+  throw new FencepostError('BAD_OPTION', `--timeout: ${problem}`);
 }

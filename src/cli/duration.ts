@@ -3,15 +3,25 @@ import { InvalidArgumentError } from 'commander';
 const unitMs = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 } as const;
 
 /**
- * Converts a duration such as `500ms`, `30s` or `5m` to milliseconds.
+ * Converts a duration such as `0`, `500ms`, `1.5s` or `1h30m` to whole milliseconds.
  *
  * @throws InvalidArgumentError if the text has another format. The unit is required, because `30`
  *   could mean seconds or milliseconds
  */
 export function parseDuration(text: string): number {
-  const [, count, unit] = /^(\d{1,9})(ms|s|m|h|d)$/.exec(text) ?? [];
-  for (const [name, ms] of Object.entries(unitMs)) if (name === unit) return Number(count) * ms;
+  const durationMs = findDuration(text);
+  if (durationMs !== undefined) return durationMs;
   throw new InvalidArgumentError('Write a duration as 500ms, 30s or 5m.');
+}
+
+/** Like `parseDuration`, for options whose plain numbers are milliseconds. */
+export function findMilliseconds(text: string): number | undefined {
+  return findDuration(/^\d+$/.test(text) ? `${text}ms` : text);
+}
+
+/** Like `parseTtl`, but a plain number is in milliseconds, as in Kahuna. */
+export function parseExpires(text: string): number {
+  return parseTtl(/^\d+$/.test(text) ? `${text}ms` : text);
 }
 
 /** Like `parseDuration`, but rejects 0. */
@@ -25,4 +35,24 @@ export function parseTtl(text: string): number {
 export function formatDuration(durationMs: number): string {
   const [name, ms] = Object.entries(unitMs).find(([, ms]) => durationMs >= 2 * ms) ?? ['ms', 1];
   return `${Math.round(durationMs / ms)}${name}`;
+}
+
+/** Each unit may appear once, the largest one first, so that `1m5h` counts as a typing error. */
+const durationPattern = new RegExp(
+  `^${Object.keys(unitMs)
+    .map((unit) => `(?:(\\d+(?:\\.\\d+)?|\\.\\d+)${unit})?`)
+    .join('')}$`,
+);
+
+function findDuration(text: string): number | undefined {
+  if (text === '0') return 0;
+  const counts = durationPattern.exec(text)?.slice(1);
+  if (counts === undefined || text === '') return undefined;
+  const exactMs = Object.values(unitMs).reduce<number>(
+    (sum, ms, at) => sum + Number(counts[at] ?? 0) * ms,
+    0,
+  );
+  // 0 has a meaning of its own.
+  const durationMs = Math.max(Math.round(exactMs), Math.sign(exactMs));
+  return Number.isSafeInteger(durationMs) ? durationMs : undefined;
 }

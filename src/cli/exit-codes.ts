@@ -3,6 +3,7 @@ import { FencepostError } from '../base/errors.ts';
 import {
   ClusterDownError,
   LockTimeoutError,
+  quoted,
   ReplyError,
   UncertainError,
 } from '../client/errors.ts';
@@ -47,7 +48,7 @@ Exit codes:
   3   cluster status: degraded, a voter is unreachable or has no data yet
   4   check: Redis runs commands that Fencepost lacks
   5   check: the statistics of Redis are unavailable or empty
-  64  an argument or a setting is invalid
+  64  an argument or a setting is invalid, including those for TLS
   69  no reply from the server
   70  serve: internal error
   75  another client holds the lock
@@ -79,6 +80,12 @@ export function reportFailure(failure: unknown): number {
   return failure instanceof LockTimeoutError ? exitCodes.busy : exitCodeOfReply(failure);
 }
 
+/** Prints that an owner can't extend or release a lock, and returns the exit code. */
+export function reportNotHeld(name: string, owner: string): number {
+  writeError(`${quoted(owner)} doesn't hold lock ${quoted(name)}`);
+  return exitCodes.failed;
+}
+
 /** Explains how to log in if the server requires it. */
 export function withLoginHint(message: string): string {
   return message.replace(
@@ -107,13 +114,22 @@ export function exitCodeOfReply(failure: ReplyError): number {
   return isLeaderless ? exitCodes.unavailable : exitCodes.failed;
 }
 
-/** Prints an error of Commander like all others. It may quote a URL with a password. */
+/** Prints an error of Commander like all others. It may quote a URL or a flag with a password. */
 export function writeUsageError(text: string): void {
-  writeError(text.replace(/^error: /, '').replace(/:\/\/.*@/s, '://***@'));
+  writeError(
+    text
+      .replace(/^error: /, '')
+      .replace(/:\/\/.*@/s, '://***@')
+      .replace(/(unknown option '(?:--[^=']*=|-[^-'])).+'/s, "$1***'"),
+  );
 }
 
-/** Prints an error on a single line. */
+/** Prints an error on a single line. A URL may have been given in the place of any other value. */
 export function writeError(message: string): void {
-  const line = message.trim().replaceAll(/\s*\n\s*/g, ' ');
+  const line = message
+    .trim()
+    .replaceAll(/\s*\n\s*/g, ' ')
+    .replace(/((?:redis|valkey)s?:\/\/)(?! ).*@/i, '$1***@')
+    .replace(/([?&]password=).*/i, '$1***');
   process.stderr.write(`fencepost: ${escapeControls(line)}\n`);
 }

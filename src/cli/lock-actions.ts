@@ -1,10 +1,13 @@
 import { FencepostError } from '../base/errors.ts';
+import { displayText } from '../base/lossless-text.ts';
+import { quoted } from '../client/errors.ts';
 import { findEvents, readList } from '../client/lock-events.ts';
 import type { HolderInfo, LockInfo } from '../client/lock-info.ts';
 import { formatDuration } from './duration.ts';
-import { exitCodes, writeError } from './exit-codes.ts';
+import { exitCodes, reportNotHeld, writeError } from './exit-codes.ts';
 import type { Action, Context } from './lock-commands.ts';
 import { clientOf, eventCells } from './lock-events.ts';
+import { nameCell } from './output.ts';
 import { acquire } from './run.ts';
 
 /* The commands for locks. `lock-commands.ts` defines their arguments and options. */
@@ -22,17 +25,19 @@ export const lock: Action = async (context, [name = ''], options) => {
 export const extend: Action = async (context, [name = '', given], { ttl }) => {
   const owner = given ?? ownerOf(name, context);
   const token = await context.client.call('KEXTEND', name, owner, ttl);
-  if (token === null) {
+  if (typeof token !== 'number') {
     context.output.print({ name, isExtended: false });
     return reportNotHeld(name, owner);
   }
-  context.output.print({ name, isExtended: true, token, owner }, `${owner} ${token}`);
+  context.output.print({ name, isExtended: true, token, owner }, `${displayText(owner)} ${token}`);
   return exitCodes.done;
 };
 
 export const unlock: Action = async (context, [name = '', given]) => {
   const owner = given ?? ownerOf(name, context);
   const isReleased = (await context.client.call('KUNLOCK', name, owner)) === 1;
+  // The shell would release the lock again at its end, perhaps a later lease of the same owner.
+  if (context.owners?.get(name) === owner) context.owners.delete(name);
   context.output.print({ name, isReleased });
   return isReleased ? exitCodes.done : reportNotHeld(name, owner);
 };
@@ -40,12 +45,7 @@ export const unlock: Action = async (context, [name = '', given]) => {
 function ownerOf(name: string, { owners }: Context): string {
   const owner = owners?.get(name);
   if (owner !== undefined) return owner;
-  throw new FencepostError('BAD_OPTION', `add the owner: this shell hasn't locked '${name}'`);
-}
-
-function reportNotHeld(name: string, owner: string): number {
-  writeError(`'${owner}' doesn't hold lock '${name}'`);
-  return exitCodes.failed;
+  throw new FencepostError('BAD_OPTION', `add the owner: this shell hasn't locked ${quoted(name)}`);
 }
 
 export const get: Action = async ({ client, output }, [name = '']) => {
@@ -69,12 +69,12 @@ const lockHeads = ['LOCK', 'TOKEN', 'HELD FOR', 'EXPIRES IN', 'WAITING', 'OWNER'
 /** Returns a row for each holder. */
 function lockRows({ name, waiters, holders }: LockInfo): (string | number | null)[][] {
   return holders.map((holder: HolderInfo) => [
-    name,
+    nameCell(name),
     holder.token,
     holder.heldMs === null ? null : formatDuration(holder.heldMs),
     holder.ttlMs < 0 ? 'never' : formatDuration(holder.ttlMs),
     waiters,
-    holder.owner,
+    nameCell(holder.owner),
     clientOf(holder),
   ]);
 }
@@ -82,7 +82,7 @@ function lockRows({ name, waiters, holders }: LockInfo): (string | number | null
 export const waiters: Action = async ({ client, output }, [name = '']) => {
   const found = readList<Waiter>(await client.call('KWAITERS', name, 'COUNT', waiterCountMax));
   output.printTable(found, ['WAITING FOR', 'MODE', 'OWNER', 'CLIENT'], (waiter) => [
-    [formatDuration(waiter.waitingMs), waiter.mode, waiter.owner, clientOf(waiter)],
+    [formatDuration(waiter.waitingMs), waiter.mode, nameCell(waiter.owner), clientOf(waiter)],
   ]);
   return exitCodes.done;
 };
@@ -103,6 +103,12 @@ export const history: Action = async ({ client, output }, [name = '']) => {
 
 export const force: Action = async ({ client, output }, [name = ''], { reason }) => {
   const isReleased = await client.force(name, reason);
-  output.print({ name, isReleased }, isReleased ? `released '${name}'` : `'${name}' was free`);
+  if (!isReleased && (await client.get(name)) !== null) {
+    output.print({ name, isReleased });
+    writeError(`lock ${quoted(name)} has just got a new holder, and wasn't released`);
+    return exitCodes.failed;
+  }
+  const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
+  output.print({ name, isReleased }, text);
   return exitCodes.done;
 };

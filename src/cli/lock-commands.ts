@@ -1,6 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import type { ClientOptions, FencepostClient } from '../client/client.ts';
+import { readArgument } from './arguments.ts';
 import { type ClientFlags, clientOptions, withClientOptions } from './connection-options.ts';
 import { parseDuration, parseTtl } from './duration.ts';
 import { writeUsageError } from './exit-codes.ts';
@@ -22,6 +23,8 @@ export interface LockOptions {
 export interface Shell {
   readonly connection: ClientOptions;
   readonly isJson: boolean;
+  /** Whether names and owners in double quotes have escapes. */
+  readonly isQuoted: boolean;
   /** The owners of the locks taken in this shell, by the name of the lock. */
   readonly owners: Map<string, string>;
   /** Aborts when the user presses Ctrl-C. */
@@ -31,6 +34,7 @@ export interface Shell {
 export interface Context extends Partial<Shell> {
   readonly connection: ClientOptions;
   readonly isJson: boolean;
+  readonly isQuoted: boolean;
   readonly client: FencepostClient;
   readonly output: Output;
 }
@@ -44,10 +48,25 @@ export type Action = (
 
 type ActionName = keyof typeof import('./lock-actions.ts');
 
-/** Explains an unknown option. Unlike other commands, these can connect to several nodes. */
+export const ttlMsDefault = 30_000;
+
+export function quotedInputOption(): Option {
+  const summary = String.raw`read names and owners in double quotes with escapes, such as "\xff"`;
+  return new Option('--quoted-input', summary);
+}
+
+/**
+ * Rejects an empty argument, which is usually an unset variable.
+ *
+ * @throws FencepostError
+ */
+export function readName(argument: string, isQuoted?: boolean): string {
+  if (argument === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
+  return readArgument(argument, isQuoted);
+}
+
+/** Explains an unknown option. */
 function withHint(name: ActionName, text: string): string {
-  const [address] = /unknown option '--(?:host|port)'/.exec(text) ?? [];
-  if (address !== undefined) return `${address}: use --node host:port`;
   return name === 'run'
     ? text
         .replace(/unknown option \S+/, '$&: write -- before the command')
@@ -58,17 +77,20 @@ function withHint(name: ActionName, text: string): string {
 const runUsage = 'write the name of one lock, then --, then the command';
 
 /**
- * Rejects an empty name, which is usually that of an unset variable. `run $LOCK -- nice ls` has no
- * name at all, and would otherwise take the lock `nice`.
+ * Returns the arguments of a command. `run $LOCK -- nice ls` may have no name at all, and would
+ * otherwise take the lock `nice`.
  *
  * @throws FencepostError
  */
-function checkName(command: ActionName, args: readonly string[]): void {
-  if (args[0] === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
+function readArguments(command: ActionName, args: readonly string[], isQuoted: boolean): string[] {
   // Commander removes the separator.
   const separator = command === 'run' ? process.argv.indexOf('--') : -1;
   const nameCount = args.length - (process.argv.length - separator - 1);
   if (separator !== -1 && nameCount !== 1) throw new FencepostError('BAD_OPTION', runUsage);
+  return args.map((arg, at) => {
+    if (at === 0) return readName(arg, isQuoted);
+    return command === 'run' ? arg : readArgument(arg, isQuoted);
+  });
 }
 
 /**
@@ -84,21 +106,7 @@ export function addLockCommands(
   const add = (name: ActionName, args: string, summary: string): Command => {
     const command = program.command(`${name} ${args}`).description(summary);
     command.configureOutput({ outputError: (text) => writeUsageError(withHint(name, text)) });
-    return command.action(async () => {
-      checkName(name, command.args);
-      const { json = false, ...options } = command.opts<LockOptions & ClientFlags>();
-      const { [name]: act } = await import('./lock-actions.ts');
-      const { FencepostClient } = await import('../client/client.ts');
-      const common = shell ?? { connection: clientOptions(options), isJson: json };
-      const client = new FencepostClient(common.connection);
-      const output = new Output(process.stdout, common.isJson);
-      try {
-        exit(await act({ ...common, client, output }, command.args, options));
-      } finally {
-        // This also stops extending a lock, so it expires unless the user extends or releases it.
-        await client.close();
-      }
-    });
+    return command.action(async () => exit(await runAction(name, command, shell)));
   };
   // The shell remembers the owners.
   const owner = shell === undefined ? '<owner>' : '[owner]';
@@ -134,13 +142,40 @@ export function addLockCommands(
   if (shell !== undefined) return;
   add('shell', '', 'Enter commands interactively.');
   for (const command of program.commands) {
-    withClientOptions(command).option('--db <number>', 'database of the locks', parseDatabase, 0);
+    withClientOptions(command).addOption(quotedInputOption());
+  }
+}
+
+async function runAction(name: ActionName, command: Command, shell?: Shell): Promise<number> {
+  const flags = command.opts<LockOptions & ClientFlags & { quotedInput?: boolean }>();
+  const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
+  const args = readArguments(name, command.args, isQuoted);
+  const { owner, reason } = flags;
+  const options = {
+    ...flags,
+    ...(owner !== undefined && { owner: readArgument(owner, isQuoted) }),
+    ...(reason !== undefined && { reason: readArgument(reason, isQuoted) }),
+  };
+  const { [name]: act } = await import('./lock-actions.ts');
+  const { FencepostClient } = await import('../client/client.ts');
+  const common = shell ?? {
+    connection: clientOptions(flags),
+    isJson: flags.json === true,
+    isQuoted,
+  };
+  const client = new FencepostClient(common.connection);
+  const output = new Output(process.stdout, common.isJson);
+  try {
+    return await act({ ...common, client, output }, args, options);
+  } finally {
+    // This also stops extending a lock, so it expires unless the user extends or releases it.
+    await client.close();
   }
 }
 
 function ttlOption(): Option {
   const summary = 'the lock expires after this time unless it is extended';
-  return new Option('--ttl <duration>', summary).argParser(parseTtl).default(30_000, '30s');
+  return new Option('--ttl <duration>', summary).argParser(parseTtl).default(ttlMsDefault, '30s');
 }
 
 /** Adds the options for acquiring a lock. */
@@ -153,11 +188,6 @@ function withModeOptions(command: Command): void {
         .argParser(parseCount)
         .conflicts('shared'),
     );
-}
-
-function parseDatabase(text: string): number {
-  if (/^\d{1,9}$/.test(text)) return Number(text);
-  throw new InvalidArgumentError('It must be a number.');
 }
 
 function parseCount(text: string): number {

@@ -1,5 +1,6 @@
 import type { HistoryEvent } from '../client/lock-events.ts';
 import type { HolderInfo } from '../client/lock-info.ts';
+import { nameCell } from './output.ts';
 
 export function eventCells(event: HistoryEvent): readonly (string | number | null)[] {
   const { timeMs, token, owner, count = 0, reason } = event;
@@ -10,7 +11,7 @@ export function eventCells(event: HistoryEvent): readonly (string | number | nul
   const others = [count > 1 && `${count} times`, actor && `by ${actor}`].filter(Boolean).join(', ');
   const details = event.event === 'forced' ? forced : others;
   const time = new Date(timeMs).toISOString();
-  return [time, event.event, token, owner, clientOf(event), details];
+  return [time, event.event, token, nameCell(owner), clientOf(event), details];
 }
 
 /** Describes a client by its address, and by its name unless that is part of the owner. */

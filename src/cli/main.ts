@@ -1,15 +1,16 @@
-import { Command, InvalidArgumentError } from 'commander';
+import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
+import { LockTimeoutError } from '../client/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../server/config-table.ts';
 import { fencepostVersion } from '../server/version.ts';
-import type { CheckFlags } from './check.ts';
+import { readArgument, restoreArguments } from './arguments.ts';
 import {
   type ClientFlags,
   clientOptions,
   serverOptions,
   type Texts,
   withClientOptions,
-  withServerOptions,
+  withConnectionOptions,
 } from './connection-options.ts';
 import {
   exitCodes,
@@ -18,29 +19,34 @@ import {
   reportOutputFailure,
   writeUsageError,
 } from './exit-codes.ts';
-import { addLockCommands } from './lock-commands.ts';
+import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna-flags.ts';
+import { addLockCommands, quotedInputOption } from './lock-commands.ts';
 import { Output } from './output.ts';
 
 /**
  * Runs the `fencepost` command. The modules of a subcommand are only loaded when it runs.
  *
- * @param args the arguments after the command's name
+ * @param given the arguments after the command's name
  * @returns the exit code. If it isn't 0, a line on standard error or in the log explains why
  */
-export async function main(args: readonly string[]): Promise<number> {
+export async function main(given: readonly string[]): Promise<number> {
+  const args = restoreArguments(given);
   // Ignore errors, so that the server keeps running even if it can no longer write its log.
   process.stderr.on('error', () => {});
   let exitCode: number = exitCodes.done;
   process.stdout.on('error', (failure) => {
     process.exit(reportOutputFailure(failure, args) || exitCode);
   });
-  const program = createProgram((code) => {
+  const program = createProgram(args, (code) => {
     exitCode = code;
   });
   try {
-    refuseServeFlag(args);
+    if (!isKahunaStyle(args)) refuseServeFlag(args);
     await program.parseAsync(args, { from: 'user' });
   } catch (failure) {
+    const isHelp = failure instanceof CommanderError && failure.exitCode === 0;
+    // The command itself has printed the result if the lock is busy.
+    if (!isHelp && !(failure instanceof LockTimeoutError)) printNotAcquired(args);
     exitCode = reportFailure(failure);
   }
   await flushOutput();
@@ -68,7 +74,7 @@ function refuseServeFlag([first = '']: readonly string[]): void {
   throw new FencepostError('BAD_OPTION', `unknown option '--${flag}': ${meant}`);
 }
 
-function createProgram(exit: (code: number) => void): Command {
+function createProgram(args: readonly string[], exit: (code: number) => void): Command {
   const program = new Command('fencepost')
     .description('A lock server that speaks the Redis protocol.')
     .version(fencepostVersion)
@@ -76,12 +82,17 @@ function createProgram(exit: (code: number) => void): Command {
     .enablePositionalOptions()
     .addHelpText('after', exitCodesHelp)
     .configureOutput({ outputError: writeUsageError });
+  if (isKahunaStyle(args)) {
+    addKahunaFlags(program, exit);
+    return program;
+  }
+  program.addHelpText('after', kahunaHelp);
   addLockCommands(program, exit);
   addServe(program);
   addDev(program, exit);
   addRepair(program, exit);
   addBackup(program);
-  addCall(program, exit);
+  addCall(program, args, exit);
   addCluster(program, exit);
   addCheck(program, exit);
   program
@@ -189,33 +200,35 @@ const restoreSettings: readonly string[] = [
   'tokens-above',
 ];
 
-function addCall(program: Command, exit: (code: number) => void): void {
+function addCall(program: Command, args: readonly string[], exit: (code: number) => void): void {
   const command = program
     .command('call')
     .description('Send one command to a server and print the reply, like redis-cli.')
     .argument('<command...>', 'the command and its arguments')
+    .addOption(quotedInputOption())
     .passThroughOptions();
-  withServerOptions(command, '5000').action(async (words: readonly string[], options: Texts) => {
-    const { call } = await import('./call.ts');
-    exit(await call(words, serverOptions(options)));
-  });
+  withConnectionOptions(command, { timeout: '5000' }).action(
+    async (words: readonly string[], flags: ClientFlags & { quotedInput?: boolean }) => {
+      const { call, refuseTrailingFlag } = await import('./call.ts');
+      const isLiteral = args.at(-words.length - 1) === '--';
+      const ownFlags = command.options.flatMap(({ long }) => long ?? []);
+      if (!isLiteral) await refuseTrailingFlag(words, ownFlags);
+      const exact = words.map((word) => readArgument(word, flags.quotedInput));
+      exit(await call(exact, serverOptions(flags)));
+    },
+  );
 }
 
 /** Ignores Fencepost's variables, because its password must not be sent to another server. */
 function addCheck(program: Command, exit: (code: number) => void): void {
-  program
+  const command = program
     .command('check')
     .description('List the commands that a Redis server runs and Fencepost lacks.')
-    .argument('<url>', 'redis://[user:password@]host[:port], or rediss:// for TLS')
-    .option('--user <name>', 'user to log in as')
-    .option('--requirepass-file <file>', 'file whose first line is the password (REDISCLI_AUTH)')
-    .option('--tls', 'connect with TLS')
-    .option('--cacert <file>', 'use TLS, with the authority that issued the certificates')
-    .option('--cert <file>', 'use TLS, with this certificate to log in')
-    .option('--key <file>', 'use TLS, with this key of the certificate')
-    .option('--timeout <ms>', 'how long to wait for the reply', '5000')
+    .argument('[url]', 'redis://[user:password@]host[:port], or rediss:// for TLS')
+    .addHelpText('after', '\nThe password can also be in the variable REDISCLI_AUTH.');
+  withConnectionOptions(command, { timeout: '5000', usesVariables: false })
     .option('--json', 'print JSON')
-    .action(async (url: string, flags: CheckFlags) => {
+    .action(async (url: string | undefined, flags: ClientFlags) => {
       const { check } = await import('./check.ts');
       exit(await check(url, flags, new Output(process.stdout, flags.json === true)));
     });
@@ -238,16 +251,16 @@ const clusterActions = [
 
 function addCluster(program: Command, exit: (code: number) => void): void {
   const cluster = program.command('cluster').description('Show or change a cluster.');
-  for (const [name, words, summary, timeoutMs] of clusterActions) {
+  for (const [name, words, summary, timeout] of clusterActions) {
     const command = cluster.command(name).description(summary);
     for (const word of words) command.argument(word);
     if (name === 'init') {
       const summary = 'after losing all data: start tokens above this one';
       command.option('--tokens-above <token>', summary);
     }
-    withServerOptions(command, timeoutMs).action(async () => {
+    withConnectionOptions(command, { timeout }).action(async () => {
       const { changeCluster, initCluster, showCluster } = await import('./cluster.ts');
-      const { tokensAbove, ...connection } = command.opts<Texts>();
+      const { tokensAbove, ...connection } = command.opts<ClientFlags & { tokensAbove?: string }>();
       const options = serverOptions(connection);
       if (name === 'status') exit(await showCluster(options));
       else if (name === 'init') exit(await initCluster(tokensAbove, options));

@@ -1,4 +1,5 @@
 import type { Writable } from 'node:stream';
+import { displayText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
 
 type Cell = string | number | null | undefined;
 
@@ -46,12 +47,27 @@ export class Output {
   }
 }
 
+/**
+ * JSON has no bytes, and other parsers replace unpaired surrogates. So a value that isn't UTF-8
+ * gets a second field, such as `ownerBase64`.
+ */
 function toJson(result: object): string {
-  return JSON.stringify(result, (_, value: unknown) => {
+  const json = JSON.stringify(result, (_, value: unknown) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
-    const fields = Object.entries(value);
-    return Object.fromEntries(fields.map(([name, field]) => [jsonNames.get(name) ?? name, field]));
+    return Object.fromEntries(Object.entries(value).flatMap(jsonFields));
   });
+  // JSON allows these control codes.
+  return json.replace(/[\x7f-\x9f]/g, (code) => `\\u00${code.charCodeAt(0).toString(16)}`);
+}
+
+function jsonFields([ownName, value]: [string, unknown]): [string, unknown][] {
+  const name = jsonNames.get(ownName) ?? ownName;
+  if (typeof value !== 'string' || !isBinary(value)) return [[name, value]];
+  const bytes = encodeText(value);
+  return [
+    [name, bytes.toString()],
+    [`${name}Base64`, bytes.toString('base64')],
+  ];
 }
 
 /** A longer cell overflows. Otherwise, one long name would add its length to every row. */
@@ -76,11 +92,13 @@ export function formatCell(value: Cell): string {
   return text === '' ? '-' : text;
 }
 
+/** Shows a name or an owner so that it can't be taken for another one, or for an empty cell. */
+export function nameCell(text: string | null): string | null {
+  if (text === null) return null;
+  return text === '-' || text.includes('  ') ? quoteText(text) : displayText(text);
+}
+
 /** Clients choose the names of locks and owners, and could otherwise send codes to the terminal. */
 export function escapeControls(text: string): string {
-  return text.replace(/\p{Cc}/gu, (each) => {
-    const escaped = JSON.stringify(each).slice(1, -1);
-    // JSON allows the codes from 7f to 9f.
-    return escaped === each ? `\\u00${each.charCodeAt(0).toString(16)}` : escaped;
-  });
+  return text.replace(/[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu, (each) => quoteText(each).slice(1, -1));
 }

@@ -1,5 +1,6 @@
 import { FencepostError, messageOf } from '../base/errors.ts';
-import { LockTimeoutError } from '../client/errors.ts';
+import { displayText } from '../base/lossless-text.ts';
+import { LockTimeoutError, quoted } from '../client/errors.ts';
 import type { Lock } from '../client/lock.ts';
 import { formatDuration } from './duration.ts';
 import { exitCodes, writeError } from './exit-codes.ts';
@@ -64,17 +65,19 @@ async function runJob(
 export async function acquire(
   { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
   name: string,
-  { ttl: ttlMs, wait: waitMs, ...options }: LockOptions,
+  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen }: LockOptions,
 ): Promise<Lock> {
   try {
     const lock = await client.acquire(name, {
       ttlMs,
       waitMs,
-      ...options,
+      shared,
+      ...(limit !== undefined && { limit }),
+      ...(chosen !== undefined && { owner: chosen }),
       ...(signal && { signal }),
     });
     const { token, owner } = lock;
-    output?.print({ name, isAcquired: true, token, owner }, `${owner} ${token}`);
+    output?.print({ name, isAcquired: true, token, owner }, `${displayText(owner)} ${token}`);
     return lock;
   } catch (failure) {
     if (failure instanceof LockTimeoutError) output?.print({ name, isAcquired: false });
@@ -87,12 +90,12 @@ async function release(lock: Lock, { ttl }: LockOptions): Promise<boolean> {
   const wasLost = lock.signal.aborted;
   try {
     if ((await lock.release()) || wasLost) return !wasLost;
-    writeError(`lock '${lock.name}' was lost before the command ended`);
+    writeError(`lock ${quoted(lock.name)} was lost before the command ended`);
     return false;
   } catch (failure) {
     const reason = messageOf(failure);
     const expiry = `it expires within ${formatDuration(ttl)}`;
-    if (!wasLost) writeError(`can't release lock '${lock.name}', ${expiry}: ${reason}`);
+    if (!wasLost) writeError(`can't release lock ${quoted(lock.name)}, ${expiry}: ${reason}`);
     return !wasLost;
   }
 }

@@ -3,7 +3,10 @@ import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { Command } from 'commander';
+import { displayText, quoteText } from '../base/lossless-text.ts';
 import type { FencepostClient } from '../client/client.ts';
+import { escapeGlob } from '../client/command-keys.ts';
+import { findMilliseconds } from './duration.ts';
 import { reportFailure, writeUsageError } from './exit-codes.ts';
 import { type Action, addLockCommands, type Shell } from './lock-commands.ts';
 
@@ -20,7 +23,7 @@ const suggestionCountMax = 50;
  *
  * @returns the exit code of the last command
  */
-export const shell: Action = async ({ client, connection, isJson }) => {
+export const shell: Action = async ({ client, connection, isJson, isQuoted }) => {
   const owners = new Map<string, string>();
   let exitCode = 0;
   let hasExited = false;
@@ -31,7 +34,7 @@ export const shell: Action = async ({ client, connection, isJson }) => {
     const exit = (code: number) => {
       exitCode = code;
     };
-    return createShellProgram(exit, { connection, isJson, owners, signal });
+    return createShellProgram(exit, { connection, isJson, isQuoted, owners, signal });
   };
   const commandNames = createProgram(AbortSignal.abort()).commands.map((each) => each.name());
   const lines = createInterface({
@@ -52,7 +55,7 @@ export const shell: Action = async ({ client, connection, isJson }) => {
   lines.on('SIGINT', () => (interrupted === undefined ? lines.close() : interrupted.abort()));
   lines.prompt();
   for await (const line of lines) {
-    const words = readWords(line);
+    const words = readWords(line, isQuoted);
     if (/^(exit|quit)$/.test(words[0] ?? '')) {
       hasExited = true;
       break;
@@ -88,13 +91,18 @@ function createShellProgram(exit: (code: number) => void, shell: Shell): Command
  * Splits a line into words, which may be quoted. Also accepts the commands of Kahuna's shell:
  * `lock NAME MS`, `extend-lock NAME MS` and `get-lock NAME`.
  */
-function readWords(line: string): readonly string[] {
-  const words = [...line.matchAll(/"([^"]*)"|'([^']*)'|\S+/g)].map(
-    ([word, double, single]) => double ?? single ?? word,
-  );
+function readWords(line: string, isQuoted: boolean): readonly string[] {
+  // With escapes, a word keeps its double quotes, and the command decodes it.
+  const words = isQuoted
+    ? [...line.matchAll(/"(?:[^"\\]|\\.)*"|'([^']*)'|\S+/g)].map(([word, single]) =>
+        single?.startsWith('"') ? quoteText(single) : (single ?? word),
+      )
+    : [...line.matchAll(/"([^"]*)"|'([^']*)'|\S+/g)].map(
+        ([word, double, single]) => double ?? single ?? word,
+      );
   const [command = '', name = '', ttl = '', ...others] = words;
   const verb = command.replace(/-lock$/, '');
-  const hasTtl = /^(lock|extend)$/.test(verb) && /^\d+(ms|s|m|h|d)?$/.test(ttl);
+  const hasTtl = /^(lock|extend)$/.test(verb) && findMilliseconds(ttl) !== undefined;
   if (!hasTtl) return words.length > 0 ? [verb, ...words.slice(1)] : words;
   return [verb, name, '--ttl', /\d$/.test(ttl) ? `${ttl}ms` : ttl, ...others];
 }
@@ -110,7 +118,9 @@ async function complete(
   if (words.length === 1) return [commandNames.filter((name) => name.startsWith(word)), word];
   const names: string[] = [];
   try {
-    for await (const { name } of client.list(`${word}*`)) {
+    for await (const { name } of client.list(`${escapeGlob(word)}*`)) {
+      // Other names could control the terminal.
+      if (displayText(name) !== name) continue;
       if (names.push(name) === suggestionCountMax) break;
     }
   } catch {

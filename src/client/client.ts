@@ -1,24 +1,29 @@
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
-import { splitAddress } from '../base/address.ts';
-import { FencepostError } from '../base/errors.ts';
-import type { Login } from './connection.ts';
+import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
 import { type ElectionOptions, elect, observe } from './election.ts';
-import { LockLostError, LockTimeoutError } from './errors.ts';
-import { type IoredisConnection, isIoredis, readIoredis } from './ioredis-options.ts';
-import { findLock, Lease, publish, replyMsMax } from './lease.ts';
+import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
+import type { IoredisConnection } from './ioredis-options.ts';
+import { findLock, Lease, publish } from './lease.ts';
 import { Lock } from './lock.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import { Nodes, stayAlive } from './nodes.ts';
+import {
+  type Bytes,
+  badOption,
+  readFlag,
+  readFunction,
+  readMs,
+  readOptions,
+  readPositive,
+  readSignal,
+  readText,
+  readWhole,
+} from './option-values.ts';
+import { type ClientOptions, readSettings } from './settings.ts';
 
-export interface ClientOptions extends Login {
-  /**
-   * The `host:port` of one or more nodes. The client finds the others, but needs one that works to
-   * start with. The default is `127.0.0.1:7379`.
-   */
-  readonly nodes?: readonly string[];
-}
+export type { ClientOptions };
 
 export interface AcquireOptions {
   /**
@@ -29,7 +34,7 @@ export interface AcquireOptions {
   /**
    * How long to wait while other owners hold the lock or, for at least a second, while no node
    * replies. The default, 0, means that the lock must be free, and that a node must reply within
-   * five seconds.
+   * the client's `timeoutMs`.
    */
   readonly waitMs?: number;
   /** Cancels the call. It has no effect on a lock that was already acquired. */
@@ -44,15 +49,21 @@ export interface AcquireOptions {
    * Identifies this lease. It must differ from that of all other leases, because two clients with
    * the same owner would both get the lock. The default consists of the client's name and a UUID.
    */
-  readonly owner?: string;
+  readonly owner?: Bytes;
 }
 
 /** The number of locks that the server examines at a time. */
 const listStep = 1_000;
 
-function badOption(problem: string): FencepostError {
-  return new FencepostError('BAD_OPTION', problem);
-}
+const acquireReaders = {
+  ttlMs: readPositive,
+  waitMs: readMs,
+  signal: readSignal,
+  maxHoldMs: readMs,
+  shared: readFlag,
+  limit: readPositive,
+  owner: readText,
+};
 
 /** A client for locks with fencing tokens. */
 export class FencepostClient {
@@ -63,22 +74,14 @@ export class FencepostClient {
   /**
    * Doesn't connect yet.
    *
-   * @param options the addresses and password, or an ioredis `Redis` or `Cluster` to copy them
+   * @param options the addresses and login, a URL, or an ioredis `Redis` or `Cluster` to copy them
    *   from. The client opens its own connections, because a client that waits blocks one
+   * @throws FencepostError BAD_OPTION if an option is invalid, or contradicts another one
    */
-  constructor(options: ClientOptions | IoredisConnection = {}) {
-    const given = isIoredis(options) ? readIoredis(options) : options;
-    const { nodes = ['127.0.0.1:7379'], name = `${hostname()}:${process.pid}`, ...login } = given;
-    if (nodes.length === 0) throw badOption('the list of nodes is empty');
-    for (const node of nodes) {
-      if (!/^(\[.+\]|[^:/\s]+)(:\d+)?$/.test(node) || splitAddress(node).port > 65_535) {
-        throw badOption(
-          `'${node}' isn't the address of a node, such as 10.0.0.1:7379 or [::1]:7379`,
-        );
-      }
-    }
-    this.#name = name;
-    this.#nodes = new Nodes(nodes, { ...login, name });
+  constructor(options: ClientOptions | IoredisConnection | string | URL = {}) {
+    const settings = readSettings(options, `${hostname()}:${process.pid}`);
+    this.#name = settings.name;
+    this.#nodes = new Nodes(settings.addresses, settings);
   }
 
   /**
@@ -91,17 +94,14 @@ export class FencepostClient {
    * @throws LockTimeoutError if other owners held the lock until the end of `waitMs`
    * @throws FencepostError NO_REPLY if no node replied; ReplyError if the server returned an error
    */
-  async acquire(name: string | readonly string[], options: AcquireOptions): Promise<Lock> {
+  async acquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock> {
     const result = await this.#acquire(name, options);
     if (result instanceof Lock) return result;
-    throw new LockTimeoutError(String(name), options.waitMs ?? 0, result);
+    throw new LockTimeoutError(readNames(name).join(), Number(options.waitMs ?? 0), result);
   }
 
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
-  async tryAcquire(
-    name: string | readonly string[],
-    options: AcquireOptions,
-  ): Promise<Lock | null> {
+  async tryAcquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock | null> {
     const result = await this.#acquire(name, options);
     return result instanceof Lock ? result : null;
   }
@@ -113,10 +113,11 @@ export class FencepostClient {
    * @throws LockLostError if the lock was lost while `work` ran; the errors of `work` and `acquire`
    */
   async using<Result>(
-    name: string | readonly string[],
+    name: Bytes | readonly Bytes[],
     options: AcquireOptions,
     work: (lock: Lock) => Promise<Result> | Result,
   ): Promise<Result> {
+    readFunction(work, 'work');
     const lock = await this.acquire(name, options);
     let result: Result;
     try {
@@ -133,8 +134,8 @@ export class FencepostClient {
   }
 
   /** Returns who holds a lock; null if it is free. */
-  async get(name: string): Promise<LockInfo | null> {
-    return await findLock(this.#nodes, name);
+  async get(name: Bytes): Promise<LockInfo | null> {
+    return await findLock(this.#nodes, readText(name, 'name'));
   }
 
   /**
@@ -143,17 +144,21 @@ export class FencepostClient {
    * @param options `noExpiry` skips locks that expire
    */
   async *list(
-    pattern = '*',
-    { noExpiry = false }: { readonly noExpiry?: boolean } = {},
+    pattern: Bytes = '*',
+    options: { readonly noExpiry?: boolean } = {},
   ): AsyncGenerator<LockInfo, void, undefined> {
-    const filters = ['MATCH', pattern, 'COUNT', listStep, ...(noExpiry ? ['NOEXPIRY'] : [])];
+    const { noExpiry } = readOptions(options, { noExpiry: readFlag }, 'list');
+    const match = ['MATCH', readText(pattern, 'pattern')];
+    const filters = [...match, 'COUNT', listStep, ...(noExpiry ? ['NOEXPIRY'] : [])];
     let cursor = '0';
     do {
       const reply = await this.call('KLOCKS', cursor, ...filters);
       const [next, locks] = Array.isArray(reply) ? reply : ['0', []];
       for (const lock of locks) {
         const listed = lockInfoOf(lock);
-        const info = listed?.holderCount === undefined ? listed : await this.get(listed.name);
+        const isCut = listed?.holderCount !== undefined;
+        const whole = isCut ? await this.get(listed.name).catch(ignoreTimeLimit) : undefined;
+        const info = whole === undefined ? listed : whole;
         if (info !== null) yield info;
       }
       cursor = String(next);
@@ -164,15 +169,20 @@ export class FencepostClient {
    * Releases a lock without its holders. Their signals abort when they next extend it.
    *
    * @param reason appears in the history of the lock
-   * @returns false if the lock was free
+   * @returns whether the server released the lock; false if it was free, or if its holder released
+   *   it just before
    */
-  async force(name: string, reason = ''): Promise<boolean> {
-    const lock = await this.get(name);
-    // Naming the owners makes it safe to repeat the command: the next holder keeps the lock.
-    for (const { owner } of lock?.holders ?? []) {
-      await this.call('KFORCE', name, ...(owner === null ? [] : ['OWNER', owner]), reason);
-    }
-    return lock !== null;
+  async force(name: Bytes, reason = ''): Promise<boolean> {
+    const text = readText(reason ?? '', 'reason');
+    const lock = await this.get(name).catch(ignoreTimeLimit);
+    if (lock === null) return false;
+    // If the command is delayed, naming the owner protects the next holder. Several holders are
+    // released in one step instead: one by one, others could join before the lock is free.
+    const { owner = null, holders = [] } = lock ?? {};
+    const only = owner === null || holders.length > 1 ? [] : ['OWNER', owner];
+    // The server would take this reason for its keyword.
+    const isKeyword = only.length === 0 && /^owner$/i.test(text);
+    return (await this.call('KFORCE', name, ...only, isKeyword ? `'${text}'` : text)) === 1;
   }
 
   /**
@@ -180,8 +190,10 @@ export class FencepostClient {
    *
    * @returns false if a larger token has already been used for the resource
    */
-  async fence(resource: string, token: number): Promise<boolean> {
-    return (await this.call('KFENCE', resource, token)) === 1;
+  async fence(resource: Bytes, token: number): Promise<boolean> {
+    return (
+      (await this.call('KFENCE', readText(resource, 'resource'), readWhole(token, 'token'))) === 1
+    );
   }
 
   /**
@@ -191,22 +203,33 @@ export class FencepostClient {
    * @returns a promise that resolves after the end, and rejects if a callback throws or the server
    *   refuses the request, for example because the password is wrong
    */
-  async elect(name: string, options: ElectionOptions): Promise<void> {
-    await elect(this, name, options);
+  async elect(name: Bytes, options: ElectionOptions): Promise<void> {
+    await elect(this, readText(name, 'name'), options);
   }
 
   /** Yields the leader of an election now and after each change; null while there is none. */
-  observe(name: string, signal?: AbortSignal): AsyncGenerator<LockInfo | null, void, undefined> {
-    return observe(this, name, signal);
+  observe(name: Bytes, signal?: AbortSignal): AsyncGenerator<LockInfo | null, void, undefined> {
+    return observe(this, readText(name, 'name'), signal ? readSignal(signal, 'signal') : undefined);
   }
 
   /**
    * Sends any command whose first argument is a key or a cursor, and returns its reply as in RESP2.
-   * If a reply is lost, the client sends the command again, so running it twice must be harmless.
+   * If a reply is lost, the client repeats only commands that change nothing, and `KFENCE`.
+   *
+   * @throws UncertainError, or FencepostError NO_REPLY, if the command may have run
    */
-  async call(command: string, ...args: readonly (string | number)[]): Promise<unknown> {
-    const options = { key: String(args[0] ?? ''), limitMs: replyMsMax };
-    const { reply } = await this.#nodes.request([command, ...args], options);
+  async call(command: string, ...args: readonly (Bytes | number)[]): Promise<unknown> {
+    const words: Words = [command, ...args.flat()].map((word: unknown) =>
+      typeof word === 'boolean' ? String(word) : readText(word, 'each argument of call'),
+    );
+    if (changesConnection(words)) {
+      throw badOption(`call can't send ${command}: it would change the connection of all locks`);
+    }
+    const { reply } = await this.#nodes.request(words, {
+      key: String(words[keyPositionsOf(words)[0] ?? 1] ?? ''),
+      limitMs: this.#nodes.replyMsMax,
+      isAtMostOnce: !isRepeatable(words),
+    });
     return reply;
   }
 
@@ -225,19 +248,18 @@ export class FencepostClient {
 
   /** Returns the holder, or null if it is unknown, if the lock can't be acquired. */
   async #acquire(
-    name: string | readonly string[],
+    name: Bytes | readonly Bytes[],
     options: AcquireOptions,
   ): Promise<Lock | LockInfo | null> {
     const startMs = performance.now();
-    const { ttlMs, waitMs = 0, signal, maxHoldMs = Number.POSITIVE_INFINITY } = options;
-    const { owner = `${this.#name}:${randomUUID()}`, shared, limit } = options;
-    const [first, ...others] = new Set([name].flat());
+    const given = readOptions(options, acquireReaders, 'acquire');
+    const { waitMs = 0, signal, maxHoldMs = Number.POSITIVE_INFINITY } = given;
+    const { owner = `${this.#name}:${randomUUID()}`, shared, limit } = given;
+    const ttlMs = readPositive(given.ttlMs, 'ttlMs');
+    const [first, ...others] = readNames(name);
     const mode = [...(shared ? ['SHARED'] : []), ...(limit === undefined ? [] : ['LIMIT', limit])];
     if (first === undefined) throw badOption('the list of names is empty');
-    if (!Number.isSafeInteger(ttlMs) || ttlMs < 1) {
-      throw badOption(`ttlMs must be a positive integer, not ${ttlMs}`);
-    }
-    if ([shared, limit, others[0]].filter(Boolean).length > 1) {
+    if ([shared, limit, others.length].filter(Boolean).length > 1) {
       throw badOption("shared, limit and several names can't be combined");
     }
     // Many calls may share a signal, for example that of a shutdown.
@@ -252,4 +274,16 @@ export class FencepostClient {
     publish('acquire', { name: first, owner, token: lock.token, durationMs });
     return lock;
   }
+}
+
+/** A busy server may be unable to list thousands of holders in time. Throws other failures. */
+function ignoreTimeLimit(failure: unknown): undefined {
+  if (failure instanceof ReplyError && failure.message.includes('command-time-limit')) return;
+  throw failure;
+}
+
+/** Returns the different names in a list, a set, or a single name. */
+function readNames(name: unknown): readonly string[] {
+  const names: readonly unknown[] = name instanceof Set ? [...name] : [name].flat();
+  return [...new Set(names.map((each) => readText(each, 'the name of a lock')))];
 }

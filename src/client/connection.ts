@@ -2,9 +2,13 @@ import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { failureOf, findHttpProblem } from './errors.ts';
+import { encodeText, isBinary } from '../base/lossless-text.ts';
+import type { Words } from './command-keys.ts';
+import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
+import { decodeReply } from './lock-info.ts';
+import { findTlsProblem, type Target } from './tls-problems.ts';
 
-/** How to log in to every node. */
+/** How to connect and log in to a node. */
 export interface Login {
   readonly username?: string | undefined;
   readonly password?: string | undefined;
@@ -14,6 +18,16 @@ export interface Login {
   readonly tls?: TlsOptions | undefined;
   /** Shown to operators, by default the host name and process id. */
   readonly name?: string | undefined;
+  readonly family?: number | undefined;
+  /** A Unix socket, which replaces the address. */
+  readonly path?: string | undefined;
+  /** Set if the address is that of a Sentinel, which names the node to connect to. */
+  readonly sentinel?: SentinelLogin | undefined;
+}
+
+interface SentinelLogin extends Pick<Login, 'username' | 'password' | 'tls'> {
+  readonly master: string;
+  readonly natMap: (address: string) => { host: string; port: number } | undefined;
 }
 
 /** A connection that isn't used for this long is closed, before a firewall drops it silently. */
@@ -25,6 +39,11 @@ const keepAliveMs = 5_000;
 /** A server that works replies faster, except while a partition has no leader. */
 const silentMsMin = 1_000;
 
+/** The first byte of a TLS server's answer to plain text, if it sends one. */
+const tlsAlert = 21;
+
+const sentinelMsMax = 4_000;
+
 /**
  * Opens a connection that ends with the first failure.
  *
@@ -32,11 +51,13 @@ const silentMsMin = 1_000;
  */
 export function connect(
   address: string,
-  { username, password, database, tls, name }: Login,
-  options: Pick<RedisOptions, 'socketTimeout'> = {},
+  { username, password, database, tls, name, family, path, sentinel }: Login,
+  options: Pick<RedisOptions, 'socketTimeout' | 'natMap'> = {},
 ): Redis {
   return new Redis({
-    ...splitAddress(address),
+    ...(path === undefined ? splitAddress(address) : { path }),
+    ...(sentinel && sentinelOptions(address, sentinel)),
+    ...(family !== undefined && { family }),
     username,
     password,
     db: database,
@@ -53,6 +74,28 @@ export function connect(
   });
 }
 
+/** Each connection asks one Sentinel, once; `Nodes` tries the others. */
+function sentinelOptions(address: string, sentinel: SentinelLogin) {
+  return {
+    sentinels: [splitAddress(address)],
+    name: sentinel.master,
+    sentinelUsername: sentinel.username,
+    sentinelPassword: sentinel.password,
+    sentinelTLS: sentinel.tls,
+    enableTLSForSentinelMode: true,
+    natMap: (master: string) => sentinel.natMap(master) ?? null,
+    updateSentinels: false,
+    sentinelRetryStrategy: () => null,
+    sentinelCommandTimeout: sentinelMsMax,
+    connectTimeout: sentinelMsMax,
+  };
+}
+
+/** Converts an argument for ioredis, which would replace bytes that aren't UTF-8. */
+export function encodeArgument(word: string | number): string | number | Buffer {
+  return typeof word === 'string' && isBinary(word) ? encodeText(word) : word;
+}
+
 /**
  * One connection to a node. It never reconnects or repeats a command; `Nodes` does that.
  *
@@ -61,18 +104,41 @@ export function connect(
  */
 export class Connection {
   readonly #redis: Redis;
+  readonly #address: string;
+  /** Where the connection is about to go: to the Sentinel first, if there is one. */
+  #peer: { readonly target: Target; readonly tls: TlsOptions | undefined };
   #failure: Error | undefined;
+  /** Set if the failure needs no further explanation, or while the client looks for one. */
+  #explained: Promise<unknown> | undefined;
+  #hasReplied = false;
+  #ready: Promise<void> | undefined;
   #pendingCount = 0;
   /** When the server last replied, or got a command while no other was pending. */
   #silentSinceMs = 0;
 
   /** @param address see `connect` */
   constructor(address: string, login: Login) {
-    this.#redis = connect(address, login);
+    const { path, sentinel, tls } = login;
+    this.#address = address;
+    this.#peer = { target: path ? { path } : splitAddress(address), tls: (sentinel ?? login).tls };
+    const natMap = (master: string) => {
+      const target = sentinel?.natMap(master) ?? splitAddress(master);
+      this.#peer = { target, tls };
+      return target;
+    };
+    this.#redis = connect(address, login, sentinel && { natMap });
     // After a failed SELECT, ioredis would continue in database 0.
     this.#redis.on('error', (failure) => {
       const problem = findHttpProblem(failure);
       this.#close(problem ? new FencepostError('BAD_OPTION', `${address}: ${problem}`) : failure);
+    });
+    this.#redis.on('connect', () => {
+      this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
+        this.#hasReplied = chunk[0] !== tlsAlert;
+        // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
+        const [, refusal] = /^-((?:DENIED|ERR max number of) .*)/.exec(String(chunk)) ?? [];
+        if (refusal !== undefined) this.#close(replyErrorOf(refusal));
+      });
     });
     this.#redis.on('ready', () => {
       this.#redis.stream.setTimeout(idleMsMax, () => {
@@ -95,19 +161,32 @@ export class Connection {
     return this.#pendingCount > 0 && isSilent && this.#redis.status !== 'connect';
   }
 
-  /** Returns the reply. Rejects with a `ReplyError`, or another error if the connection fails. */
-  send([command, ...args]: readonly (string | number)[]): Promise<unknown> {
-    return this.#waitFor(() => this.#redis.call(String(command), ...args));
+  /** Resolves after the login. Until then, no command has reached the server. */
+  async open(): Promise<void> {
+    this.#ready ??= new Promise((resolve, reject) => {
+      const fail = () => reject(new Error('the connection was closed'));
+      if (!this.isOpen) fail();
+      else if (this.#redis.status === 'ready') resolve();
+      else this.#redis.once('ready', resolve).once('end', fail);
+    });
+    const ready = this.#ready;
+    await this.#waitFor(() => ready);
   }
 
-  /** Like `send`, but returns texts in the reply as buffers, because they may contain any bytes. */
-  sendForBytes([command, ...args]: readonly (string | number)[]): Promise<unknown> {
-    return this.#waitFor(() => this.#redis.callBuffer(String(command), ...args));
+  /** Returns the reply. Rejects with a `ReplyError`, or another error if the connection fails. */
+  async send(words: Words): Promise<unknown> {
+    return decodeReply(await this.sendForBytes(words));
+  }
+
+  /** Like `send`, but returns texts in the reply as buffers. */
+  sendForBytes([command, ...args]: Words): Promise<unknown> {
+    return this.#waitFor(() => this.#redis.callBuffer(String(command), args.map(encodeArgument)));
   }
 
   /** Commands that were already sent may still take effect. */
   close(): void {
     this.#close(new Error('the client closed the connection'));
+    this.#explained ??= Promise.resolve(failureOf(this.#failure));
   }
 
   async #waitFor(request: () => Promise<unknown>): Promise<unknown> {
@@ -118,12 +197,26 @@ export class Connection {
     try {
       return await request();
     } catch (error) {
-      throw failureOf(this.#failure ?? error);
+      const failure = failureOf(this.#failure ?? error);
+      if (this.#hasReplied || failure instanceof ReplyError) throw failure;
+      this.#explained ??= this.#explain(failure);
+      throw await this.#explained;
     } finally {
       this.#silentSinceMs = performance.now();
       this.#pendingCount -= 1;
       if (this.#pendingCount === 0) this.#redis.stream?.unref();
     }
+  }
+
+  /** Returns the mistake in the settings that made the connection fail, or else the failure. */
+  async #explain(failure: unknown): Promise<unknown> {
+    // ioredis keeps only the text of a Sentinel's error.
+    const [, refusal] =
+      /Last error: ((?:NOAUTH|WRONGPASS|NOPERM|DENIED|ERR) .*)/.exec(`${failure}`) ?? [];
+    if (refusal !== undefined) return replyErrorOf(refusal);
+    const problem = await findTlsProblem(failure, this.#peer.target, this.#peer.tls);
+    if (problem === undefined) return failure;
+    return new FencepostError('BAD_OPTION', `${this.#address}: ${problem}`);
   }
 
   #close(failure: Error): void {

@@ -1,7 +1,9 @@
 import type { FencepostClient } from './client.ts';
+import { isTemporary } from './failures.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
-import { isTemporary, pause, randomPauseMs, stayAlive } from './nodes.ts';
+import { pause, randomPauseMs, stayAlive } from './nodes.ts';
+import { readFunction, readOptions, readPositive, readSignal } from './option-values.ts';
 
 export interface ElectionOptions {
   /**
@@ -20,13 +22,22 @@ export interface ElectionOptions {
 
 const ttlMsDefault = 10_000;
 
+const electionReaders = {
+  onElected: readFunction,
+  onLost: readFunction,
+  signal: readSignal,
+  ttlMs: readPositive,
+};
+
 const observationMs = 1_000;
 
 export async function elect(
   client: FencepostClient,
   name: string,
-  { onElected, onLost, signal, ttlMs = ttlMsDefault }: ElectionOptions,
+  options: ElectionOptions,
 ): Promise<void> {
+  const { onLost, signal, ttlMs = ttlMsDefault } = readOptions(options, electionReaders, 'elect');
+  const onElected = readFunction(options?.onElected, 'onElected');
   while (!signal?.aborted) {
     const lock = await client
       .acquire(name, { ttlMs, waitMs: Number.POSITIVE_INFINITY, ...(signal && { signal }) })

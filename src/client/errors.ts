@@ -1,3 +1,4 @@
+import { displayText } from '../base/lossless-text.ts';
 import type { LockInfo } from './lock-info.ts';
 
 /** An error reply from the server. `code` is its first word, such as `NOAUTH`. */
@@ -42,7 +43,14 @@ export function findHttpProblem({ message }: Error): string | undefined {
 export function replyErrorOf(message: string): ReplyError {
   if (message.startsWith('UNCERTAIN')) return new UncertainError(message);
   if (message.startsWith('CLUSTERDOWN')) return new ClusterDownError(message);
-  return new ReplyError(message);
+  // A server that doesn't know a login command quotes its arguments.
+  return new ReplyError(message.replace(/^(ERR unknown command .(?:auth|hello).),.*/is, '$1'));
+}
+
+/** Quotes a name or an owner for a message. */
+export function quoted(text: string): string {
+  const shown = displayText(text);
+  return shown === text ? `'${text}'` : shown;
 }
 
 /** Other owners held the lock until the end of `waitMs`. */
@@ -54,7 +62,7 @@ export class LockTimeoutError extends Error {
 
   constructor(lockName: string, waitMs: number, holder: LockInfo | null) {
     const after = waitMs > 0 ? `not acquired within ${waitMs} ms` : 'not acquired';
-    super(`lock '${lockName}' ${after}: ${describeHolder(holder)}`);
+    super(`lock ${quoted(lockName)} ${after}: ${describeHolder(holder)}`);
     this.lockName = lockName;
     this.holder = holder;
   }
@@ -65,7 +73,7 @@ function describeHolder(holder: LockInfo | null): string {
   const { owner, token, ttlMs } = holder;
   const seconds = Math.ceil(ttlMs / 1_000);
   const end = ttlMs < 0 ? 'it never expires' : `it expires in ${seconds} s unless it is extended`;
-  return `held by '${owner ?? 'unknown'}' with token ${token}; ${end}`;
+  return `held by ${quoted(owner ?? 'unknown')} with token ${token}; ${end}`;
 }
 
 /**
@@ -93,7 +101,7 @@ export class LockLostError extends Error {
   readonly reason: LossReason;
 
   constructor(lockName: string, reason: LossReason, cause?: unknown) {
-    const message = `lock '${lockName}' was lost: ${lossTexts[reason]}`;
+    const message = `lock ${quoted(lockName)} was lost: ${lossTexts[reason]}`;
     super(message, cause === undefined ? undefined : { cause });
     this.lockName = lockName;
     this.reason = reason;

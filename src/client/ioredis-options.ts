@@ -1,6 +1,6 @@
-import type { RedisOptions } from 'ioredis';
+import type { ClusterOptions, RedisOptions } from 'ioredis';
 import { FencepostError } from '../base/errors.ts';
-import type { Login } from './connection.ts';
+import type { ClientOptions, NodeOptions } from './settings.ts';
 
 /**
  * A `Redis` or `Cluster` of ioredis 5 or 6. The application may use a different copy of ioredis in
@@ -20,29 +20,75 @@ export function isIoredis(given: object): given is IoredisConnection {
   throw new FencepostError('BAD_OPTION', what);
 }
 
-/** Returns the addresses and login of an ioredis connection. */
-export function readIoredis(connection: IoredisConnection): Login & { nodes: readonly string[] } {
-  const options: RedisOptions & { redisOptions?: RedisOptions } = connection.options;
-  const { username, password, db, tls } = options.redisOptions ?? options;
+/**
+ * Returns the options of an ioredis connection that determine which key a name stands for, on which
+ * server, and how to log in there.
+ *
+ * @throws FencepostError if only ioredis can find the server
+ */
+export function readIoredis(connection: IoredisConnection): ClientOptions {
+  const outer: RedisOptions & Pick<ClusterOptions, 'redisOptions' | 'useSRVRecords'> =
+    connection.options;
+  const options: RedisOptions = outer.redisOptions ?? outer;
+  if (options.Connector || outer.useSRVRecords) {
+    const name = options.Connector ? 'Connector' : 'useSRVRecords';
+    throw new FencepostError('BAD_OPTION', `ioredis' ${name} isn't supported: pass nodes instead`);
+  }
+  const { username, password, tls, family } = options;
+  // After `select`, the connection uses another database than its options say.
+  const selected: number | undefined = Reflect.get(connection, 'condition')?.select;
+  const login = { username, password, tls, family };
+  const common = {
+    keyPrefix: outer.keyPrefix || options.keyPrefix,
+    natMap: outer.natMap,
+    db: selected ?? options.db,
+  };
   // ioredis has no public property for the addresses that a `Cluster` was created with.
   const startupNodes: unknown = Reflect.get(connection, 'startupNodes');
-  const nodes = Array.isArray(startupNodes) ? startupNodes.map(readNode) : [options];
+  if (Array.isArray(startupNodes)) {
+    const nodes = startupNodes.map((node) => readNode(node, login));
+    return { ...common, tls, family, nodes };
+  }
+  const { host = '127.0.0.1', port = 6379, path, sentinels } = options;
+  if (!sentinels) return { ...common, ...login, ...(path ? { path } : { host, port }) };
+  const { name, sentinelUsername, sentinelPassword, sentinelTLS } = options;
   return {
-    nodes: nodes.map(({ host = '127.0.0.1', port = 6379 }) => {
-      return `${host.includes(':') ? `[${host}]` : host}:${port}`;
-    }),
-    username,
-    password,
-    database: db,
-    tls: tls ?? nodes.find((node) => node.tls !== undefined)?.tls,
+    ...common,
+    ...login,
+    tls: options.enableTLSForSentinelMode ? tls : undefined,
+    sentinels: sentinels.map(({ host, port }) => ({ host, port })),
+    name,
+    sentinelUsername,
+    sentinelPassword,
+    sentinelTLS,
   };
 }
 
-/** Reads a port, a URL, or an object with options. */
-function readNode(node: number | string | RedisOptions): RedisOptions {
-  if (typeof node === 'object') return node;
-  if (typeof node === 'number') return { port: node };
-  const { hostname, port, protocol } = new URL(node.includes('//') ? node : `redis://${node}`);
-  const tls = protocol === 'rediss:' ? {} : undefined;
-  return { host: hostname, port: Number(port || 6379), ...(tls && { tls }) };
+/** Reads a port, a URL, or an object with options. Its login takes precedence, as in ioredis. */
+function readNode(node: number | string | RedisOptions, login: NodeOptions): NodeOptions {
+  const own = typeof node === 'object' ? node : parseNode(String(node));
+  return {
+    host: own.host,
+    port: own.port ?? 6379,
+    username: own.username || login.username,
+    password: own.password || login.password,
+    db: own.db,
+    tls: login.tls ? undefined : own.tls,
+  };
+}
+
+/** Unlike in redis-cli, a login without a colon is a user. */
+function parseNode(text: string): NodeOptions {
+  if (/^\d+$/.test(text)) return { port: text };
+  const href = text.includes('://') ? text : `redis://${text.replace(/^\/\//, '')}`;
+  if (!URL.canParse(href)) throw new FencepostError('BAD_OPTION', 'a node has an invalid URL');
+  const { hostname, port, protocol, username, password, pathname, searchParams } = new URL(href);
+  return {
+    host: hostname,
+    port: port || undefined,
+    username: decodeURIComponent(username) || searchParams.get('username') || undefined,
+    password: decodeURIComponent(password) || searchParams.get('password') || undefined,
+    db: pathname.slice(1) || undefined,
+    tls: protocol === 'rediss:' || undefined,
+  };
 }

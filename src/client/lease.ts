@@ -54,9 +54,6 @@ export function publish(kind: keyof typeof channels, event: LockEvent): void {
 /** The holder trusts a lease only for this share of its time to live, to allow for clock drift. */
 const trustedShare = 0.9;
 
-/** A server that works replies within four seconds, even while it has no leader. */
-export const replyMsMax = 5_000;
-
 /** The minimum time to wait for the first reply when acquiring a lock. */
 const firstReplyMsMin = 1_000;
 
@@ -103,12 +100,12 @@ export class Lease {
    */
   async acquire(waitMs: number, signal?: AbortSignal): Promise<Grant | Refusal> {
     const { names, owner, ttlMs } = this.options;
-    const endMs = performance.now() + (waitMs > 0 ? waitMs : replyMsMax);
+    const endMs = performance.now() + (waitMs > 0 ? waitMs : this.#nodes.replyMsMax);
     let refusal: Refusal | undefined;
     let wait: Wait | undefined;
     let isSettled = false;
     // The first request may have to connect, whatever `waitMs` is.
-    let limitMsMin = firstReplyMsMin;
+    let limitMsMin = Math.min(firstReplyMsMin, this.#nodes.replyMsMax);
     try {
       while (refusal === undefined || endMs > performance.now()) {
         const limitMs = Math.max(endMs - performance.now(), limitMsMin);
@@ -156,7 +153,9 @@ export class Lease {
     const answers = await Promise.all(
       names.map((key) => this.#nodes.request(['KEXTEND', key, owner, ttlMs], { key, ...options })),
     );
-    if (answers.some(({ reply }) => reply === null)) return undefined;
+    if (answers.some(({ reply }) => typeof reply !== 'number')) return undefined;
+    // With another token, the lease was lost, and the same owner has acquired the lock again.
+    if (Math.max(...answers.map(({ reply }) => Number(reply))) !== token) return undefined;
     return { kind: 'grant', token, sentAtMs: Math.min(...answers.map(({ sentAtMs }) => sentAtMs)) };
   }
 
@@ -167,7 +166,7 @@ export class Lease {
     const [key] = names;
     const isGroup = names.length > 1;
     const args = isGroup ? ['KMUNLOCK', names.length, ...names, owner] : ['KUNLOCK', key, owner];
-    const answer = await this.#nodes.request(args, { key, limitMs: replyMsMax });
+    const answer = await this.#nodes.request(args, { key, limitMs: this.#nodes.replyMsMax });
     if (answer.reply === names.length) return true;
     return answer.isRepeated ? undefined : false;
   }
@@ -218,7 +217,7 @@ export class Lease {
 export async function findLock(
   nodes: Nodes,
   name: string,
-  limitMs = replyMsMax,
+  limitMs = nodes.replyMsMax,
 ): Promise<LockInfo | null> {
   const { reply } = await nodes.request(['KGET', name], { key: name, limitMs });
   return lockInfoOf(reply, name);

@@ -1,3 +1,5 @@
+import { decodeText } from '../base/lossless-text.ts';
+
 /** One of the clients that hold a lock. */
 export interface HolderInfo {
   /** Null if a library keeps the lock in a collection, such as a hash. */
@@ -20,7 +22,7 @@ export interface LockInfo extends Pick<HolderInfo, 'owner' | 'token' | 'ttlMs'> 
   /** The number of clients that wait for the lock. */
   readonly waiters: number;
   readonly holders: readonly HolderInfo[];
-  /** Only set if `holders` omits some, which happens in the error of a failed acquisition. */
+  /** Only set if `holders` omits some: after a failed acquisition, or in a busy server's list. */
   readonly holderCount?: number;
 }
 
@@ -46,4 +48,14 @@ export function decodeMap(reply: readonly unknown[]): Record<string, unknown> {
     fields[name] = Array.isArray(value) ? value.map(decodeMap) : value;
   }
   return fields;
+}
+
+/** Converts the buffers in a reply to texts, without loss. */
+export function decodeReply(reply: unknown): unknown {
+  if (Buffer.isBuffer(reply)) return decodeText(reply);
+  if (Array.isArray(reply)) return reply.map(decodeReply);
+  if (typeof reply !== 'object' || reply === null || reply instanceof Error) return reply;
+  // ioredis makes an object of the reply to `hgetall`.
+  const fields = Object.entries(reply);
+  return Object.fromEntries(fields.map(([name, value]) => [name, decodeReply(value)]));
 }

@@ -1,7 +1,10 @@
-import { FencepostError } from '../base/errors.ts';
+import { encodeText } from '../base/lossless-text.ts';
 import { slotOf } from '../keyspace/slot.ts';
-import { Connection, type Login } from './connection.ts';
-import { ClusterDownError, ReplyError, UncertainError } from './errors.ts';
+import { addPrefix, removePrefix, type Words } from './command-keys.ts';
+import { Connection } from './connection.ts';
+import { ClusterDownError } from './errors.ts';
+import { Failures, isMistake, isTemporary } from './failures.ts';
+import { joinAddress, type Settings } from './settings.ts';
 
 export interface RequestOptions {
   /** Any key of the command. Its partition determines the node. */
@@ -15,6 +18,8 @@ export interface RequestOptions {
   readonly first?: Node | undefined;
   /** Called for each further reply after the promise has settled. */
   readonly onLateReply?: () => void;
+  /** Never sends the command again if it may have run. */
+  readonly isAtMostOnce?: boolean;
 }
 
 export interface Answer {
@@ -63,6 +68,9 @@ type SlotRangeReply = [first: number, last: number, ...nodes: [host: string, por
 
 const patienceMsMax = 1_000;
 
+/** A server that works replies within four seconds, even while it has no leader. */
+const replyMsDefault = 5_000;
+
 /** Pauses between attempts are random, so that clients don't retry at the same time. */
 export const randomPauseMs = (): number => 50 + Math.random() * 150;
 
@@ -99,12 +107,15 @@ export function pause(ms: number, ...signals: readonly (AbortSignal | undefined)
 
 /**
  * Sends commands to the leaders of their partitions, and to other nodes if those don't reply. Every
- * node can forward every command.
+ * node can forward every command. Only this class sees the prefix of keys.
  *
- * A command may be sent several times, so running it twice must be harmless.
+ * Unless `isAtMostOnce` is set, a command may be sent several times.
  */
 export class Nodes {
-  readonly #login: Login;
+  /** How long to wait for a reply, unless the caller has its own deadline. */
+  readonly replyMsMax: number;
+  readonly #settings: Partial<Settings>;
+  readonly #prefix: string;
   readonly #configured: readonly string[];
   readonly #nodes = new Map<string, Node>();
   /** Includes stuck connections that were replaced. */
@@ -116,8 +127,10 @@ export class Nodes {
   #isClosed = false;
 
   /** @param addresses at least one; the nodes tell the client about all others */
-  constructor(addresses: readonly string[], login: Login) {
-    this.#login = login;
+  constructor(addresses: readonly string[], settings: Partial<Settings>) {
+    this.#settings = settings;
+    this.#prefix = settings.keyPrefix ?? '';
+    this.replyMsMax = settings.timeoutMs ?? replyMsDefault;
     this.#configured = addresses;
     for (const address of addresses) this.#nodeAt(address);
   }
@@ -126,15 +139,16 @@ export class Nodes {
    * Sends a command until a node replies. It repeats a failed attempt at once, and then every 50 to
    * 200 ms.
    *
-   * @throws ReplyError at once if a retry can't help; at the end of `limitMs`, the last failure or
-   *   FencepostError NO_REPLY
+   * @throws ReplyError at once if a retry can't help; FencepostError BAD_OPTION if the settings
+   *   are wrong for a node; at the end of `limitMs`, the last failure or FencepostError NO_REPLY
    */
-  request(args: readonly (string | number)[], options: RequestOptions): Promise<Answer> {
+  request(words: Words, options: RequestOptions): Promise<Answer> {
     const { key, limitMs, signal, onLateReply, patienceMs = patienceMsMax } = options;
+    const args = addPrefix(words, this.#prefix);
+    const failures = new Failures(this.#configured, this.#nodes.size);
     return new Promise((resolve, reject) => {
       let isSettled = false;
       let sentCount = 0;
-      let lastFailure: unknown;
       let retryTimer: NodeJS.Timeout | undefined;
       const settle = (finish: () => void) => {
         isSettled = true;
@@ -144,9 +158,7 @@ export class Nodes {
         finish();
       };
       const abort = () => settle(() => reject(signal?.reason));
-      const giveUp = () => {
-        if (!isSettled) settle(() => reject(failureAfter(limitMs, lastFailure)));
-      };
+      const giveUp = () => isSettled || settle(() => reject(failures.after(limitMs)));
       const attempt = async () => {
         const node = this.#choose(key, sentCount === 0 ? options.first : undefined);
         sentCount += 1;
@@ -155,22 +167,25 @@ export class Nodes {
           this.#avoid(node);
           void attempt();
         }, patienceMs);
+        let isOnlyCopy = false;
         try {
-          const reply = await this.#connectionTo(node).send(args);
+          const connection = this.#connectionTo(node);
+          if (options.isAtMostOnce) {
+            // Several attempts may be connecting. The first one that succeeds sends the command.
+            await connection.open();
+            if (isSettled || failures.isInFlight) return;
+            failures.isInFlight = isOnlyCopy = true;
+            clearTimeout(retryTimer);
+          }
+          const reply = removePrefix(await connection.send(args), words, this.#prefix);
           trust(node);
           if (isSettled) return onLateReply?.();
           settle(() => resolve({ reply, sentAtMs, isRepeated: sentCount > 1 }));
         } catch (failure) {
-          // The address of a single node can be wrong, but of several, another one may be right.
-          const isWrongAddress = failure instanceof FencepostError && this.#nodes.size === 1;
-          const isFinal = this.#isClosed || isWrongAddress || !isTemporary(failure);
-          if (!isFinal) this.#avoid(node);
-          if (isSettled) return;
-          if (isFinal) return settle(() => reject(failure));
-          // What a node says about the cluster explains more than that another one is unreachable.
-          if (!(lastFailure instanceof ReplyError) || failure instanceof ReplyError) {
-            lastFailure = failure;
-          }
+          if (!this.#isClosed && (isTemporary(failure) || isMistake(failure))) this.#avoid(node);
+          if (isSettled || (failures.isInFlight && !isOnlyCopy)) return;
+          const final = this.#isClosed ? failure : failures.add(failure, node.address);
+          if (final !== undefined) return settle(() => reject(final));
           clearTimeout(retryTimer);
           retryTimer = setTimeout(() => void attempt(), sentCount === 1 ? 0 : randomPauseMs());
         }
@@ -186,7 +201,7 @@ export class Nodes {
   }
 
   /** Sends a command that may wait for longer, such as `KLOCK … WAIT`, on its own connection. */
-  wait(args: readonly (string | number)[], key: string): Wait {
+  wait(words: Words, key: string): Wait {
     const node = this.#choose(key);
     const idle = node.idle.splice(0).filter(({ isOpen }) => isOpen);
     const connection = idle.pop() ?? this.#connect(node);
@@ -202,7 +217,7 @@ export class Nodes {
       await pause(randomPauseMs());
       finish();
     };
-    void connection.send(args).then(finish, fail);
+    void connection.send(addPrefix(words, this.#prefix)).then(finish, fail);
     return {
       node,
       ended: end.signal,
@@ -227,8 +242,7 @@ export class Nodes {
 
   #choose(key: string, first?: Node): Node {
     this.#refreshSlots();
-    // In JavaScript, the name of a lock can be a number.
-    const slot = slotOf(Buffer.from(String(key)).toString('latin1'));
+    const slot = slotOf(encodeText(this.#prefix + key).toString('latin1'));
     const range = this.#slots.find(({ first, last }) => first <= slot && slot <= last);
     if (first !== undefined && first.avoidUntilMs <= performance.now()) return first;
     return bestOf([...(range === undefined ? [] : [range.leader]), ...this.#nodes.values()]);
@@ -243,7 +257,7 @@ export class Nodes {
   }
 
   #connect(node: Node): Connection {
-    const connection = new Connection(node.address, this.#login);
+    const connection = new Connection(node.address, this.#settings.loginOf?.(node.address) ?? {});
     if (this.#isClosed) connection.close();
     this.#connections = [...this.#connections.filter(({ isOpen }) => isOpen), connection];
     return connection;
@@ -274,8 +288,13 @@ export class Nodes {
   #readSlots(reply: unknown, source: Node): void {
     if (!Array.isArray(reply)) return;
     const listed = new Set(this.#configured);
+    const translate = ([host, port]: [string, number]) => {
+      const announced = `${host}:${port}`;
+      const address = this.#settings.translate?.(announced) ?? announced;
+      return address === announced ? joinAddress(host, port) : address;
+    };
     this.#slots = reply.map(([first, last, ...nodes]: SlotRangeReply) => {
-      const addresses = nodes.filter(([host]) => host).map(([host, port]) => `${host}:${port}`);
+      const addresses = nodes.filter(([host]) => host).map(translate);
       const [leader = source] = addresses.map((address) => this.#nodeAt(address));
       for (const address of addresses) listed.add(address);
       return { first, last, leader };
@@ -327,17 +346,4 @@ function bestOf(nodes: readonly Node[]): Node {
       node.avoidUntilMs - best.avoidUntilMs;
     return difference < 0 ? node : best;
   });
-}
-
-/** Returns whether another attempt, perhaps through another node, can succeed. */
-export function isTemporary(failure: unknown): boolean {
-  if (!(failure instanceof ReplyError)) return true;
-  if (failure instanceof UncertainError || failure instanceof ClusterDownError) return true;
-  return /^(TRYAGAIN|LOADING|ERR max number of clients)/.test(failure.message);
-}
-
-function failureAfter(limitMs: number, lastFailure: unknown): unknown {
-  if (lastFailure instanceof ReplyError) return lastFailure;
-  const what = `no reply from the lock server within ${Math.round(limitMs)} ms`;
-  return new FencepostError('NO_REPLY', what, lastFailure);
 }

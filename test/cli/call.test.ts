@@ -6,15 +6,20 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { Connection } from '../harness/connection.ts';
+import { findFreePort } from '../harness/free-port.ts';
 import { type CommandResult, runFencepost } from '../harness/run-command.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 let folder = '';
 let passwordFile = '';
 let server: ServerProcess;
+/** Nothing listens on these ports. */
+let closed: number;
+let alsoClosed: number;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'fencepost-call-'));
+  [closed, alsoClosed] = [await findFreePort(), await findFreePort()];
   passwordFile = join(folder, 'password');
   await writeFile(passwordFile, 'secret\n');
   server = await startServer({ args: ['--requirepass-file', passwordFile] });
@@ -48,6 +53,10 @@ test('call prints replies as redis-cli does', async () => {
   );
 });
 
+test('after --, call sends its own flags as arguments', async () => {
+  expect(await call(['--', 'RPUSH', 'list', 'a', '--port', '1'])).toEqual(printed('(integer) 3\n'));
+});
+
 test('call prints error replies to standard error and returns exit code 1', async () => {
   const stderr = "fencepost: ERR wrong number of arguments for 'get' command\n";
   expect(await call(['GET'])).toEqual({ code: 1, stdout: '', stderr });
@@ -75,9 +84,9 @@ test('call sends no command if the server refuses the password', async () => {
 });
 
 test('call reports a missing reply on standard error and returns exit code 69', async () => {
-  const { code, stdout, stderr } = await call(['--port', '1', 'PING']);
+  const { code, stdout, stderr } = await call(['--port', `${closed}`, 'PING']);
   expect({ code, stdout }).toEqual({ code: 69, stdout: '' });
-  expect(stderr).toMatch(/^fencepost: no reply from 127\.0\.0\.1:1: [^\n]+\n$/);
+  expect(stderr).toMatch(/^fencepost: no reply from 127\.0\.0\.1:\d+: [^\n]+\n$/);
 });
 
 test('call tries the nodes in order until one accepts the connection', async () => {
@@ -86,24 +95,28 @@ test('call tries the nodes in order until one accepts the connection', async () 
     const env = { FENCEPOST_NODES: nodes, FENCEPOST_REQUIREPASS_FILE: passwordFile };
     return runFencepost(['call', 'PING'], { env });
   };
-  expect(await ping([1, server.port, 2])).toEqual(printed('"PONG"\n'));
-  const { code, stderr } = await ping([1, 2]);
+  expect(await ping([closed, server.port, alsoClosed])).toEqual(printed('"PONG"\n'));
+  const { code, stderr } = await ping([closed, alsoClosed]);
   expect(code).toBe(69);
-  expect(stderr).toMatch(/^fencepost: no reply from 127.0.0.1:1: .*; no reply from 127.0.0.1:2: /);
+  expect(stderr).toMatch(
+    new RegExp(`from 127.0.0.1:${closed}: .*; no reply from .*:${alsoClosed}: `),
+  );
 });
 
 test('call sends a command only once, even if the reply is lost', async () => {
-  let connectionCount = 0;
+  let sentCount = 0;
   const failing = createServer((socket) => {
-    connectionCount += 1;
-    socket.once('data', () => socket.destroy());
+    socket.once('data', (request) => {
+      if (request.includes('INCR')) sentCount += 1;
+      socket.destroy();
+    });
   }).listen(0, '127.0.0.1');
   await once(failing, 'listening');
   const address = `127.0.0.1:${(failing.address() as AddressInfo).port}`;
   const env = { FENCEPOST_NODES: `${address},${address}` };
   const { code } = await runFencepost(['call', 'INCR', 'k'], { env });
   failing.close();
-  expect({ code, connectionCount }).toEqual({ code: 69, connectionCount: 1 });
+  expect({ code, sentCount }).toEqual({ code: 69, sentCount: 1 });
 });
 
 test.for(['*', '0.0.0.0', '* -::1', '192.0.2.1,127.0.0.1'])(
@@ -114,8 +127,8 @@ test.for(['*', '0.0.0.0', '* -::1', '192.0.2.1,127.0.0.1'])(
 );
 
 test('call finds a server that listens on all IPv6 addresses', async () => {
-  const { stderr } = await call(['--port', '1', 'PING'], { FENCEPOST_HOST: '::' });
-  expect(stderr).toContain('no reply from ::1:1');
+  const { stderr } = await call(['--port', `${closed}`, 'PING'], { FENCEPOST_HOST: '::' });
+  expect(stderr).toContain(`no reply from ::1:${closed}`);
 });
 
 test('call prints the error if the server rejects the connection', async () => {
@@ -135,12 +148,15 @@ describe('call returns exit code 64 and prints one line for', () => {
   test.for([
     [['call', '--timeout', 'soon', 'PING'], "--timeout: argument must be a number, got 'soon'"],
     [['call', '--port', 'many', 'PING'], '--port: '],
-    [['call', '--node', 'a:1', 'PING'], "unknown option '--node': use --host and --port"],
-    [['cluster', 'status', '--node', 'a:1'], "unknown option '--node': use --host and --port"],
+    [['call', 'DEL', 'foo', '--port', '7301'], '--port follows the command'],
+    [['call', 'DEL', '--port', '7301', 'foo'], '--port follows the command'],
+    [['call', 'FLUSHDB', '--db=1'], '--db follows the command'],
+    [['call', 'DEL', 'foo', '-p', '7301'], '-p follows the command'],
     [['call'], "missing required argument 'command'"],
     [['--port', '7500'], "unknown option '--port': did you mean 'fencepost serve --port'?"],
   ] as const)('%j', async ([args, reason]) => {
-    const { code, stdout, stderr } = await runFencepost(args);
+    const env = { FENCEPOST_PORT: String(server.port) };
+    const { code, stdout, stderr } = await runFencepost(args, { env });
     expect({ code, stdout }).toEqual({ code: 64, stdout: '' });
     expect(stderr).toMatch(/^fencepost: [^\n]+\n$/);
     expect(stderr).toContain(reason);

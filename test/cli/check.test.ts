@@ -140,7 +140,8 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
       [[`redis://:${encoded}@127.0.0.1:${await findFreePort()}`], 5, 'ECONNREFUSED'],
       [[`redis://:${encoded.repeat(20)}@127.0.0.1:${withoutAuth.port}`], 5, 'unknown command'],
       [[`redis://:${password}@${address}`], 64, 'percent-encode'],
-      [[url, `--url=${url}`], 64, 'unknown option'],
+      [[url, `--uri=${url}`], 64, 'unknown option'],
+      [[url, `--url=${url}`], 64, 'check needs one server'],
     ] as const) {
       const result = await runFencepost(['check', ...words]);
       expect(result).toEqual({ code, stdout: '', stderr: expect.stringContaining(problem) });

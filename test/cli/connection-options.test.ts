@@ -1,23 +1,26 @@
-import { fileURLToPath } from 'node:url';
-import { afterEach, expect, test, vi } from 'vitest';
+import { afterAll, afterEach, expect, test, vi } from 'vitest';
 import { clientOptions, serverOptions, type Texts } from '../../src/cli/connection-options.ts';
+import { TestAuthority } from '../harness/certificates.ts';
 
-const file = fileURLToPath(import.meta.url);
+const authority = new TestAuthority();
+const files = { cacert: authority.cert, ...authority.issue('client') };
+
+afterAll(() => authority.remove());
 
 afterEach(() => void vi.unstubAllEnvs());
 
 /** Returns whether the commands connect with TLS. */
 function usesTls(flags: Texts, variable?: string): boolean {
   vi.stubEnv('FENCEPOST_TLS', variable);
-  const { tls } = serverOptions({ timeout: '0', ...flags });
+  const tls = serverOptions({ timeout: '0', ...flags }).nodes[0]?.login.tls;
   expect(clientOptions({ node: [], ...flags }).tls).toEqual(tls);
   return tls !== undefined;
 }
 
 test('a certificate, key or authority implies TLS', () => {
-  for (const name of ['cacert', 'cert', 'key']) expect(usesTls({ [name]: file })).toBe(true);
+  for (const [name, file] of Object.entries(files)) expect(usesTls({ [name]: file })).toBe(true);
   expect(usesTls({})).toBe(false);
-  expect(() => usesTls({ cacert: file }, 'no')).toThrow("FENCEPOST_TLS is 'no', but --cacert");
+  expect(() => usesTls(files, 'no')).toThrow("FENCEPOST_TLS is 'no', but --cacert");
 });
 
 test('FENCEPOST_TLS is yes or no, and --tls overrides it', () => {

@@ -124,9 +124,9 @@ test('operators see holders, waiting clients and events in aligned columns', asy
 
 test('control characters in the name of an owner are escaped', async () => {
   await print(['lock', name, '--owner', 'a\x1b[31m\x9b0m']);
-  const shown = 'a\\u001b[31m\\u009b0m';
+  const shown = '"a\\x1b[31m\\xc2\\x9b0m"';
   expect(await print(['get', name])).toContain(` ${shown} `);
-  expect((await fail('lock', name))[1]).toContain(`held by '${shown}'`);
+  expect((await fail('lock', name))[1]).toContain(`held by ${shown}`);
 });
 
 test('locks --no-expiry lists only locks that never expire', async () => {
@@ -245,8 +245,6 @@ test.for([
   [['lock', 'x', '--ttl', '30'], 'Write a duration as 500ms, 30s or 5m.'],
   [['lock', 'x', '--ttl', '0s'], 'A lock needs a longer time to live.'],
   [['run', 'x', 'ls', '-l'], "unknown option '-l': write -- before the command"],
-  [['run', 'x', '--port', '1', '--', 'ls'], "unknown option '--port': use --node host:port"],
-  [['unlock', 'x', 'me', '--host', 'a'], "unknown option '--host': use --node host:port"],
   [['get', 'x', '--node', '::1'], "isn't the address of a node"],
   [['get', 'x', '--db', 'one'], 'It must be a number.'],
   [['lock', 'x', '--limit', '0'], 'It must be a positive number.'],

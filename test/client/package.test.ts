@@ -96,6 +96,7 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
   expect(others.sort()).toEqual([
     'base/address.js',
     'base/errors.js',
+    'base/lossless-text.js',
     'index.js',
     'keyspace/slot.js',
   ]);

@@ -1,0 +1,76 @@
+import { FencepostError } from '../base/errors.ts';
+import { ClusterDownError, ReplyError, UncertainError } from './errors.ts';
+
+/** The failed attempts of one request: decides whether to try again, and which error to report. */
+export class Failures {
+  /** Set while a command that must not be repeated may have run. */
+  isInFlight = false;
+  readonly #configured: readonly string[];
+  readonly #nodeCount: number;
+  /** The configured addresses for which the settings are wrong. */
+  #mistakes: readonly string[] = [];
+  #clearest: unknown;
+
+  /** @param nodeCount includes the nodes that others have announced */
+  constructor(configured: readonly string[], nodeCount: number) {
+    this.#configured = configured;
+    this.#nodeCount = nodeCount;
+  }
+
+  /** Returns the error to report, or undefined if the request should be tried again. */
+  add(failure: unknown, address: string): unknown {
+    if (this.isInFlight && !isRefusal(failure)) {
+      return failure instanceof ReplyError ? failure : noReply(MAY_HAVE_RUN, failure);
+    }
+    this.isInFlight = false;
+    if (isMistake(failure)) {
+      // An announced address that doesn't work is no mistake of this client.
+      if (!this.#configured.includes(address)) return undefined;
+      // Of several addresses, another one may be right.
+      this.#mistakes = [...new Set([...this.#mistakes, address])];
+      const isHopeless = this.#mistakes.length === this.#nodeCount;
+      if (isHopeless && !(this.#clearest instanceof ReplyError)) return failure;
+    } else if (!isTemporary(failure)) {
+      return failure;
+    }
+    if (rankOf(failure) >= rankOf(this.#clearest)) this.#clearest = failure;
+    return undefined;
+  }
+
+  /** Returns the error to report when the time is up. */
+  after(limitMs: number): unknown {
+    const within = ` within ${Math.round(limitMs)} ms`;
+    if (this.isInFlight) return noReply(within + MAY_HAVE_RUN);
+    return rankOf(this.#clearest) > 0 ? this.#clearest : noReply(within, this.#clearest);
+  }
+}
+
+/** Returns whether another attempt, perhaps through another node, can succeed. */
+export function isTemporary(failure: unknown): boolean {
+  if (!(failure instanceof ReplyError)) return !isMistake(failure);
+  return failure instanceof UncertainError || failure.code === 'TRYAGAIN' || isRefusal(failure);
+}
+
+/** Returns whether the client's settings are wrong, at least for one node. */
+export function isMistake(failure: unknown): boolean {
+  return failure instanceof FencepostError && failure.code === 'BAD_OPTION';
+}
+
+const MAY_HAVE_RUN = '; the command may have run';
+
+/** Returns whether the node can't run commands now, and certainly hasn't run this one. */
+function isRefusal(failure: unknown): boolean {
+  if (failure instanceof ClusterDownError) return true;
+  return (
+    failure instanceof ReplyError && /^(LOADING|ERR max number of clients)/.test(failure.message)
+  );
+}
+
+/** A node's reply explains more than a mistake, and that more than an unreachable node. */
+function rankOf(failure: unknown): number {
+  return failure instanceof ReplyError ? 2 : Number(isMistake(failure));
+}
+
+function noReply(details: string, cause?: unknown): FencepostError {
+  return new FencepostError('NO_REPLY', `no reply from the lock server${details}`, cause);
+}

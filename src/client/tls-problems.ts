@@ -1,0 +1,104 @@
+import { connect as connectPlain } from 'node:net';
+import { type ConnectionOptions, connect as connectTls } from 'node:tls';
+
+/*
+ * Distinguishes a mistake in the TLS settings from an outage, because a program may choose to
+ * continue without its lock only in an outage.
+ */
+
+export type Target = { readonly host: string; readonly port: number } | { readonly path: string };
+
+/**
+ * Explains why a connection failed before the server's first reply. Returns undefined unless the
+ * TLS settings are the cause.
+ *
+ * For several mistakes, a server just closes the connection, as does a proxy whose server is down.
+ * Further connections then show whether the server answers to other settings. They carry only PING.
+ */
+export async function findTlsProblem(
+  failure: unknown,
+  target: Target,
+  tls: ConnectionOptions | undefined,
+): Promise<string | undefined> {
+  if (/^(connect|getaddrinfo)$/.test(fieldOf(failure, 'syscall'))) return undefined;
+  // Node.js has tried several addresses of the host.
+  if (failure instanceof AggregateError) return undefined;
+  if (tls === undefined) {
+    const { isSecure, problem } = await probe(target, anyServer);
+    const speaksTls = isSecure || problem?.includes('alert');
+    return speaksTls ? 'this port requires TLS, but TLS is off' : undefined;
+  }
+  const known = describeTlsError(failure);
+  if (known !== undefined) return known;
+  const again = await probe(target, tls);
+  if (again.problem !== undefined || again.end !== 'closed') return again.problem;
+  if (!again.isSecure) return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
+  if (!tls.cert && !tls.pfx) return undefined;
+  const anonymous = await probe(target, anyServer);
+  const isRefused = anonymous.end === 'reply' || anonymous.problem !== undefined;
+  return isRefused ? "TLS failed: the server doesn't accept the client's certificate" : undefined;
+}
+
+const NOT_TLS = "this port doesn't use TLS, but TLS is on";
+
+const anyServer: ConnectionOptions = { rejectUnauthorized: false };
+
+const probeMsMax = 2_000;
+
+/** The codes of OpenSSL, of Node's checks, and of the verification of a certificate. */
+const settingCodes = new RegExp(
+  '^(ERR_(SSL|OSSL|TLS|INVALID_ARG)_|EPROTO$)|CERT|CRL|' +
+    '^(UNABLE_TO_|INVALID_(CA|PURPOSE)|PATH_LENGTH_|HOSTNAME_|UNSPECIFIED$)',
+);
+
+/** These also occur if the network or the server fails. */
+const outageCodes = /TIMEOUT|UNEXPECTED_EOF|BAD_RECORD_MAC|INTERNAL_ERROR/;
+
+function describeTlsError(failure: unknown): string | undefined {
+  const code = fieldOf(failure, 'code');
+  if (!settingCodes.test(code) || outageCodes.test(code)) return undefined;
+  if (/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/.test(code)) return NOT_TLS;
+  // Node's message for an invalid argument quotes it, and it may be a passphrase.
+  if (code.startsWith('ERR_INVALID_ARG')) return 'TLS failed: an option has the wrong type';
+  // The message of OpenSSL also has a source file and error numbers.
+  const reason = fieldOf(failure, 'reason') || fieldOf(failure, 'message');
+  const hint = code.endsWith('CERTIFICATE_REQUIRED') ? 'the client needs a certificate: ' : '';
+  return `TLS failed: ${hint}${reason}`;
+}
+
+interface Probe {
+  readonly end: 'reply' | 'closed' | 'silent';
+  /** Whether the client has completed a TLS handshake. */
+  readonly isSecure: boolean;
+  readonly problem: string | undefined;
+}
+
+function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
+  return new Promise((resolve) => {
+    let isSecure = false;
+    try {
+      const socket = tls ? connectTls({ ...target, ...tls }) : connectPlain(target);
+      const finish = (end: Probe['end'], failure?: unknown) => {
+        clearTimeout(timer);
+        resolve({ end, isSecure, problem: describeTlsError(failure) });
+        socket.destroy();
+      };
+      const timer = setTimeout(() => finish('silent'), probeMsMax);
+      socket.on('secureConnect', () => {
+        isSecure = true;
+      });
+      // A TLS server may answer plain text with an alert, which is binary.
+      socket.on('data', (chunk) => finish(/^[-+H]/.test(String(chunk)) ? 'reply' : 'closed'));
+      socket.on('error', (failure) => finish('closed', failure));
+      socket.on('close', () => finish('closed'));
+      socket.write('PING\r\n');
+    } catch (failure) {
+      resolve({ end: 'closed', isSecure, problem: describeTlsError(failure) });
+    }
+  });
+}
+
+function fieldOf(failure: unknown, name: string): string {
+  const isObject = typeof failure === 'object' && failure !== null;
+  return String((isObject && Reflect.get(failure, name)) || '');
+}
