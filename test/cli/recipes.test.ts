@@ -222,7 +222,7 @@ function runSql(code = '', { token = 0, body = '' } = {}): string {
 }
 
 test.skipIf(sqliteIsMissing)('tokens: SQL rejects smaller ones, also through HTTP', async () => {
-  const [update, addColumn, updateFirst] = snippetsOf('tokens', 'sql');
+  const [update, addColumn, , updateFirst] = snippetsOf('tokens', 'sql');
   runSql(
     'CREATE TABLE report (id INTEGER PRIMARY KEY, body TEXT); INSERT INTO report VALUES (1, 0);',
   );
