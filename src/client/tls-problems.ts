@@ -30,11 +30,11 @@ export async function findTlsProblem(
   }
   const known = describeTlsError(failure);
   if (known !== undefined) return known;
-  const again = await probe(target, tls);
+  const again = await probeForAlert(target, tls);
   if (again.problem !== undefined || again.end !== 'closed') return again.problem;
   if (!again.isSecure) return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
   if (!tls.cert && !tls.pfx) return undefined;
-  const anonymous = await probe(target, anyServer);
+  const anonymous = await probeForAlert(target, anyServer);
   const isRefused = anonymous.end === 'reply' || anonymous.problem !== undefined;
   return isRefused ? "TLS failed: the server doesn't accept the client's certificate" : undefined;
 }
@@ -73,17 +73,29 @@ interface Probe {
   readonly problem: string | undefined;
 }
 
-function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
+/**
+ * A server that closes a connection with an unread PING resets it, and its alert can get lost. So
+ * a second probe waits before it sends anything.
+ */
+async function probeForAlert(target: Target, tls: ConnectionOptions): Promise<Probe> {
+  const first = await probe(target, tls);
+  const isUnexplained = first.isSecure && first.end === 'closed' && first.problem === undefined;
+  return isUnexplained ? await probe(target, tls, probeMsMax / 2) : first;
+}
+
+function probe(target: Target, tls?: ConnectionOptions, quietMs = 0): Promise<Probe> {
   return new Promise((resolve) => {
     let isSecure = false;
     try {
       const socket = tls ? connectTls({ ...target, ...tls }) : connectPlain(target);
       const finish = (end: Probe['end'], failure?: unknown) => {
         clearTimeout(timer);
+        clearTimeout(ping);
         resolve({ end, isSecure, problem: describeTlsError(failure) });
         socket.destroy();
       };
       const timer = setTimeout(() => finish('silent'), probeMsMax);
+      const ping = setTimeout(() => socket.write('PING\r\n'), quietMs);
       socket.on('secureConnect', () => {
         isSecure = true;
       });
@@ -91,7 +103,6 @@ function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
       socket.on('data', (chunk) => finish(/^[-+H]/.test(String(chunk)) ? 'reply' : 'closed'));
       socket.on('error', (failure) => finish('closed', failure));
       socket.on('close', () => finish('closed'));
-      socket.write('PING\r\n');
     } catch (failure) {
       resolve({ end: 'closed', isSecure, problem: describeTlsError(failure) });
     }
