@@ -30,13 +30,22 @@ export async function findTlsProblem(
   }
   const known = describeTlsError(failure);
   if (known !== undefined) return known;
-  const again = await probeForAlert(target, tls);
+  const again = await probe(target, tls);
   if (again.problem !== undefined || again.end !== 'closed') return again.problem;
   if (!again.isSecure) return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
-  if (!tls.cert && !tls.pfx) return undefined;
-  const anonymous = await probeForAlert(target, anyServer);
-  const isRefused = anonymous.end === 'reply' || anonymous.problem !== undefined;
-  return isRefused ? "TLS failed: the server doesn't accept the client's certificate" : undefined;
+  if (!(await checksCertificates(target))) return undefined;
+  const hasCertificate = Boolean(tls.cert || tls.pfx);
+  if (hasCertificate) return "TLS failed: the server doesn't accept the client's certificate";
+  return 'TLS failed: the client needs a certificate';
+}
+
+/** Returns whether a server that closes connections after the handshake has a reason for that. */
+async function checksCertificates(target: Target): Promise<boolean> {
+  const anonymous = await probe(target, anyServer);
+  if (anonymous.end === 'reply' || anonymous.problem !== undefined) return true;
+  // In TLS 1.3, the alert follows the handshake, and Node.js can miss it. In 1.2, it is part of it.
+  const older = await probe(target, { ...anyServer, maxVersion: 'TLSv1.2' });
+  return /handshake failure/.test(older.problem ?? '');
 }
 
 const NOT_TLS = "this port doesn't use TLS, but TLS is on";
@@ -73,29 +82,17 @@ interface Probe {
   readonly problem: string | undefined;
 }
 
-/**
- * A server that closes a connection with an unread PING resets it, and its alert can get lost. So
- * a second probe waits before it sends anything.
- */
-async function probeForAlert(target: Target, tls: ConnectionOptions): Promise<Probe> {
-  const first = await probe(target, tls);
-  const isUnexplained = first.isSecure && first.end === 'closed' && first.problem === undefined;
-  return isUnexplained ? await probe(target, tls, probeMsMax / 2) : first;
-}
-
-function probe(target: Target, tls?: ConnectionOptions, quietMs = 0): Promise<Probe> {
+function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
   return new Promise((resolve) => {
     let isSecure = false;
     try {
       const socket = tls ? connectTls({ ...target, ...tls }) : connectPlain(target);
       const finish = (end: Probe['end'], failure?: unknown) => {
         clearTimeout(timer);
-        clearTimeout(ping);
         resolve({ end, isSecure, problem: describeTlsError(failure) });
         socket.destroy();
       };
       const timer = setTimeout(() => finish('silent'), probeMsMax);
-      const ping = setTimeout(() => socket.write('PING\r\n'), quietMs);
       socket.on('secureConnect', () => {
         isSecure = true;
       });
@@ -103,6 +100,7 @@ function probe(target: Target, tls?: ConnectionOptions, quietMs = 0): Promise<Pr
       socket.on('data', (chunk) => finish(/^[-+H]/.test(String(chunk)) ? 'reply' : 'closed'));
       socket.on('error', (failure) => finish('closed', failure));
       socket.on('close', () => finish('closed'));
+      socket.write('PING\r\n');
     } catch (failure) {
       resolve({ end: 'closed', isSecure, problem: describeTlsError(failure) });
     }

@@ -62,13 +62,16 @@ test.each(archives.filter((name) => !hasCollections(name)))('this build opens %s
 test.each(archives.filter(hasCollections))('this build opens %s', async (name) => {
   const folder = temporaryFolder();
   unpack(fs.readFileSync(path.join(archiveFolder, name)), folder);
-  await checkCollections(folder);
+  await checkCollections(folder, name.startsWith('0.1.0') ? [1, 2, 3, 4, 5, 6, 7, 8] : tokens);
 });
+
+/** Adding or removing an element gives a collection a new token. */
+const tokens = [1, 3, 5, 7, 8, 10, 12, 14];
 
 test('collections survive restarts with their tokens', async () => {
   const folder = temporaryFolder();
   await writeCollections(folder);
-  await checkCollections(folder);
+  await checkCollections(folder, tokens);
 });
 
 /** A collection of each type: the commands that write it, without the key, and its content. */
@@ -131,15 +134,15 @@ async function writeCollections(folder: string): Promise<void> {
 }
 
 /** Opens the folder twice, because the second start reads what the first one has written. */
-async function checkCollections(folder: string): Promise<void> {
+async function checkCollections(folder: string, expected: readonly number[]): Promise<void> {
   for (let restart = 0; restart < 2; restart += 1) {
     const node = await start(folder);
-    let token = 0;
+    const left = [...expected];
     for (const place of places) {
       for (const { type, read, content } of collections) {
         const key = `${type}-in-${place}`;
         const [name, ...args] = read;
-        token += 1;
+        const token = left.shift();
         expect(await run(node, 'type', key)).toBe(JSON.stringify(simple(type)));
         expect(await run(node, name, key, ...args)).toBe(JSON.stringify(content));
         expect(await run(node, 'kget', key)).toContain(
