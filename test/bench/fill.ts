@@ -47,11 +47,16 @@ export async function runFill({ port, count }: FillJob): Promise<void> {
   });
 }
 
+export function leaseAt(number: number): { readonly key: string; readonly owner: string } {
+  const name = String(number).padStart(8, '0');
+  return { key: `lease:${name}`, owner: `owner-${name}` };
+}
+
 function batchFrom(start: number, count: number): Buffer {
   const requests: string[] = [];
   for (let number = start; number < start + count; number += 1) {
-    const name = String(number).padStart(8, '0');
-    requests.push(requestOf(['SET', `lease:${name}`, `owner-${name}`, 'NX', 'PX', ttlMs]));
+    const { key, owner } = leaseAt(number);
+    requests.push(requestOf(['SET', key, owner, 'NX', 'PX', ttlMs]));
   }
   return Buffer.from(requests.join(''), 'latin1');
 }

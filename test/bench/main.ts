@@ -3,7 +3,7 @@ import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/server-process.ts';
-import { type ClusterResult, runClusterParts, runFailoverPart } from './cluster-parts.ts';
+import { runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
 import { measureCollections } from './collections.ts';
 import type { Row } from './contender.ts';
@@ -12,6 +12,7 @@ import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
+import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
 import { measureWaiting } from './waiting.ts';
 
@@ -34,11 +35,20 @@ async function run(options: BenchOptions): Promise<boolean> {
   const folder = await mkdtemp(join(tmpdir(), 'fencepost-bench-'));
   const client = new LoadClient();
   const hasRedis = redisVersion !== undefined;
+  const save = async (results: object): Promise<void> => {
+    if (options.jsonFile === undefined) return;
+    const json = JSON.stringify({ machine: describeMachine(), options, ...results }, null, 2);
+    await writeFile(options.jsonFile, `${json}\n`);
+  };
   try {
+    if (options.parts === 'targets') {
+      const context = { folder, hasRedis, print };
+      await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
+      return true;
+    }
     if (options.parts === 'failover') {
       const failover = await runFailoverPart(options, { folder, print, progress });
-      const { jsonFile } = options;
-      if (jsonFile !== undefined) await writeFile(jsonFile, JSON.stringify({ options, failover }));
+      await save({ failover });
       return true;
     }
     if (options.compared !== undefined) {
@@ -64,10 +74,7 @@ async function run(options: BenchOptions): Promise<boolean> {
       options.parts === 'single'
         ? undefined
         : await runClusterParts(options, { folder, hasRedis, client, print, progress });
-    if (options.jsonFile !== undefined) {
-      const json = jsonOf({ options, redisVersion, ...single, cluster });
-      await writeFile(options.jsonFile, `${json}\n`);
-    }
+    await save({ ratios: ratiosOf(single.rows), ...single, cluster });
     return true;
   } finally {
     client.close();
@@ -107,23 +114,15 @@ function heading(options: BenchOptions, redisVersion: string | undefined): strin
   );
 }
 
-function jsonOf(measured: {
-  readonly options: BenchOptions;
-  readonly redisVersion: string | undefined;
-  readonly rows: readonly Row[];
-  readonly recovery: RecoveryResult | undefined;
-  readonly cluster: ClusterResult | undefined;
-}): string {
-  const { options, redisVersion, rows, recovery, cluster } = measured;
-  const machine = {
+function describeMachine(): Readonly<Record<string, string | number | null>> {
+  return {
     cores: cpus().length,
     cpu: cpus()[0]?.model ?? 'unknown',
     node: process.version,
-    redis: redisVersion ?? null,
+    redis: findRedisVersion() ?? null,
+    valkey: findValkeyVersion() ?? null,
     etcd: findEtcdVersion() ?? null,
   };
-  const ratios = ratiosOf(rows);
-  return JSON.stringify({ machine, options, ratios, rows, recovery, cluster }, null, 2);
 }
 
 await runProgram({ name: 'bench', usage, parseOptions, run });

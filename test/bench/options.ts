@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { repositoryFolder } from '../harness/product.ts';
+import { type RowName, rowNames } from './target-results.ts';
 
 export interface BenchOptions {
   /** The length of each measurement. The warm-up before it takes a fifth of this time. */
@@ -16,7 +17,16 @@ export interface BenchOptions {
   /** Skips the throughput measurement. */
   readonly recoveryOnly: boolean;
   /** Measures a single server, clusters of three, or both; or only one of the other parts. */
-  readonly parts: 'both' | 'single' | 'cluster' | 'waiting' | 'failover' | 'collections';
+  readonly parts:
+    | 'both'
+    | 'single'
+    | 'cluster'
+    | 'waiting'
+    | 'failover'
+    | 'collections'
+    | 'targets';
+  /** The rows that `--targets` measures. */
+  readonly rows: readonly RowName[];
   /** Number of leaders that are killed, and frozen, in the failover measurement. */
   readonly kills: number;
   readonly freezes: number;
@@ -37,6 +47,10 @@ export const usage = `npm run bench -- [options]
   --rounds N           number of rounds; results are medians (5)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
+  --targets            measure only the loads in which the server is the bottleneck;
+                       with --compare OLD, also for that build
+  --rows A,B,…         only these rows of --targets:
+                       ${rowNames.join(',')}
   --recovery           run only the recovery measurement
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
@@ -65,6 +79,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       rounds: { type: 'string' },
       leases: { type: 'string' },
       json: { type: 'string' },
+      targets: { type: 'boolean', default: false },
+      rows: { type: 'string' },
       recovery: { type: 'boolean', default: false },
       single: { type: 'boolean', default: false },
       cluster: { type: 'boolean', default: false },
@@ -86,17 +102,20 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   const fallback = values.quick ? quick : values.forwarded ? forwarded : full;
   const kills = numberOf('kills', values.kills, fallback.kills, 0);
   const compare = values.compare ?? (values.tls ? repositoryFolder() : undefined);
+  const parts = values.rows === undefined ? partsOf(values) : 'targets';
+  const rounds = parts === 'targets' ? fallback.rounds : roundsOf(fallback, compare);
   return {
     seconds: numberOf('seconds', values.seconds, fallback.seconds, 0.1),
     connections: (values.connections ?? fallback.connections)
       .split(',')
       .map((text) => numberOf('connections', text, 0, 1)),
     pipelined: { connections: 50, depth: 16 },
-    rounds: numberOf('rounds', values.rounds, roundsOf(fallback, compare), 1),
+    rounds: numberOf('rounds', values.rounds, rounds, 1),
     leases: numberOf('leases', values.leases, fallback.leases, 0),
     jsonFile: values.json,
     recoveryOnly: values.recovery,
-    parts: partsOf(values),
+    parts,
+    rows: values.rows?.split(',').map(rowNameOf) ?? rowNames,
     kills,
     freezes: numberOf('freezes', values.freezes, kills, 0),
     idleSeconds: numberOf('idle', values.idle, fallback.idleSeconds, 0),
@@ -109,11 +128,18 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 function partsOf(
   values: Readonly<Record<Exclude<BenchOptions['parts'], 'both'> | 'recovery', boolean>>,
 ): BenchOptions['parts'] {
+  if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.collections) return 'collections';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
+}
+
+function rowNameOf(text: string): RowName {
+  const name = rowNames.find((each) => each === text);
+  if (name === undefined) throw new Error(`invalid --rows: there is no row '${text}'`);
+  return name;
 }
 
 /** A confidence interval needs more rounds than a median. */

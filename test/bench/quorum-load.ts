@@ -7,6 +7,10 @@ import { releaseSha1 } from './requests.ts';
 export interface QuorumJob extends PairJob {
   /** The ports of independent servers. */
   readonly ports: readonly number[];
+  /** The ports are those of a cluster instead, and each client uses only one of them. */
+  readonly isCluster?: boolean;
+  /** The number of the first client. Load processes that run at the same time need distinct keys. */
+  readonly firstClient?: number;
 }
 
 const ttlMs = '30000';
@@ -17,8 +21,13 @@ const ttlMs = '30000';
  * and timers that a library needs are omitted, so the result is an upper bound for Redlock on these
  * servers.
  */
-export async function runQuorum({ ports, ...job }: QuorumJob): Promise<LoadResult> {
-  return await runPairs(job, (number) => QuorumClient.open(ports, new PairNames(number)));
+export async function runQuorum(job: QuorumJob): Promise<LoadResult> {
+  const { ports, isCluster = false, firstClient = 0 } = job;
+  return await runPairs(job, (at) => {
+    const number = firstClient + at;
+    const used = isCluster ? ports.slice(number % ports.length).slice(0, 1) : ports;
+    return QuorumClient.open(used, new PairNames(number));
+  });
 }
 
 class QuorumClient implements PairClient {
@@ -77,18 +86,26 @@ class QuorumClient implements PairClient {
 
   async #connect(port: number): Promise<void> {
     const place = this.#sockets.length;
-    const socket = connect({ host: '127.0.0.1', port, noDelay: true });
+    let rest = '';
+    // `onread` avoids the cost of a stream, which Redlock would pay three times per command.
+    const buffer = Buffer.allocUnsafe(4_096);
+    const callback = (length: number): boolean => {
+      const lines = `${rest}${buffer.toString('latin1', 0, length)}`.split('\r\n');
+      rest = lines.pop() ?? '';
+      for (const line of lines) this.#count(place, line);
+      return true;
+    };
+    const socket = connect({
+      host: '127.0.0.1',
+      port,
+      noDelay: true,
+      onread: { buffer, callback },
+    });
     await new Promise<void>((resolve, reject) => {
       socket.once('connect', resolve);
       socket.once('error', reject);
     });
-    let rest = '';
     socket.on('error', (error) => this.#reject(error));
-    socket.on('data', (chunk) => {
-      const lines = `${rest}${chunk.toString('latin1')}`.split('\r\n');
-      rest = lines.pop() ?? '';
-      for (const line of lines) this.#count(place, line);
-    });
     this.#answered.push(0);
     this.#sockets.push(socket);
   }

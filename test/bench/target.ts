@@ -6,7 +6,7 @@ import { customScript, customSha1, releaseSha1 } from './requests.ts';
 
 /** The kinds of servers that are compared. */
 export const targetKinds = ['fencepost', 'redis-always', 'redis-memory'] as const;
-export type TargetKind = (typeof targetKinds)[number];
+export type TargetKind = (typeof targetKinds)[number] | 'valkey-always';
 
 /** A server process to benchmark. */
 export interface Target {
@@ -42,7 +42,8 @@ export async function startTarget(options: TargetOptions): Promise<ServerProcess
   await mkdir(folder, { recursive: true });
   return await startServer({
     kind: kind === 'fencepost' ? kind : 'redis',
-    args: kind === 'redis-always' ? durableRedis : args,
+    args: kind.endsWith('-always') ? durableRedis : args,
+    ...(kind === 'valkey-always' && { program: 'valkey-server' }),
     dataFolder: folder,
     ...(build === undefined ? {} : { build }),
     env,
@@ -76,6 +77,13 @@ export async function cpuMsOf({ pid }: Target): Promise<number | undefined> {
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
   const ticks = Number(fields[11]) + Number(fields[12]);
   return ticks * msPerClockTick;
+}
+
+/** @throws Error without /proc */
+export async function getCpuMs(target: Target): Promise<number> {
+  const cpuMs = await cpuMsOf(target);
+  if (cpuMs === undefined) throw new Error(`cannot read the CPU time in /proc/${target.pid}`);
+  return cpuMs;
 }
 
 /** USER_HZ is 100 on every Linux that Node.js runs on. */

@@ -21,6 +21,8 @@ export interface ServerOptions {
   readonly kind?: ServerKind;
   /** The checkout whose build is started. By default, this one. */
   readonly build?: string;
+  /** The program for the kind `redis`. Default `redis-server`. */
+  readonly program?: string;
   /** Additional arguments. */
   readonly args?: readonly string[];
   /** A persistent data folder. By default, a temporary one is created. */
@@ -85,7 +87,8 @@ export class ServerProcess extends RunningProcess {
 
   constructor(options: ServerOptions, place: Place) {
     const { kind = 'fencepost', args = [], wrapper = [], env = {}, channel = false } = options;
-    const command = kind === 'redis' ? redisCommand(place) : serveCommand(place, options.build);
+    const command =
+      kind === 'redis' ? redisCommand(place, options.program) : serveCommand(place, options.build);
     super({ command: [...wrapper, ...command, ...args], env, channel });
     this.kind = kind;
     this.port = place.port;
@@ -118,10 +121,10 @@ export class ServerProcess extends RunningProcess {
   }
 }
 
-function redisCommand({ port, dataFolder }: Place): readonly string[] {
+function redisCommand({ port, dataFolder }: Place, program = 'redis-server'): readonly string[] {
   const memoryOnly = ['--save', '', '--appendonly', 'no'];
   const where = ['--bind', '127.0.0.1', '--port', String(port), '--dir', dataFolder];
-  return ['redis-server', ...where, ...memoryOnly];
+  return [program, ...where, ...memoryOnly];
 }
 
 function serveCommand({ port, dataFolder }: Place, build = repositoryFolder()): readonly string[] {

@@ -1,0 +1,93 @@
+import { join } from 'node:path';
+import { NodeGroup } from '../harness/node-group.ts';
+import type { ServerProcess } from '../harness/server-process.ts';
+import { LoadClient } from './load-client.ts';
+import { getCpuMs, loadScripts, startTarget } from './target.ts';
+import type { Sample } from './target-results.ts';
+import type { Trial, TrialSetting } from './target-trials.ts';
+
+/** The nodes of a Fencepost cluster to which the clients connect: all, or a single one. */
+export type Placement = 'all' | 'leader' | 'follower';
+
+/**
+ * A Redlock client writes to three servers, so it needs more CPU time than a client of a cluster.
+ * Two load processes keep a single thread from limiting either side.
+ */
+const loadProcessCount = 2;
+const clientsPerProcess = 25;
+
+/** Takes and releases locks on three servers. Both sides use the same client code. */
+export async function clusterTrial(setting: TrialSetting, placement: Placement): Promise<Trial> {
+  const { entrant, folder } = setting;
+  const { build } = entrant;
+  const nodes =
+    entrant.kind === 'fencepost'
+      ? await NodeGroup.start({ partitionCount: 1, folder, build })
+      : undefined;
+  const servers: ServerProcess[] = [];
+  for (const id of [1, 2, 3]) {
+    const server =
+      nodes?.server(id) ?? (await startTarget({ ...entrant, folder: join(folder, `${id}`) }));
+    await loadScripts(server);
+    servers.push(server);
+  }
+  const loads = Array.from({ length: loadProcessCount }, () => new LoadClient());
+  return {
+    measure: async (ms) => {
+      if (nodes === undefined) return (await measure(servers, loads, { ms })).sample;
+      // Partition 0 is the meta group, whose leader can be another node.
+      const leaderAt = ((await nodes.leaders())[1] ?? 1) - 1;
+      const ordered = [...servers.slice(leaderAt), ...servers.slice(0, leaderAt)];
+      const used = { all: ordered, leader: ordered.slice(0, 1), follower: ordered.slice(1, 2) };
+      const { sample, micros } = await measure(ordered, loads, { ms, nodes: used[placement] });
+      const [leaderMicros = 0, second = 0, third = 0] = micros;
+      const followers = {
+        all: { forwarderMicros: (second + third) / 2 },
+        leader: { followerMicros: (second + third) / 2 },
+        follower: { forwarderMicros: second, followerMicros: third },
+      };
+      return { ...sample, leaderMicros, ...followers[placement] };
+    },
+    close: async () => {
+      for (const load of loads) load.close();
+      await Promise.all(servers.map((server) => server.end('SIGKILL')));
+    },
+  };
+}
+
+/** Without `nodes`, the clients run Redlock on all servers. Also returns each server's CPU time. */
+async function measure(
+  servers: readonly ServerProcess[],
+  loads: readonly LoadClient[],
+  { ms, nodes }: { readonly ms: number; readonly nodes?: readonly ServerProcess[] },
+): Promise<{ readonly sample: Sample; readonly micros: readonly number[] }> {
+  const ports = (nodes ?? servers).map(({ port }) => port);
+  const job = { ports, isCluster: nodes !== undefined, clients: clientsPerProcess };
+  const before = await Promise.all(servers.map(getCpuMs));
+  const results = await Promise.all(
+    loads.map((load, at) => {
+      const own = { firstClient: at * clientsPerProcess, warmupMs: 0, measureMs: ms };
+      return load.measure({ kind: 'quorum', job: { ...job, ...own } });
+    }),
+  );
+  const after = await Promise.all(servers.map(getCpuMs));
+  const perSecond = 2 * sum(results.map((each) => each.pairsPerSecond));
+  const count = (perSecond * ms) / 1_000;
+  const micros = after.map((cpuMs, at) => ((cpuMs - (before[at] ?? 0)) * 1_000) / count);
+  const highest = (name: 'p50Ms' | 'p99Ms' | 'maxMs' | 'generatorCpu'): number =>
+    Math.max(...results.map((each) => each[name]));
+  const sample = {
+    perSecond,
+    cpuMicros: sum(micros),
+    p50Ms: highest('p50Ms'),
+    p99Ms: highest('p99Ms'),
+    maxMs: highest('maxMs'),
+    loadMicros: (sum(results.map((each) => each.generatorCpu)) * 1e6) / perSecond,
+    loadCores: highest('generatorCpu'),
+  };
+  return { sample, micros };
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, each) => total + each, 0);
+}

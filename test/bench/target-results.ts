@@ -1,0 +1,95 @@
+import { median } from '../harness/statistics.ts';
+import { table } from '../harness/text-table.ts';
+
+/* The results of `--targets`, as they are saved with `--json`. */
+
+export const rowNames = [
+  'set',
+  'pipelined',
+  'script',
+  'cluster',
+  'leader',
+  'follower',
+  'renewals',
+  'handovers',
+  'start',
+] as const;
+export type RowName = (typeof rowNames)[number];
+
+/** `before` is the build that `--compare` names. */
+export type EntrantName = 'Fencepost' | 'before' | 'Redis' | 'Valkey';
+
+/** One measurement. An operation is one command, one handover, or one recovered lease. */
+export interface Sample {
+  readonly perSecond: number;
+  /** CPU time of all server processes per operation. */
+  readonly cpuMicros: number;
+  readonly p50Ms?: number;
+  readonly p99Ms?: number;
+  readonly maxMs?: number;
+  /** CPU time of one node per operation of the whole cluster. */
+  readonly leaderMicros?: number;
+  readonly followerMicros?: number;
+  readonly forwarderMicros?: number;
+  /** CPU time of all load processes per operation, and the CPU use of the busiest one in cores. */
+  readonly loadMicros?: number;
+  readonly loadCores?: number;
+}
+export type Figure = keyof Sample;
+
+/** The samples of each entrant, one per round. */
+export type RowResult = Readonly<Partial<Record<EntrantName, readonly Sample[]>>>;
+
+export interface TargetResults {
+  readonly leases: number;
+  readonly rows: Readonly<Partial<Record<RowName, RowResult>>>;
+}
+
+export function findMedian(
+  samples: readonly Sample[] | undefined,
+  figure: Figure,
+): number | undefined {
+  const values = (samples ?? []).flatMap((sample) => sample[figure] ?? []);
+  return values.length === 0 ? undefined : median(values);
+}
+
+/** Returns the median of the ratios to Redis, each taken within one round. */
+export function findRatio(row: RowResult, name: EntrantName, figure: Figure): number | undefined {
+  const ratios = (row[name] ?? []).flatMap((sample, round) => {
+    const [own, control] = [sample[figure], row.Redis?.[round]?.[figure]];
+    return own === undefined || !control ? [] : [own / control];
+  });
+  return ratios.length === 0 ? undefined : median(ratios);
+}
+
+const columns: readonly (readonly [Figure, heading: string, digits: number, hasRatio?: true])[] = [
+  ['perSecond', 'per second', 0, true],
+  ['cpuMicros', 'CPU µs', 2, true],
+  ['p50Ms', 'p50 ms', 2],
+  ['p99Ms', 'p99 ms', 2, true],
+  ['maxMs', 'max ms', 0],
+  ['leaderMicros', 'leader µs', 1],
+  ['followerMicros', 'follower µs', 1],
+  ['forwarderMicros', 'forwarder µs', 1],
+  ['loadMicros', 'load µs', 1],
+  ['loadCores', 'load cores', 2],
+];
+
+/** Formats the medians of one row for the terminal. */
+export function rowTable(rowName: RowName, row: RowResult): string {
+  const shown = columns.filter(([figure]) => findMedian(row.Fencepost, figure) !== undefined);
+  const header = shown.flatMap(([, heading, , hasRatio]) => [
+    heading,
+    ...(hasRatio ? ['ratio'] : []),
+  ]);
+  // `as`: Object.keys loses the type of the keys.
+  const lines = (Object.keys(row) as EntrantName[]).map((name) => [
+    name,
+    `${row[name]?.length}`,
+    ...shown.flatMap(([figure, , digits, hasRatio]) => [
+      findMedian(row[name], figure)?.toFixed(digits) ?? '-',
+      ...(hasRatio ? [findRatio(row, name, figure)?.toFixed(2) ?? '-'] : []),
+    ]),
+  ]);
+  return table([[rowName, 'rounds', ...header], ...lines]);
+}

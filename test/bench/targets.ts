@@ -1,0 +1,109 @@
+import { spawnSync } from 'node:child_process';
+import { mkdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { measureInRotation } from './in-turns.ts';
+import type { BenchOptions } from './options.ts';
+import { clusterTrial } from './target-clusters.ts';
+import { type RowName, type RowResult, rowTable, type TargetResults } from './target-results.ts';
+import {
+  type Entrant,
+  handoverTrial,
+  renewalTrial,
+  scriptTrial,
+  setTrial,
+  startTrial,
+  type Trial,
+  type TrialSetting,
+} from './target-trials.ts';
+
+/* `--targets` compares Fencepost with durable Redis under loads that keep the server busy. */
+
+interface RowPlan {
+  readonly open: (setting: TrialSetting) => Promise<Trial>;
+  /** The length of a measurement, as a share of `--seconds`. */
+  readonly share: number;
+  readonly roundsMax?: number;
+  readonly isFencepostOnly?: true;
+}
+
+const plans: Readonly<Record<RowName, RowPlan>> = {
+  set: { open: (setting) => setTrial(setting, 1), share: 1 },
+  pipelined: { open: (setting) => setTrial(setting, 16), share: 1 },
+  script: { open: scriptTrial, share: 2 / 3 },
+  cluster: { open: (setting) => clusterTrial(setting, 'all'), share: 1 / 2 },
+  leader: {
+    open: (setting) => clusterTrial(setting, 'leader'),
+    share: 1 / 3,
+    roundsMax: 3,
+    isFencepostOnly: true,
+  },
+  follower: {
+    open: (setting) => clusterTrial(setting, 'follower'),
+    share: 1 / 3,
+    roundsMax: 3,
+    isFencepostOnly: true,
+  },
+  renewals: { open: renewalTrial, share: 2 / 3 },
+  handovers: { open: handoverTrial, share: 1 / 4 },
+  start: { open: startTrial, share: 0, roundsMax: 3 },
+};
+
+export function findValkeyVersion(): string | undefined {
+  const { stdout } = spawnSync('valkey-server', ['--version'], { encoding: 'utf8' });
+  return /v=(\S+)/.exec(stdout ?? '')?.[1];
+}
+
+/** Measures the selected rows, each on new servers. Calls `save` after every row. */
+export async function measureTargets(
+  options: BenchOptions,
+  context: {
+    readonly folder: string;
+    readonly hasRedis: boolean;
+    readonly print: (text: string) => void;
+    readonly save: (results: TargetResults) => Promise<void>;
+  },
+): Promise<void> {
+  const { compared, leases } = options;
+  const entrants: Entrant[] = [
+    { name: 'Fencepost', kind: 'fencepost', ...(compared && { build: compared[1] }) },
+  ];
+  if (compared) entrants.push({ name: 'before', kind: 'fencepost', build: compared[0] });
+  if (context.hasRedis) entrants.push({ name: 'Redis', kind: 'redis-always' });
+  if (findValkeyVersion()) entrants.push({ name: 'Valkey', kind: 'valkey-always' });
+  context.print('medians; ratios to Redis with appendfsync always in the same round\n');
+  const rows: Partial<Record<RowName, RowResult>> = {};
+  for (const name of options.rows) {
+    if (name === 'start' && leases === 0) continue;
+    const row = await measureRow(plans[name], entrants, options, join(context.folder, name));
+    rows[name] = row;
+    context.print(`${rowTable(name, row)}\n`);
+    await context.save({ leases, rows });
+  }
+}
+
+async function measureRow(
+  plan: RowPlan,
+  all: readonly Entrant[],
+  { rounds, seconds, leases }: BenchOptions,
+  root: string,
+): Promise<RowResult> {
+  const entrants = all.filter(({ kind }) => kind === 'fencepost' || !plan.isFencepostOnly);
+  const measureMs = seconds * plan.share * 1_000;
+  const trials: Trial[] = [];
+  try {
+    for (const entrant of entrants) {
+      const folder = join(root, entrant.name);
+      await mkdir(folder, { recursive: true });
+      const trial = await plan.open({ entrant, folder, leases });
+      trials.push(trial);
+      // The warm-up. Three nodes that share the cores take longest to compile their code.
+      if (measureMs > 0) await trial.measure(Math.min(seconds * 1_000, 2_000));
+    }
+    const roundCount = Math.min(rounds, plan.roundsMax ?? rounds);
+    const samples = await measureInRotation(trials, roundCount, (each) => each.measure(measureMs));
+    return Object.fromEntries(entrants.map(({ name }, place) => [name, samples[place]]));
+  } finally {
+    for (const trial of trials) await trial.close();
+    await rm(root, { recursive: true, force: true });
+  }
+}
