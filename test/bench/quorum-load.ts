@@ -9,7 +9,7 @@ export interface QuorumJob extends PairJob {
   readonly ports: readonly number[];
   /** The ports are those of a cluster instead, and each client uses only one of them. */
   readonly isCluster?: boolean;
-  /** The number of the first client. Load processes that run at the same time need distinct keys. */
+  /** The number of the first client. Concurrent load processes need distinct keys. */
   readonly firstClient?: number;
 }
 
