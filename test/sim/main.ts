@@ -1,4 +1,5 @@
 import { runProgram } from '../harness/program.ts';
+import { measureLatency } from './latency.ts';
 import { parseOptions, type SimOptions, usage } from './options.ts';
 import { runSeeds } from './pool.ts';
 import { describeRun, reportFailure, Totals } from './report.ts';
@@ -25,6 +26,10 @@ async function run(options: SimOptions): Promise<boolean> {
   let count = 0;
   if (options.seeds !== 1)
     print(`first seed: ${options.seed}; --seed ${options.seed} repeats this`);
+  if (options.roundTripsMs !== undefined) {
+    print(await measureLatency(options.roundTripsMs, { ...options, nodes: options.nodes ?? 3 }));
+    return true;
+  }
   await runSeeds(options, {
     next: () => {
       const enough = count >= options.seeds || seconds() >= options.seconds;

@@ -108,7 +108,8 @@ export class Network<Frame> {
       if ((link.from !== nodeId && link.to !== nodeId) || !link.up) continue;
       this.#forget(link);
       const { epoch } = link;
-      this.#scheduler.after(silently ? silenceMicros : this.#prng.below(1_000), () => {
+      const least = this.#profile.delayMicrosMin ?? 0;
+      this.#scheduler.after(silently ? silenceMicros : least + this.#prng.below(1_000), () => {
         if (link.epoch !== epoch || !link.up) return;
         this.#break(link);
         if (!silently) this.#refuseRedial(link);
@@ -270,9 +271,9 @@ export class Network<Frame> {
   }
 
   #delay(): number {
-    const most = this.#profile.delayMicrosMax;
+    const { delayMicrosMin: least = 50, delayMicrosMax: most } = this.#profile;
     // Most packets are fast and a few are slow, as on a real network.
-    return 50 + (this.#prng.oneIn(4) ? this.#prng.below(most) : this.#prng.below(most >> 3));
+    return least + (this.#prng.oneIn(4) ? this.#prng.below(most) : this.#prng.below(most >> 3));
   }
 
   #link(from: number, to: number): Link {

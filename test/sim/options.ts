@@ -13,6 +13,8 @@ export interface SimOptions {
   readonly keepGoing: boolean;
   readonly verbose: boolean;
   readonly trace: boolean;
+  /** If set, measures latency and failover time at these round-trip times instead. */
+  readonly roundTripsMs: readonly number[] | undefined;
 }
 
 export const usage = `usage: npm run sim -- [options]
@@ -24,6 +26,8 @@ export const usage = `usage: npm run sim -- [options]
   --keep-going  continue after a violation, and list all of them at the end
   --verbose     one line for each seed
   --trace       one line for each change of state
+  --latency A,B measure latency and failover time with these round trips between nodes, in ms
+                (20 seeds, 3 nodes)
 `;
 
 /** Without `--seed`, the first seed is a random number below this. */
@@ -42,11 +46,16 @@ export function parseOptions(args: readonly string[]): SimOptions {
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
+      latency: { type: 'string' },
       trace: { type: 'boolean', default: false },
     },
   });
   const seed = numberOf(values.seed, 'seed');
-  const seeds = numberOf(values.seeds, 'seeds');
+  const roundTripsMs = values.latency?.split(',').map((text) => numberOf(text, 'latency') ?? 0);
+  const seeds = numberOf(values.seeds, 'seeds') ?? (roundTripsMs && 20);
+  if (roundTripsMs && (values.nodes === '1' || seeds === 0)) {
+    throw new RangeError('--latency needs 3 or 5 nodes, and at least one seed');
+  }
   const seconds = numberOf(values.seconds, 'seconds');
   const one = seed !== undefined && seeds === undefined && seconds === undefined;
   return {
@@ -58,6 +67,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     keepGoing: values['keep-going'],
     verbose: values.verbose,
     trace: values.trace,
+    roundTripsMs,
   };
 }
 

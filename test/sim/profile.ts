@@ -72,6 +72,8 @@ export interface Profile {
 
 export interface NetworkProfile {
   readonly delayMicrosMax: number;
+  /** The distance between the nodes, which is added to every delay. */
+  readonly delayMicrosMin?: number;
   /** One in this many frames is lost, duplicated or delayed; 0 for none. */
   readonly lossOneIn: number;
   readonly duplicateOneIn: number;

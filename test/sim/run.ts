@@ -89,7 +89,11 @@ export async function runSeed(options: WorldOptions): Promise<RunResult> {
 }
 
 /** Advances virtual time and checks the replicas after every event. */
-async function advance(world: World, ms: number, rejections: readonly unknown[]): Promise<void> {
+export async function advance(
+  world: World,
+  ms: number,
+  rejections: readonly unknown[],
+): Promise<void> {
   const { scheduler } = world;
   const untilMicros = scheduler.nowMicros + ms * 1_000;
   for (;;) {

@@ -37,6 +37,8 @@ import { check } from './violation.ts';
 
 export interface WorldOptions extends ProfileOptions {
   readonly seed: number;
+  /** Replaces the profile that the seed would draw. */
+  readonly profile?: Profile;
   /** Receives one line for each state change, if set. */
   readonly trace: ((line: string) => void) | undefined;
 }
@@ -109,7 +111,7 @@ export class World {
     const { seed } = options;
     this.#seed = seed;
     const prng = new Prng(seed);
-    this.profile = drawProfile(prng, options);
+    this.profile = options.profile ?? drawProfile(prng, options);
     const { profile, scheduler } = this;
     Object.assign(limits, profile.knobs);
     this.#trace =
