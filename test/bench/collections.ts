@@ -3,7 +3,6 @@ import { Connection, type PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { median } from '../harness/statistics.ts';
-import { table } from '../harness/text-table.ts';
 import { readMetric } from './cluster-target.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
@@ -69,21 +68,26 @@ interface Server extends Target {
   readonly stop: () => Promise<unknown>;
 }
 
-/** Returns the tables of the results. */
+/** Two tables, each with its header as the first line. */
+export interface CollectionResults {
+  readonly changes: readonly (readonly string[])[];
+  readonly others: readonly (readonly string[])[];
+}
+
 export async function measureCollections(
   options: BenchOptions,
   { folder, hasRedis }: { readonly folder: string; readonly hasRedis: boolean },
-): Promise<string> {
+): Promise<CollectionResults> {
   const fencepost = await startFencepost(folder);
   const servers = hasRedis ? [fencepost, await startRedis(folder)] : [fencepost];
   try {
-    const rows = [['CPU µs and log bytes per command', ...sizes.map(String)]];
+    const rows = [['elements', ...sizes.map((size) => size.toLocaleString('en-US'))]];
     for (const change of changes) {
       for (const server of change.isInRedis ? servers : [fencepost]) {
         rows.push([`${change.name}, ${server.name}`, ...(await measure(server, change, options))]);
       }
     }
-    const others = [['', 'CPU ms']];
+    const others = [['operation', 'CPU ms']];
     for (const server of servers) {
       const name = `a script updates each of 5,000 members, ${server.name}`;
       others.push([name, await measureScript(server, options)]);
@@ -92,7 +96,7 @@ export async function measureCollections(
       const name = `handover with 10,000 ${command} waiters`;
       others.push([name, await measureHandover(fencepost, command)]);
     }
-    return `${table(rows)}\n\n${table(others)}`;
+    return { changes: rows, others };
   } finally {
     for (const { client } of servers) client.close();
     for (const server of servers) await server.stop();

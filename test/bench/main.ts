@@ -1,8 +1,11 @@
+import { spawnSync } from 'node:child_process';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/server-process.ts';
+import { table } from '../harness/text-table.ts';
 import { runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
 import { measureCollections } from './collections.ts';
@@ -10,6 +13,7 @@ import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
+import { type Machine, writePages } from './pages.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
@@ -30,6 +34,11 @@ const progress = (line: string): void => {
 };
 
 async function run(options: BenchOptions): Promise<boolean> {
+  if (options.reportFiles !== undefined) {
+    await writePages(options.reportFiles);
+    return true;
+  }
+  const machine = describeMachine(options.compared?.[1] ?? repositoryFolder());
   const redisVersion = findRedisVersion();
   if (redisVersion === undefined) progress('redis-server is not installed, so it is not measured');
   const folder = await mkdtemp(join(tmpdir(), 'fencepost-bench-'));
@@ -37,7 +46,7 @@ async function run(options: BenchOptions): Promise<boolean> {
   const hasRedis = redisVersion !== undefined;
   const save = async (results: object): Promise<void> => {
     if (options.jsonFile === undefined) return;
-    const json = JSON.stringify({ machine: describeMachine(), options, ...results }, null, 2);
+    const json = JSON.stringify({ machine, options, ...results }, null, 2);
     await writeFile(options.jsonFile, `${json}\n`);
   };
   try {
@@ -58,7 +67,9 @@ async function run(options: BenchOptions): Promise<boolean> {
       return true;
     }
     if (options.parts === 'collections') {
-      print(`\n${await measureCollections(options, { folder, hasRedis })}\n`);
+      const collections = await measureCollections(options, { folder, hasRedis });
+      print(`\n${table(collections.changes)}\n\n${table(collections.others)}\n`);
+      await save({ collections });
       return true;
     }
     if (options.parts === 'waiting') {
@@ -114,8 +125,10 @@ function heading(options: BenchOptions, redisVersion: string | undefined): strin
   );
 }
 
-function describeMachine(): Readonly<Record<string, string | number | null>> {
+function describeMachine(cwd: string): Machine {
+  const git = spawnSync('git', ['rev-parse', '--short=8', 'HEAD'], { cwd, encoding: 'utf8' });
   return {
+    commit: git.stdout?.trim() || 'unknown',
     cores: cpus().length,
     cpu: cpus()[0]?.model ?? 'unknown',
     node: process.version,

@@ -14,6 +14,8 @@ export interface BenchOptions {
   readonly leases: number;
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
+  /** If set, nothing is measured, and the results in these files go into the documentation. */
+  readonly reportFiles: readonly string[] | undefined;
   /** Skips the throughput measurement. */
   readonly recoveryOnly: boolean;
   /** Measures a single server, clusters of three, or both; or only one of the other parts. */
@@ -47,6 +49,7 @@ export const usage = `npm run bench -- [options]
   --rounds N           number of rounds; results are medians (5)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
+  --report A,B,…       rewrite the chart and the tables in docs from these JSON files
   --targets            measure only the loads in which the server is the bottleneck;
                        with --compare OLD, also for that build
   --rows A,B,…         only these rows of --targets:
@@ -80,6 +83,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       leases: { type: 'string' },
       json: { type: 'string' },
       targets: { type: 'boolean', default: false },
+      report: { type: 'string' },
       rows: { type: 'string' },
       recovery: { type: 'boolean', default: false },
       single: { type: 'boolean', default: false },
@@ -113,6 +117,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     rounds: numberOf('rounds', values.rounds, rounds, 1),
     leases: numberOf('leases', values.leases, fallback.leases, 0),
     jsonFile: values.json,
+    reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
     parts,
     rows: values.rows?.split(',').map(rowNameOf) ?? rowNames,

@@ -22,29 +22,34 @@ interface RowPlan {
   readonly open: (setting: TrialSetting) => Promise<Trial>;
   /** The length of a measurement, as a share of `--seconds`. */
   readonly share: number;
+  /** The length of the warm-up, also as a share. By default, that of a measurement. */
+  readonly warmupShare?: number;
   readonly roundsMax?: number;
   readonly isFencepostOnly?: true;
 }
 
+/** Three nodes that share the cores take longest to compile their code, and warm up longest. */
 const plans: Readonly<Record<RowName, RowPlan>> = {
-  set: { open: (setting) => setTrial(setting, 1), share: 1 },
-  pipelined: { open: (setting) => setTrial(setting, 16), share: 1 },
+  set: { open: (setting) => setTrial(setting, 1), share: 1, warmupShare: 2 / 3 },
+  pipelined: { open: (setting) => setTrial(setting, 16), share: 1, warmupShare: 1 / 2 },
   script: { open: scriptTrial, share: 2 / 3 },
-  cluster: { open: (setting) => clusterTrial(setting, 'all'), share: 1 / 2 },
+  cluster: { open: (setting) => clusterTrial(setting, 'all'), share: 1 / 2, warmupShare: 3 / 2 },
   leader: {
     open: (setting) => clusterTrial(setting, 'leader'),
     share: 1 / 3,
+    warmupShare: 3 / 2,
     roundsMax: 3,
     isFencepostOnly: true,
   },
   follower: {
     open: (setting) => clusterTrial(setting, 'follower'),
     share: 1 / 3,
+    warmupShare: 3 / 2,
     roundsMax: 3,
     isFencepostOnly: true,
   },
   renewals: { open: renewalTrial, share: 2 / 3 },
-  handovers: { open: handoverTrial, share: 1 / 4 },
+  handovers: { open: handoverTrial, share: 1 / 4, warmupShare: 2 / 3 },
   start: { open: startTrial, share: 0, roundsMax: 3 },
 };
 
@@ -87,8 +92,9 @@ async function measureRow(
   { rounds, seconds, leases }: BenchOptions,
   root: string,
 ): Promise<RowResult> {
-  const entrants = all.filter(({ kind }) => kind === 'fencepost' || !plan.isFencepostOnly);
+  const entrants = all.filter(({ name }) => name === 'Fencepost' || !plan.isFencepostOnly);
   const measureMs = seconds * plan.share * 1_000;
+  const warmupMs = seconds * (plan.warmupShare ?? plan.share) * 1_000;
   const trials: Trial[] = [];
   try {
     for (const entrant of entrants) {
@@ -96,8 +102,7 @@ async function measureRow(
       await mkdir(folder, { recursive: true });
       const trial = await plan.open({ entrant, folder, leases });
       trials.push(trial);
-      // The warm-up. Three nodes that share the cores take longest to compile their code.
-      if (measureMs > 0) await trial.measure(Math.min(seconds * 1_000, 2_000));
+      if (warmupMs > 0) await trial.measure(warmupMs);
     }
     const roundCount = Math.min(rounds, plan.roundsMax ?? rounds);
     const samples = await measureInRotation(trials, roundCount, (each) => each.measure(measureMs));

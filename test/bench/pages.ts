@@ -1,0 +1,215 @@
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { repositoryFolder } from '../harness/product.ts';
+import { type Bar, drawChart } from './chart.ts';
+import type { CollectionResults } from './collections.ts';
+import { type NodeCosts, sustainedPerSecond } from './sizing.ts';
+import {
+  type EntrantName,
+  type Figure,
+  findMedian,
+  findRatio,
+  type RowName,
+  type TargetResults,
+} from './target-results.ts';
+
+/* `--report` writes saved results into the documentation. */
+
+export interface Machine {
+  readonly cores: number;
+  readonly cpu: string;
+  readonly node: string;
+  readonly redis: string | null;
+  readonly valkey: string | null;
+  readonly etcd: string | null;
+  readonly commit: string;
+}
+
+interface Saved {
+  readonly machine: Machine;
+  readonly options: { readonly rounds: number; readonly seconds: number };
+  readonly targets?: TargetResults;
+  readonly collections?: CollectionResults;
+}
+
+type Lines = readonly (readonly string[])[];
+
+/** Rewrites the chart and the tables. A row in a later file replaces that of an earlier one. */
+export async function writePages(files: readonly string[]): Promise<void> {
+  const all: Saved[] = [];
+  for (const file of files) {
+    const saved: Saved = JSON.parse(await readFile(file, 'utf8'));
+    if (saved.targets === undefined && saved.collections === undefined) {
+      throw new Error(`${file} has no results of --targets or --collections`);
+    }
+    all.push(saved);
+  }
+  const docs = join(repositoryFolder(), 'docs');
+  const blocks: Record<string, string> = {};
+  let targets: TargetResults | undefined;
+  for (const saved of all) {
+    if (saved.collections) blocks.collections = collectionBlock(saved, saved.collections);
+    if (saved.targets === undefined) continue;
+    const leases = saved.targets.rows.start ? saved.targets.leases : (targets?.leases ?? 0);
+    targets = { leases, rows: { ...targets?.rows, ...saved.targets.rows } };
+    blocks.machine = machineBlock(saved);
+  }
+  if (targets !== undefined) {
+    blocks.targets = targetBlock(targets);
+    blocks.nodes = nodeBlock(targets);
+    blocks.load = loadBlock(targets);
+    blocks.sizing = sizingBlock(targets);
+    await writeFile(join(docs, 'benchmark.svg'), drawChart(barsOf(targets)));
+  }
+  for (const page of [join(docs, 'benchmark.md'), join(docs, 'operate', 'sizing.md')]) {
+    await writeFile(page, replaceBlocks(await readFile(page, 'utf8'), blocks));
+  }
+}
+
+/** Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->`. */
+export function replaceBlocks(page: string, blocks: Readonly<Record<string, string>>): string {
+  return page.replace(/<!-- generated: (\w+) -->\n.*?<!-- end -->/gs, (old, name: string) =>
+    name in blocks ? `<!-- generated: ${name} -->\n${blocks[name]}\n<!-- end -->` : old,
+  );
+}
+
+/** The compared rows, and the figure that the chart shows. */
+function comparedRows({ leases }: TargetResults): readonly (readonly [RowName, string, Figure])[] {
+  return [
+    ['set', 'SET NX PX', 'perSecond'],
+    ['pipelined', 'SET NX PX, pipelined', 'perSecond'],
+    ['script', 'lock script, pipelined', 'perSecond'],
+    ['cluster', 'three servers', 'perSecond'],
+    ['handovers', 'handovers', 'perSecond'],
+    ['set', 'SET NX PX, p99 latency', 'p99Ms'],
+    ['renewals', 'renewals, p99 latency', 'p99Ms'],
+    ['start', `start with ${format(leases)} leases, CPU time`, 'cpuMicros'],
+  ];
+}
+
+function barsOf(results: TargetResults): readonly Bar[] {
+  return comparedRows(results).map(([name, label, figure]) => ({
+    label,
+    ratio: getRatio(results, name, figure),
+    isHigherBetter: figure === 'perSecond',
+  }));
+}
+
+function machineBlock({ machine, options }: Saved): string {
+  const { commit, cores, cpu, node, redis, valkey } = machine;
+  return (
+    `Measured on commit ${commit} with \`--rounds ${options.rounds} --seconds ${options.seconds}\`: ` +
+    `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n` +
+    `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}.`
+  );
+}
+
+function targetBlock(results: TargetResults): string {
+  const others: EntrantName[] = results.rows.set?.Valkey ? ['Redis', 'Valkey'] : ['Redis'];
+  const names: readonly EntrantName[] = ['Fencepost', ...others];
+  const lines = comparedRows(results).map(([name, label, figure]) => {
+    const text = (entrant: EntrantName): string => {
+      const value = get(results, name, figure, entrant);
+      if (figure === 'perSecond') return `${format(value)}/s`;
+      return figure === 'p99Ms'
+        ? `${format(value)} ms`
+        : `${format((value * results.leases) / 1e6)} s`;
+    };
+    const isRepeated = name === 'set' && figure === 'p99Ms';
+    return [
+      label,
+      `${results.rows[name]?.Fencepost?.length}`,
+      ...names.map(text),
+      getRatio(results, name, figure).toFixed(2),
+      ...names.map((each) => (isRepeated ? '' : format(get(results, name, 'cpuMicros', each)))),
+    ];
+  });
+  const cpu = names.map((name) => `CPU µs, ${name}`);
+  return markdown([['load', 'rounds', ...names, 'ratio to Redis', ...cpu], ...lines]);
+}
+
+function nodeBlock(results: TargetResults): string {
+  const figures = ['perSecond', 'leaderMicros', 'followerMicros', 'forwarderMicros'] as const;
+  const placements = [
+    ['cluster', 'all nodes'],
+    ['leader', 'the leader'],
+    ['follower', 'one follower'],
+  ] as const;
+  const lines = placements.map(([name, label]) => {
+    const samples = results.rows[name]?.Fencepost;
+    const values = figures.map((figure) => findMedian(samples, figure));
+    return [label, `${samples?.length}`, ...values.map((each) => (each ? format(each) : ''))];
+  });
+  const roles = ['leader', 'follower without clients', 'follower that forwards'];
+  const header = ['clients on', 'rounds', 'commands/s', ...roles.map((role) => `${role}, µs`)];
+  return markdown([header, ...lines]);
+}
+
+function loadBlock(results: TargetResults): string {
+  const lines = (['Fencepost', 'Redis'] as const).map((name) => [
+    name === 'Redis' ? 'Redlock' : name,
+    `${Math.round(100 * get(results, 'cluster', 'loadCores', name))} % of a core`,
+    format(get(results, 'cluster', 'loadMicros', name)),
+  ]);
+  return markdown([['clients of', 'busiest load process', 'CPU µs of the load'], ...lines]);
+}
+
+function sizingBlock(results: TargetResults): string {
+  const costs: NodeCosts = {
+    single: get(results, 'set', 'cpuMicros'),
+    leader: get(results, 'leader', 'leaderMicros'),
+    forwardedLeader: get(results, 'follower', 'leaderMicros'),
+    follower: get(results, 'leader', 'followerMicros'),
+    forwarder: get(results, 'follower', 'forwarderMicros'),
+  };
+  const rounded = (perSecond: number): string => format(Number(perSecond.toPrecision(2)));
+  const lines = [false, true].flatMap((isPartitioned) =>
+    [false, true].map((isRouted) => [
+      `${isPartitioned ? 'a partition per node' : 'one partition'}, ` +
+        `clients on ${isRouted ? 'the leaders' : 'all nodes'}`,
+      ...[3, 5].map((nodeCount) =>
+        rounded(sustainedPerSecond(costs, { nodeCount, isPartitioned, isRouted })),
+      ),
+    ]),
+  );
+  const ceiling = rounded(1e6 / costs.follower);
+  const { single, leader, forwardedLeader, follower, forwarder } = costs;
+  const inputs = { S: single, L: leader, R: forwardedLeader, F: follower, W: forwarder };
+  const named = Object.entries(inputs).map(([name, micros]) => `*${name}* = ${format(micros)} µs`);
+  const header = ['commands per second, calculated', 'three machines', 'five machines'];
+  const table = markdown([header, ...lines, ['the ceiling, 1 / *F*', ceiling, ceiling]]);
+  return `${table}\n\nThe inputs are ${named.join(', ')}.`;
+}
+
+function collectionBlock({ machine, options }: Saved, results: CollectionResults): string {
+  const flags = `--collections --rounds ${options.rounds} --seconds ${options.seconds}`;
+  const source = `\`npm run bench -- ${flags}\`, on commit ${machine.commit}.`;
+  return [source, markdown(results.changes), markdown(results.others)].join('\n\n');
+}
+
+function get(
+  { rows }: TargetResults,
+  name: RowName,
+  figure: Figure,
+  entrant: EntrantName = 'Fencepost',
+): number {
+  const value = findMedian(rows[name]?.[entrant], figure);
+  if (value === undefined) throw new Error(`the results lack the row ${name} for ${entrant}`);
+  return value;
+}
+
+function getRatio({ rows }: TargetResults, name: RowName, figure: Figure): number {
+  const ratio = findRatio(rows[name] ?? {}, 'Fencepost', figure);
+  if (ratio === undefined) throw new Error(`the results lack the row ${name} for Redis`);
+  return ratio;
+}
+
+function format(value: number): string {
+  return value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
+}
+
+function markdown([header = [], ...lines]: Lines): string {
+  const rule = header.map((_, column) => (column === 0 ? '---' : '---:'));
+  const cellsOf = (line: readonly string[]) => header.map((_, column) => line[column] ?? '');
+  return [header, rule, ...lines].map((line) => `| ${cellsOf(line).join(' | ')} |`).join('\n');
+}

@@ -1,0 +1,51 @@
+import { expect, test } from 'vitest';
+import { drawChart } from './chart.ts';
+import { parseOptions } from './options.ts';
+import { replaceBlocks } from './pages.ts';
+import { parseRedisBenchmark } from './redis-benchmark.ts';
+import { sustainedPerSecond } from './sizing.ts';
+import { findRatio } from './target-results.ts';
+
+test('--rows selects rows of --targets, and rejects unknown ones', () => {
+  const options = parseOptions(['--rows', 'set,start', '--compare', 'old']);
+  expect(options).toMatchObject({ parts: 'targets', rows: ['set', 'start'], rounds: 5 });
+  expect(() => parseOptions(['--rows', 'sett'])).toThrow("there is no row 'sett'");
+});
+
+test('the output of redis-benchmark is read by column name', () => {
+  const header = '"test","rps","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"';
+  const result = parseRedisBenchmark(`${header}\n"SET a,b","100.5","1","2","3","4"\n`);
+  expect(result).toEqual({ perSecond: 100.5, p50Ms: 1, p99Ms: 3, maxMs: 4 });
+  expect(() => parseRedisBenchmark(`${header}\n`)).toThrow('reported no rps');
+});
+
+test('ratios are taken within each round', () => {
+  const samples = (...rates: number[]) => rates.map((perSecond) => ({ perSecond, cpuMicros: 1 }));
+  const row = { Fencepost: samples(10, 20, 90), Redis: samples(20, 10, 30) };
+  expect(findRatio(row, 'Fencepost', 'perSecond')).toBe(2);
+  expect(findRatio({ Fencepost: row.Fencepost }, 'Fencepost', 'perSecond')).toBeUndefined();
+});
+
+test.each([
+  [3, false, true, 40],
+  [5, false, true, 60],
+  [3, false, false, 30],
+  [3, true, true, 20],
+  [3, true, false, 70 / 3],
+])('sizing: %i nodes, partitioned %s, routed %s', (nodeCount, isPartitioned, isRouted, micros) => {
+  const costs = { single: 20, leader: 40, forwardedLeader: 25, follower: 10, forwarder: 40 };
+  const perSecond = sustainedPerSecond(costs, { nodeCount, isPartitioned, isRouted });
+  expect(perSecond).toBeCloseTo(1e6 / micros);
+});
+
+test('a report replaces only the blocks for which it has results', () => {
+  const block = (name: string, text: string) => `<!-- generated: ${name} -->\n${text}<!-- end -->`;
+  const page = `${block('a', 'old\n')}\nprose\n${block('b', 'kept\n')}`;
+  expect(replaceBlocks(page, { a: 'new' })).toBe(page.replace('old', 'new'));
+});
+
+test('the length of a bar is proportional to its ratio', () => {
+  const chart = drawChart([1, 2].map((ratio) => ({ label: 'a', ratio, isHigherBetter: true })));
+  const widths = [...chart.matchAll(/class="bar".*? width="(\d+)"/g)].map(([, width]) => width);
+  expect(widths).toEqual(['190', '380']);
+});
