@@ -5,8 +5,8 @@ export interface Bar {
   readonly isHigherBetter: boolean;
 }
 
-const width = 720;
-const barLeft = 280;
+const width = 740;
+const barLeft = 300;
 const barWidthMax = 380;
 const lineHeight = 26;
 

@@ -97,8 +97,9 @@ function barsOf(results: TargetResults): readonly Bar[] {
 
 function machineBlock({ machine, options }: Saved): string {
   const { commit, cores, cpu, node, redis, valkey } = machine;
+  const flags = `--rounds ${options.rounds} --seconds ${options.seconds}`;
   return (
-    `Measured on commit ${commit} with \`--rounds ${options.rounds} --seconds ${options.seconds}\`: ` +
+    `Measured on commit ${commit} with \`${flags}\`: ` +
     `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n` +
     `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}.`
   );
