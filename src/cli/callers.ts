@@ -20,6 +20,18 @@ export function readCallers(): Callers {
   return { processes, session: findProcess(process.pid)?.session ?? '' };
 }
 
+/** Returns how many parents of `own` are not among those of `other`. */
+export function distanceBetween(own: Callers, other: Callers): number {
+  const at = own.processes.findIndex((each) => other.processes.includes(each));
+  return at === -1 ? own.processes.length : at;
+}
+
+/** Like `distanceBetween`, but the same parent, or else the same session, breaks a tie. */
+export function fineDistanceBetween(own: Callers, other: Callers): number {
+  if (own.processes.length > 0 && own.processes[0] === other.processes[0]) return 0;
+  return 2 * distanceBetween(own, other) + (own.session === other.session ? 1 : 2);
+}
+
 /** Returns whether one of `Callers.processes` may still run. One on another machine may. */
 export function mayBeRunning(identity: string): boolean {
   if (!identity.endsWith(` ${hostname()}`)) return true;

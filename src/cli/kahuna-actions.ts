@@ -55,6 +55,11 @@ async function lock({ client, output, remembered, name, ...flags }: Request): Pr
   const { owner, token } = await client
     .acquire(name, { ttlMs, waitMs, ...(chosen !== undefined && { owner: chosen }) })
     .catch((failure: unknown) => {
+      try {
+        remembered.addRefusal();
+      } catch (cause) {
+        writeError(`can't remember the failure, so --unlock needs --owner: ${messageOf(cause)}`);
+      }
       // `main` prints the result of all other failures.
       const isBusy = failure instanceof LockTimeoutError;
       if (isBusy) output.print({ name, isAcquired: false }, 'f0 not acquired');
@@ -105,7 +110,7 @@ async function unlock(request: Request): Promise<number> {
   const { owner, token } = lease;
   const isReleased = (await change(request, lease, ['KUNLOCK'])) === 1;
   try {
-    remembered.remove(owner, token);
+    remembered.remove(owner, token, isReleased ? 'released' : 'expired');
   } catch (failure) {
     writeError(`can't forget the owner: ${messageOf(failure)}`);
   }

@@ -7,7 +7,8 @@ import { displayText } from '../base/lossless-text.ts';
 import { quoted } from '../client/errors.ts';
 import type { Settings } from '../client/settings.ts';
 import { replaceFile } from '../store/replace-file.ts';
-import { type Callers, mayBeRunning, readCallers } from './callers.ts';
+import { type Callers, distanceBetween, mayBeRunning, readCallers } from './callers.ts';
+import { findRecord, LeaseTraces, type TraceKind } from './lease-traces.ts';
 
 /** A lease that `--lock` has acquired, and that no `--unlock` has ended yet. */
 export interface RememberedLease {
@@ -18,6 +19,8 @@ export interface RememberedLease {
 }
 
 interface Entry extends RememberedLease, Callers {
+  /** When `--lock` started. Another one can be refused before this entry is written. */
+  readonly atMs: number;
   readonly file: string;
 }
 
@@ -34,12 +37,14 @@ export class RememberedLeases {
   readonly #name: string;
   readonly #folder = stateFolder();
   readonly #prefix: string;
+  readonly #traces: LeaseTraces;
 
   constructor(name: string, { addresses, loginOf }: Settings) {
     const { username = 'default', database = 0 } = loginOf(addresses[0] ?? '');
     const key = JSON.stringify([addresses.toSorted(), username, database, name]);
     this.#name = name;
     this.#prefix = `${createHash('sha256').update(key).digest('hex').slice(0, 32)}-`;
+    this.#traces = new LeaseTraces({ folder: this.#folder, prefix: this.#prefix });
   }
 
   /** @throws Error if the file can't be written */
@@ -47,7 +52,10 @@ export class RememberedLeases {
     fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
     const earlier = this.#read();
     const file = path.join(this.#folder, `${this.#prefix}${randomUUID()}.json`);
-    replaceFile(file, JSON.stringify({ ...lease, ...readCallers() }), { mode: 0o600 });
+    const callers = readCallers();
+    const atMs = performance.timeOrigin;
+    replaceFile(file, JSON.stringify({ ...lease, ...callers, atMs }), { mode: 0o600 });
+    this.#traces.removeOwn(callers);
     // An owner that locks again has the same lease.
     const isSame = ({ owner, token }: Entry) => owner === lease.owner && token === lease.token;
     const others = earlier.filter((entry) => !isSame(entry));
@@ -56,23 +64,21 @@ export class RememberedLeases {
     }
   }
 
+  /** Records that `--lock` has failed. @throws Error if the file can't be written */
+  addRefusal(): void {
+    fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
+    this.#traces.add('refused');
+  }
+
   /**
    * Returns the lease of the script that runs this command.
    *
    * @throws FencepostError unless it is clear which one that is
    */
   getOwn(): RememberedLease {
-    let entries: readonly Entry[];
-    try {
-      entries = this.#read();
-    } catch (failure) {
-      throw this.#refusal(`can't read the remembered owners: ${messageOf(failure)}`);
-    }
+    const entries = this.#readOrRefuse(() => this.#read());
     const callers = readCallers();
-    const distanceOf = ({ processes }: Entry) => {
-      const at = callers.processes.findIndex((each) => processes.includes(each));
-      return at === -1 ? callers.processes.length : at;
-    };
+    const distanceOf = (entry: Entry) => distanceBetween(callers, entry);
     const [nearest, next] = entries.toSorted((a, b) => distanceOf(a) - distanceOf(b));
     if (nearest === undefined) throw this.#refusal('--lock has remembered no owner');
     const isClear =
@@ -88,15 +94,19 @@ export class RememberedLeases {
     if (nearest.processes.slice(0, shared === -1 ? undefined : shared).some(mayBeRunning)) {
       throw this.#refusal('the remembered owner belongs to another script that is still running');
     }
+    const doubt = this.#readOrRefuse(() => this.#traces.findDoubt(callers, nearest));
+    if (doubt !== undefined) throw this.#refusal(doubt);
     return nearest;
   }
 
   /** Forgets a lease. Without a token, that is the oldest one of the owner. */
-  remove(owner: string, token: number | undefined): void {
+  remove(owner: string, token: number | undefined, kind: TraceKind): void {
     const entry = this.#read().find(
       (each) => each.owner === owner && each.token === (token ?? each.token),
     );
-    if (entry !== undefined) fs.rmSync(entry.file, { force: true });
+    if (entry === undefined) return;
+    this.#traces.add(kind);
+    fs.rmSync(entry.file, { force: true });
   }
 
   /** Returns the oldest lease first. */
@@ -115,6 +125,14 @@ export class RememberedLeases {
       .sort((a, b) => a.token - b.token);
   }
 
+  #readOrRefuse<Result>(read: () => Result): Result {
+    try {
+      return read();
+    } catch (failure) {
+      throw this.#refusal(`can't read the remembered owners: ${messageOf(failure)}`);
+    }
+  }
+
   #refusal(reason: string): FencepostError {
     const problem = `add --owner for lock ${quoted(this.#name)}: ${reason}`;
     return new FencepostError('BAD_OPTION', problem);
@@ -127,16 +145,9 @@ function stateFolder(): string {
   return path.join(base, 'fencepost', 'owners');
 }
 
-/** @throws Error if the file is damaged: skipping it could leave only another script's lease */
 function findEntry(file: string): Entry | undefined {
-  try {
-    const entry = JSON.parse(fs.readFileSync(file, 'utf8'));
-    const isValid = typeof entry.owner === 'string' && Array.isArray(entry.processes);
-    if (isValid && Number.isSafeInteger(entry.token)) return { ...entry, file };
-  } catch (failure) {
-    // Another run has just removed it.
-    if (!fs.existsSync(file)) return undefined;
-    if (!(failure instanceof SyntaxError)) throw failure;
-  }
-  throw new Error(`${file} is damaged; delete it`);
+  return findRecord<Entry>(
+    file,
+    ({ owner, token }) => typeof owner === 'string' && Number.isSafeInteger(token),
+  );
 }

@@ -36,6 +36,20 @@ afterEach(() => rmSync(join(folder, '../..'), { recursive: true }));
 
 const run = (line: string) => runFencepost(line.split(' '), { env });
 
+/** Runs a script in a session of its own, and returns its exit code. `f` stands for `fencepost`. */
+async function runShell(script: string): Promise<number> {
+  const prelude = 'node=$0 program=$1; f() { "$node" "$program" "$@"; }';
+  const args = ['-c', `${prelude}; ${script}; exit $?`, process.execPath, fencepostCommand];
+  const child = spawn('sh', args, {
+    env: { ...process.env, ...env },
+    detached: true,
+    stdio: 'ignore',
+  });
+  return (await once(child, 'close'))[0];
+}
+
+const runStep = (line: string) => runShell(`f ${line}`);
+
 const expire = () => client.call('DEL', 'job');
 
 const ownerOfJob = async () => (await client.get('job'))?.owner;
@@ -64,14 +78,15 @@ test("the flags print Kahuna's lines, and remember the owner for this user only"
   expect(locked).toEqual({ code: 0, stdout: `f${token} acquired ${owner}\n`, stderr: '' });
   const paths = [folder, ...readdirSync(folder).map((file) => join(folder, file))];
   expect(paths.map((path) => statSync(path).mode & 0o777)).toEqual([0o700, 0o600]);
-  expect(await run('--lock job')).toMatchObject({ code: 75, stdout: 'f0 not acquired\n' });
+  expect(await runStep('--lock job')).toBe(75);
   expect((await run('--get-lock job')).stdout).toBe(`f${token} ${owner}\n`);
   expect((await run('--extend-lock job --expires 900000')).stdout).toBe(`f${token} extended\n`);
   expect((await client.get('job'))?.ttlMs).toBeGreaterThan(600_000);
   expect((await run('--unlock job --db 1')).code).toBe(64);
   expect(await run('--unlock job --owner other')).toMatchObject({ code: 1 });
   expect((await run('--unlock-lock job')).stdout).toBe(`f${token} unlocked\n`);
-  expect([await client.get('job'), readdirSync(folder)]).toEqual([null, []]);
+  const leases = readdirSync(folder).filter((name) => !name.startsWith('trace-'));
+  expect([await client.get('job'), leases]).toEqual([null, []]);
 });
 
 test.for([
@@ -132,4 +147,42 @@ test("--unlock doesn't trust a folder that others can write to", async () => {
   chmodSync(folder, 0o777);
   expect((await run('--unlock job')).stderr).toContain('other users can write');
   expect(await client.get('job')).not.toBeNull();
+});
+
+const lockJob = '--lock job --expires 600000';
+
+test("a refused job doesn't release the lock of a job whose shell has exited", async () => {
+  expect([await runStep(lockJob), await runStep(lockJob)]).toEqual([0, 75]);
+  const owner = await ownerOfJob();
+  expect(await runStep('--unlock job')).toBe(64);
+  await runShell(`trap 'f --unlock job' EXIT; [ "$(f ${lockJob} | cat)" = never ]`);
+  expect(await ownerOfJob()).toBe(owner);
+  expect(await runStep(`--unlock job --owner ${owner}`)).toBe(0);
+  expect([await runStep(lockJob), await runStep('--unlock job')]).toEqual([0, 0]);
+});
+
+test('--unlock asks for --owner if the holder and a refused caller have one parent', async () => {
+  await run(lockJob);
+  expect(await run(lockJob)).toMatchObject({ code: 75, stdout: 'f0 not acquired\n' });
+  expect((await run('--unlock job')).stderr).toMatch(/add --owner.*whose --lock failed/);
+});
+
+test.for([
+  ['one script', async (line: string) => (await run(line)).code],
+  ['separate shells', runStep],
+] as const)("a second --unlock doesn't release a later lease: %s", async ([, step]) => {
+  await step(lockJob);
+  await expire();
+  expect(await step('--unlock job')).toBe(1);
+  await runStep(lockJob);
+  expect(await step('--unlock job')).toBe(64);
+  expect(await client.get('job')).not.toBeNull();
+});
+
+test('a script, and steps in separate shells, can lock and unlock repeatedly', async () => {
+  const round = `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job`;
+  expect(await runShell(`${round} && ${round}`)).toBe(0);
+  for (const line of [lockJob, '--unlock job', lockJob, '--unlock job']) {
+    expect(await runStep(line)).toBe(0);
+  }
 });
