@@ -12,7 +12,7 @@ import { JobProcesses } from './job-processes.ts';
  */
 
 const [id = '', graceMs] = process.argv.slice(2);
-const processes = new JobProcesses(id);
+const processes = new JobProcesses(id, process.ppid);
 const lines = createInterface({ input: process.stdin });
 let timer: NodeJS.Timeout | undefined;
 

@@ -5,10 +5,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 /** Lists the jobs that a process belongs to. All processes of a job inherit it. */
 export const jobVariable = 'FENCEPOST_JOB';
 
+/** Contains the number of the job's marker, an open file whose name contains the job's id. */
+export const markerVariable = 'FENCEPOST_JOB_FD';
+
 interface ListedProcess {
   readonly pid: number;
   readonly parent: number;
   readonly group: number;
+  /** Only known on Linux. */
+  readonly session?: number;
   /** Differs from that of an earlier process with the same id. */
   readonly start: string;
   readonly readEnvironment: () => string;
@@ -16,17 +21,25 @@ interface ListedProcess {
 
 /**
  * The processes that a command has started. One belongs to the job if it has the job's id in its
- * environment, is in its process group, or descends from one that belongs to it. So neither a new
- * session nor an empty environment alone hides it.
+ * environment, is in its process group, has its marker open, or descends from one that belongs to
+ * it. A new title overwrites the environment, so only the marker may be left.
  */
 export class JobProcesses {
   readonly #id: string;
+  /** `fencepost run`, on Linux. */
+  readonly #run: ListedProcess | undefined;
   #group: number | undefined;
   /** The processes of the last listing, which may since have lost their parents. */
   #known = new Set<string>();
 
-  constructor(id: string) {
+  constructor(id: string, runPid: number) {
     this.#id = id;
+    this.#run = findProcess(runPid);
+  }
+
+  /** The command's own process group, until a listing finds it empty. */
+  get group(): number | undefined {
+    return this.#group;
   }
 
   /** @param isGroup whether the command leads its own process group */
@@ -65,17 +78,55 @@ export class JobProcesses {
     const all = process.platform === 'linux' ? listFromProc() : listFromPs();
     // Once a group is empty, its id may be used again.
     if (!all.some(({ group }) => group === this.#group)) this.#group = undefined;
+    const later = all.filter(
+      ({ pid, start }) => pid !== this.#run?.pid && Number(start) >= Number(this.#run?.start),
+    );
+    const services = this.#servicesAmong(later);
+    const marked = new Set(later.filter((each) => !services.has(each) && this.#hasMarker(each)));
     const found = new Set(
       all.filter(
         (each) =>
           each.group === this.#group ||
-          this.#known.has(nameOf(each)) ||
+          (this.#known.has(nameOf(each)) && !services.has(each)) ||
+          marked.has(each) ||
           each.readEnvironment().includes(this.#id),
       ),
     );
     for (const { pid } of found) for (const each of all) if (each.parent === pid) found.add(each);
     this.#known = new Set(Array.from(found, nameOf));
     return Array.from(found, ({ pid }) => pid).filter((pid) => pid !== process.pid);
+  }
+
+  /**
+   * Returns the processes that were started with `env -u FENCEPOST_JOB setsid`, and their
+   * descendants. They inherit the marker, and not every shell can close it.
+   */
+  #servicesAmong(all: readonly ListedProcess[]): ReadonlySet<ListedProcess> {
+    const services = new Set(
+      all.filter(({ session, readEnvironment }) => {
+        if (session === this.#run?.session || session === this.#group) return false;
+        const environment = readEnvironment();
+        const entries = environment.split('\0').slice(0, -1);
+        const isIntact =
+          entries.every((entry) => entry.includes('=')) &&
+          entries.some((entry) => entry.startsWith(`${markerVariable}=`));
+        return isIntact && !environment.includes(this.#id);
+      }),
+    );
+    for (const { pid } of services) {
+      for (const each of all) if (each.parent === pid || each.session === pid) services.add(each);
+    }
+    return services;
+  }
+
+  #hasMarker({ pid }: ListedProcess): boolean {
+    try {
+      const descriptors = fs.readdirSync(`/proc/${pid}/fd`);
+      return descriptors.some((each) => targetOf(Number(each), pid).includes(this.#id));
+    } catch {
+      // It has exited, or belongs to another user.
+      return false;
+    }
   }
 }
 
@@ -91,6 +142,15 @@ export function signalAll(pids: readonly number[], signal: NodeJS.Signals): void
     } catch {
       // It has exited, or belongs to another user. Callers wait until it is no longer listed.
     }
+  }
+}
+
+/** Returns what a descriptor refers to on Linux, or an empty text if it isn't open. */
+export function targetOf(descriptor: number, pid: number | 'self' = 'self'): string {
+  try {
+    return fs.readlinkSync(`/proc/${pid}/fd/${descriptor}`);
+  } catch {
+    return '';
   }
 }
 
@@ -112,12 +172,13 @@ function findProcess(pid: number): ListedProcess | undefined {
   const stat = readOrEmpty(`/proc/${pid}/stat`);
   // The name of the program precedes the fields, and can contain any character.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  const [state, parent, group] = fields;
+  const [state, parent, group, session] = fields;
   const [threadCount, start = ''] = [Number(fields[17]), fields[19]];
   // The first thread of a process can exit before the others.
   if (stat === '' || ((state === 'Z' || state === 'X') && threadCount <= 1)) return undefined;
   const readEnvironment = (): string => readOrEmpty(`/proc/${pid}/environ`);
-  return { pid, parent: Number(parent), group: Number(group), start, readEnvironment };
+  const ids = { pid, parent: Number(parent), group: Number(group), session: Number(session) };
+  return { ...ids, start, readEnvironment };
 }
 
 function readOrEmpty(file: string): string {

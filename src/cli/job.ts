@@ -2,13 +2,14 @@ import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import fs from 'node:fs';
-import { constants } from 'node:os';
+import { constants, tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isatty } from 'node:tty';
 import { fileURLToPath } from 'node:url';
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError, messageOf } from '../base/errors.ts';
 import { exitCodes, writeError } from './exit-codes.ts';
-import { JobProcesses, jobVariable, signalAll } from './job-processes.ts';
+import { JobProcesses, jobVariable, markerVariable, signalAll, targetOf } from './job-processes.ts';
 
 /** After SIGTERM, a process gets SIGKILL if it takes longer than this to exit. */
 const stopMsMax = 10_000;
@@ -16,9 +17,12 @@ const stopMsMax = 10_000;
 /** A command and the processes that it starts. */
 export class Job {
   readonly #id = randomUUID();
-  readonly #processes = new JobProcesses(this.#id);
+  readonly #processes = new JobProcesses(this.#id, process.pid);
   readonly #descriptors = inheritedDescriptors();
-  readonly #guard: ChildProcess;
+  #guard: ChildProcess | undefined;
+  /** The last `until` line for the guard. */
+  #deadline = '';
+  #isClosed = false;
   readonly #graceMs: number;
   /**
    * Whether the command has its own process group. At a terminal it has none, because only the
@@ -34,28 +38,14 @@ export class Job {
   constructor(ttlMs: number) {
     // The client trusts a lease for 90 % of its time. Use most of the rest to stop.
     this.#graceMs = Math.min(0.08 * ttlMs, stopMsMax);
-    const program = fileURLToPath(new URL('./job-guard.js', import.meta.url));
-    const guard = spawn(process.execPath, [program, this.#id, `${this.#graceMs}`], {
-      stdio: ['pipe', 'pipe', 'ignore'],
-      detached: true,
-      env: { ...process.env, NODE_OPTIONS: '' },
-    });
-    guard.stdin.on('error', () => {});
-    this.#guard = guard;
-    this.guarded = new Promise((resolve, reject) => {
-      const fail = (cause: unknown): void =>
-        reject(new FencepostError('BAD_OPTION', `can't start the guard ${program}`, cause));
-      guard
-        .on('error', fail)
-        .on('exit', fail)
-        .stdout.once('data', () => resolve());
-    });
+    this.guarded = this.#startGuard();
   }
 
   /** Makes the guard stop the job after this time, unless it is called again. */
   allow(trustedMs: number): void {
     const nowMs = Number(process.hrtime.bigint() / 1_000_000n);
-    this.#guard.stdin?.write(`until ${Math.floor(nowMs + trustedMs)}\n`);
+    this.#deadline = `until ${Math.floor(nowMs + trustedMs)}\n`;
+    this.#guard?.stdin?.write(this.#deadline);
   }
 
   /** Returns the command's exit code, as a shell does, once all processes have ended. */
@@ -86,7 +76,42 @@ export class Job {
   }
 
   close(): void {
-    this.#guard.kill('SIGKILL');
+    this.#isClosed = true;
+    this.#guard?.kill('SIGKILL');
+  }
+
+  async #startGuard(): Promise<void> {
+    const program = fileURLToPath(new URL('./job-guard.js', import.meta.url));
+    const guard = spawn(process.execPath, [program, this.#id, `${this.#graceMs}`], {
+      stdio: ['pipe', 'pipe', 'ignore'],
+      detached: true,
+      env: { ...process.env, NODE_OPTIONS: '' },
+    });
+    this.#guard = guard;
+    await new Promise((resolve, reject) => {
+      const fail = (cause: unknown): void =>
+        reject(new FencepostError('BAD_OPTION', `can't start the guard ${program}`, cause));
+      guard.on('error', fail).on('exit', fail).stdout.once('data', resolve);
+      guard.stdin.on('error', () => {}).write(this.#commandLine() + this.#deadline);
+    });
+    // With code 0, the guard has stopped the job.
+    guard.on('exit', (code) => code === 0 || this.#replaceGuard('the guard process has died'));
+  }
+
+  #replaceGuard(reason: string): void {
+    if (this.#isClosed) return;
+    writeError(`${reason}; starting another one`);
+    this.#startGuard().catch((failure: unknown) => {
+      setTimeout(() => this.#replaceGuard(messageOf(failure)), guardRetryMs).unref();
+    });
+  }
+
+  /** Names the command to the guard, unless another process may have its id by now. */
+  #commandLine(): string {
+    const { group } = this.#processes;
+    if (group !== undefined) return `group ${group}\n`;
+    const { pid, exitCode, signalCode } = this.#child ?? {};
+    return pid !== undefined && exitCode === null && signalCode === null ? `command ${pid}\n` : '';
   }
 
   async #runCommand(
@@ -96,14 +121,16 @@ export class Job {
     // Ctrl-Z would suspend only this process, which must extend the lock.
     if (this.#isGroup) process.on('SIGTSTP', () => {});
     const jobs = `${process.env[jobVariable] ?? ''} ${this.#id}`.trim();
-    const env = { ...process.env, ...variables, [jobVariable]: jobs };
+    const marker = openMarker(this.#id);
+    const own = { [jobVariable]: jobs, [markerVariable]: marker?.at.toString() };
+    const env = { ...process.env, ...variables, ...own };
     try {
-      const stdio = stdioOf(this.#descriptors);
+      const stdio = stdioOf(this.#descriptors, marker);
       this.#child = spawn(file, args, { stdio, detached: this.#isGroup, env });
       const { pid } = this.#child;
       if (pid !== undefined) {
-        this.#guard.stdin?.write(`${this.#isGroup ? 'group' : 'command'} ${pid}\n`);
         this.#processes.addCommand(pid, this.#isGroup);
+        this.#guard?.stdin?.write(this.#commandLine());
       }
       const [code, signal] = await once(this.#child, 'exit');
       return signal === null ? code : exitCodeOfSignal(signal);
@@ -115,6 +142,8 @@ export class Job {
       }
       writeError(`can't run '${file}': ${code === 'EACCES' ? 'permission denied' : message}`);
       return exitCodes.notExecutable;
+    } finally {
+      if (marker !== undefined) fs.closeSync(marker.descriptor);
     }
   }
 
@@ -135,6 +164,8 @@ export class Job {
 }
 
 const quickPollCount = 40;
+
+const guardRetryMs = 1_000;
 
 /** As in a shell. */
 export function exitCodeOfSignal(signal: NodeJS.Signals): number {
@@ -158,16 +189,44 @@ function inheritedDescriptors(): ReadonlyMap<number, string> {
 /** Node.js leaves higher descriptors open in a child. */
 const descriptorCount = 48;
 
-function stdioOf(descriptors: ReadonlyMap<number, string>): StdioOptions {
-  const isKept = (at: number): boolean => descriptors.get(at) === targetOf(at);
-  const length = Math.max(2, ...descriptors.keys()) + 1;
-  return Array.from({ length }, (_, at) => (at <= 2 ? 'inherit' : isKept(at) ? at : 'ignore'));
+interface Marker {
+  readonly descriptor: number;
+  /** Its number in the command. */
+  readonly at: number;
 }
 
-function targetOf(descriptor: number): string {
-  try {
-    return fs.readlinkSync(`/proc/self/fd/${descriptor}`);
-  } catch {
-    return '';
+/** Shell scripts use numbers up to 255. */
+const markerNumberMin = 300;
+
+/** Opens a deleted file for all processes of a job to inherit. Only Linux can list its users. */
+function openMarker(id: string): Marker | undefined {
+  if (process.platform !== 'linux') return undefined;
+  let at = markerNumberMin;
+  // Keep the marker of an enclosing job.
+  while (targetOf(at) !== '') at += 1;
+  let problem = 'the limit of open files is too low';
+  for (const folder of [tmpdir(), '/dev/shm']) {
+    try {
+      // Node.js needs some higher numbers while it starts the command.
+      const limit = /open files +(\d+)/.exec(fs.readFileSync('/proc/self/limits', 'latin1'))?.[1];
+      if (Number(limit) < at + 2 * descriptorCount) break;
+      const file = join(folder, `fencepost-job-${id}`);
+      const descriptor = fs.openSync(file, fs.constants.O_CREAT | fs.constants.O_EXCL, 0o600);
+      fs.unlinkSync(file);
+      return { descriptor, at };
+    } catch (failure) {
+      problem = messageOf(failure);
+    }
   }
+  writeError(`background processes that change their environment may be missed: ${problem}`);
+  return undefined;
+}
+
+function stdioOf(descriptors: ReadonlyMap<number, string>, marker?: Marker): StdioOptions {
+  const isKept = (at: number): boolean => descriptors.get(at) === targetOf(at);
+  const length = Math.max(2, marker?.at ?? 0, ...descriptors.keys()) + 1;
+  return Array.from({ length }, (_, at) => {
+    if (at === marker?.at) return marker.descriptor;
+    return at <= 2 ? 'inherit' : isKept(at) ? at : 'ignore';
+  });
 }

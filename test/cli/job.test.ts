@@ -12,6 +12,7 @@ import { type ServerProcess, startServer } from '../harness/server-process.ts';
 const msMax = 30_000;
 const folder = mkdtempSync(join(tmpdir(), 'fencepost-job-'));
 const hasTerminal = spawnSync('script', ['-qec', 'true', '/dev/null']).status === 0;
+const hasPerl = spawnSync('perl', ['-e', '1']).status === 0;
 let server: ServerProcess;
 let client: Connection;
 let count = 0;
@@ -52,8 +53,9 @@ async function start(script: string, { ttl = '30s', terminal = false, suffix = '
     finish();
     await running.end('SIGKILL');
   });
-  const signal = (kind: NodeJS.Signals) => process.kill(pidIn(`${path}.run`) ?? Number.NaN, kind);
-  return { name, running, worker, finish, signal };
+  const pid = pidIn(`${path}.run`) ?? Number.NaN;
+  const signal = (kind: NodeJS.Signals) => process.kill(pid, kind);
+  return { name, pid, running, worker, finish, signal };
 }
 
 async function expectEndedAtNextGrant(job: { name: string; worker: number }): Promise<void> {
@@ -70,6 +72,16 @@ describe.skipIf(process.platform !== 'linux').each([
   test.each(['WORK &', 'setsid -f WORK;'])('a failed command stops %s', async (started) => {
     await expectEndedAtNextGrant(await start(`${started} $READY; exit 3`, { terminal }));
   });
+
+  const titled = `perl -e '$0 = "worker"; %ENV = (); system @ARGV' WORK`;
+  test.for(['env -i WORK &', 'env -i setsid -f WORK;', `setsid -f ${titled};`])(
+    'an orphan without the variable is found: %s',
+    async (started, { skip }) => {
+      skip(started.includes('perl') && !hasPerl);
+      const script = `trap "" HUP; ${started} $READY; exit 3`;
+      await expectEndedAtNextGrant(await start(script, { terminal }));
+    },
+  );
 
   test('SIGTERM reaches a worker that has an empty environment', async () => {
     const job = await start('env -i WORK; true', { terminal });
@@ -106,6 +118,28 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     const job = await start('env -u FENCEPOST_JOB setsid -f WORK >/dev/null 2>&1; $READY');
     expect((await job.running.ended()).code).toBe(0);
     expect(isRunning(job.worker)).toBe(true);
+  });
+
+  test('leaves a service without an environment alone if it closes the marker', async () => {
+    const service = `bash -c 'env -i setsid -f "$@" {FENCEPOST_JOB_FD}<&-' bash WORK`;
+    const job = await start(`${service} >/dev/null 2>&1; $READY`);
+    expect((await job.running.ended()).code).toBe(0);
+    expect(isRunning(job.worker)).toBe(true);
+  });
+
+  test.each(['SIGKILL', 'SIGSTOP'] as const)('replaces a dead guard before %s', async (signal) => {
+    const job = await start('WORK; true', { ttl: '3s' });
+    const findGuard = () =>
+      readFileSync(`/proc/${job.pid}/task/${job.pid}/children`, 'latin1')
+        .split(' ')
+        .map(Number)
+        .find((pid) => pid > 0 && readFileSync(`/proc/${pid}/cmdline`).includes('job-guard'));
+    process.kill(findGuard() ?? Number.NaN, 'SIGKILL');
+    const notice = 'the guard process has died';
+    await eventually('run notices', msMax, () => job.running.output.includes(notice) || undefined);
+    await eventually('another guard runs', msMax, findGuard);
+    job.signal(signal);
+    await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);
   });
 
   test('that is stopped has its job stopped by the guard', async () => {
