@@ -159,7 +159,7 @@ function addRepair(program: Command, exit: (code: number) => void): void {
     .option('--yes', 'truncate without confirmation')
     .option(
       '--restored',
-      'the folder is a restored backup: skip fencing tokens so that none is granted twice',
+      'the folder is a restored backup: skip fencing tokens; the restore command is safer',
     )
     .action(async ({ data, ...flags }: { data: string; yes?: boolean; restored?: boolean }) => {
       const { repair } = await import('./repair.ts');

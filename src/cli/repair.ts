@@ -110,7 +110,10 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
     return 1;
   }
   const record = recordLoss(nodeDisk, folders.identity(folder), identity.record);
-  say(`Done. New fencing tokens start above ${record.lossCount} * 2^40, so none is granted twice.`);
+  say(`Done. New fencing tokens start above ${record.lossCount} * 2^40.`);
+  say('Tokens repeat if the same copy is put back and repaired again.');
+  say('KFENCE accepts old tokens that it had only begun to reject after the copy was made.');
+  say("To avoid both, use 'fencepost restore FOLDER' instead.");
   return 0;
 }
 

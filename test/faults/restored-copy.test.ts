@@ -35,6 +35,7 @@ test('`repair --restored` prevents repeated tokens, even if it runs several time
 
   const repaired = await runFencepost(['repair', '--data', copy, '--restored']);
   expect(repaired).toMatchObject({ code: 0, stdout: expect.stringContaining('above 1 * 2^40') });
+  expect(repaired.stdout).toMatch(/Tokens repeat if.*KFENCE accepts.*fencepost restore FOLDER/s);
   expect(await tokensOf(copy, ['a', 'b'])).toEqual([1, tokenLeap + 1]);
 
   expect((await runFencepost(['repair', '--data', copy, '--restored'])).code).toBe(0);
