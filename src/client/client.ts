@@ -4,7 +4,7 @@ import { hostname } from 'node:os';
 import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
 import { type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
-import type { IoredisConnection } from './ioredis-options.ts';
+import { type IoredisConnection, isIoredis, watchDatabase } from './ioredis-options.ts';
 import { findLock, Lease, publish } from './lease.ts';
 import { Lock } from './lock.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
@@ -70,6 +70,7 @@ export class FencepostClient {
   readonly #nodes: Nodes;
   readonly #name: string;
   readonly #locks = new Set<Lock>();
+  readonly #checkDatabase: (() => void) | undefined;
 
   /**
    * Doesn't connect yet.
@@ -82,6 +83,8 @@ export class FencepostClient {
     const settings = readSettings(options, `${hostname()}:${process.pid}`);
     this.#name = settings.name;
     this.#nodes = new Nodes(settings.addresses, settings);
+    const isObject = typeof options === 'object' && !(options instanceof URL);
+    this.#checkDatabase = isObject && isIoredis(options) ? watchDatabase(options) : undefined;
   }
 
   /**
@@ -135,6 +138,7 @@ export class FencepostClient {
 
   /** Returns who holds a lock; null if it is free. */
   async get(name: Bytes): Promise<LockInfo | null> {
+    this.#checkDatabase?.();
     return await findLock(this.#nodes, readText(name, 'name'));
   }
 
@@ -219,6 +223,7 @@ export class FencepostClient {
    * @throws UncertainError, or FencepostError NO_REPLY, if the command may have run
    */
   async call(command: string, ...args: readonly (Bytes | number)[]): Promise<unknown> {
+    this.#checkDatabase?.();
     const words: Words = [command, ...args.flat()].map((word: unknown) =>
       typeof word === 'boolean' ? String(word) : readText(word, 'each argument of call'),
     );
@@ -251,6 +256,7 @@ export class FencepostClient {
     name: Bytes | readonly Bytes[],
     options: AcquireOptions,
   ): Promise<Lock | LockInfo | null> {
+    this.#checkDatabase?.();
     const startMs = performance.now();
     const given = readOptions(options, acquireReaders, 'acquire');
     const { waitMs = 0, signal, maxHoldMs = Number.POSITIVE_INFINITY } = given;

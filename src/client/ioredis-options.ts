@@ -35,13 +35,11 @@ export function readIoredis(connection: IoredisConnection): ClientOptions {
     throw new FencepostError('BAD_OPTION', `ioredis' ${name} isn't supported: pass nodes instead`);
   }
   const { username, password, tls, family } = options;
-  // After `select`, the connection uses another database than its options say.
-  const selected: number | undefined = Reflect.get(connection, 'condition')?.select;
   const login = { username, password, tls, family };
   const common = {
     keyPrefix: outer.keyPrefix || options.keyPrefix,
     natMap: outer.natMap,
-    db: selected ?? options.db,
+    db: findSelected(connection) ?? options.db,
   };
   // ioredis has no public property for the addresses that a `Cluster` was created with.
   const startupNodes: unknown = Reflect.get(connection, 'startupNodes');
@@ -62,6 +60,26 @@ export function readIoredis(connection: IoredisConnection): ClientOptions {
     sentinelPassword,
     sentinelTLS,
   };
+}
+
+/**
+ * Returns a function that throws `BAD_OPTION` while the connection uses another database than now.
+ * Following it would separate the locks that are held from later ones.
+ */
+export function watchDatabase(connection: IoredisConnection): () => void {
+  const first = Number(readIoredis(connection).db ?? 0);
+  return () => {
+    const current = Number(findSelected(connection) ?? first);
+    if (current === first) return;
+    const problem = `the ioredis connection has changed from database ${first} to ${current}`;
+    throw new FencepostError('BAD_OPTION', `${problem}: create the FencepostClient after select`);
+  };
+}
+
+/** After `select`, the connection uses another database than its options say. */
+function findSelected(connection: IoredisConnection): number | undefined {
+  // While ioredis reconnects, `condition` has the database of the options.
+  return (Reflect.get(connection, 'prevCondition') ?? Reflect.get(connection, 'condition'))?.select;
 }
 
 /** Reads a port, a URL, or an object with options. Its login takes precedence, as in ioredis. */

@@ -321,3 +321,20 @@ test('a lock is lost if its owner has acquired it again with another token', asy
   if (!signal.aborted) await once(signal, 'abort');
   expect(signal.reason.name).toBe('LockLostError');
 });
+
+test('calls fail after the ioredis connection has selected another database', async () => {
+  const redis = openRedis();
+  const client = open(redis);
+  const lock = await client.acquire('selected', { ttlMs });
+  await redis.select(4);
+  const problem = { code: 'BAD_OPTION', message: expect.stringContaining('database 0 to 4') };
+  await expect(client.acquire('other', { ttlMs })).rejects.toMatchObject(problem);
+  await expect(client.get('selected')).rejects.toMatchObject(problem);
+  await expect(client.fence('selected', 1)).rejects.toMatchObject(problem);
+  expect(await lock.release()).toBe(true);
+  // A reconnection is no change.
+  const later = open(redis);
+  redis.disconnect(true);
+  await once(redis, 'connect');
+  expect(await later.get('selected')).toBeNull();
+});
