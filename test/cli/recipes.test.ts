@@ -195,6 +195,9 @@ test('outage: a shell script can continue without a lock', async () => {
   expect(runsOf('thumbnails.sh')).toBe(2);
   await locks.using('thumbnails', { ttlMs: 30_000 }, () => runShell(script));
   expect(runsOf('thumbnails.sh')).toBe(2);
+  writeFileSync(join(folder, 'thumbnails.sh'), '#!/bin/sh\necho thumbnails.sh >> log; exit 69\n');
+  await runShell(script);
+  expect(runsOf('thumbnails.sh')).toBe(3);
 });
 
 test.skipIf(curlIsMissing)('http: a lock is taken, extended, released and inspected', async () => {
