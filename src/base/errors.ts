@@ -87,6 +87,16 @@ export class FencepostError extends Error {
   }
 }
 
+/** Several invalid settings. They are kept apart, because a quoted value may contain a line end. */
+export class BadOptionsError extends FencepostError {
+  readonly problems: readonly string[];
+
+  constructor(problems: readonly string[]) {
+    super('BAD_OPTION', problems.join('\n'));
+    this.problems = problems;
+  }
+}
+
 /** Returns the message of a caught value, which may be anything. */
 export function messageOf(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown);

@@ -1,5 +1,5 @@
 import { CommanderError } from 'commander';
-import { FencepostError } from '../base/errors.ts';
+import { BadOptionsError, FencepostError } from '../base/errors.ts';
 import {
   ClusterDownError,
   LockTimeoutError,
@@ -64,6 +64,10 @@ Exit codes:
 export function reportFailure(failure: unknown): number {
   // Commander has already printed its errors.
   if (failure instanceof CommanderError) return failure.exitCode === 0 ? 0 : exitCodes.usage;
+  if (failure instanceof BadOptionsError) {
+    for (const problem of failure.problems) writeError(problem);
+    return exitCodeOf(failure);
+  }
   if (failure instanceof FencepostError) {
     const { message, cause } = failure;
     const reason = failure.code === 'NO_REPLY' && cause instanceof Error ? cause.message : '';

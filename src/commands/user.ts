@@ -76,7 +76,7 @@ export interface RuleContext {
 }
 
 export const UNKNOWN_COMMAND = 'Unknown command or category name in ACL';
-const SYNTAX = 'Syntax error';
+export const SYNTAX = 'Syntax error';
 const FIRST_ARG = 'Allowing first-arg of a subcommand is not supported';
 const NO_SUCH_PASSWORD = 'The password you are trying to remove from the user does not exist';
 const NOT_A_HASH =

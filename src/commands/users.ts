@@ -11,9 +11,11 @@ import {
   describeUser,
   FIRST_USER,
   hasSpaces,
+  type InvalidRule,
   joinSelectors,
   NEW_USER,
   type RuleContext,
+  SYNTAX,
   UNKNOWN_COMMAND,
   type User,
 } from './user.ts';
@@ -311,6 +313,16 @@ export function parseAclFile(
   path: ByteString,
   context: RuleContext,
 ): UserMap | ByteString {
+  const { users, problems } = parseAclLines(text, path, context);
+  return problems.length === 0 ? users : problems.join('');
+}
+
+/** Returns the users of the valid lines of an ACL file, and a problem for each other line. */
+export function parseAclLines(
+  text: ByteString,
+  path: ByteString,
+  context: RuleContext,
+): { readonly users: UserMap; readonly problems: readonly ByteString[] } {
   const users = new Map<ByteString, User>();
   const problems: ByteString[] = [];
   for (const [at, line] of text.split('\n').entries()) {
@@ -330,12 +342,36 @@ export function parseAclFile(
     } else {
       const user = changeUser(undefined, rules, context);
       if (!('problem' in user)) users.set(name, user);
-      else if (user.problem !== UNKNOWN_COMMAND) problems.push(`${place}: ${user.problem}. `);
-      else problems.push(`${place}: Error in applying operation '${user.rule}': ${user.problem}. `);
+      else problems.push(`${place}: ${describeProblem(user, rules)}. `);
     }
   }
-  return problems.length === 0 ? users : problems.join('');
+  return { users, problems };
 }
+
+/** Names most rules by position: they may be a password without `>`, or its part after a space. */
+function describeProblem({ rule, problem }: InvalidRule, rules: readonly ByteString[]): ByteString {
+  // A selector may contain a misplaced password.
+  if (problem === UNKNOWN_COMMAND && !/ [><]/.test(rule)) {
+    return `Error in applying operation '${rule}': ${problem}`;
+  }
+  const position = rules.filter((each) => each !== '').indexOf(rule) + 1;
+  const where = `rule ${position} after the user name`;
+  if (problem !== SYNTAX) return `${problem} (${where})`;
+  const cause = syntaxCauses[rule.charAt(0)] ?? unknownRuleCause;
+  return `${problem} in ${where}: ${cause}`;
+}
+
+const syntaxCauses: Readonly<Record<string, ByteString>> = {
+  '%': 'expected %R~, %W~ or %RW~ and a pattern without spaces',
+  '~': "a pattern can't contain spaces",
+  '&': "a pattern can't contain spaces",
+  '+': 'expected an argument after |',
+  '(': 'a selector takes only valid rules for keys, channels and commands',
+};
+
+const unknownRuleCause =
+  "expected a keyword such as 'on', or >password without spaces, ~keys, &channels, +command or " +
+  '-command';
 
 /** Returns the lines of an ACL file, sorted by name. */
 export function describeUsers(users: UserMap): readonly ByteString[] {

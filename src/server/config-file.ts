@@ -1,5 +1,5 @@
 import fs from 'node:fs';
-import { FencepostError, messageOf } from '../base/errors.ts';
+import { BadOptionsError, messageOf } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
 import { decodeSavedText, encodeSavedText, placeOf } from '../base/saved-text.ts';
 import { replaceFile } from '../store/replace-file.ts';
@@ -28,7 +28,7 @@ export interface ConfigFile {
 export function readConfigFile(file: string, readFile: ReadFile): ConfigFile {
   const reader = new ConfigReader(readFile);
   forFlag('--config', () => reader.read(file));
-  if (reader.errors.length > 0) throw new FencepostError('BAD_OPTION', reader.errors.join('\n'));
+  if (reader.errors.length > 0) throw new BadOptionsError(reader.errors);
   return reader;
 }
 

@@ -1,6 +1,6 @@
 import { splitAddress } from '../base/address.ts';
 import { asciiLower, type ByteString, byteStringOfText } from '../base/byte-string.ts';
-import { assert, FencepostError, messageOf } from '../base/errors.ts';
+import { assert, BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
 import { Glob } from '../base/glob.ts';
 import { decodeText, isBinary } from '../base/lossless-text.ts';
 import type { Meter } from '../base/meter.ts';
@@ -200,7 +200,7 @@ export function readSettings(sources: SettingSources): SettingTexts {
     if (checked.ok) given.set(setting.name, checked.text);
     else errors.push(`${source}: ${checked.problem}, got '${text}'`);
   }
-  if (errors.length > 0) throw new FencepostError('BAD_OPTION', errors.join('\n'));
+  if (errors.length > 0) throw new BadOptionsError(errors);
   const all = withConfigFile(given, sources);
   const file = all.get('requirepass-file') ?? '';
   if (file === '') return all;
@@ -307,9 +307,17 @@ function changesForFile(
 }
 
 /** Variables of the commands for locks, which a server may inherit. */
-const clientVariables = ['NODES', 'TOKEN', 'USER', 'TLS', 'CACERT', 'CERT', 'KEY'].map(
-  (name) => `FENCEPOST_${name}`,
-);
+const clientVariables = [
+  'NODES',
+  'TOKEN',
+  'JOB',
+  'JOB_FD',
+  'USER',
+  'TLS',
+  'CACERT',
+  'CERT',
+  'KEY',
+].map((name) => `FENCEPOST_${name}`);
 
 /**
  * Returns the names of the `FENCEPOST_…` variables that match no setting, sorted. They deserve a

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
-import { FencepostError, messageOf } from '../base/errors.ts';
+import { BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
@@ -10,7 +10,7 @@ import { loadRequest } from '../commands/acl.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
 import { FIRST_USER } from '../commands/user.ts';
-import { type AclFile, parseAclFile, Users } from '../commands/users.ts';
+import { type AclFile, parseAclLines, Users } from '../commands/users.ts';
 import type { Node } from '../node/node.ts';
 import type { Worker } from '../scheduler/turn.ts';
 import { replaceFile } from '../store/replace-file.ts';
@@ -71,8 +71,8 @@ function readFirstUsers(users: Users, file: AclFile): void {
   }
   const commands = createCommandTable(allCommands);
   const context = { commands, sha256Hex: users.sha256Hex, meter: { step: () => undefined } };
-  const first = parseAclFile(text, file.path, context);
-  if (typeof first === 'string') throw new FencepostError('BAD_OPTION', `--aclfile: ${first}`);
+  const { users: first, problems } = parseAclLines(text, file.path, context);
+  if (problems.length > 0) throw new BadOptionsError(problems.map((each) => `--aclfile: ${each}`));
   users.setFirst(first);
 }
 

@@ -363,3 +363,23 @@ test('the tokens of a new data folder start above --tokens-above', async () => {
   const server = await start({ dataFolder: join(folder, 'tokens-above'), args });
   expect(await askOnce(server, ['KLOCK', 'lock', 'me', '1000'], 30_000)).toBeGreaterThan(5_000_000);
 });
+
+test('each error in a configuration or ACL file has its own line, without a password', async () => {
+  const [config, acl] = [join(folder, 'errors.conf'), join(folder, 'errors.acl')];
+  await writeFile(config, 'port "1\\n\\x1b2"\nno-such-setting 1\n');
+  await writeFile(acl, 'user a on >open sesame\nuser b %X~key\nuser c on (+nope >sesame)\n');
+  const linesOf = async (...flags: string[]) => {
+    const { code, stderr } = await fencepost(['serve', '--data', join(folder, 'errors'), ...flags]);
+    expect([code, stderr.includes('sesame'), stderr.includes('\x1b')]).toEqual([64, false, false]);
+    return stderr.trimEnd().split('\n');
+  };
+  expect(await linesOf('--config', config)).toEqual([
+    expect.stringMatching(/^fencepost: .*errors.conf.*1: /),
+    expect.stringMatching(/^fencepost: .*unknown setting 'no-such-setting'$/),
+  ]);
+  expect(await linesOf('--port', '0', '--aclfile', acl)).toEqual([
+    expect.stringMatching(/acl:1: Syntax error in rule 3 after the user name: expected a keyword/),
+    expect.stringMatching(/acl:2: Syntax error in rule 1 after the user name: expected %R~/),
+    expect.stringMatching(/acl:3: Unknown command .*rule 2 after the user name/),
+  ]);
+});
