@@ -325,6 +325,9 @@ export class Partition {
   advance(output: Output): void {
     for (const { id } of output.reads) this.#held.confirmRead(id);
     for (const entry of output.committed) this.#apply(entry);
+    // Subscribers on followers may be waiting for these changes.
+    const isIdle = this.#keyspace.effectCount === 0;
+    if (isIdle && output.committed.at(-1)?.kind === 'effects') this.raft.announceIfIdle();
     if (this.#isOnlyReplica) this.#compaction.maybeDropApplied(this.#appliedIndex);
     this.#held.release(this.#appliedIndex);
     if (this.#leadsStill()) this.#held.releaseEarly(this.raft.writtenIndex);

@@ -240,6 +240,7 @@ function becomeLeader(replica: Replica): void {
   const reads = new ReadRounds(replica.nextReadId);
   replica.leadership = {
     noopIndex,
+    announcedIndex: noopIndex,
     peers: trackMembers(replica, noPeers, noopIndex),
     reads,
     ticksSinceHeartbeat: 0,

@@ -79,15 +79,16 @@ export function startReadRound(replica: Replica, leadership: Leadership): void {
 }
 
 /**
- * Tells each follower that the no-op of this term is committed, as soon as it has the entry. Its
- * node needs that to find out which requests to the previous leader took effect.
+ * Sends `announcedIndex` to each follower as soon as it has the entry and that is committed. Its
+ * node needs the no-op of a term to find out which requests to the previous leader took effect.
  */
-export function announceFirstCommit(replica: Replica, leadership: Leadership): void {
-  const { noopIndex } = leadership;
-  if (!leadership.isSendDue || replica.commitIndex < noopIndex) return;
+export function announceCommit(replica: Replica, leadership: Leadership): void {
+  const { announcedIndex } = leadership;
+  if (!leadership.isSendDue || replica.commitIndex < announcedIndex) return;
   for (const peer of leadership.peers.values()) {
-    if (peer.isToldFirstCommit || peer.matchIndex < noopIndex) continue;
-    peer.isToldFirstCommit = true;
+    const isDue = peer.announcedIndex < announcedIndex && peer.matchIndex >= announcedIndex;
+    if (!isDue) continue;
+    peer.announcedIndex = announcedIndex;
     sendHeartbeat(replica, leadership, peer);
   }
 }

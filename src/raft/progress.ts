@@ -55,8 +55,8 @@ export class Progress {
   #catchUpIndex: Index;
   /** The latest read round that this follower has confirmed (thesis 6.4). */
   confirmedReadId = 0;
-  /** Whether the follower was told that the no-op of this term is committed. */
-  isToldFirstCommit = false;
+  /** The last `Leadership.announcedIndex` that the follower was sent. */
+  announcedIndex = 0;
   #state: ProgressState = 'probe';
   #matchIndex = indexOf(0);
   #writtenIndex = indexOf(0);
@@ -295,7 +295,7 @@ function newProgress(replica: Replica, id: ReplicaId, nextIndex: Index): Progres
  */
 export function advanceCommit(replica: Replica, leadership: Leadership): void {
   assert(replica.role === 'leader', 'only a leader counts replicas');
-  // See `announceFirstCommit`.
+  // See `announceCommit`.
   if (replica.commitIndex < leadership.noopIndex) leadership.isSendDue = true;
   replica.commitUpTo(quorumIndex(replica, leadership, 'matchIndex'));
 }

@@ -13,7 +13,7 @@ import {
   tickElection,
 } from './election.ts';
 import {
-  announceFirstCommit,
+  announceCommit,
   receiveHeartbeatReply,
   sendHeartbeatTo,
   startReadRound,
@@ -415,7 +415,7 @@ export class Raft {
     const { leadership } = replica;
     if (leadership !== undefined) {
       leadership.isWrittenDue = false;
-      announceFirstCommit(replica, leadership);
+      announceCommit(replica, leadership);
       sendDueAppends(replica, leadership);
       startReadRound(replica, leadership);
     }
@@ -428,6 +428,15 @@ export class Raft {
       lostReads: replica.lostReads.take(emptyOutput.lostReads),
       snapshotRequests: replica.snapshotRequests.take(emptyOutput.snapshotRequests),
     };
+  }
+
+  /** Sends the commit index to the followers, unless a later entry will carry it. */
+  announceIfIdle(): void {
+    const { leadership, commitIndex, log } = this.#replica;
+    if (leadership === undefined || leadership.peers.size === 0) return;
+    if (commitIndex < log.lastIndex || commitIndex <= leadership.announcedIndex) return;
+    leadership.announcedIndex = commitIndex;
+    leadership.isSendDue = true;
   }
 
   /** Drops the entries up to `index`, which must have been returned as `committed`. */

@@ -47,6 +47,8 @@ export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 export interface Leadership {
   /** The index of this term's no-op. */
   readonly noopIndex: Index;
+  /** Followers learn of this entry's commit at once, not with the next message. */
+  announcedIndex: Index;
   /** The other members, ordered by replica id. */
   peers: Peers;
   readonly reads: ReadRounds;
