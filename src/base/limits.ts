@@ -241,8 +241,11 @@ export const limits = {
   checkpointLogBytes: 32 * 1024 * 1024,
   /** Lower limit for a partition's share of `checkpointLogBytes`. */
   checkpointLogBytesMin: 1024 * 1024,
-  /** Number of changed keys after which a checkpoint is written. */
+  /** Number of changed keys after which a checkpoint is written, unless they expire soon. */
   checkpointKeyCount: 20_000,
+  /** Leases with at most this time to live count only towards `checkpointKeyCountMax`. */
+  briefLeaseMs: 45_000,
+  checkpointKeyCountMax: 400_000,
   /** Number of keys that a checkpoint encodes per turn. It ends earlier after this many bytes. */
   checkpointKeysPerTurn: 500,
   checkpointBytesPerTurn: 1024 * 1024,

@@ -1,7 +1,7 @@
 import { IntegerList } from '../base/byte-slots.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
-import { Changes, FrozenLeases } from './changes.ts';
+import { Changes } from './changes.ts';
 import { digestOf, StateHash } from './digest.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './edit.ts';
 import type { Effect } from './effect.ts';
@@ -11,7 +11,8 @@ import { hashKey, KeyIndex, LeaseList, LeaseRows, NO_ROW } from './lease-rows.ts
 
 /** The changes that a checkpoint writes. */
 interface CheckpointChanges {
-  readonly leases: FrozenLeases;
+  /** By database; undefined if it is unused. */
+  readonly leases: readonly (Changes | undefined)[];
   readonly scripts: ReadonlySet<ByteString>;
   /** For each database, the last token granted before its last flush. */
   readonly flushedTokens: readonly Token[];
@@ -51,10 +52,9 @@ export class Base {
   readonly #scripts = new Map<ByteString, ByteString>();
   #lastToken: Token = tokenOf(0);
   #tokenCeiling: Token = tokenOf(0);
-  #changes: Changes;
+  /** The number of leases deleted by flushes since the last checkpoint. */
+  #flushedCount = 0;
   #changedScripts = new Set<ByteString>();
-  /** The leases that the latest checkpoint hasn't read yet. */
-  #frozen: FrozenLeases | undefined;
 
   /** Whether checkpoints may contain rows of elements, which older builds can't read. */
   hasElementRows = false;
@@ -70,7 +70,6 @@ export class Base {
     this.#keyHash = hashKey('', hashSeed);
     this.#databases = new Array<Database>(count).fill(EMPTY);
     this.#flushedTokens = new Array<Token>(count).fill(tokenOf(0));
-    this.#changes = new Changes(count);
   }
 
   /**
@@ -108,13 +107,15 @@ export class Base {
     return this.#scripts;
   }
 
-  /**
-   * The number of keys that changed since the last checkpoint, including flushed ones, plus the
-   * number of elements by which collections have grown or shrunk.
-   */
+  /** The number of keys that changed since the last checkpoint, including flushed ones. */
   get changedKeyCount(): number {
-    const { count, flushedCount, elementCount } = this.#changes;
-    return count + flushedCount + elementCount;
+    return this.#databases.reduce((sum, { changes }) => sum + changes.count, this.#flushedCount);
+  }
+
+  /** See `Changes.lastingCount`. Includes flushed keys. */
+  get lastingChangeCount(): number {
+    const count = this.#databases.reduce((sum, { changes }) => sum + changes.lastingCount, 0);
+    return count + this.#flushedCount;
   }
 
   /** @param useSeconds see `Database.find` */
@@ -278,19 +279,13 @@ export class Base {
 
   /** Returns the changes since the last call, for the next checkpoint. */
   takeChanges(): CheckpointChanges {
-    this.#frozen?.materialize();
-    this.#frozen = new FrozenLeases({
-      keys: this.#changes,
-      databases: [...this.#databases],
-      hashOf: (key) => this.#hashOf(key),
-    });
     const taken = {
-      leases: this.#frozen,
+      leases: this.#databases.map((each) => (each === EMPTY ? undefined : each.takeChanges())),
       scripts: this.#changedScripts,
       flushedTokens: [...this.#flushedTokens],
       hasFlushedRows: this.#hasFlushedRows,
     };
-    this.#changes = new Changes(this.#databases.length);
+    this.#flushedCount = 0;
     this.#changedScripts = new Set();
     this.#hasFlushedRows = false;
     return taken;
@@ -308,12 +303,11 @@ export class Base {
     } else {
       assert(previous?.token === lease.token, 'only an existing lease keeps its token');
     }
-    this.#frozen?.preserve(database, key, previous);
-    this.#changes.put(previous, lease);
     if (lease.elements !== undefined) this.hasElementRows = true;
     const useSeconds = secondsOf(timeMs);
-    if (previous === undefined) database.insert(lease, hash, useSeconds);
-    else database.replace(row, previous, lease, useSeconds);
+    const stored = previous === undefined ? database.insert(lease, hash, useSeconds) : row;
+    database.changes.put(stored, previous, lease, timeMs);
+    if (previous !== undefined) database.replace(row, previous, lease, useSeconds);
     return previous;
   }
 
@@ -323,8 +317,7 @@ export class Base {
     const row = this.#getRow(database, key);
     const previous = database.leaseAt(row, key);
     assert(previous.token === lease.token, 'a set-expiry effect has the current token');
-    this.#frozen?.preserve(database, key, previous);
-    this.#changes.put(previous, lease);
+    database.changes.put(row, previous, lease, timeMs);
     if (lease.elements !== undefined) this.hasElementRows = true;
     database.replace(row, previous, lease, secondsOf(timeMs));
     return previous;
@@ -349,15 +342,14 @@ export class Base {
     const size = this.size(db);
     if (size === 0) return;
     this.#databases[db] = EMPTY;
-    this.#changes.flush(db, size);
+    this.#flushedCount += size;
     this.#flushedTokens[db] = this.#lastToken;
     this.#hasFlushedRows = true;
   }
 
   #remove(database: Database, row: number, lease: Lease): Lease {
-    this.#frozen?.preserve(database, lease.key, lease);
+    database.changes.remove(row, lease);
     database.remove(row, lease);
-    this.#changes.remove(lease);
     return lease;
   }
 
@@ -424,6 +416,7 @@ export class Database {
   readonly list: LeaseList;
   readonly hash = new StateHash();
   #expiringCount = 0;
+  #changes: Changes;
 
   constructor(db: number) {
     this.db = db;
@@ -431,6 +424,19 @@ export class Database {
     this.#index = new KeyIndex(this.#rows);
     this.#expiry = new ExpiryHeap(this.#rows);
     this.list = new LeaseList(this.#rows);
+    this.#changes = new Changes(this.#rows);
+  }
+
+  /** The changes since the last checkpoint. Flushed leases aren't among them; see `Base`. */
+  get changes(): Changes {
+    return this.#changes;
+  }
+
+  /** Returns the frozen changes for a checkpoint. */
+  takeChanges(): Changes {
+    const taken = this.#changes;
+    this.#changes = taken.freeze();
+    return taken;
   }
 
   get size(): number {
@@ -498,8 +504,8 @@ export class Database {
       this.#expiry.add(row);
   }
 
-  /** Adds a lease for a new key. */
-  insert(lease: Lease, hash: number, useSeconds: number): void {
+  /** Adds a lease for a new key, and returns its row. */
+  insert(lease: Lease, hash: number, useSeconds: number): number {
     const row = this.#rows.add(lease, hash);
     this.#rows.markUsed(row, useSeconds);
     this.#index.add(row, hash);
@@ -509,6 +515,7 @@ export class Database {
       this.#expiringCount += 1;
     }
     this.hash.add(lease);
+    return row;
   }
 
   /** Replaces `previous`, the lease in `row`, with another lease for the same key. */

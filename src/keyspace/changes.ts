@@ -1,184 +1,154 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { ChurnMap } from '../base/churn-map.ts';
-import type { Database } from './base.ts';
+import { limits } from '../base/limits.ts';
 import type { Collection } from './collection.ts';
-import type { Lease } from './lease.ts';
+import { type Lease, NEVER } from './lease.ts';
+import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 
-/** Whether the last checkpoint contains a key; or its elements there, if they have rows. */
-type Stored = boolean | Collection;
+/*
+ * Each row of `LeaseRows` has a byte of marks, so that tracking a change needs no lookup and no
+ * memory. It is 0 if a checkpoint contains the lease. The marks of successive checkpoints alternate
+ * between the two halves of the byte.
+ */
+const CHANGED = 1;
+/** No checkpoint contains the key. */
+const NEW = 2;
+/** The lease is counted in `lastingCount`. */
+const LASTING = 4;
 
 /**
- * The keys that changed since the last checkpoint, and whether that checkpoint contains them. A
- * lock that was taken and released since then is not listed, so it never reaches the disk. Flushed
- * leases aren't listed either: `Base` recognizes their rows by token.
+ * The keys of one database that changed since the last checkpoint. A lock that was taken and
+ * released since then is not among them, so it never reaches the disk.
  */
 export class Changes {
-  readonly #heldByDatabase: ChurnMap<ByteString, Stored>[];
+  readonly #rows: LeaseRows;
+  /** The position of this checkpoint's marks. */
+  readonly #shift: number;
+  /** The changes of the last checkpoint, until it has read them. */
+  #earlier: Changes | undefined;
+  /** The deleted keys that the last checkpoint contains. */
+  readonly #deleted = new Set<ByteString>();
+  /** The elements that have rows in the last checkpoint, for keys that have changed. */
+  readonly #stored = new Map<ByteString, Collection>();
+  /** Leases that changed again after `freeze`, as they were before. */
+  readonly #preserved: Lease[] = [];
   #count = 0;
-  #flushedCount = 0;
-  #elementCount = 0;
+  #lastingCount = 0;
 
-  constructor(databaseCount: number) {
-    this.#heldByDatabase = Array.from({ length: databaseCount }, () => new ChurnMap());
+  constructor(rows: LeaseRows, earlier?: Changes) {
+    this.#rows = rows;
+    this.#earlier = earlier;
+    this.#shift = earlier === undefined ? 0 : 4 - earlier.#shift;
   }
 
+  /** The number of changed keys. */
   get count(): number {
     return this.#count;
   }
 
-  /** The number of leases deleted by flushes. */
-  get flushedCount(): number {
-    return this.#flushedCount;
-  }
-
-  /** The number of elements by which the collections have grown or shrunk. */
-  get elementCount(): number {
-    return this.#elementCount;
-  }
-
-  /** Records that a lease was put. `previous` is the one that the key had before. */
-  put(previous: Lease | undefined, lease: Lease): void {
-    const held = this.#of(lease.db);
-    let stored = held.get(lease.key);
-    if (stored === undefined) {
-      stored = previous?.elements ?? previous !== undefined;
-      held.set(lease.key, stored);
-      this.#count += 1;
-    }
-    this.#countElements(stored, previous?.elements, lease.elements);
-  }
-
-  /** Records that a lease was deleted. */
-  remove({ db, key, elements }: Lease): void {
-    const held = this.#of(db);
-    const stored = held.get(key);
-    if (stored === undefined) {
-      held.set(key, elements ?? true);
-      this.#count += 1;
-    } else if (stored === false) {
-      held.delete(key);
-      this.#count -= 1;
-    }
-    this.#countElements(stored ?? elements ?? true, elements, undefined);
-  }
-
-  /** Returns the elements of a changed key that have rows in the last checkpoint. */
-  findStored(db: number, key: ByteString): Collection | undefined {
-    const stored = this.#of(db).get(key);
-    return typeof stored === 'object' ? stored : undefined;
-  }
-
-  /** Records that a flush deleted `leaseCount` leases. */
-  flush(db: number, leaseCount: number): void {
-    this.#count -= this.#of(db).size;
-    this.#heldByDatabase[db] = new ChurnMap();
-    this.#flushedCount += leaseCount;
-  }
-
-  has(db: number, key: ByteString): boolean {
-    return this.#of(db).has(key);
-  }
-
-  /** Removes the key from the changed keys. */
-  delete(db: number, key: ByteString): void {
-    if (this.#of(db).delete(key)) this.#count -= 1;
+  /**
+   * The number of changed leases that don't expire soon, plus the number of elements by which
+   * collections have grown or shrunk.
+   */
+  get lastingCount(): number {
+    return this.#lastingCount;
   }
 
   /**
-   * Iterates over the changed keys. Keys that are deleted before the iteration reaches them are
-   * skipped.
+   * Records that a row gets a lease at the given log time.
+   *
+   * @param previous the lease that it had before; undefined if the row is new
    */
-  *keys(): Iterable<{ readonly db: number; readonly key: ByteString }> {
-    for (const [db, held] of this.#heldByDatabase.entries()) {
-      for (const key of held.keys()) yield { db, key };
+  put(row: number, previous: Lease | undefined, lease: Lease, timeMs: number): void {
+    let marks = previous === undefined ? this.#add(lease.key) : this.#change(row, previous);
+    const isLasting =
+      lease.expiresAtMs === NEVER || lease.expiresAtMs - timeMs > limits.briefLeaseMs;
+    if (isLasting && (marks & LASTING) === 0) {
+      marks |= LASTING;
+      this.#lastingCount += 1;
     }
+    this.#rows.setMarks(row, marks << this.#shift);
+    if (previous?.elements !== lease.elements) this.#countElements(lease.key, previous, lease);
   }
 
-  #countElements(stored: Stored, before: Collection | undefined, after?: Collection): void {
-    if (before === after) return;
-    const storedSize = typeof stored === 'object' ? stored.size : 0;
-    this.#elementCount -= Math.abs((before?.size ?? 0) - storedSize);
-    this.#elementCount += Math.abs((after?.size ?? 0) - storedSize);
+  /** Records that the lease of a row is about to be deleted. */
+  remove(row: number, lease: Lease): void {
+    const marks = this.#change(row, lease);
+    if (marks & LASTING) this.#lastingCount -= 1;
+    if (marks & NEW) this.#count -= 1;
+    else this.#deleted.add(lease.key);
+    this.#rows.setMarks(row, 0);
+    if (lease.elements !== undefined) this.#countElements(lease.key, lease, undefined);
   }
 
-  #of(db: number): ChurnMap<ByteString, Stored> {
-    const held = this.#heldByDatabase[db];
-    if (held === undefined) throw new RangeError(`database ${db} does not exist`);
-    return held;
+  /**
+   * Returns the object for later changes. This one can then be read incrementally, and reflects the
+   * database as it is now (copy on write). Takes constant time if the last checkpoint has been read.
+   */
+  freeze(): Changes {
+    const earlier = this.#earlier;
+    if (earlier !== undefined)
+      for (const lease of earlier.#takeMarked()) earlier.#preserved.push(lease);
+    this.#earlier = undefined;
+    return new Changes(this.#rows, this);
+  }
+
+  /** Iterates over the frozen changes, each of which can be read only once. */
+  *read(): Iterable<FrozenLease> {
+    const stored = this.#stored;
+    const frozenOf = (key: ByteString, lease?: Lease): FrozenLease => {
+      return { key, lease, stored: stored.size === 0 ? undefined : stored.get(key) };
+    };
+    for (const key of this.#deleted) yield frozenOf(key);
+    for (const lease of this.#takeMarked()) yield frozenOf(lease.key, lease);
+    for (const lease of this.#preserved) yield frozenOf(lease.key, lease);
+    this.#deleted.clear();
+    this.#preserved.length = 0;
+    stored.clear();
+  }
+
+  /** Returns the marks of a new row. */
+  #add(key: ByteString): number {
+    if (this.#deleted.size > 0 && this.#deleted.delete(key)) return CHANGED;
+    this.#count += 1;
+    return CHANGED | NEW;
+  }
+
+  /** Returns the marks of a row whose lease is about to change. */
+  #change(row: number, previous: Lease): number {
+    const both = this.#rows.marksOf(row);
+    const marks = (both >> this.#shift) & 0xf;
+    if (marks !== 0) return marks;
+    const earlier = this.#earlier;
+    if (both !== 0 && earlier !== undefined) earlier.#preserved.push(previous);
+    if (previous.elements !== undefined) this.#stored.set(previous.key, previous.elements);
+    this.#count += 1;
+    return CHANGED;
+  }
+
+  #countElements(key: ByteString, before: Lease | undefined, after: Lease | undefined): void {
+    const storedSize = this.#stored.get(key)?.size ?? 0;
+    this.#lastingCount -= Math.abs((before?.elements?.size ?? 0) - storedSize);
+    this.#lastingCount += Math.abs((after?.elements?.size ?? 0) - storedSize);
+  }
+
+  /** Iterates over the leases with marks of this checkpoint, and clears these. */
+  *#takeMarked(): Iterable<Lease> {
+    const [rows, mask] = [this.#rows, CHANGED << this.#shift];
+    // Once the next checkpoint has frozen its changes, the marks belong to the one after it.
+    for (let row = 0; this.#count > 0; row += 1) {
+      row = rows.findMarked(row, mask);
+      if (row === NO_ROW) break;
+      rows.setMarks(row, 0);
+      yield rows.peekAt(row);
+    }
+    this.#count = 0;
   }
 }
 
 /** A changed key and its lease, if any, at the time of the checkpoint. */
 export interface FrozenLease {
-  readonly db: number;
   readonly key: ByteString;
   readonly lease: Lease | undefined;
-  /** See `Changes.findStored`. */
+  /** The elements of the key that have rows in the checkpoint before. */
   readonly stored: Collection | undefined;
-}
-
-interface FrozenLeasesOptions {
-  readonly keys: Changes;
-  /** The current databases. A flush replaces them in the base, but not here. */
-  readonly databases: readonly Database[];
-  readonly hashOf: (key: ByteString) => number;
-}
-
-/**
- * The leases of all changed keys as of the checkpoint, to be read later and incrementally. Creating
- * this object takes constant time: a lease is looked up when it is read, and `Base` calls
- * `preserve` before it changes one (copy on write).
- */
-export class FrozenLeases {
-  /** The keys that have not been read yet. */
-  readonly #keys: Changes;
-  readonly #hashOf: (key: ByteString) => number;
-  #databases: readonly Database[];
-  readonly #preserved = new Map<number, Map<ByteString, Lease | undefined>>();
-
-  constructor({ keys, databases, hashOf }: FrozenLeasesOptions) {
-    this.#keys = keys;
-    this.#databases = databases;
-    this.#hashOf = hashOf;
-  }
-
-  /** Keeps the current lease of a key that is about to change in `database`. */
-  preserve(database: Database, key: ByteString, lease: Lease | undefined): void {
-    const { db } = database;
-    if (this.#keys.count === 0 || !this.#keys.has(db, key)) return;
-    if (this.#databases[db] === database) this.#keep(db, key, lease);
-  }
-
-  /** Looks up all leases that have not been read yet, so that `preserve` is no longer needed. */
-  materialize(): void {
-    for (const { db, key } of this.#keys.keys()) this.#keep(db, key, this.#find(db, key));
-    this.#databases = [];
-  }
-
-  /** Iterates over the leases, each of which can be read only once. */
-  *read(): Iterable<FrozenLease> {
-    for (const { db, key } of this.#keys.keys()) {
-      const preserved = this.#preserved.get(db);
-      const lease = preserved?.has(key) ? preserved.get(key) : this.#find(db, key);
-      preserved?.delete(key);
-      const stored = this.#keys.findStored(db, key);
-      this.#keys.delete(db, key);
-      yield { db, key, lease, stored };
-    }
-    // Release flushed databases. Nothing else references them.
-    this.#databases = [];
-  }
-
-  #find(db: number, key: ByteString): Lease | undefined {
-    return this.#databases[db]?.find(key, this.#hashOf(key));
-  }
-
-  #keep(db: number, key: ByteString, lease: Lease | undefined): void {
-    let preserved = this.#preserved.get(db);
-    if (preserved === undefined) {
-      preserved = new Map();
-      this.#preserved.set(db, preserved);
-    }
-    if (!preserved.has(key)) preserved.set(key, lease);
-  }
 }

@@ -3,7 +3,7 @@ import { type ByteString, bytesOf } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { checkVersion, keyspaceVersions } from '../base/versions.ts';
 import { type Base, databaseCountWithHidden, type StoredTokens } from './base.ts';
-import type { FrozenLease } from './changes.ts';
+import type { Changes } from './changes.ts';
 import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import {
   checkAllTaken,
@@ -21,7 +21,7 @@ import { type Lease, type Token, tokenOf } from './lease.ts';
  * Elements that aren't packed have their own rows (`element-rows.ts`).
  *
  * The rows can be encoded later and incrementally, but only once. They reflect the base at the time
- * of the checkpoint; see `FrozenLeases`.
+ * of the checkpoint; see `Changes.freeze`.
  */
 interface BaseCheckpoint {
   readonly meta: Buffer;
@@ -45,7 +45,7 @@ export function takeCheckpoint(base: Base): BaseCheckpoint {
   const scripts = [...changedScripts].map((sha1) => [sha1, base.scripts.get(sha1)] as const);
   return {
     meta: encodeMeta(base, flushedTokens),
-    changes: rowsOf(leases.read(), scripts),
+    changes: rowsOf(leases, scripts),
     isObsolete: hasFlushedRows ? (row) => isFlushed(row, flushedTokens) : undefined,
   };
 }
@@ -143,12 +143,14 @@ function leaseOfRow([rowKey, value]: Row, findElements?: ElementSource): Lease {
 }
 
 function* rowsOf(
-  leases: Iterable<FrozenLease>,
+  databases: readonly (Changes | undefined)[],
   scripts: readonly (readonly [ByteString, ByteString | undefined])[],
 ): Iterable<readonly [Buffer, Buffer | undefined]> {
-  for (const { db, key, lease, stored } of leases) {
-    yield [leaseRowKey(db, key), lease === undefined ? undefined : encodeLease(lease)];
-    if (stored !== lease?.elements) yield* elementRowsOf(db, stored, lease?.elements);
+  for (const [db, changes] of databases.entries()) {
+    for (const { key, lease, stored } of changes?.read() ?? []) {
+      yield [leaseRowKey(db, key), lease === undefined ? undefined : encodeLease(lease)];
+      if (stored !== lease?.elements) yield* elementRowsOf(db, stored, lease?.elements);
+    }
   }
   for (const [sha1, source] of scripts) {
     const rowKey = Buffer.from(`s${sha1}`, 'latin1');

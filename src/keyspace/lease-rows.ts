@@ -114,6 +114,35 @@ export class LeaseRows {
     return lease;
   }
 
+  /** Like `leaseAt`, but leaves the cache alone. */
+  peekAt(row: number): Lease {
+    const recent =
+      this.#recentRows[row & recentMask] === row ? this.#recent[row & recentMask] : undefined;
+    return recent ?? this.#findLong(row) ?? this.#read(row, undefined);
+  }
+
+  /** Returns the row's marks for `Changes`. They are 0 in free rows. */
+  marksOf(row: number): number {
+    return this.#chunkOf(row).marks[row & rowMask] ?? 0;
+  }
+
+  setMarks(row: number, marks: number): void {
+    this.#chunkOf(row).marks[row & rowMask] = marks;
+  }
+
+  /** Returns the first row from `start` on that has one of these marks, or `NO_ROW`. */
+  findMarked(start: number, mask: number): number {
+    for (let number = start >>> rowBits; number < this.#chunks.length; number += 1) {
+      const marks = this.#chunks[number]?.marks;
+      if (marks === undefined) continue;
+      const first = number * rowsPerChunk;
+      for (let at = Math.max(0, start - first); at < rowsPerChunk; at += 1) {
+        if (((marks[at] ?? 0) & mask) !== 0) return first + at;
+      }
+    }
+    return NO_ROW;
+  }
+
   hasKey(row: number, key: ByteString): boolean {
     if (this.#recentRows[row & recentMask] === row) {
       return this.#recent[row & recentMask]?.key === key;
@@ -172,23 +201,21 @@ export class LeaseRows {
     const at = row & rowMask;
     const address = chunk.addresses[at] ?? 0;
     const bytes = this.#texts.bytesAt(address);
-    const keyStart = offsetOf(address);
-    const valueStart = keyStart + (chunk.keyBytes[at] ?? 0);
+    const start = offsetOf(address);
+    const valueStart = chunk.keyBytes[at] ?? 0;
     const grantStart = valueStart + (chunk.valueBytes[at] ?? 0);
-    const grantBytes = grantBytesAt(chunk, at);
+    // Decoding has a high fixed cost, but a part of a string has none.
+    const text = bytes.toString('latin1', start, start + grantStart + grantBytesAt(chunk, at));
     return {
       db: this.#db,
-      key: knownKey ?? bytes.toString('latin1', keyStart, valueStart),
+      key: knownKey ?? text.slice(0, valueStart),
       type: valueTypes[(chunk.typesAndGrantBytes[at] ?? 0) >>> typeShift] ?? 'string',
-      value: bytes.toString('latin1', valueStart, grantStart),
+      value: text.slice(valueStart, grantStart),
       elements: undefined,
       token: tokenOf(chunk.tokens[at] ?? 0),
       expiresAtMs: chunk.expiries[at] ?? NEVER,
       serverExpiresAtMs: chunk.ends[at] ?? NEVER,
-      grant:
-        grantBytes === 0
-          ? ''
-          : packedGrantOf(bytes.toString('latin1', grantStart, grantStart + grantBytes)),
+      grant: packedGrantOf(text.slice(grantStart)),
     };
   }
 
@@ -261,9 +288,12 @@ export class LeaseRows {
   #store(row: number, { key, value, grant }: Lease): void {
     const chunk = this.#chunkOf(row);
     if (chunk.addresses[row & rowMask] !== NO_SLOT) return;
-    const text = key + value + grant;
-    const address = this.#texts.allocate(text.length);
-    writeByteString(this.#texts.bytesAt(address), offsetOf(address), text);
+    const address = this.#texts.allocate(key.length + value.length + grant.length);
+    const bytes = this.#texts.bytesAt(address);
+    const start = offsetOf(address);
+    writeByteString(bytes, start, key);
+    writeByteString(bytes, start + key.length, value);
+    writeByteString(bytes, start + key.length + value.length, grant);
     chunk.addresses[row & rowMask] = address;
   }
 
@@ -378,9 +408,10 @@ interface Chunk {
   readonly listPositions: Int32Array;
   /** See `usedAtSeconds`. */
   readonly uses: Uint32Array;
+  readonly marks: Uint8Array;
 }
 
-const bytesPerRow = 4 * 8 + 7 * 4;
+const bytesPerRow = 4 * 8 + 7 * 4 + 1;
 
 /** Allocates all columns in one buffer, the widest first for alignment. */
 function newChunk(number: number): Chunk {
@@ -403,6 +434,7 @@ function newChunk(number: number): Chunk {
     heapPositions: new Int32Array(buffer, startOf(48), rowsPerChunk),
     listPositions,
     uses: new Uint32Array(buffer, startOf(56), rowsPerChunk),
+    marks: new Uint8Array(buffer, startOf(60), rowsPerChunk),
   };
 }
 

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
-import { FencepostError } from '../base/errors.ts';
+import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { checkpointVersions, checkVersion } from '../base/versions.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
@@ -23,6 +23,9 @@ interface CheckpointerOptions {
 /** The fraction of `maxmemory` that the log may use before a checkpoint is due. */
 const logShare = 1 / 16;
 
+/** Limits the log that a restart has to replay. */
+const logFactorMax = 4;
+
 /**
  * Writes checkpoints, one at a time. A partition needs one if its log has grown long, if many of
  * its keys have changed, or if the oldest log segment can't be deleted without one.
@@ -34,6 +37,7 @@ export class Checkpointer {
   readonly #options: CheckpointerOptions;
   readonly #lastIndexes = new Map<number, Index>();
   #count = 0;
+  #isStopped = false;
 
   constructor(
     store: CheckpointStore,
@@ -68,7 +72,14 @@ export class Checkpointer {
     await this.#running;
   }
 
+  /** Abandons the running checkpoint. The log still has its changes. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await this.idle();
+  }
+
   #begin(partition: Partition): Promise<void> {
+    assert(!this.#isStopped, 'no checkpoint follows an abandoned one');
     this.#running = this.#write(partition).finally(() => {
       this.#running = undefined;
     });
@@ -77,17 +88,26 @@ export class Checkpointer {
 
   #findDue(): Partition | undefined {
     return this.#partitions.find((partition) => {
+      const { lastingChangeCount, changedKeyCount } = partition.keyspace.base;
       const isDue =
-        partition.keyspace.base.changedKeyCount >= limits.checkpointKeyCount ||
-        this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes;
+        lastingChangeCount >= limits.checkpointKeyCount ||
+        changedKeyCount >= limits.checkpointKeyCountMax ||
+        this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(changedKeyCount);
       return isDue && this.#hasMoved(partition) && knowsMembers(partition);
     });
   }
 
-  /** Divides the limit among the partitions, so that their number doesn't increase the total. */
-  get #dueLogBytes(): number {
+  /**
+   * Divides the limit among the partitions, so that their number doesn't increase the total. The
+   * more keys a checkpoint would write, the more log it has to save. Most of them expire soon.
+   */
+  #dueLogBytes(keyCount: number): number {
     const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
-    const bytes = Math.min(limits.checkpointLogBytes, memoryBytesMax * logShare);
+    const factor = Math.min(1 + keyCount / limits.checkpointKeyCount, logFactorMax);
+    const bytes = Math.min(
+      Math.floor(factor) * limits.checkpointLogBytes,
+      memoryBytesMax * logShare,
+    );
     return Math.max(limits.checkpointLogBytesMin, bytes / this.#partitions.length);
   }
 
@@ -116,7 +136,9 @@ export class Checkpointer {
       const configuration = raft.configurationAt(index);
       const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });
       const place = { partition: id, index, term, timeMs };
-      await this.#store.checkpoint({ ...place, meta, changes, isObsolete });
+      const isCancelled = (): boolean => this.#isStopped;
+      await this.#store.checkpoint({ ...place, meta, changes, isObsolete, isCancelled });
+      if (this.#isStopped) return;
       // Keep the entries since the previous checkpoint, so that a follower that lags slightly
       // doesn't need a snapshot. Also keep the entries after any snapshot in flight.
       const before = this.#lastIndexes.get(id);

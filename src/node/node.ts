@@ -332,7 +332,7 @@ export class Node {
     await this.#settle();
     await this.#cluster?.close();
     await this.backups.close();
-    await this.#checkpointer.idle();
+    await this.#checkpointer.stop();
     this.#engine.stop();
     await this.#store.close();
   }

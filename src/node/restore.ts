@@ -335,7 +335,8 @@ class NewPartition {
       });
     }
     this.base.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
-    if (this.base.changedKeyCount >= limits.checkpointKeyCount) await this.save();
+    const { changedKeyCount, lastingChangeCount } = this.base;
+    if (changedKeyCount + lastingChangeCount >= 2 * limits.checkpointKeyCount) await this.save();
   }
 
   /** Makes KFENCE reject all tokens of the old cluster. */

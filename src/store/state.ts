@@ -107,12 +107,12 @@ export class State {
    * event loop.
    *
    * @param known the previous checkpoint
-   * @returns the stored checkpoint
+   * @returns the stored checkpoint; undefined if it was cancelled
    */
   async write(
     checkpoint: Checkpoint,
     known: StoredCheckpoint | undefined,
-  ): Promise<StoredCheckpoint> {
+  ): Promise<StoredCheckpoint | undefined> {
     const { partition, index, term, timeMs, meta } = checkpoint;
     const digest = known?.digest.copy() ?? new RowDigest();
     const generation = known?.generation ?? 0;
@@ -129,6 +129,7 @@ export class State {
       const hasRoom = bytes < limits.checkpointBytesPerTurn;
       if (hasRoom && slice.length < limits.checkpointKeysPerTurn) continue;
       await this.#add(batch, slice, digest);
+      if (checkpoint.isCancelled?.() === true) return undefined;
       slice = [];
       bytes = 0;
     }
@@ -300,7 +301,9 @@ export class StateWriter {
     const { state, onCheckpoint } = this.#options;
     const { bytes } = tail;
     return this.inTurn('writing a checkpoint', async () => {
-      tail.checkpoint = await state.write(checkpoint, tail.checkpoint);
+      const stored = await state.write(checkpoint, tail.checkpoint);
+      if (stored === undefined) return;
+      tail.checkpoint = stored;
       tail.checkpointBytes = bytes;
       await onCheckpoint();
       const { isObsolete } = checkpoint;

@@ -432,6 +432,8 @@ export interface Checkpoint {
    * so readers must skip them.
    */
   readonly isObsolete?: ((row: KeyAndValue) => boolean) | undefined;
+  /** Once this returns true, the store may discard the checkpoint. No later one may follow. */
+  readonly isCancelled?: (() => boolean) | undefined;
 }
 
 export interface RecoveredCheckpoint {

@@ -229,7 +229,7 @@ describe('with 5,000 elements', () => {
     for (const key of ['z', 'lock']) replicas.leader.delete(0, key);
     replicas.seal();
     replicas.commit();
-    expect(replicas.leader.base.changedKeyCount).toBe(10_002);
+    expect(replicas.leader.base.lastingChangeCount).toBe(10_000);
     replicas.checkpoint();
     expect(replicas.rows.size).toBe(0);
   });

@@ -41,6 +41,27 @@ test('checkpoints are written one at a time, with the state committed at their s
   expect(checkpointer.count).toBe(1);
 });
 
+test('leases that expire soon cause no checkpoint', () => {
+  const partition = changedPartition([self], limits.checkpointKeyCount, limits.briefLeaseMs);
+  const checkpoint = (): Promise<void> => expect.unreachable();
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [partition]);
+  checkpointer.maybeBegin();
+  return expect(checkpointer.idle()).resolves.toBeUndefined();
+});
+
+test('stopping cancels the running checkpoint', async () => {
+  const states: unknown[] = [];
+  const checkpoint = async ({ isCancelled }: Checkpoint): Promise<void> => {
+    states.push(isCancelled?.());
+    await Promise.resolve();
+    states.push(isCancelled?.());
+  };
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [changedPartition()]);
+  checkpointer.maybeBegin();
+  await checkpointer.stop();
+  expect([states, checkpointer.count]).toEqual([[false, true], 0]);
+});
+
 test('a failed checkpoint write does not cause an unhandled rejection', async () => {
   const failure = new FencepostError('DISK_FULL', 'no space left');
   const refuse = (): Promise<void> => Promise.reject(failure);
@@ -92,10 +113,11 @@ test('no checkpoint is written while the replica does not know its members', asy
 function changedPartition(
   voters: readonly ReplicaId[] = [self],
   keyCount: number = limits.checkpointKeyCount,
+  ttlMs = 600_000,
 ): Partition {
   const base = new Base(limits.databaseCount);
   const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
-  for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', 1_000);
+  for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', ttlMs);
   keyspace.seal(1);
   keyspace.commit(1, 0);
   const start = { index: indexOf(0), term: termOf(0), timeMs: 0 };

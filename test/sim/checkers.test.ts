@@ -253,9 +253,9 @@ describe('CollectionChecker', () => {
       while (scheduler.step(timeMs * 1_000));
       const value = packStrings(strings);
       const times = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
-      const fields = { db: 0, key, value, token: tokenOf(1), grant: '', ...times } as const;
+      const fields = { db: 0, key, value, token: tokenOf(at + 1), grant: '', ...times } as const;
       const lease = leaseOf({ type: 'list', ...fields });
-      const effects = [{ kind: 'put', lease, minted: at === 0 } as const];
+      const effects = [{ kind: 'put', lease, minted: true } as const];
       const entry = { ...entryOf(at + 1, final), timeMs };
       book.committed(1, entry, { effects, appendedAtMicros: timeMs * 1_000 });
     }

@@ -101,6 +101,7 @@ export interface Knobs {
   readonly earlyWriteCountMax: number;
   readonly earlyTokenCount: number;
   readonly packedElementCountMax?: number;
+  readonly checkpointKeyCountMax?: number;
 }
 
 export interface ProfileOptions {
@@ -149,7 +150,11 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   return {
     ...drawn,
-    knobs: { ...drawn.knobs, packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0 },
+    knobs: {
+      ...drawn.knobs,
+      checkpointKeyCountMax: drawn.knobs.checkpointKeyCount,
+      packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0,
+    },
     faults: [...faults, ...changes],
     transactionClientCount: prng.pick([0, 0, 0, 1, 2]),
     channelClientCount: prng.pick([0, 0, 0, 1, 2]),
