@@ -6,8 +6,9 @@ import { digestOf, StateHash } from './digest.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './edit.ts';
 import type { Effect } from './effect.ts';
 import { hasExpired } from './holders.ts';
+import { hashKey, KeyIndex } from './key-index.ts';
 import { type Lease, NEVER, type Token, tokenOf } from './lease.ts';
-import { hashKey, KeyIndex, LeaseList, LeaseRows, NO_ROW } from './lease-rows.ts';
+import { LeaseList, LeaseRows, NO_ROW } from './lease-rows.ts';
 
 /** The changes that a checkpoint writes. */
 interface CheckpointChanges {
@@ -164,21 +165,14 @@ export class Base {
   }
 
   /**
-   * Returns the lease that expires next.
+   * Removes the lease that expires next from the expiry heap and returns it, if it is due. The
+   * caller must expire it, unless an uncommitted effect replaces it. If that effect is dropped,
+   * `scheduleExpiry` adds the lease again.
    *
    * @param isSkipped returns whether to ignore a database
    */
-  firstToExpire(isSkipped?: (db: number) => boolean): Lease | undefined {
-    return this.#firstDatabase(isSkipped).firstToExpire;
-  }
-
-  /**
-   * Removes a lease from the expiry heap, because an uncommitted effect expires or replaces it. If
-   * that effect is dropped, `scheduleExpiry` adds the lease again.
-   */
-  cancelExpiry({ db, key }: Lease): void {
-    const database = this.#database(db);
-    database.cancelExpiry(this.#getRow(database, key));
+  takeDue(timeMs: number, isSkipped?: (db: number) => boolean): Lease | undefined {
+    return this.#firstDatabase(isSkipped).takeDue(timeMs);
   }
 
   /** Adds the key's lease, if any, back to the expiry heap. */
@@ -349,7 +343,7 @@ export class Base {
 
   #remove(database: Database, row: number, lease: Lease): Lease {
     database.changes.remove(row, lease);
-    database.remove(row, lease);
+    database.remove(row, lease, this.#hashOf(lease.key));
     return lease;
   }
 
@@ -371,6 +365,7 @@ export class Base {
   #firstDatabase(isSkipped?: (db: number) => boolean): Database {
     let first = EMPTY;
     for (const database of this.#databases) {
+      if (database === EMPTY) continue;
       const { nextExpiryMs } = database;
       if (nextExpiryMs === NEVER || isSkipped?.(database.db) === true) continue;
       if (first === EMPTY || nextExpiryMs < first.nextExpiryMs) first = database;
@@ -462,10 +457,12 @@ export class Database {
     return row === NO_ROW ? NEVER : this.#rows.serverExpiresAtMs(row);
   }
 
-  /** The lease that expires next, ignoring cancelled expiries. */
-  get firstToExpire(): Lease | undefined {
+  /** See `Base.takeDue`. */
+  takeDue(timeMs: number): Lease | undefined {
     const row = this.#expiry.peek();
-    return row === NO_ROW ? undefined : this.#rows.leaseAt(row);
+    if (row === NO_ROW || this.#rows.serverExpiresAtMs(row) > timeMs) return undefined;
+    this.#expiry.remove(row);
+    return this.#rows.leaseAt(row);
   }
 
   /**
@@ -493,11 +490,6 @@ export class Database {
     return this.#rows.leaseAt(row, key);
   }
 
-  /** Removes a row from the expiry heap; see `Base.cancelExpiry`. */
-  cancelExpiry(row: number): void {
-    this.#expiry.remove(row);
-  }
-
   /** Adds a row to the expiry heap unless it is already there or its lease never expires. */
   scheduleExpiry(row: number): void {
     if (this.#rows.serverExpiresAtMs(row) !== NEVER && !this.#expiry.has(row))
@@ -506,7 +498,7 @@ export class Database {
 
   /** Adds a lease for a new key, and returns its row. */
   insert(lease: Lease, hash: number, useSeconds: number): number {
-    const row = this.#rows.add(lease, hash);
+    const row = this.#rows.add(lease);
     this.#rows.markUsed(row, useSeconds);
     this.#index.add(row, hash);
     this.list.add(row);
@@ -533,8 +525,8 @@ export class Database {
     this.hash.replace(previous, lease);
   }
 
-  remove(row: number, lease: Lease): void {
-    this.#index.remove(row);
+  remove(row: number, lease: Lease, hash: number): void {
+    this.#index.remove(row, hash);
     this.list.remove(row);
     this.#expiringCount -= countExpiring(lease);
     if (this.#expiry.has(row)) this.#expiry.remove(row);

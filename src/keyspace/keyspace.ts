@@ -560,9 +560,8 @@ export class Keyspace {
   expireDue(countMax: number, bytesMax: number): number {
     let count = 0;
     while (count < countMax && this.#effectBytes <= bytesMax) {
-      const lease = this.base.firstToExpire(this.#isFlushed);
-      if (lease === undefined || lease.serverExpiresAtMs > this.#horizonMs) break;
-      this.base.cancelExpiry(lease);
+      const lease = this.base.takeDue(this.#horizonMs, this.#isFlushed);
+      if (lease === undefined) break;
       if (this.#overlay.hasUncommitted(lease.db, lease.key)) continue;
       this.#expireIfDue(lease);
       count += 1;

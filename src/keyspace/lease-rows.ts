@@ -54,16 +54,11 @@ export class LeaseRows {
     return this.#longLeaseBytes;
   }
 
-  /**
-   * Adds a lease and returns its row.
-   *
-   * @param hash the hash of its key
-   */
-  add(lease: Lease, hash: number): number {
+  /** Adds a lease and returns its row. */
+  add(lease: Lease): number {
     const row = this.#takeRow();
     const chunk = this.#chunkOf(row);
     const at = row & rowMask;
-    chunk.hashes[at] = hash;
     chunk.heapPositions[at] = -1;
     chunk.listPositions[at] = -1;
     setNumbers(chunk, at, lease);
@@ -159,10 +154,6 @@ export class LeaseRows {
       if (bytes[start + offset] !== key.charCodeAt(offset)) return false;
     }
     return true;
-  }
-
-  hashOf(row: number): number {
-    return this.#chunkOf(row).hashes[row & rowMask] ?? 0;
   }
 
   serverExpiresAtMs(row: number): number {
@@ -403,7 +394,6 @@ interface Chunk {
   readonly valueBytes: Uint32Array;
   /** See `typeShift`. */
   readonly typesAndGrantBytes: Uint32Array;
-  readonly hashes: Int32Array;
   readonly heapPositions: Int32Array;
   readonly listPositions: Int32Array;
   /** See `usedAtSeconds`. */
@@ -411,7 +401,7 @@ interface Chunk {
   readonly marks: Uint8Array;
 }
 
-const bytesPerRow = 4 * 8 + 7 * 4 + 1;
+const bytesPerRow = 4 * 8 + 6 * 4 + 1;
 
 /** Allocates all columns in one buffer, the widest first for alignment. */
 function newChunk(number: number): Chunk {
@@ -430,11 +420,10 @@ function newChunk(number: number): Chunk {
     keyBytes: new Uint32Array(buffer, startOf(32), rowsPerChunk),
     valueBytes: new Uint32Array(buffer, startOf(36), rowsPerChunk),
     typesAndGrantBytes: new Uint32Array(buffer, startOf(40), rowsPerChunk),
-    hashes: new Int32Array(buffer, startOf(44), rowsPerChunk),
     heapPositions: new Int32Array(buffer, startOf(48), rowsPerChunk),
     listPositions,
-    uses: new Uint32Array(buffer, startOf(56), rowsPerChunk),
-    marks: new Uint8Array(buffer, startOf(60), rowsPerChunk),
+    uses: new Uint32Array(buffer, startOf(44), rowsPerChunk),
+    marks: new Uint8Array(buffer, startOf(56), rowsPerChunk),
   };
 }
 
@@ -488,132 +477,4 @@ export class LeaseList {
       yield this.#rows.leaseAt(this.#list.at(position));
     }
   }
-}
-
-/**
- * Finds rows by key: a hash table with open addressing and linear probing that stores only row
- * numbers. It is split into many small tables, so that growing one is quick and they aren't all
- * half empty at the same time.
- */
-export class KeyIndex {
-  readonly #rows: LeaseRows;
-  readonly #tables: (Table | undefined)[] = [];
-  #size = 0;
-
-  constructor(rows: LeaseRows) {
-    this.#rows = rows;
-  }
-
-  get size(): number {
-    return this.#size;
-  }
-
-  /**
-   * Returns the row of the key, or `NO_ROW`.
-   *
-   * @param hash the key's hash from `hashKey`
-   */
-  find(key: ByteString, hash: number): number {
-    const table = this.#tables[hash & tableMask];
-    if (table === undefined) return NO_ROW;
-    const { slots } = table;
-    const mask = slots.length - 1;
-    for (let at = homeOf(hash, mask); ; at = (at + 1) & mask) {
-      const row = (slots[at] ?? 0) - 1;
-      if (row === NO_ROW) return NO_ROW;
-      if (this.#rows.hashOf(row) === hash && this.#rows.hasKey(row, key)) return row;
-    }
-  }
-
-  /** Adds a row with a new key. */
-  add(row: number, hash: number): void {
-    const number = hash & tableMask;
-    for (let at = this.#tables.length; at <= number; at += 1) this.#tables.push(undefined);
-    const table = this.#tables[number] ?? { slots: new Int32Array(slotCountMin), count: 0 };
-    this.#tables[number] = table;
-    if ((table.count + 1) * 4 > table.slots.length * 3) this.#resize(table, 2);
-    insert(table.slots, row, hash);
-    table.count += 1;
-    this.#size += 1;
-  }
-
-  remove(row: number): void {
-    const hash = this.#rows.hashOf(row);
-    const table = this.#tables[hash & tableMask];
-    assert(table !== undefined, 'the index contains the row');
-    const { slots } = table;
-    const mask = slots.length - 1;
-    let hole = homeOf(hash, mask);
-    while (slots[hole] !== row + 1) {
-      assert(slots[hole] !== 0, 'the index contains the row');
-      hole = (hole + 1) & mask;
-    }
-    // Move later rows into the hole where possible, so that no lookup stops there too early.
-    for (let at = (hole + 1) & mask; slots[at] !== 0; at = (at + 1) & mask) {
-      const follower = slots[at] ?? 0;
-      const home = homeOf(this.#rows.hashOf(follower - 1), mask);
-      if (((at - home) & mask) < ((at - hole) & mask)) continue;
-      slots[hole] = follower;
-      hole = at;
-    }
-    slots[hole] = 0;
-    table.count -= 1;
-    this.#size -= 1;
-    if (slots.length > slotCountMin && table.count * 8 < slots.length) this.#resize(table, 1 / 2);
-  }
-
-  #resize(table: Table, factor: number): void {
-    const slots = new Int32Array(table.slots.length * factor);
-    assert(slots.length <= slotCountMax, 'the hash has enough bits for the table');
-    for (const slot of table.slots) {
-      if (slot !== 0) insert(slots, slot - 1, this.#rows.hashOf(slot - 1));
-    }
-    table.slots = slots;
-  }
-}
-
-/**
- * Returns a 32-bit hash of a key. It resembles FNV-1a, but mixes the hash after each byte, so that
- * every bit of the seed influences which keys collide.
- *
- * @param seed differs between processes, so that clients can't choose colliding keys
- */
-export function hashKey(key: ByteString, seed: number): number {
-  let hash = seed | 0;
-  for (let at = 0; at < key.length; at += 1) {
-    hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193);
-    hash ^= hash >>> 15;
-  }
-  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
-  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
-  return hash ^ (hash >>> 16);
-}
-
-/** Exclusive upper bound for hash seeds. */
-export const hashSeedMax = 2 ** 32;
-
-interface Table {
-  /** Row numbers plus one; 0 for empty slots. The length is a power of two. */
-  slots: Int32Array;
-  count: number;
-}
-
-/** The low bits of a hash select the table; the others select the slot in it. */
-const tableBits = 8;
-
-const tableMask = 2 ** tableBits - 1;
-
-const slotCountMin = 8;
-
-const slotCountMax = 2 ** (32 - tableBits);
-
-function homeOf(hash: number, mask: number): number {
-  return (hash >>> tableBits) & mask;
-}
-
-function insert(slots: Int32Array, row: number, hash: number): void {
-  const mask = slots.length - 1;
-  let at = homeOf(hash, mask);
-  while (slots[at] !== 0) at = (at + 1) & mask;
-  slots[at] = row + 1;
 }

@@ -19,8 +19,8 @@ import {
 } from '../keyspace/grant.ts';
 import type { Hold } from '../keyspace/hold.ts';
 import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.ts';
+import { hashSeedMax } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
-import { hashSeedMax } from '../keyspace/lease-rows.ts';
 import { isPackable, pack } from '../keyspace/packed.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';

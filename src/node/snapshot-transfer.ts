@@ -5,7 +5,7 @@ import { limits } from '../base/limits.ts';
 import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
 import { ELEMENT_ROW } from '../keyspace/element-rows.ts';
-import { hashSeedMax } from '../keyspace/lease-rows.ts';
+import { hashSeedMax } from '../keyspace/key-index.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { SnapshotRequest } from '../raft/replica.ts';
 import {

@@ -35,7 +35,7 @@ import type { Checkpoint, RecoveredCheckpoint, SnapshotStage } from './store.ts'
 const metasPerRead = 1000;
 
 /** Number of old rows to read at once. This limits the memory used for their values. */
-const rowsPerLookup = 64;
+const rowsPerLookup = 250;
 
 /** The database with the checkpoints of all partitions. */
 export class State {

@@ -28,7 +28,7 @@ test('the heap orders rows by expiry while they are added, removed and changed',
     const known = [...model.keys()][prng.below(Math.max(1, Math.min(model.size, 8)))];
     const lease = leaseUntil(1 + prng.below(1000));
     if (action < 5 || known === undefined) {
-      const row = rows.add(lease, 0);
+      const row = rows.add(lease);
       heap.add(row);
       model.set(row, lease);
     } else if (action < 7) {
@@ -64,7 +64,7 @@ test('the heap orders rows by expiry while they are added, removed and changed',
 test('a row can be added to the heap only once', () => {
   const rows = new LeaseRows(0);
   const heap = new ExpiryHeap(rows);
-  const row = rows.add(leaseUntil(1), 0);
+  const row = rows.add(leaseUntil(1));
   heap.add(row);
   expect(() => heap.add(row)).toThrow('once');
 });

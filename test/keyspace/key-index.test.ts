@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { hashKey, KeyIndex } from '../../src/keyspace/key-index.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
-import { hashKey, KeyIndex, LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
+import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
 import { seedOf } from '../seed.ts';
 
 const lease = (key: string) =>
@@ -30,11 +31,11 @@ test('the index behaves like a map, even if hashes collide', () => {
     const row = model.get(key);
     expect(index.find(key, hashOf(key)), `seed ${seed}`).toBe(row ?? NO_ROW);
     if (row === undefined) {
-      const added = rows.add(lease(key), hashOf(key));
+      const added = rows.add(lease(key));
       index.add(added, hashOf(key));
       model.set(key, added);
     } else {
-      index.remove(row);
+      index.remove(row, hashOf(key));
       rows.free(row);
       model.delete(key);
     }

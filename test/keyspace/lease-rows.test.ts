@@ -29,7 +29,7 @@ test('a row stores every field of its lease', () => {
       const expected = new Map<number, Lease>();
       for (const [first, second] of pairs) {
         const lease = leaseOf({ ...first, db: 3 });
-        const row = rows.add(lease, 7);
+        const row = rows.add(lease);
         const next = leaseOf({ ...second, db: 3, key: first.key });
         if (second.db % 3 === 0) rows.update(row, lease, next);
         expected.set(row, second.db % 3 === 0 ? next : lease);
@@ -38,15 +38,12 @@ test('a row stores every field of its lease', () => {
         expected.delete(row);
       }
       // Add enough other leases to evict these from the object cache.
-      for (let at = 0; at < 1_200; at += 1) rows.add(leaseOf({ ...emptyLease, key: `${at}` }), 0);
+      for (let at = 0; at < 1_200; at += 1) rows.add(leaseOf({ ...emptyLease, key: `${at}` }));
       for (const [row, lease] of expected) {
         expect(rows.leaseAt(row)).toEqual(lease);
         expect(rows.hasKey(row, lease.key)).toBe(true);
         expect(rows.hasKey(row, `${lease.key}x`)).toBe(false);
-        expect([rows.serverExpiresAtMs(row), rows.hashOf(row)]).toEqual([
-          lease.serverExpiresAtMs,
-          7,
-        ]);
+        expect(rows.serverExpiresAtMs(row)).toBe(lease.serverExpiresAtMs);
       }
     }),
     { seed, numRuns: 60 },
@@ -57,7 +54,7 @@ test('100,000 leases take less than 120 bytes each', () => {
   const rows = new LeaseRows(0);
   for (let at = 0; at < 100_000; at += 1) {
     const value = `owner-${at}`;
-    rows.add(leaseOf({ ...emptyLease, key: `lease:${at}`, value, token: tokenOf(at + 1) }), at);
+    rows.add(leaseOf({ ...emptyLease, key: `lease:${at}`, value, token: tokenOf(at + 1) }));
   }
   expect(rows.byteCount / 100_000).toBeLessThan(120);
   expect(rows.leaseAt(54_321)).toMatchObject({ key: 'lease:54321', value: 'owner-54321' });
@@ -66,7 +63,7 @@ test('100,000 leases take less than 120 bytes each', () => {
 test('the memory of removed leases is released, regardless of the order of removal', () => {
   const prng = new Prng(seed);
   const rows = new LeaseRows(0);
-  const add = (at: number): number => rows.add(leaseOf({ ...emptyLease, key: `lease:${at}` }), at);
+  const add = (at: number): number => rows.add(leaseOf({ ...emptyLease, key: `lease:${at}` }));
   const few = Array.from({ length: 100 }, (_, at) => add(at));
   const fewBytes = rows.byteCount;
   const many = Array.from({ length: 100_000 }, (_, at) => add(1_000 + at));
@@ -83,7 +80,7 @@ test('the memory of removed leases is released, regardless of the order of remov
 
 test('chunks allocated during a peak become empty while leases come and go', () => {
   const rows = new LeaseRows(0);
-  const add = (at: number): number => rows.add(leaseOf({ ...emptyLease, key: `lease:${at}` }), at);
+  const add = (at: number): number => rows.add(leaseOf({ ...emptyLease, key: `lease:${at}` }));
   const peak = Array.from({ length: 50_000 }, (_, at) => add(at));
   const peakBytes = rows.byteCount;
   // Every tenth lease is replaced later than the others.
@@ -112,7 +109,7 @@ const emptyLease: Lease = {
 test('reading a long value repeatedly does not copy it', () => {
   const rows = new LeaseRows(0);
   const bytes = 2 ** 20;
-  const row = rows.add(leaseOf({ ...emptyLease, key: 'big', value: 'v'.repeat(bytes) }), 0);
+  const row = rows.add(leaseOf({ ...emptyLease, key: 'big', value: 'v'.repeat(bytes) }));
   const moved = { ...rows.leaseAt(row), expiresAtMs: 5 };
   rows.update(row, rows.leaseAt(row), moved);
   const used = (): number => process.memoryUsage().heapUsed + process.memoryUsage().external;

@@ -72,9 +72,9 @@ export const leaseMutants: readonly Mutant[] = [
         from: 'if (!this.#ready)\n            return false;\n        const countMax',
         to:
           'const { base } = this.#keyspace;\n' +
-          '        const due = this.#ready ? undefined : base.firstToExpire();\n' +
           '        const timeMs = this.#clock.now(this.#monotonicMs);\n' +
-          '        if (due !== undefined && due.serverExpiresAtMs <= timeMs)\n' +
+          '        const due = this.#ready ? undefined : base.takeDue(timeMs);\n' +
+          '        if (due !== undefined)\n' +
           "            base.apply({ kind: 'expire', ...due }, timeMs);\n" +
           '        if (!this.#ready)\n            return false;\n        const countMax',
       },
