@@ -62,9 +62,9 @@ export class Changes {
     let marks = previous === undefined ? this.#add(lease.key) : this.#change(row, previous);
     const isLasting =
       lease.expiresAtMs === NEVER || lease.expiresAtMs - timeMs > limits.briefLeaseMs;
-    if (isLasting && (marks & LASTING) === 0) {
-      marks |= LASTING;
-      this.#lastingCount += 1;
+    if (isLasting !== ((marks & LASTING) !== 0)) {
+      marks ^= LASTING;
+      this.#lastingCount += isLasting ? 1 : -1;
     }
     this.#rows.setMarks(row, marks << this.#shift);
     if (previous?.elements !== lease.elements) this.#countElements(lease.key, previous, lease);
