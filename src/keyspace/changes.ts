@@ -82,7 +82,7 @@ export class Changes {
 
   /**
    * Returns the object for later changes. This one can then be read incrementally, and reflects the
-   * database as it is now (copy on write). Takes constant time if the last checkpoint has been read.
+   * database as it is now (copy on write). Takes constant time once the last checkpoint is read.
    */
   freeze(): Changes {
     const earlier = this.#earlier;

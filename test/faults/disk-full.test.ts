@@ -1,11 +1,13 @@
 import { spawnSync } from 'node:child_process';
-import { rm } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { appendFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { Connection } from '../harness/connection.ts';
+import { eventually } from '../harness/eventually.ts';
 import { startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 import { keysOf, readKeys, Workload } from './workload.ts';
@@ -37,6 +39,12 @@ describe.skipIf(!mounted)('a full disk', () => {
     const options = { prng, connections, longOwnerOneIn: 1 };
     const workload = new Workload({ ...options, port: first.port, name: 'full', before: [] });
     await workload.start();
+    await eventually('leases are granted', 60_000, () => workload.events.length > 500 || undefined);
+    // Checkpoints can keep the log short forever, so another file takes all space that they free.
+    const chunk = Buffer.alloc(256 * 1024);
+    while (existsSync(join(dataFolder, 'ballast'))) {
+      await appendFile(join(folder, 'other'), chunk).catch(() => undefined);
+    }
     const { code } = await first.ended();
     await workload.ended();
     expect(code).toBe(1);
