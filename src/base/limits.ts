@@ -280,6 +280,8 @@ export const limits = {
    * to this many tokens if clients have used early replies.
    */
   earlyTokenCount: 65_536,
+  /** A partition counts as busy if its commits are less than this apart. */
+  busyCommitMs: 20,
   /** Maximum number of ReadIndex rounds in flight. Further reads share the next round. */
   readRoundsInFlightMax: 64,
   /** Number of checkpoints for which log entries are kept in memory for a lagging follower. */

@@ -131,6 +131,10 @@ export class Partition {
   #appliedTerm: Term;
   #appliedTimeMs: number;
   #lastProposalMs: number;
+  #lastCommitMs = Number.NEGATIVE_INFINITY;
+  #isCommitUnannounced = false;
+  /** Whether a message was published since `#maybeAnnounceCommit`. */
+  #hasPublished = false;
   readonly #compaction: Compaction;
   readonly #isOnlyReplica: boolean;
   readonly #foreign: DecodedEffects;
@@ -243,6 +247,8 @@ export class Partition {
    */
   tick(isDiskStalled = false): void {
     if (isDiskStalled) this.#maybeProbeFollowers();
+    if (this.#isCommitUnannounced) this.raft.announceIfIdle();
+    this.#isCommitUnannounced = false;
     this.raft.tick(isDiskStalled);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
@@ -325,9 +331,7 @@ export class Partition {
   advance(output: Output): void {
     for (const { id } of output.reads) this.#held.confirmRead(id);
     for (const entry of output.committed) this.#apply(entry);
-    // Subscribers on followers may be waiting for these changes.
-    const isIdle = this.#keyspace.effectCount === 0;
-    if (isIdle && output.committed.at(-1)?.kind === 'effects') this.raft.announceIfIdle();
+    if (output.committed.at(-1)?.kind === 'effects') this.#maybeAnnounceCommit();
     if (this.#isOnlyReplica) this.#compaction.maybeDropApplied(this.#appliedIndex);
     this.#held.release(this.#appliedIndex);
     if (this.#leadsStill()) this.#held.releaseEarly(this.raft.writtenIndex);
@@ -416,6 +420,19 @@ export class Partition {
     this.#held.fail(reason);
   }
 
+  /**
+   * Clients of followers may be waiting for a message or an invalidation. In a busy partition, the
+   * next entry soon carries the commit index, so a message of its own can wait for the next tick.
+   */
+  #maybeAnnounceCommit(): void {
+    const isBusy = this.#monotonicMs - this.#lastCommitMs < limits.busyCommitMs;
+    const isAwaited = this.#hasPublished || this.#keyEventFlags() !== '';
+    this.#lastCommitMs = this.#monotonicMs;
+    this.#hasPublished = false;
+    this.#isCommitUnannounced = this.#keyspace.effectCount > 0 || (isBusy && !isAwaited);
+    if (!this.#isCommitUnannounced) this.raft.announceIfIdle();
+  }
+
   #leadsStill(): boolean {
     return this.raft.isLeader && this.raft.term === this.#ledTerm;
   }
@@ -500,6 +517,7 @@ export class Partition {
     switch (effect.kind) {
       case 'publish':
       case 'spublish':
+        this.#hasPublished = true;
         return this.#onPublish(effect);
       case 'put':
       case 'set-expiry':

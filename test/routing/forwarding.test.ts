@@ -162,6 +162,16 @@ describe('a node that does not lead', () => {
     expect(cluster.nodes.map(({ heard }) => heard)).toEqual(Array(3).fill(['released']));
   });
 
+  test('delivers messages to followers without waiting for a heartbeat', () => {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(1).open();
+    for (const message of ['first', 'second']) {
+      client.say(`PUBLISH channel ${message}`);
+      cluster.settle();
+      expect(cluster.nodes.map(({ heard }) => heard.at(-1))).toEqual(Array(3).fill(message));
+    }
+  });
+
   test('keeps the order of its commands whether they wait, are forwarded or run locally', () => {
     const cluster = new SmallCluster();
     const client = cluster.node(2).open();
