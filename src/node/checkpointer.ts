@@ -92,7 +92,7 @@ export class Checkpointer {
       const isDue =
         lastingChangeCount >= limits.checkpointKeyCount ||
         changedKeyCount >= limits.checkpointKeyCountMax ||
-        this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(changedKeyCount);
+        this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(partition);
       return isDue && this.#hasMoved(partition) && knowsMembers(partition);
     });
   }
@@ -100,8 +100,10 @@ export class Checkpointer {
   /**
    * Divides the limit among the partitions, so that their number doesn't increase the total. The
    * more keys a checkpoint would write, the more log it has to save. Most of them expire soon.
+   * That applies only to a single node, because a cluster keeps its log in memory.
    */
-  #dueLogBytes(keyCount: number): number {
+  #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
+    const keyCount = isOnlyReplica ? keyspace.base.changedKeyCount : 0;
     const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
     const factor = Math.min(1 + keyCount / limits.checkpointKeyCount, logFactorMax);
     const bytes = Math.min(

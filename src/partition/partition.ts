@@ -136,7 +136,7 @@ export class Partition {
   /** Whether a message was published since `#maybeAnnounceCommit`. */
   #hasPublished = false;
   readonly #compaction: Compaction;
-  readonly #isOnlyReplica: boolean;
+  readonly isOnlyReplica: boolean;
   readonly #foreign: DecodedEffects;
   #scriptsIndex: Index;
   readonly #held = new HeldOutcomes();
@@ -158,7 +158,7 @@ export class Partition {
     this.#scriptsIndex = options.appliedIndex;
     this.#appliedTerm = options.appliedTerm;
     this.#compaction = new Compaction(options.raft, options.appliedIndex);
-    this.#isOnlyReplica = options.isOnlyReplica ?? false;
+    this.isOnlyReplica = options.isOnlyReplica ?? false;
     const { databaseCount } = options.keyspace.base;
     this.#foreign = new DecodedEffects(databaseCountWithHidden(databaseCount));
     this.#appliedTimeMs = options.appliedTimeMs;
@@ -332,7 +332,7 @@ export class Partition {
     for (const { id } of output.reads) this.#held.confirmRead(id);
     for (const entry of output.committed) this.#apply(entry);
     if (output.committed.at(-1)?.kind === 'effects') this.#maybeAnnounceCommit();
-    if (this.#isOnlyReplica) this.#compaction.maybeDropApplied(this.#appliedIndex);
+    if (this.isOnlyReplica) this.#compaction.maybeDropApplied(this.#appliedIndex);
     this.#held.release(this.#appliedIndex);
     if (this.#leadsStill()) this.#held.releaseEarly(this.raft.writtenIndex);
     this.#followRole();

@@ -49,6 +49,22 @@ test('leases that expire soon cause no checkpoint', () => {
   return expect(checkpointer.idle()).resolves.toBeUndefined();
 });
 
+test.each([
+  ['a cluster node', false, 1],
+  ['a single node', true, 0],
+])(
+  'brief leases allow a longer log only if it is not kept in memory: %s',
+  async (_, isAlone, count) => {
+    const partition = changedPartition([self], limits.checkpointKeyCount, 1_000, isAlone);
+    const logBytesSinceCheckpoint = () => limits.checkpointLogBytes;
+    const store = { ...storeThat(() => Promise.resolve()), logBytesSinceCheckpoint };
+    const checkpointer = new Checkpointer(store, [partition]);
+    checkpointer.maybeBegin();
+    await checkpointer.idle();
+    expect(checkpointer.count).toBe(count);
+  },
+);
+
 test('stopping cancels the running checkpoint', async () => {
   const states: unknown[] = [];
   const checkpoint = async ({ isCancelled }: Checkpoint): Promise<void> => {
@@ -114,6 +130,7 @@ function changedPartition(
   voters: readonly ReplicaId[] = [self],
   keyCount: number = limits.checkpointKeyCount,
   ttlMs = 600_000,
+  isOnlyReplica = false,
 ): Partition {
   const base = new Base(limits.databaseCount);
   const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
@@ -140,6 +157,7 @@ function changedPartition(
     appliedTimeMs: start.timeMs,
     monotonicMs: 0,
     graceMs: 0,
+    isOnlyReplica,
     lostToken: tokenOf(0),
     onPublish: () => undefined,
   });
