@@ -211,7 +211,7 @@ export const limits = {
   /** Number of steps between two clock reads. A lock script takes fewer steps. See `TimeLimit`. */
   stepsPerClockRead: 10_000,
   /** A script gets its time limit once more for this many quick calls; see `countQuickCall`. */
-  quickCallsPerTimeLimit: 2_500,
+  quickCallsPerTimeLimit: 200,
   quickCallCountMax: 30_000,
   /** Maximum time limit after such extensions. A longer pause can cause an election. */
   extendedTimeMsMax: 250,

@@ -21,10 +21,10 @@ function stoppedAfterMs(limitMs: number, callCount: number): number {
 
 test.each([
   [100, 0, 100],
-  [100, 2_500, 200],
-  [100, 10_000, 250],
+  [100, 200, 200],
+  [100, 1_000, 250],
   [100, 30_001, 100],
-  [10, 5_000, 30],
+  [10, 400, 30],
   [1_000, 10_000, 1_000],
 ])('with a limit of %i ms, %i quick calls may take %i ms', (limitMs, callCount, expectedMs) => {
   expect(stoppedAfterMs(limitMs, callCount)).toBe(expectedMs);

@@ -134,7 +134,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'run time',
       `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms for a script that ` +
-        `calls thousands of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}`,
+        `calls hundreds of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}`,
       undone,
     ],
     ['reply', bytes(limits.replyBytesMax), undone],
