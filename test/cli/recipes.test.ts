@@ -252,7 +252,7 @@ test.skipIf(sqliteIsMissing)('tokens: SQL rejects smaller ones, also through HTT
   };
   expect(await send({ 'fencing-token': '5' })).toBe(204);
   expect(await send({ 'fencing-token': '4' })).toBe(409);
-  expect(await send({})).toBe(409);
+  expect(await send({})).toBe(400);
   service?.close();
 });
 
