@@ -6,8 +6,8 @@ import RedisParser from 'redis-parser';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { displayText, encodeText, quoteText } from '../base/lossless-text.ts';
 import type { Login } from '../client/connection.ts';
+import { decodeReply } from '../client/connection.ts';
 import { findHttpProblem, replyErrorOf } from '../client/errors.ts';
-import { decodeReply } from '../client/lock-info.ts';
 import { findTlsProblem } from '../client/tls-problems.ts';
 import { exitCodeOfReply, exitCodes, withLoginHint } from './exit-codes.ts';
 

@@ -2,10 +2,9 @@ import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { encodeText, isBinary } from '../base/lossless-text.ts';
+import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import type { Words } from './command-keys.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
-import { decodeReply } from './lock-info.ts';
 import { findTlsProblem, type Target } from './tls-problems.ts';
 
 /** How to connect and log in to a node. */
@@ -223,4 +222,14 @@ export class Connection {
     this.#failure ??= failure;
     this.#redis.disconnect();
   }
+}
+
+/** Converts the buffers in a reply to texts, without loss. */
+export function decodeReply(reply: unknown): unknown {
+  if (Buffer.isBuffer(reply)) return decodeText(reply);
+  if (Array.isArray(reply)) return reply.map(decodeReply);
+  if (typeof reply !== 'object' || reply === null || reply instanceof Error) return reply;
+  // ioredis makes an object of the reply to `hgetall`.
+  const fields = Object.entries(reply);
+  return Object.fromEntries(fields.map(([name, value]) => [name, decodeReply(value)]));
 }

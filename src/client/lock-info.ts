@@ -1,4 +1,4 @@
-import { decodeText } from '../base/lossless-text.ts';
+// The dashboard imports these types, so this file must not depend on Node.js.
 
 /** One of the clients that hold a lock. */
 export interface HolderInfo {
@@ -48,14 +48,4 @@ export function decodeMap(reply: readonly unknown[]): Record<string, unknown> {
     fields[name] = Array.isArray(value) ? value.map(decodeMap) : value;
   }
   return fields;
-}
-
-/** Converts the buffers in a reply to texts, without loss. */
-export function decodeReply(reply: unknown): unknown {
-  if (Buffer.isBuffer(reply)) return decodeText(reply);
-  if (Array.isArray(reply)) return reply.map(decodeReply);
-  if (typeof reply !== 'object' || reply === null || reply instanceof Error) return reply;
-  // ioredis makes an object of the reply to `hgetall`.
-  const fields = Object.entries(reply);
-  return Object.fromEntries(fields.map(([name, value]) => [name, decodeReply(value)]));
 }
