@@ -4,7 +4,7 @@ import { defineConfig } from 'vitest/config';
 const release = ['**/*.release.test.ts'];
 
 /** Tests that start clusters. */
-const clusters = ['test/cluster/**/*.test.ts', 'test/chaos/**/*.test.ts'];
+const clusters = ['test/system/**/*.test.ts', 'test/chaos/**/*.test.ts'];
 
 /** Tests that start many processes or inject many faults. */
 const slow = [
@@ -18,10 +18,10 @@ const slow = [
 const needTools = [
   'compat/**/*.test.ts',
   'test/**/*differential.test.ts',
-  'test/commands/{introspection,server}.test.ts',
+  'test/commands/server/{introspection,server}.test.ts',
   'test/http/dashboard.test.ts',
   'test/script/known-scripts.test.ts',
-  'test/server/{key-counts,metrics}.test.ts',
+  'test/telemetry/{key-counts,metrics}.test.ts',
 ];
 
 const long = [...slow, ...needTools];

@@ -253,7 +253,7 @@ describe('the package', () => {
     const testPaths = files.map(({ path }) => path).filter((path) => path.startsWith('test/'));
     const sourceFolders = readdirSync(`${root}/src`);
     const programs = ['bench', 'chaos', 'checker', 'fuzz', 'harness', 'mutants', 'release', 'sim'];
-    const own = ['tidy', 'faults', 'cluster', ...programs];
+    const own = ['tidy', 'faults', 'system', ...programs];
     expect(listOf(testsWithoutSource(testPaths, sourceFolders, own))).toEqual([]);
     expect(testsWithoutSource(['test/lost/a.test.ts'], sourceFolders, own)).toHaveLength(1);
   });

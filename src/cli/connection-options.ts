@@ -9,10 +9,10 @@ import {
   readSettings as readClientSettings,
   splitNodes,
 } from '../client/settings.ts';
-import { Config, readSettings } from '../server/config.ts';
-import { variableOf } from '../server/config-table.ts';
-import { parseTlsFiles } from '../server/pem-files.ts';
-import { forFlag } from '../server/secret-files.ts';
+import { Config, readSettings } from '../config/config.ts';
+import { variableOf } from '../config/config-table.ts';
+import { parseTlsFiles } from '../config/pem-files.ts';
+import { forFlag } from '../config/secret-files.ts';
 import type { CallOptions } from './call.ts';
 import { findMilliseconds } from './duration.ts';
 import { writeError } from './exit-codes.ts';

@@ -58,8 +58,8 @@ function removeFolderAfterExit(): void {
 
 async function run({ flags }: NodeRequest): Promise<number> {
   // Load the server only now, so that the folder is deleted even if that fails.
-  const { serve } = await import('./serve.ts');
-  const { chosenSettings } = await import('../server/config-table.ts');
+  const { serve } = await import('./operate/serve.ts');
+  const { chosenSettings } = await import('../config/config-table.ts');
   for (const name of Object.keys(flags)) {
     if (chosenSettings.some(({ flag }) => flag === name)) continue;
     const what = `unknown setting '${name}': use a flag of 'fencepost serve', without its dashes`;

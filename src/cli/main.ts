@@ -1,8 +1,8 @@
 import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
-import { type ChosenSetting, chosenSettings, variableOf } from '../server/config-table.ts';
-import { fencepostVersion } from '../server/version.ts';
+import { type ChosenSetting, chosenSettings, variableOf } from '../config/config-table.ts';
+import { fencepostVersion } from '../telemetry/version.ts';
 import { readArgument, restoreArguments } from './arguments.ts';
 import {
   type ClientFlags,
@@ -19,8 +19,8 @@ import {
   reportOutputFailure,
   writeUsageError,
 } from './exit-codes.ts';
-import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna-flags.ts';
-import { addLockCommands, quotedInputOption } from './lock-commands.ts';
+import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna/flags.ts';
+import { addLockCommands, quotedInputOption } from './locks/lock-commands.ts';
 import { Output } from './output.ts';
 
 /**
@@ -99,7 +99,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
     .command('demo')
     .description('Show in a few seconds why a lock needs a token.')
     .action(async () => {
-      const { demo } = await import('./demo.ts');
+      const { demo } = await import('./demo/demo.ts');
       exit(await demo());
     });
   return program;
@@ -111,7 +111,7 @@ function addServe(program: Command): void {
     command.option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
   }
   command.action(async (values: Texts) => {
-    const { serve } = await import('./serve.ts');
+    const { serve } = await import('./operate/serve.ts');
     const exitCode = await serve({
       flags: flagsOf(command, values),
       environment: process.env,
@@ -141,7 +141,7 @@ function addDev(program: Command, exit: (code: number) => void): void {
     .option('--nodes <count>', 'the number of nodes', parseWholeNumber, 1)
     .option('--port <number>', 'the port of the first node; 0: free ports', parseWholeNumber, 7379)
     .action(async (options: { nodes: number; port: number }) => {
-      const { dev } = await import('./dev.ts');
+      const { dev } = await import('./demo/dev.ts');
       exit(await dev(options));
     });
 }
@@ -162,7 +162,7 @@ function addRepair(program: Command, exit: (code: number) => void): void {
       'the folder is a restored backup: skip fencing tokens; the restore command is safer',
     )
     .action(async ({ data, ...flags }: { data: string; yes?: boolean; restored?: boolean }) => {
-      const { repair } = await import('./repair.ts');
+      const { repair } = await import('./operate/repair.ts');
       const { stdin: input, stdout: output } = process;
       exit(await repair({ folder: data, input, output, ...flags }));
     });
@@ -174,7 +174,7 @@ function addBackup(program: Command): void {
     .description('Copy all data of a running server or cluster to a file; `-` for standard output.')
     .option('--check', 'verify the file and show what it contains');
   withClientOptions(backup).action(async (file: string, flags: ClientFlags & { check?: true }) => {
-    const commands = await import('./backup.ts');
+    const commands = await import('./operate/backup.ts');
     const output = new Output(process.stdout, flags.json === true);
     if (flags.check) await commands.checkBackup(file, output);
     else await commands.backup(file, clientOptions(flags), output);
@@ -187,7 +187,7 @@ function addBackup(program: Command): void {
     restore.option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
   }
   restore.action(async (file: string, values: Texts) => {
-    const { restoreBackup } = await import('./backup.ts');
+    const { restoreBackup } = await import('./operate/backup.ts');
     await restoreBackup(file, flagsOf(restore, values), new Output(process.stdout, false));
   });
 }
@@ -229,7 +229,7 @@ function addCheck(program: Command, exit: (code: number) => void): void {
   withConnectionOptions(command, { timeout: '5000', usesVariables: false })
     .option('--json', 'print JSON')
     .action(async (url: string | undefined, flags: ClientFlags) => {
-      const { check } = await import('./check.ts');
+      const { check } = await import('./operate/check.ts');
       exit(await check(url, flags, new Output(process.stdout, flags.json === true)));
     });
 }
@@ -259,7 +259,7 @@ function addCluster(program: Command, exit: (code: number) => void): void {
       command.option('--tokens-above <token>', summary);
     }
     withConnectionOptions(command, { timeout }).action(async () => {
-      const { changeCluster, initCluster, showCluster } = await import('./cluster.ts');
+      const { changeCluster, initCluster, showCluster } = await import('./operate/cluster.ts');
       const { tokensAbove, ...connection } = command.opts<ClientFlags & { tokensAbove?: string }>();
       const options = serverOptions(connection);
       if (name === 'status') exit(await showCluster(options));

@@ -5,11 +5,11 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
-import type { AdminRequest, ClusterView } from './cluster-view.ts';
 import type { Command, CommandTable } from './command.ts';
-import type { DiscoveryPort } from './discovery.ts';
-import type { Monitors } from './monitor.ts';
-import type { Account, Users } from './users.ts';
+import type { Monitors } from './connection/monitor.ts';
+import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
+import type { DiscoveryPort } from './server/discovery.ts';
+import type { Account, Users } from './users/users.ts';
 
 /** The context of commands that run on the client's node. */
 export interface SessionContext {

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { NO_BUFFERS, type Sender, type ServerPort, type SessionPort } from '../commands/context.ts';
-import { type Account, deletedAccount, UNLIMITED } from '../commands/users.ts';
+import { type Account, deletedAccount, UNLIMITED } from '../commands/users/users.ts';
 import { NONE, type Reply } from '../resp/reply.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { ServerPort } from '../commands/context.ts';
-import { isScriptCached, sha1OfScript } from '../commands/script-sources.ts';
+import { isScriptCached, sha1OfScript } from '../commands/scripting/script-sources.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';

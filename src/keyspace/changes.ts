@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { Collection } from './collection.ts';
+import type { Collection } from './collections/collection.ts';
 import { type Lease, NEVER } from './lease.ts';
 import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 

@@ -4,7 +4,6 @@ import { FencepostError } from '../base/errors.ts';
 import { checkVersion, keyspaceVersions } from '../base/versions.ts';
 import { type Base, databaseCountWithHidden, type StoredTokens } from './base.ts';
 import type { Changes } from './changes.ts';
-import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import {
   checkAllTaken,
   ELEMENT_ROW,
@@ -12,7 +11,8 @@ import {
   ownerOfRow,
   restoreElement,
   takeElements,
-} from './element-rows.ts';
+} from './collections/element-rows.ts';
+import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import { type Lease, type Token, tokenOf } from './lease.ts';
 
 /**

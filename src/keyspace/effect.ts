@@ -2,8 +2,8 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever, FencepostError } from '../base/errors.ts';
 import { checkVersion, effectVersions, leaseVersions } from '../base/versions.ts';
-import type { Collection, Edit } from './collection.ts';
-import { type EditEffect, type LeaseEffect, readEdit, writeEdit } from './edit.ts';
+import type { Collection, Edit } from './collections/collection.ts';
+import { type EditEffect, type LeaseEffect, readEdit, writeEdit } from './collections/edit.ts';
 import { packedGrantOf } from './grant.ts';
 import {
   type Lease,

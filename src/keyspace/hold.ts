@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Element } from './element.ts';
+import type { Element } from './collections/element.ts';
 import { packedGrantOf } from './grant.ts';
 import { type Lease, tokenOf } from './lease.ts';
 

@@ -1,11 +1,11 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
-import type { Collection, Draft } from './collection.ts';
-import type { Element } from './element.ts';
+import type { Collection, Draft } from './collections/collection.ts';
+import type { Element } from './collections/element.ts';
+import { collectionOf, headerOf, packStrings } from './collections/packed.ts';
 import { isGrantOf } from './grant.ts';
 import { type Hold, holdOf, type OwnedHold, valueOfHold } from './hold.ts';
 import { type Lease, leaseOf, NEVER } from './lease.ts';
-import { collectionOf, headerOf, packStrings } from './packed.ts';
 
 /*
  * Locks with several holders (KLOCK with SHARED or LIMIT). Their type is `holders`: a collection of

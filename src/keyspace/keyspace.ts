@@ -3,8 +3,15 @@ import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Base, secondsOf } from './base.ts';
-import { Draft } from './collection.ts';
-import { bytesOfEdits } from './edit.ts';
+import { Draft } from './collections/collection.ts';
+import { bytesOfEdits } from './collections/edit.ts';
+import { collectionOf } from './collections/packed.ts';
+import {
+  effectsOfDraft,
+  effectsOfLease,
+  type Update,
+  type UpdateEffects,
+} from './collections/update.ts';
 import {
   type AppliedEffect,
   type AppliedKeyEffect,
@@ -51,9 +58,7 @@ import {
 } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import { Overlay, type ScanRequest, type ScanStep } from './overlay.ts';
-import { collectionOf } from './packed.ts';
 import { type GrowthLimit, reserveUseOf } from './reserve.ts';
-import { effectsOfDraft, effectsOfLease, type Update, type UpdateEffects } from './update.ts';
 import { Watches } from './watches.ts';
 
 export interface KeyspaceOptions extends ExpiryOptions {

@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Collection } from './collection.ts';
+import type { Collection } from './collections/collection.ts';
 import type { PackedGrant } from './grant.ts';
 
 declare const brand: unique symbol;

@@ -3,7 +3,7 @@ import { ChurnMap } from '../base/churn-map.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Base, databaseCountWithHidden } from './base.ts';
-import type { EditEffect, LeaseEffect } from './edit.ts';
+import type { EditEffect, LeaseEffect } from './collections/edit.ts';
 import {
   type AppliedKeyEffect,
   type Effect,

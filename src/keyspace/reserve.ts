@@ -1,9 +1,9 @@
 import { limits } from '../base/limits.ts';
 import type { Base } from './base.ts';
+import { collectionOf } from './collections/packed.ts';
 import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
 import { isCollection, type Lease, NEVER } from './lease.ts';
 import type { Overlay } from './overlay.ts';
-import { collectionOf } from './packed.ts';
 
 /*
  * Above the memory limit, some memory is reserved for locks, so that a client that leaks keys can't

@@ -2,31 +2,31 @@ import { getHeapStatistics } from 'node:v8';
 import type { ByteString } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { ClusterView } from '../commands/cluster-view.ts';
+import { timing } from '../base/timing.ts';
+import type { ClusterStart } from '../cluster/cluster.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ChannelScope, ServerPort } from '../commands/context.ts';
+import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import type { LockEventListener } from '../keyspace/lock-history.ts';
 import type { Partition, PartitionOptions } from '../partition/partition.ts';
+import { Backups } from '../recovery/backup.ts';
+import { Checkpointer } from '../recovery/checkpointer.ts';
+import {
+  isDamage,
+  type OpenData,
+  type OpenOptions,
+  openData,
+  recoverPartitions,
+  reopenDamaged,
+} from '../recovery/open-data.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import { RunTimes, type Turn } from '../scheduler/turn.ts';
 import type { Store, StoreOptions } from '../store/store.ts';
-import { Backups } from './backup.ts';
-import type { WaitingNode } from './bootstrap.ts';
-import { Checkpointer } from './checkpointer.ts';
-import { LoopClock, timing } from './clock.ts';
-import type { ClusterStart } from './cluster.ts';
-import type { ClusterOptions } from './cluster-identity.ts';
+import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
 import { Memory } from './memory.ts';
-import {
-  isDamage,
-  type OpenData,
-  openData,
-  recoverPartitions,
-  reopenDamaged,
-} from './open-data.ts';
 import { ClusterParts, tokensRefusal } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
@@ -128,13 +128,7 @@ function isSettled({ ready, keyspace }: Partition): boolean {
   return ready && !keyspace.hasUncommitted;
 }
 
-export interface NodeOptions {
-  readonly dataFolder: string;
-  /**
-   * The number of partitions with slots, not counting partition 0. 0 means the stored number, or 1
-   * for a new data folder.
-   */
-  readonly partitionCount: number;
+export interface NodeOptions extends OpenOptions {
   /** See `KeyspaceOptions`. */
   readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
   readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
@@ -142,25 +136,8 @@ export interface NodeOptions {
   readonly memoryBytesMax: () => number;
   /** Memory used by client connections, in bytes. */
   readonly connectionBytes: () => number;
-  readonly fsyncMode: NonNullable<StoreOptions['mode']>;
   readonly commands: CommandTable;
   readonly server: ServerPort;
-  /**
-   * Undefined for a single node. A cluster node can also read its settings from the data folder.
-   */
-  readonly cluster?: ClusterOptions | undefined;
-  /** The tokens of a new single node start above this one. */
-  readonly tokensAbove?: number;
-  /**
-   * Serves clients until the node belongs to a cluster. Returns a function that stops serving them.
-   */
-  readonly serveWaiting?: (node: WaitingNode) => Promise<() => Promise<void>>;
-  /**
-   * Rejects if the node can't listen for clients. Awaited before a single node creates its data
-   * folder, so that a failed start leaves nothing behind.
-   */
-  readonly checkAddresses?: () => Promise<void>;
-  readonly log: (message: string, details: object, level?: 'debug' | 'info' | 'warn') => void;
   /** Called when a message for this node's subscribers is committed. */
   readonly onPublish: (channel: ByteString, message: ByteString, scope: ChannelScope) => void;
   /** See `PartitionOptions`. The events are passed to `onPublish`. */

@@ -1,13 +1,23 @@
 import { randomBytes } from 'node:crypto';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
-import type { ClusterView } from '../commands/cluster-view.ts';
+import { Administration, decodeControl } from '../cluster/administration.ts';
+import { RefusalWatch, sortedPeers } from '../cluster/admission.ts';
+import { Cluster, type ClusterDependencies, type ClusterStart } from '../cluster/cluster.ts';
+import { HealthLog } from '../cluster/peer-health.ts';
 import type { ServerPort } from '../commands/context.ts';
+import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Output } from '../raft/replica.ts';
 import { type Index, NO_REPLICA, nodeOf, type ReplicaId } from '../raft/types.ts';
+import {
+  decodeSnapshotPart,
+  SnapshotReceiver,
+  SnapshotSender,
+} from '../recovery/snapshot-transfer.ts';
 import { error, OK, type Reply } from '../resp/reply.ts';
 import type { Router } from '../routing/router.ts';
 import type { Store } from '../store/store.ts';
@@ -20,13 +30,7 @@ import {
   Transport,
   type TransportOptions,
 } from '../transport/transport.ts';
-import { Administration, decodeControl } from './administration.ts';
-import { RefusalWatch, sortedPeers } from './admission.ts';
-import { timing } from './clock.ts';
-import { Cluster, type ClusterDependencies, type ClusterStart } from './cluster.ts';
 import type { Engine } from './engine.ts';
-import { HealthLog } from './peer-health.ts';
-import { decodeSnapshotPart, SnapshotReceiver, SnapshotSender } from './snapshot-transfer.ts';
 import { clusterView } from './status.ts';
 
 interface ClusterPartsOptions {

@@ -1,19 +1,19 @@
+import type { Cluster } from '../cluster/cluster.ts';
+import { publicClusterId } from '../cluster/cluster-identity.ts';
+import { isInAnyConfiguration } from '../cluster/membership.ts';
 import {
   type ClusterGroup,
   type ClusterNode,
   type ClusterNodeRole,
   type ClusterView,
   slotRangeOf,
-} from '../commands/cluster-view.ts';
+} from '../commands/server/cluster-view.ts';
 import { LockCounts } from '../keyspace/lock-history.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId } from '../raft/types.ts';
 import type { Router } from '../routing/router.ts';
 import { DiskCounts } from '../store/log-writer.ts';
 import type { PeerCounts } from '../transport/peer-connection.ts';
-import type { Cluster } from './cluster.ts';
-import { publicClusterId } from './cluster-identity.ts';
-import { isInAnyConfiguration } from './membership.ts';
 import type { MemoryStatus } from './memory.ts';
 
 /** The state of one partition on this node. */

@@ -1,5 +1,5 @@
 import { assertNever } from '../base/errors.ts';
-import { noDataText } from '../commands/cluster-view.ts';
+import { noDataText } from '../commands/server/cluster-view.ts';
 import { hasDeadline, mayWait, type Ticket, type Work } from '../execution/work.ts';
 import { type Loss, leaderLost, NO_LEADER, uncertain } from '../partition/outcome.ts';
 import { nodeOf } from '../raft/types.ts';

@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
 import { receiptsVersion } from '../base/versions.ts';
 import type { Command } from '../commands/command.ts';
-import { isComparison } from '../commands/set-options.ts';
+import { isComparison } from '../commands/keys/set-options.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
 
 /*

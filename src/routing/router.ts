@@ -11,8 +11,8 @@ import type {
   SessionPort,
   WatchedKey,
 } from '../commands/context.ts';
-import { cursorPartition, cursorReply } from '../commands/keys.ts';
-import { isSessionLock } from '../commands/locks.ts';
+import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
+import { isSessionLock } from '../commands/locks/locks.ts';
 import { Execution } from '../execution/execution.ts';
 import { decodeRequest, NO_PEERS, type PeerPort } from '../execution/forwarding-protocol.ts';
 import {

@@ -1,5 +1,5 @@
 import { limits } from '../base/limits.ts';
-import { selectDatabase } from '../commands/connection.ts';
+import { selectDatabase } from '../commands/connection/connection.ts';
 import {
   NOTHING_WRITTEN,
   type QueuedCommand,

@@ -3,7 +3,7 @@ import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { type Command, type CommandTable, hasKeys } from '../commands/command.ts';
 import { isReport, type ServerPort } from '../commands/context.ts';
-import { isLockScript, sha1OfCall } from '../commands/script-sources.ts';
+import { isLockScript, sha1OfCall } from '../commands/scripting/script-sources.ts';
 import type { Reply } from '../resp/reply.ts';
 
 /** The clock of the event loop, which is read only when necessary. */

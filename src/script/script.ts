@@ -1,15 +1,15 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Meter } from '../base/meter.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
-import { type Code, createChunk } from './code.ts';
-import { compileChunk } from './compile-chunk.ts';
-import { environment, sharedGlobals } from './globals.ts';
-import { Machine } from './machine.ts';
-import { formatNumber } from './number-text.ts';
-import { coerceToString } from './operations.ts';
-import { replaceLineEnds, toReply } from './reply-conversion.ts';
-import { LuaTable } from './table.ts';
-import { LuaError, LuaFunction, type LuaValue, ScriptLimitExceeded, upToNul } from './value.ts';
+import { environment, sharedGlobals } from './libraries/globals.ts';
+import { replaceLineEnds, toReply } from './libraries/reply-conversion.ts';
+import { type Code, createChunk } from './lua/code.ts';
+import { compileChunk } from './lua/compile-chunk.ts';
+import { Machine } from './lua/machine.ts';
+import { formatNumber } from './lua/number-text.ts';
+import { coerceToString } from './lua/operations.ts';
+import { LuaTable } from './lua/table.ts';
+import { LuaError, LuaFunction, type LuaValue, ScriptLimitExceeded, upToNul } from './lua/value.ts';
 
 /** A compiled script. It is stateless and can run any number of times. */
 export interface CompiledScript {

@@ -2,24 +2,24 @@ import type { Logger } from 'pino';
 import { splitAddress } from '../base/address.ts';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { CommandTable } from '../commands/command.ts';
+import { type SessionPort, subscriptionCount } from '../commands/context.ts';
 import {
   type ClusterGroup,
   type ClusterNode,
   type ClusterView,
   portFor,
-} from '../commands/cluster-view.ts';
-import type { CommandTable } from '../commands/command.ts';
-import { type SessionPort, subscriptionCount } from '../commands/context.ts';
+} from '../commands/server/cluster-view.ts';
 import {
   type ClientAddress,
   type ClientRoute,
   type DiscoveryPort,
   isLettuce,
   switchMasterChannel,
-} from '../commands/discovery.ts';
+} from '../commands/server/discovery.ts';
+import type { Config } from '../config/config.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
-import { isLoopbackAddress } from '../transport/handshake.ts';
-import type { Config } from './config.ts';
+import { isLoopback } from '../transport/handshake.ts';
 import type { Session } from './session.ts';
 
 interface DiscoveryOptions {
@@ -259,8 +259,4 @@ function portOf({ localAddress }: ClientRoute): string {
 /** A socket that listens on `::` reports an IPv4 address with a prefix. */
 function hostOf(address: string): string {
   return splitAddress(address).host.replace(/^::ffff:(?=\d+\.)/, '');
-}
-
-export function isLoopback(host: string): boolean {
-  return host === 'localhost' || isLoopbackAddress(host);
 }

@@ -1,9 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { refuseForbidden } from '../commands/acl.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/arguments.ts';
-import { clusterOf, hasNoData, noDataText } from '../commands/cluster-view.ts';
 import {
   type Command,
   type CommandTable,
@@ -13,6 +11,7 @@ import {
   SpellingMap,
   wrongArity,
 } from '../commands/command.ts';
+import { refuseMonitor } from '../commands/connection/monitor.ts';
 import {
   type QueuedCommand,
   type ServerPort,
@@ -22,15 +21,16 @@ import {
   type Transaction,
   timeLimitReply,
 } from '../commands/context.ts';
-import { refuseMonitor } from '../commands/monitor.ts';
 import { findMissingName } from '../commands/redis-names.ts';
-import { isLockScript } from '../commands/script-sources.ts';
+import { isLockScript } from '../commands/scripting/script-sources.ts';
+import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
+import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Outcome } from '../partition/outcome.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
 import { mayRunLong, type Pace, type Turn } from '../scheduler/turn.ts';
-import type { SessionObserver } from './process-observer.ts';
+import type { SessionObserver } from '../telemetry/process-observer.ts';
 
 /** The part of a session that the dispatcher uses. The simulator has its own implementation. */
 export interface DispatchSession extends SessionPort {

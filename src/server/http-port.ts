@@ -1,10 +1,13 @@
 import type { Logger } from 'pino';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Config } from '../config/config.ts';
 import type { Backend } from '../http/app.ts';
 import type { HttpServer } from '../http/http-server.ts';
 import type { Node } from '../node/node.ts';
 import { encodeReply, error } from '../resp/reply.ts';
+import type { InfoSources } from '../telemetry/info.ts';
+import { fencepostVersion } from '../telemetry/version.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
 import { LineLimiter } from '../transport/line-limiter.ts';
 import {
@@ -12,11 +15,8 @@ import {
   TlsAcceptor,
   type TlsAcceptorOptions,
 } from '../transport/tls-acceptor.ts';
-import type { Config } from './config.ts';
-import type { InfoSources } from './info.ts';
 import { addressOf, closed, type Listener, listenAll, textOf } from './listener.ts';
 import { clientCertificatesOf } from './tls.ts';
-import { fencepostVersion } from './version.ts';
 
 interface PortParts {
   readonly servers: readonly HttpServer[];
@@ -51,7 +51,7 @@ export class HttpPort {
     const [{ createApp }, { HttpServer }] = await Promise.all([
       import('../http/app.ts'),
       import('../http/http-server.ts'),
-      import('./metrics.ts'),
+      import('../telemetry/metrics.ts'),
     ]);
     const app = createApp({
       version: fencepostVersion,
@@ -107,7 +107,7 @@ export class HttpPort {
       isOpen: () => listener.isOpen,
       checks,
       // `open` has already loaded the module.
-      metrics: async () => (await import('./metrics.ts')).metricsText(sources),
+      metrics: async () => (await import('../telemetry/metrics.ts')).metricsText(sources),
     };
     this.#announce?.();
     this.#announce = undefined;

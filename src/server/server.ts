@@ -6,51 +6,51 @@ import { assert, type FencepostError } from '../base/errors.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import { protocolVersions } from '../base/versions.ts';
+import type { WaitingNode } from '../cluster/bootstrap.ts';
+import { type Command, createCommandTable } from '../commands/command.ts';
+import { Monitors } from '../commands/connection/monitor.ts';
+import type { ServerPort } from '../commands/context.ts';
 import {
   type AdminRequest,
   type ClusterGroup,
   type ClusterNode,
   type ClusterView,
   slotRangeOf,
-} from '../commands/cluster-view.ts';
-import { type Command, createCommandTable } from '../commands/command.ts';
-import type { ServerPort } from '../commands/context.ts';
-import { statusReply } from '../commands/fencepost.ts';
-import { Monitors } from '../commands/monitor.ts';
+} from '../commands/server/cluster-view.ts';
+import { statusReply } from '../commands/server/fencepost.ts';
 import { allCommands } from '../commands/table.ts';
-import type { Users } from '../commands/users.ts';
-import type { WaitingNode } from '../node/bootstrap.ts';
+import type { Users } from '../commands/users/users.ts';
+import { type Config, clusterSettings } from '../config/config.ts';
+import type { ReadFile } from '../config/secret-files.ts';
 import { LoopClock, WallClock } from '../node/clock.ts';
-import { FolderWatch } from '../node/folder-watch.ts';
 import { defaultMemoryBytesMax } from '../node/memory.ts';
 import { createTurnLoop, type Node, startNode } from '../node/node.ts';
 import { emptyStatus, type NodeStatus, type PartitionStatus } from '../node/status.ts';
 import { expandFlags } from '../partition/key-events.ts';
 import { Outcome } from '../partition/outcome.ts';
 import { NO_REPLICA } from '../raft/types.ts';
+import { FolderWatch } from '../recovery/folder-watch.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { RouterPort } from '../routing/router.ts';
 import { RunTimes, type Turn, type Worker } from '../scheduler/turn.ts';
-import { AuditLog } from './audit-log.ts';
-import { type Config, clusterSettings } from './config.ts';
+import { AuditLog } from '../telemetry/audit-log.ts';
+import { type InfoSources, infoText, Statistics, sampleMs } from '../telemetry/info.ts';
+import { levelOfRedis } from '../telemetry/logging.ts';
+import { ProcessObserver } from '../telemetry/process-observer.ts';
+import { Slowlog } from '../telemetry/slowlog.ts';
 import { type Clients, Discovery, lookMs } from './discovery.ts';
 import { Dispatcher } from './dispatch.ts';
 import { HttpPort, readinessOf } from './http-port.ts';
-import { type InfoSources, infoText, Statistics, sampleMs } from './info.ts';
 import {
   type ListenAddress,
   Listener,
   type ListenerPorts,
   type ListenerSettings,
 } from './listener.ts';
-import { levelOfRedis } from './logging.ts';
-import { ProcessObserver } from './process-observer.ts';
-import type { ReadFile } from './secret-files.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
 import { SlowRequests } from './slow-requests.ts';
-import { Slowlog } from './slowlog.ts';
 import { Subscriptions } from './subscriptions.ts';
 import { type CertificateFiles, clientCertificatesOf, openCertificates, peerTls } from './tls.ts';
 import { Tracking } from './tracking.ts';

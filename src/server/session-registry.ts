@@ -1,4 +1,4 @@
-import { heldBytesOf } from '../commands/client.ts';
+import { heldBytesOf } from '../commands/connection/client.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { Session } from './session.ts';
 

@@ -11,7 +11,7 @@ import {
   type Transaction,
   type WatchedKey,
 } from '../commands/context.ts';
-import type { Account } from '../commands/users.ts';
+import type { Account } from '../commands/users/users.ts';
 import { Outcome, withListener } from '../partition/outcome.ts';
 import { error, NONE, type Reply } from '../resp/reply.ts';
 import {
@@ -22,9 +22,9 @@ import {
 } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
 import { busyRunCount, type Pace, type Turn } from '../scheduler/turn.ts';
+import type { CloseReason, SessionObserver } from '../telemetry/process-observer.ts';
 import type { Dispatcher, DispatchSession } from './dispatch.ts';
 import { type OutputLimits, SessionOutput } from './output.ts';
-import type { CloseReason, SessionObserver } from './process-observer.ts';
 import type { SessionRegistry } from './session-registry.ts';
 import type { SlowRequests, SlowSession } from './slow-requests.ts';
 import type { Subscriptions } from './subscriptions.ts';

@@ -10,12 +10,12 @@ import {
 import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
+import { type Config, noClientCertificates, setFailure } from '../config/config.ts';
+import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-files.ts';
+import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
 import type { PeerTls } from '../transport/transport.ts';
-import { type Config, noClientCertificates, setFailure } from './config.ts';
-import { certificatesIn, type FileContent, parseTlsFiles } from './pem-files.ts';
-import { forFlag } from './secret-files.ts';
 
 /** How often to check whether the certificate files have changed. */
 const checkMs = 2_000;

@@ -1,8 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { isLongKey } from '../commands/arguments.ts';
-import { invalidationChannel } from '../commands/client-tracking.ts';
 import { type Command, keysOf } from '../commands/command.ts';
+import { invalidationChannel } from '../commands/connection/client-tracking.ts';
 import {
   type QueuedCommand,
   type ServerPort,

@@ -1,7 +1,7 @@
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import type { Turn, Worker } from '../scheduler/turn.ts';
-import type { CloseReason } from './process-observer.ts';
+import type { CloseReason } from '../telemetry/process-observer.ts';
 
 /** A session that has to authenticate before it may run most commands. */
 export interface UnauthenticatedSession extends Worker {

@@ -6,15 +6,15 @@ import { BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
-import { loadRequest } from '../commands/acl.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
-import { FIRST_USER } from '../commands/user.ts';
-import { type AclFile, parseAclLines, Users } from '../commands/users.ts';
+import { loadRequest } from '../commands/users/acl.ts';
+import { FIRST_USER } from '../commands/users/user.ts';
+import { type AclFile, parseAclLines, Users } from '../commands/users/users.ts';
+import type { Config } from '../config/config.ts';
 import type { Node } from '../node/node.ts';
 import type { Worker } from '../scheduler/turn.ts';
 import { replaceFile } from '../store/replace-file.ts';
-import type { Config } from './config.ts';
 import type { SessionServices } from './session.ts';
 
 /**

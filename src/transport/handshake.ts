@@ -264,6 +264,11 @@ export function isLoopbackAddress(address: string): boolean {
   return /^127\.\d+\.\d+\.\d+$/.test(ip4) || address === '::1';
 }
 
+/** Like `isLoopbackAddress`, but also accepts the name `localhost`. */
+export function isLoopback(host: string): boolean {
+  return host === 'localhost' || isLoopbackAddress(host);
+}
+
 const secretRefusal: Refusal = {
   code: refusalCodes.secret,
   text: 'the two nodes have different cluster secrets',

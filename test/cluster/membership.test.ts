@@ -1,140 +1,202 @@
-import { rm } from 'node:fs/promises';
-import { afterAll, beforeAll, expect, test } from 'vitest';
-import { eventually } from '../harness/eventually.ts';
-import { NodeGroup } from '../harness/node-group.ts';
-import { LockLoad } from './lock-load.ts';
+import { describe, expect, test } from 'vitest';
+import type { Member } from '../../src/cluster/member-record.ts';
+import {
+  type GroupView,
+  type MembershipStep,
+  nextMembership,
+  peersToDial,
+} from '../../src/cluster/membership.ts';
+import type { Partition } from '../../src/partition/partition.ts';
+import { type ReplicaId, replicaOf } from '../../src/raft/types.ts';
 
-let group: NodeGroup;
+const first = (nodeId: number): ReplicaId => replicaOf(nodeId, 1);
 
-beforeAll(async () => {
-  group = await NodeGroup.start();
-});
-
-afterAll(async () => {
-  await group.stop();
-});
-
-/**
- * Calls `use` while clients acquire and release locks through the given nodes. Checks that the
- * clients aren't affected.
- */
-async function undisturbed(ids: readonly number[], use: () => Promise<void>): Promise<void> {
-  const load = new LockLoad(ids.map((id) => group.place(id).port));
-  try {
-    await load.grants(10);
-    await use();
-    await load.grants(20);
-  } finally {
-    await load.stop();
-  }
-  expect(load.errors).toEqual([]);
-  expect(load.violations).toEqual([]);
-  expect(load.uncertainCount).toBe(0);
-  for (const key of load.keys) expect(await group.ask(1, 'GET', key), key).toBeNull();
+function member(nodeId: number, role: Member['role'] = 'voter', incarnation = 1): Member {
+  return { nodeId, role, incarnation, address: `host${nodeId}:17379` };
 }
 
-async function operate(id: number, ...args: readonly string[]): Promise<string> {
-  const { code, stdout } = await group.runClusterCommand(id, ...args);
-  if (code !== 0)
-    throw new Error(`${args.join(' ')}: ${code} ${stdout}\n${await group.diagnostics()}`);
-  return stdout;
+const three = [first(1), first(2), first(3)];
+
+interface Situation {
+  readonly voters?: readonly ReplicaId[];
+  readonly learners?: readonly ReplicaId[];
+  readonly outgoing?: readonly ReplicaId[];
+  /** The replicas that are unreachable or lag. All others are ready. */
+  readonly unready?: readonly ReplicaId[];
 }
 
-async function voters(id: number): Promise<readonly string[]> {
-  const { stdout } = await group.runClusterCommand(id, 'status');
-  const rows = stdout.slice(stdout.indexOf('PARTITION')).trimEnd().split('\n').slice(1);
-  return rows.map((row) => row.trim().split(/ {2,}/).at(-1) ?? '');
+/** Plans the next membership change of a group, which has three voters by default. */
+function plan(members: readonly Member[], situation: Situation = {}): MembershipStep {
+  const { voters = three, learners = [], outgoing = [], unready = [] } = situation;
+  const recorded = new Map(members.map(({ nodeId, incarnation }) => [nodeId, incarnation]));
+  const group: GroupView = {
+    configuration: { voters, learners, outgoing },
+    recordedIncarnationOf: (nodeId) => recorded.get(nodeId) || undefined,
+    isReady: (id) => !unready.includes(id),
+  };
+  return nextMembership(group, members);
 }
 
-test('adding, promoting and removing a node under load causes no errors', async () => {
-  const all = group.partitionCount + 1;
-  await undisturbed([1, 2, 3], async () => {
-    const { peerPort } = await group.addPlace(4);
-    await group.start(4, group.joiningFlags(4));
-    const added = await operate(2, 'add', '4', `127.0.0.1:${peerPort}`);
-    expect(added).toContain('node 4 is a member of every partition');
-    expect(await voters(2)).toEqual(Array(all).fill('1/2/3, learning 4'));
-    // A learner accepts commands like any other node.
-    expect(await group.ask(4, 'SET', 'through:4', 'me', 'NX', 'PX', '60000')).toBe('OK');
-    expect(await group.ask(1, 'GET', 'through:4')).toBe('me');
-    expect(await operate(3, 'promote', '4')).toContain('node 4 votes in every partition');
-    expect(await voters(3)).toEqual(Array(all).fill('1/2/3/4'));
-    expect(await operate(1, 'remove', '4')).toContain('node 4 is not a member of any partition');
-    expect(await voters(1)).toEqual(Array(all).fill('1/2/3'));
-    await group.end(4, 'SIGTERM');
-    await group.leaders();
+const nothing: MembershipStep = { next: undefined, waitsFor: [] };
+
+describe('nextMembership', () => {
+  test('proposes nothing while the group matches the recorded members', () => {
+    expect(plan([member(1), member(2), member(3)])).toEqual(nothing);
   });
-});
 
-test('a removed node exits, and can join again with a new data folder', async () => {
-  const { port, peerPort, folder } = group.place(4);
-  const ended = await group.runUntilExit({ port, folder });
-  expect(ended.stderr).toMatch(/ info +node 4 was removed from the cluster/);
-  expect(ended.stderr).not.toContain(' fatal ');
-  expect(ended.code).toBe(0);
-  await rm(folder, { recursive: true });
-  await undisturbed([1, 2, 3], async () => {
-    const { output } = await group.start(4, group.joiningFlags(4));
-    expect(output).toContain(
-      `node 4 is not a member yet; run "fencepost cluster add 4 127.0.0.1:${peerPort}"`,
-    );
-    const reply = await group.ask(4, 'GET', 'lock').catch(String);
-    expect(String(reply)).toMatch(/CLUSTERDOWN node 4 has no data yet; .*fencepost cluster add 4/);
-    await operate(1, 'add', '4', `127.0.0.1:${peerPort}`);
-    await operate(1, 'promote', '4');
-    expect(await voters(4)).toEqual(Array(group.partitionCount + 1).fill('1/2/3/4'));
-    const itself = await group.runClusterCommand(4, 'remove', '4');
-    expect(itself).toMatchObject({
-      code: 1,
-      stderr: expect.stringContaining('cannot remove itself'),
+  test('proposes nothing without a record or during a joint change', () => {
+    expect(plan([])).toEqual(nothing);
+    expect(plan([member(1), member(2)], { outgoing: [first(1)] })).toEqual(nothing);
+  });
+
+  test('adds a new node as a learner, once its incarnation is recorded', () => {
+    const founders = [member(1), member(2), member(3)];
+    expect(plan([...founders, member(4, 'voter', 0)])).toEqual(nothing);
+    expect(plan([...founders, member(4)], { unready: [first(4)] })).toEqual({
+      next: { voters: three, learners: [first(4)] },
+      waitsFor: [first(4)],
     });
-    await operate(2, 'remove', '4');
-    await group.end(4, 'SIGTERM');
+  });
+
+  test('promotes a learner only when it is ready', () => {
+    const members = [member(1), member(2), member(3), member(4)];
+    const learners = [first(4)];
+    expect(plan(members, { learners, unready: [first(4)] })).toEqual({
+      next: undefined,
+      waitsFor: [first(4)],
+    });
+    expect(plan(members, { learners })).toEqual({
+      next: { voters: [...three, first(4)], learners: [] },
+      waitsFor: [],
+    });
+  });
+
+  test('does not promote a member that should remain a learner', () => {
+    const members = [member(1), member(2), member(3), member(4, 'learner')];
+    expect(plan(members, { learners: [first(4)] })).toEqual(nothing);
+  });
+
+  test('treats a node that lost its data as a new replica; the old one votes until then', () => {
+    const again = replicaOf(2, 2);
+    const members = [member(1), member(2, 'voter', 2), member(3)];
+    const learning = plan(members, { unready: [first(2), again] });
+    expect(learning.next).toEqual({ voters: three, learners: [again] });
+    expect(plan(members, { learners: [again], unready: [first(2)] }).next).toEqual({
+      voters: [first(1), again, first(3)],
+      learners: [],
+    });
+  });
+
+  test('removes a learner of an earlier incarnation when the later one is recorded', () => {
+    const members = [member(1), member(2), member(3), member(4, 'learner', 2)];
+    const { next } = plan(members, { learners: [first(4)] });
+    expect(next).toEqual({ voters: three, learners: [replicaOf(4, 2)] });
+  });
+
+  test('ignores a record of an older incarnation', () => {
+    const voters = [first(1), replicaOf(2, 2), first(3)];
+    expect(plan([member(1), member(2), member(3)], { voters })).toEqual(nothing);
+  });
+
+  test('does not remove a node while a majority of the remaining voters is not ready', () => {
+    const members = [member(1), member(2), member(3, 'removed')];
+    expect(plan(members, { unready: [first(2)] })).toEqual({
+      next: undefined,
+      waitsFor: [first(2)],
+    });
+    expect(plan(members).next).toEqual({ voters: [first(1), first(2)], learners: [] });
+  });
+
+  test('a learner is not promoted until a majority of the new voters is ready', () => {
+    const members = [member(1), member(2), member(3), member(4)];
+    const unready = [first(2), first(3)];
+    const { next } = plan(members, { learners: [first(4)], unready });
+    expect(next).toBeUndefined();
+  });
+
+  test('does not count the replica of a node that lost its data among the remaining voters', () => {
+    const again = replicaOf(2, 2);
+    const members = [member(1), member(2, 'voter', 2), member(3, 'removed')];
+    // The old replica of node 2 is lost, and the new one still has to catch up.
+    expect(plan(members, { unready: [first(2), again] })).toEqual({
+      next: { voters: three, learners: [again] },
+      waitsFor: [first(2), again],
+    });
+    expect(plan(members, { learners: [again], unready: [first(2)] }).next).toEqual({
+      voters: [first(1), again],
+      learners: [],
+    });
+  });
+
+  test('removes a learner immediately', () => {
+    const members = [member(1), member(2), member(3, 'removed')];
+    const situation = { voters: [first(1), first(2)], learners: [first(3)], unready: [first(2)] };
+    expect(plan(members, situation).next).toEqual({ voters: situation.voters, learners: [] });
+  });
+
+  test('never leaves a group without a voter', () => {
+    const members = [member(1, 'removed'), member(2, 'learner')];
+    expect(plan(members, { voters: [first(1)], learners: [first(2)] })).toEqual(nothing);
   });
 });
 
-test('a node is removed only when a majority of the remaining nodes is reachable', async () => {
-  await group.end(3, 'SIGKILL');
-  const removal = operate(1, 'remove', '2');
-  const all = Array.from({ length: group.partitionCount + 1 }, (_, id) => id);
-  const reasons = all.map((id) => {
-    return `partition ${id} can't change its members yet: node 3 is unreachable`;
-  });
-  await eventually('every partition says why it waits', 20_000, async () => {
-    const { stdout } = await group.runClusterCommand(1, 'status');
-    return reasons.every((reason) => stdout.includes(reason)) ? true : undefined;
-  });
-  const { stdout: pending } = await group.runClusterCommand(1, 'status');
-  expect(pending).toMatch(/^2 .* voter, to be removed /m);
-  await group.start(3);
-  expect(await removal).toContain('node 2 is not a member of any partition');
-  const { peerPort } = group.place(2);
-  await group.end(2, 'SIGKILL');
-  await rm(group.place(2).folder, { recursive: true });
-  await group.start(2, group.joiningFlags(2, [1, 3]));
-  await operate(1, 'add', '2', `127.0.0.1:${peerPort}`);
-  await operate(1, 'promote', '2');
-}, 180_000);
+describe('peersToDial', () => {
+  /** `peersToDial` uses only the configuration of a group. */
+  const partitionOf = (voters: readonly ReplicaId[], learners: readonly ReplicaId[] = []) =>
+    ({ raft: { configuration: { voters, outgoing: [], learners } } }) as unknown as Partition;
+  const dialled = (
+    members: readonly Member[],
+    known: readonly number[],
+    ...partitions: readonly Partition[]
+  ): readonly number[] => {
+    const addresses = new Map(known.map((nodeId) => [nodeId, `host${nodeId}:17379`]));
+    const callers = new Map<number, string>();
+    const options = { members, known: addresses, callers, partitions, isBehind: false };
+    return [...peersToDial(options).keys()].sort();
+  };
 
-test('transfer moves leadership to the given node', async () => {
-  await undisturbed([1, 2, 3], async () => {
-    const target = ((await group.leaders())[3] ?? 0) === 2 ? 3 : 2;
-    await operate(1, 'transfer', '3', String(target));
-    expect((await group.leaders())[3]).toBe(target);
+  test('are those on record', () => {
+    expect(
+      dialled(
+        three.map((_, at) => member(at + 1)),
+        [1, 2, 3, 9],
+        partitionOf(three),
+      ),
+    ).toEqual([1, 2, 3]);
   });
-});
 
-test('SIGTERM of a leader causes no errors for clients of other nodes', async () => {
-  await undisturbed([1, 2], async () => {
-    await operate(1, 'transfer', 'all', '3');
-    const server = await group.end(3, 'SIGTERM');
-    expect(server.output).toContain('stopped');
-    expect(await group.leaders()).not.toContain(3);
+  test("includes the group's current members if the record is outdated", () => {
+    const members = [member(1), member(2), member(3)];
+    const groups = [partitionOf([first(3), first(4)], [first(5)]), partitionOf(three)];
+    expect(dialled(members, [1, 3, 4, 5], ...groups)).toEqual([1, 2, 3, 4, 5]);
   });
-  await group.start(3);
-  // The preferred leaders are assigned round-robin, by partition number.
-  const spread = Array.from({ length: group.partitionCount + 1 }, (_, at) => 1 + (at % 3));
-  await eventually('the leaders are spread evenly again', 15_000, async () =>
-    String(await group.leaders()) === String(spread) ? true : undefined,
-  );
+
+  test('uses the last known addresses if the record is outdated', () => {
+    const known = new Map([[2, 'elsewhere:1']]);
+    const callers = new Map<number, string>();
+    const options = { members: [member(1), member(2)], known, callers, partitions: [] };
+    const peers = peersToDial({ ...options, isBehind: true });
+    expect([...peers]).toEqual([
+      [2, 'elsewhere:1'],
+      [1, 'host1:17379'],
+    ]);
+    expect(peersToDial({ ...options, isBehind: false }).get(2)).toBe('host2:17379');
+  });
+
+  test('includes callers that are newer than the record', () => {
+    const [known, callers] = [new Map([[2, 'host2:1']]), new Map([[7, 'host7:1']])];
+    const dial = (members: readonly Member[], isBehind: boolean) => [
+      ...peersToDial({ members, known, callers, partitions: [], isBehind }).keys(),
+    ];
+    expect(dial([], true)).toEqual([2, 7]);
+    expect(dial([member(1), member(2)], false)).toEqual([1, 2, 7]);
+  });
+
+  test('includes removed nodes only as long as a group counts them as members', () => {
+    const members = [member(1), member(2), member(3, 'removed')];
+    expect(dialled(members, [1, 2, 3], partitionOf(three))).toEqual([1, 2, 3]);
+    expect(dialled(members, [1, 2, 3], partitionOf(three.slice(0, 2)))).toEqual([1, 2]);
+    // The removed node may lead this group, and then has to send its log to this node.
+    expect(dialled(members, [1, 2, 3], partitionOf([]))).toEqual([1, 2, 3]);
+  });
 });

@@ -1,7 +1,7 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import type { Command } from '../../src/commands/command.ts';
+import { Monitors } from '../../src/commands/connection/monitor.ts';
 import type { CommandObserver, Sender } from '../../src/commands/context.ts';
-import { Monitors } from '../../src/commands/monitor.ts';
 import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
 
 /**

@@ -5,7 +5,7 @@ import {
   keysOf,
   SpellingMap,
 } from '../../src/commands/command.ts';
-import { kfence } from '../../src/commands/fence.ts';
+import { kfence } from '../../src/commands/locks/fence.ts';
 
 test('looks up names case-insensitively', () => {
   const values = new SpellingMap(new Map([['get', 1]]));

@@ -15,7 +15,7 @@ import {
   type SessionPort,
 } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED, Users } from '../../src/commands/users.ts';
+import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { error, NONE, OK, type Reply } from '../../src/resp/reply.ts';

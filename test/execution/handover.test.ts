@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { lockCommands } from '../../src/commands/locks.ts';
-import { Collection } from '../../src/keyspace/collection.ts';
+import { lockCommands } from '../../src/commands/locks/locks.ts';
+import { Collection } from '../../src/keyspace/collections/collection.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
 import { plainReply, SmallCluster } from '../routing/small-cluster.ts';
 import { seedOf } from '../seed.ts';

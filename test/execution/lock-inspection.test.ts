@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { UNLIMITED } from '../../src/commands/users.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { type Client, plainReply, SmallCluster } from '../routing/small-cluster.ts';
 
 /** Runs a command and returns its reply once the cluster has settled. */

@@ -19,7 +19,8 @@ function change(constants, values) {
 const { limits } = await load('base/limits.js');
 change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
 
-const { timing } = await load('node/clock.js');
+// The releases keep these constants in another file.
+const { timing } = await load('base/timing.js').catch(() => load('node/clock.js'));
 const usualTicks = timing.electionTimeoutTicks;
 change(timing, { electionTimeoutTicks: 100, diskStallTicks: 300 });
 

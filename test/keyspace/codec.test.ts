@@ -18,7 +18,7 @@ import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
 import { seedOf } from '../seed.ts';
-import { putElements } from './put-elements.ts';
+import { putElements } from './collections/put-elements.ts';
 
 fc.configureGlobal({ seed: seedOf() });
 

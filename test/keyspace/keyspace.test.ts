@@ -6,8 +6,8 @@ import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
+import { putElements } from './collections/put-elements.ts';
 import { KeyspaceModel, type ModelLease } from './keyspace-model.ts';
-import { putElements } from './put-elements.ts';
 
 const seed = seedOf();
 const runCount = Number(process.env.FENCEPOST_TEST_RUNS ?? 300);

@@ -7,7 +7,7 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import { bytesOfLease } from '../../src/keyspace/lease-rows.ts';
 import { collectGarbage } from '../harness/garbage.ts';
 import { seedOf } from '../seed.ts';
-import { putElements } from './put-elements.ts';
+import { putElements } from './collections/put-elements.ts';
 
 const seed = seedOf();
 

@@ -194,7 +194,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'new readers join a shared lock while a writer waits for it',
     edits: [
       {
-        file: 'src/commands/locks.ts',
+        file: 'src/commands/locks/locks.ts',
         from: '!hasRoom(lease, options) || isOvertaking(context, key)',
         to: '!hasRoom(lease, options)',
       },
@@ -205,7 +205,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'a lock with a limit has one holder more than it allows',
     edits: [
       {
-        file: 'src/commands/locks.ts',
+        file: 'src/commands/locks/locks.ts',
         from: 'holderCountOf(lease) < limit',
         to: 'holderCountOf(lease) <= limit',
       },

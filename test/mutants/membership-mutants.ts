@@ -253,7 +253,7 @@ export const membershipMutants: readonly Mutant[] = [
     seed: 2000,
     edits: [
       {
-        file: 'src/node/administration.ts',
+        file: 'src/cluster/administration.ts',
         from: 'outgoing.length > 0 || raft.changing',
         to: 'outgoing.length > 0',
       },

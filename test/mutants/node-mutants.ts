@@ -47,7 +47,7 @@ export const nodeMutants: readonly Mutant[] = [
     breaks: 'the index of a checkpoint is one too low',
     edits: [
       {
-        file: 'src/node/checkpointer.ts',
+        file: 'src/recovery/checkpointer.ts',
         from: '{ partition: id, index, term, timeMs }',
         to:
           '{ partition: id, index: Math.max(this.#lastIndexes.get(id) ?? 0, index - 1), ' +
@@ -73,7 +73,7 @@ export const nodeMutants: readonly Mutant[] = [
     breaks: 'a node serves requests without the rows of its checkpoint',
     edits: [
       {
-        file: 'src/node/open-data.ts',
+        file: 'src/recovery/open-data.ts',
         from: 'restoreRow(base, row);',
         to: '',
       },

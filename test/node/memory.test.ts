@@ -1,11 +1,12 @@
 import { describe, expect, test } from 'vitest';
+import type { ControlMessage } from '../../src/cluster/administration.ts';
+import { MemberMemories } from '../../src/cluster/member-memory.ts';
+import { type Member, recordMember } from '../../src/cluster/member-record.ts';
 import { outOfMemory } from '../../src/commands/context.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
-import type { ControlMessage } from '../../src/node/administration.ts';
-import { type Member, recordMember } from '../../src/node/member-record.ts';
-import { effectiveBytesMax, MemberMemories, Memory } from '../../src/node/memory.ts';
+import { effectiveBytesMax, Memory } from '../../src/node/memory.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 
 const megabyte = 1024 * 1024;

@@ -1,14 +1,14 @@
 import { afterEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import type { Cluster } from '../../src/cluster/cluster.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
-import type { Cluster } from '../../src/node/cluster.ts';
 import type { Engine } from '../../src/node/engine.ts';
 import { Peers } from '../../src/node/peers.ts';
-import { encodeSnapshotPart, type SnapshotPart } from '../../src/node/snapshot-transfer.ts';
 import { DecodedEffects } from '../../src/partition/decoded-effects.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { type Entry, indexOf, replicaOf, termOf } from '../../src/raft/types.ts';
+import { encodeSnapshotPart, type SnapshotPart } from '../../src/recovery/snapshot-transfer.ts';
 import type { Router } from '../../src/routing/router.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { helloOf, secret, TransportNode } from '../transport/transport-node.ts';

@@ -8,7 +8,7 @@ import { expandFlags, findCanonicalFlags } from '../../src/partition/key-events.
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
-import { putElements } from '../keyspace/put-elements.ts';
+import { putElements } from '../keyspace/collections/put-elements.ts';
 
 const [leaderId, followerId] = [1, 2].map(replicaIdOf) as [ReplicaId, ReplicaId];
 type ReplicaId = ReturnType<typeof replicaIdOf>;

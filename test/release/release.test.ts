@@ -28,6 +28,6 @@ test('a step that fails or cannot start fails the run, and later stages still ru
 });
 
 test('the stage timing finds the tests that bound real durations', () => {
-  expect(findTimedTests()).toContain('test/cluster/failover.test.ts');
+  expect(findTimedTests()).toContain('test/system/failover.test.ts');
   expect(findTimedTests()).not.toContain('test/release/release.test.ts');
 });

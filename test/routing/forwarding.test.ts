@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { UNLIMITED } from '../../src/commands/users.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';

@@ -4,7 +4,7 @@ import { Prng } from '../../src/base/prng.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED } from '../../src/commands/users.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { lockCommands } from '../../src/commands/locks.ts';
+import { lockCommands } from '../../src/commands/locks/locks.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
 import { replicaOf } from '../../src/raft/types.ts';
 import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';

@@ -1,10 +1,10 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { KeyContext, ServerPort } from '../../src/commands/context.ts';
-import type { ReadyScript } from '../../src/commands/script-sources.ts';
-import { runOverKeyspace } from '../../src/commands/scripts.ts';
+import type { ReadyScript } from '../../src/commands/scripting/script-sources.ts';
+import { runOverKeyspace } from '../../src/commands/scripting/scripts.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { Users } from '../../src/commands/users.ts';
+import { Users } from '../../src/commands/users/users.ts';
 import { Base } from '../../src/keyspace/base.ts';
 import type { Effect } from '../../src/keyspace/effect.ts';
 import type { KeyCounts } from '../../src/keyspace/key-counts.ts';
@@ -16,7 +16,7 @@ import { compileScript } from '../../src/script/script.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { OnePartition } from '../commands/one-partition.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
-import { putElements } from '../keyspace/put-elements.ts';
+import { putElements } from '../keyspace/collections/put-elements.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 export interface StateLease {

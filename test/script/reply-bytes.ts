@@ -1,5 +1,5 @@
 import { array, type Reply } from '../../src/resp/reply.ts';
-import { formatGeneral } from '../../src/script/number-text.ts';
+import { formatGeneral } from '../../src/script/lua/number-text.ts';
 
 /** Encodes a reply like Redis 7.0. */
 export function replyBytes(reply: Reply, protocol: 2 | 3): string {

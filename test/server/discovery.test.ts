@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { ClusterNode, ClusterView } from '../../src/commands/cluster-view.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
+import type { ClusterNode, ClusterView } from '../../src/commands/server/cluster-view.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { Config, clusterSettings } from '../../src/server/config.ts';
+import { Config, clusterSettings } from '../../src/config/config.ts';
 import { Discovery, switchDelayMs } from '../../src/server/discovery.ts';
-import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/cluster-server.ts';
+import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
 import type { TestClient } from './test-server.ts';
 
 const commands = createCommandTable(allCommands);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { pino } from 'pino';
 import { expect, test } from 'vitest';
 import type { FencepostError } from '../../src/base/errors.ts';
-import { Config } from '../../src/server/config.ts';
+import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/server.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { ping } from '../../src/commands/connection.ts';
+import { ping } from '../../src/commands/connection/connection.ts';
 import { requestOf } from '../harness/request.ts';
 import { type TestClient, TestServer } from './test-server.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { clientKill } from '../../src/commands/client.ts';
+import { clientKill } from '../../src/commands/connection/client.ts';
 import { requestOf } from '../harness/request.ts';
 import { TestServer } from './test-server.ts';
 

@@ -1,8 +1,8 @@
 import { type ErrorInfo, errorCodes } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import type { ArgumentDoc, Command, CommandGroup } from '../../src/commands/command.ts';
-import type { ChosenSetting } from '../../src/server/config-table.ts';
-import type { MetricInfo } from '../../src/server/metrics.ts';
+import type { ChosenSetting } from '../../src/config/config-table.ts';
+import type { MetricInfo } from '../../src/telemetry/metrics.ts';
 
 /** Returns the table for `docs/reference/settings.md`. */
 export function settingsTable(settings: readonly ChosenSetting[]): string {

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { allCommands } from '../../src/commands/table.ts';
-import { chosenSettings } from '../../src/server/config-table.ts';
-import { metrics } from '../../src/server/metrics.ts';
+import { chosenSettings } from '../../src/config/config-table.ts';
+import { metrics } from '../../src/telemetry/metrics.ts';
 import {
   commandTables,
   errorTable,

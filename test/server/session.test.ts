@@ -1,7 +1,7 @@
 import { Duplex, PassThrough, Writable } from 'node:stream';
 import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { clientList, heldBytesOf } from '../../src/commands/client.ts';
+import { clientList, heldBytesOf } from '../../src/commands/connection/client.ts';
 import { NO_BUFFERS } from '../../src/commands/context.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import { bulk, error, integer, NONE, NULL, OK, type Reply } from '../../src/resp/reply.ts';

@@ -1,19 +1,32 @@
 import { type Duplex, duplexPair } from 'node:stream';
-import { clientTracking } from '../../src/commands/client-tracking.ts';
 import { type Command, createCommandTable, NO_KEYS } from '../../src/commands/command.ts';
-import { auth, echo, hello, ping, quit, reset, select } from '../../src/commands/connection.ts';
+import { clientTracking } from '../../src/commands/connection/client-tracking.ts';
+import {
+  auth,
+  echo,
+  hello,
+  ping,
+  quit,
+  reset,
+  select,
+} from '../../src/commands/connection/connection.ts';
+import { Monitors, monitor } from '../../src/commands/connection/monitor.ts';
+import { pubsubCommands } from '../../src/commands/connection/pubsub.ts';
+import {
+  discard,
+  exec,
+  multi,
+  unwatch,
+  watch,
+} from '../../src/commands/connection/transactions.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
-import { keys } from '../../src/commands/keys.ts';
-import { Monitors, monitor } from '../../src/commands/monitor.ts';
-import { pubsubCommands } from '../../src/commands/pubsub.ts';
-import { get, set } from '../../src/commands/strings.ts';
-import { discard, exec, multi, unwatch, watch } from '../../src/commands/transactions.ts';
-import { Users } from '../../src/commands/users.ts';
+import { keys } from '../../src/commands/keys/keys.ts';
+import { get, set } from '../../src/commands/keys/strings.ts';
+import { Users } from '../../src/commands/users/users.ts';
 import type { TurnLoop, TurnParts } from '../../src/node/turn-loop.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
-import type { SessionObserver } from '../../src/server/process-observer.ts';
 import {
   Session,
   type SessionLimits,
@@ -26,6 +39,7 @@ import { SlowRequests } from '../../src/server/slow-requests.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/server/unauthenticated.ts';
+import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha256Hex } from '../harness/request.ts';
 import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { get } from '../../src/commands/strings.ts';
+import { get } from '../../src/commands/keys/strings.ts';
 import { type TestClient, TestServer } from './test-server.ts';
 
 const invalidation = (...keys: readonly string[]): string =>

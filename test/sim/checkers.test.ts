@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
+import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
 import { encodeClientGrant } from '../../src/keyspace/grant.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
-import { packStrings } from '../../src/keyspace/packed.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {
   type Configuration,

@@ -1,6 +1,6 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
+import { packStrings, unpackStrings } from '../../src/keyspace/collections/packed.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
-import { packStrings, unpackStrings } from '../../src/keyspace/packed.ts';
 import { bulkOrNull, integer, NULL, ONE, type Reply, ZERO } from '../../src/resp/reply.ts';
 
 /** A request that uses a collection as lock libraries do, with a model of what it does. */

@@ -1,8 +1,8 @@
 import { FencepostError } from '../../src/base/errors.ts';
-import { deleteFounding, enterCluster, findFounding } from '../../src/node/bootstrap.ts';
-import { firstIncarnation } from '../../src/node/member-record.ts';
-import { createPartitions, recoverPartitions } from '../../src/node/open-data.ts';
+import { deleteFounding, enterCluster, findFounding } from '../../src/cluster/bootstrap.ts';
+import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import type { PartitionOptions } from '../../src/partition/partition.ts';
+import { createPartitions, recoverPartitions } from '../../src/recovery/open-data.ts';
 import { type Disk, diskError, type OpenState } from '../../src/store/platform.ts';
 import { type SetAside, Store, type StoreOptions } from '../../src/store/store.ts';
 import type { Profile } from './profile.ts';
@@ -35,7 +35,7 @@ interface OpenedStore {
 export const dataFolder = '/data';
 
 /**
- * Opens the data folder on a simulated disk, as `node/open-data.ts` and `node/node.ts` do on a real
+ * Opens the data folder on a simulated disk, as `recovery/open-data.ts` and `node/node.ts` do on a real
  * one. Handles first starts, later starts, and starts with damaged data.
  */
 export class DataOpening {
@@ -77,7 +77,7 @@ export class DataOpening {
     return { store, founders };
   }
 
-  /** Founds or joins a cluster, like `enter` in `node/open-data.ts`. */
+  /** Founds or joins a cluster, like `enter` in `recovery/open-data.ts`. */
   async #enter(
     clusterId: string,
     incarnation: number,
@@ -176,7 +176,7 @@ export class DataOpening {
   }
 }
 
-/** Fails like `openKnown` in `node/open-data.ts`. An operator has to delete the folder. */
+/** Fails like `openKnown` in `recovery/open-data.ts`. An operator has to delete the folder. */
 async function refuseHalf(store: Store): Promise<never> {
   await store.close();
   const what = 'the first start of this node ended before it was complete';

@@ -1,7 +1,7 @@
-import { resolve } from '../../src/keyspace/edit.ts';
+import { resolve } from '../../src/keyspace/collections/edit.ts';
+import { pack } from '../../src/keyspace/collections/packed.ts';
 import type { AppliedEffect, Effect } from '../../src/keyspace/effect.ts';
 import { type Lease, leaseOf } from '../../src/keyspace/lease.ts';
-import { pack } from '../../src/keyspace/packed.ts';
 
 /**
  * Follows the committed log of a partition, and turns its edits into effects with packed values, so

@@ -1,6 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { timing } from '../../src/node/clock.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { median } from '../harness/statistics.ts';
 import { table } from '../harness/text-table.ts';

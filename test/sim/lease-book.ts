@@ -1,10 +1,10 @@
 import { assertNever } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
+import { unpackStrings } from '../../src/keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import { holdersOf, isLock as isLockType } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
-import { unpackStrings } from '../../src/keyspace/packed.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import type { Scheduler } from './scheduler.ts';

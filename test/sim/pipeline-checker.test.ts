@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import { type Lease, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
-import { packStrings } from '../../src/keyspace/packed.ts';
 import { bulk, error, integer, NULL, type Reply } from '../../src/resp/reply.ts';
 import { type Circumstances, checkCertainty } from './certainty.ts';
 import { PipelineChecker } from './pipeline-checker.ts';

@@ -1,8 +1,8 @@
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
 import type { Ticket } from '../../src/execution/work.ts';
-import type { EditEffect } from '../../src/keyspace/edit.ts';
+import type { EditEffect } from '../../src/keyspace/collections/edit.ts';
+import { elementOf } from '../../src/keyspace/collections/element.ts';
 import { decodeEffects, keyOf } from '../../src/keyspace/effect.ts';
-import { elementOf } from '../../src/keyspace/element.ts';
 import { holderOf, requestIdOf } from '../../src/keyspace/grant.ts';
 import { holdOf } from '../../src/keyspace/hold.ts';
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';

@@ -1,13 +1,13 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { Checkpointer } from '../../src/node/checkpointer.ts';
-import { timing } from '../../src/node/clock.ts';
+import { timing } from '../../src/base/timing.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { ClusterParts } from '../../src/node/peers.ts';
 import { TurnLoop, type TurnLoopClock } from '../../src/node/turn-loop.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import type { Output } from '../../src/raft/replica.ts';
+import { Checkpointer } from '../../src/recovery/checkpointer.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
 import { RunTimes } from '../../src/scheduler/turn.ts';

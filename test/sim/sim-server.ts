@@ -1,14 +1,14 @@
 import { TimeLimit } from '../../src/base/meter.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
+import { Monitors } from '../../src/commands/connection/monitor.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
-import { Monitors } from '../../src/commands/monitor.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
-import type { SessionObserver } from '../../src/server/process-observer.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
+import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha1Hex } from '../harness/request.ts';
 import type { SessionHome, SimSession } from './sim-session.ts';
 

@@ -5,7 +5,7 @@ import {
   type Transaction,
   type WatchedKey,
 } from '../../src/commands/context.ts';
-import { UNLIMITED } from '../../src/commands/users.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import { NONE, type Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';

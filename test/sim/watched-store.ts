@@ -1,5 +1,5 @@
-import type { CheckpointStore } from '../../src/node/checkpointer.ts';
 import type { EngineOptions } from '../../src/node/engine.ts';
+import type { CheckpointStore } from '../../src/recovery/checkpointer.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { ProcessObserver } from './sim-process.ts';

@@ -1,7 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
+import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
-import { firstIncarnation } from '../../src/node/member-record.ts';
 import { replicaOf } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { sha1Hex } from '../harness/request.ts';

@@ -7,7 +7,7 @@ import { assert } from '../../src/base/errors.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED } from '../../src/commands/users.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { type Node, startNode } from '../../src/node/node.ts';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';

@@ -18,10 +18,11 @@ interface Layer {
 
 const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'commands', 'partition'];
 const belowRouting = [...belowScheduler, 'scheduler', 'execution'];
-const belowNode = [...belowRouting, 'script', 'routing', 'store', 'transport'];
+const belowCluster = [...belowScheduler, 'store', 'transport'];
+const belowNode = [...belowRouting, ...belowCluster, 'routing', 'cluster', 'recovery'];
 
 /**
- * The table of layers in DESIGN.md. `cli` imports from `store` and `node` only what it needs to
+ * The table of layers in DESIGN.md. `cli` imports from `store` and `recovery` only what it needs to
  * repair a data folder, or to create one from a backup.
  */
 export const layers: Readonly<Record<string, Layer>> = {
@@ -37,13 +38,27 @@ export const layers: Readonly<Record<string, Layer>> = {
   routing: { mayImport: belowRouting, pure: true },
   store: { mayImport: ['base', 'raft/types.ts'], pure: false },
   transport: { mayImport: ['base', 'raft/types.ts', 'raft/message.ts'], pure: false },
+  cluster: { mayImport: belowCluster, pure: false },
+  recovery: { mayImport: [...belowCluster, 'cluster'], pure: false },
   node: { mayImport: belowNode, pure: false },
   client: { mayImport: ['base', 'keyspace/slot.ts'], pure: false },
   http: { mayImport: ['base', 'client'], pure: false },
-  server: { mayImport: [...belowNode, 'node', 'http'], pure: false },
+  config: { mayImport: [...belowCluster, 'cluster'], pure: false },
+  telemetry: { mayImport: [...belowNode, 'node', 'config'], pure: false },
+  server: { mayImport: [...belowNode, 'node', 'http', 'config', 'telemetry'], pure: false },
   local: { mayImport: ['base'], pure: false },
   cli: {
-    mayImport: ['base', 'commands', 'store', 'node', 'client', 'server', 'local'],
+    mayImport: [
+      'base',
+      'commands',
+      'store',
+      'recovery',
+      'client',
+      'config',
+      'telemetry',
+      'server',
+      'local',
+    ],
     pure: false,
   },
 };

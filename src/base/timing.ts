@@ -1,0 +1,29 @@
+/** Intervals and timeouts of the node's timer. */
+export const timing = {
+  tickMs: 50,
+  /**
+   * Followers start an election if the leader is silent for 0.5 s to 0.8 s (thesis 9.3).
+   */
+  electionTimeoutTicks: 10,
+  /** Three heartbeats fit into an election timeout, so two may be lost. */
+  heartbeatTicks: 3,
+  /** The event loop counts as late if a turn starts this long after the next tick was due. */
+  lateMs: 100,
+  /** Ticks between checks of whether log time must advance in an idle partition. */
+  timeEntryTicks: 20,
+  /**
+   * A disk that completes no write for 2 s is stalled. The leader then transfers its partitions, so
+   * that clients, which wait for up to 4 s (`leaderWaitMs`), get a reply from the next leader.
+   */
+  diskStallTicks: 40,
+  /** Ticks between checks of members and leaders. */
+  maintenanceTicks: 20,
+  /** A node that has sent nothing for this long may be down. */
+  silentMs: 1_000,
+  /** After a start, a node usually accepts clients within this time. */
+  acceptMs: 1_000,
+  /** A node must be reachable for this long before leadership returns to it. */
+  steadyMs: 3_000,
+  /** Longer than it takes until a node has restarted and leads again. */
+  leaderReturnMs: 10_000,
+} as const;

@@ -1,0 +1,114 @@
+import { FencepostError } from '../../base/errors.ts';
+import { displayText } from '../../base/lossless-text.ts';
+import { quoted } from '../../client/errors.ts';
+import { findEvents, readList } from '../../client/lock-events.ts';
+import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
+import { formatDuration } from '../duration.ts';
+import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
+import { nameCell } from '../output.ts';
+import { acquire } from '../run/run.ts';
+import type { Action, Context } from './lock-commands.ts';
+import { clientOf, eventCells } from './lock-events.ts';
+
+/* The commands for locks. `lock-commands.ts` defines their arguments and options. */
+
+export { run } from '../run/run.ts';
+export { shell } from './shell.ts';
+export { watch } from './watch.ts';
+
+export const lock: Action = async (context, [name = ''], options) => {
+  const { owner } = await acquire(context, name, options);
+  context.owners?.set(name, owner);
+  return exitCodes.done;
+};
+
+export const extend: Action = async (context, [name = '', given], { ttl }) => {
+  const owner = given ?? ownerOf(name, context);
+  const token = await context.client.call('KEXTEND', name, owner, ttl);
+  if (typeof token !== 'number') {
+    context.output.print({ name, isExtended: false });
+    return reportNotHeld(name, owner);
+  }
+  context.output.print({ name, isExtended: true, token, owner }, `${displayText(owner)} ${token}`);
+  return exitCodes.done;
+};
+
+export const unlock: Action = async (context, [name = '', given]) => {
+  const owner = given ?? ownerOf(name, context);
+  const isReleased = (await context.client.call('KUNLOCK', name, owner)) === 1;
+  // The shell would release the lock again at its end, perhaps a later lease of the same owner.
+  if (context.owners?.get(name) === owner) context.owners.delete(name);
+  context.output.print({ name, isReleased });
+  return isReleased ? exitCodes.done : reportNotHeld(name, owner);
+};
+
+function ownerOf(name: string, { owners }: Context): string {
+  const owner = owners?.get(name);
+  if (owner !== undefined) return owner;
+  throw new FencepostError('BAD_OPTION', `add the owner: this shell hasn't locked ${quoted(name)}`);
+}
+
+export const get: Action = async ({ client, output }, [name = '']) => {
+  const info = await client.get(name);
+  const result = { name, isAcquired: info !== null, ...info };
+  if (info === null) output.print(result, 'free');
+  else output.printTable([result], lockHeads, () => lockRows(info));
+  return exitCodes.done;
+};
+
+export const locks: Action = async ({ client, output }, [pattern], { expiry }) => {
+  const found: LockInfo[] = [];
+  for await (const info of client.list(pattern, { noExpiry: expiry === false })) found.push(info);
+  found.sort((left, right) => (left.name < right.name ? -1 : 1));
+  output.printTable(found, lockHeads, lockRows);
+  return exitCodes.done;
+};
+
+const lockHeads = ['LOCK', 'TOKEN', 'HELD FOR', 'EXPIRES IN', 'WAITING', 'OWNER', 'CLIENT'];
+
+/** Returns a row for each holder. */
+function lockRows({ name, waiters, holders }: LockInfo): (string | number | null)[][] {
+  return holders.map((holder: HolderInfo) => [
+    nameCell(name),
+    holder.token,
+    holder.heldMs === null ? null : formatDuration(holder.heldMs),
+    holder.ttlMs < 0 ? 'never' : formatDuration(holder.ttlMs),
+    waiters,
+    nameCell(holder.owner),
+    clientOf(holder),
+  ]);
+}
+
+export const waiters: Action = async ({ client, output }, [name = '']) => {
+  const found = readList<Waiter>(await client.call('KWAITERS', name, 'COUNT', waiterCountMax));
+  output.printTable(found, ['WAITING FOR', 'MODE', 'OWNER', 'CLIENT'], (waiter) => [
+    [formatDuration(waiter.waitingMs), waiter.mode, nameCell(waiter.owner), clientOf(waiter)],
+  ]);
+  return exitCodes.done;
+};
+
+const waiterCountMax = 10_000;
+
+interface Waiter extends Pick<HolderInfo, 'owner' | 'clientName' | 'clientAddress' | 'clientUser'> {
+  readonly mode: string | null;
+  readonly waitingMs: number;
+}
+
+export const history: Action = async ({ client, output }, [name = '']) => {
+  const events = await findEvents(client, name);
+  const heads = ['TIME', 'EVENT', 'TOKEN', 'OWNER', 'CLIENT', 'DETAILS'];
+  output.printTable(events, heads, (event) => [eventCells(event)]);
+  return exitCodes.done;
+};
+
+export const force: Action = async ({ client, output }, [name = ''], { reason }) => {
+  const isReleased = await client.force(name, reason);
+  if (!isReleased && (await client.get(name)) !== null) {
+    output.print({ name, isReleased });
+    writeError(`lock ${quoted(name)} has just got a new holder, and wasn't released`);
+    return exitCodes.failed;
+  }
+  const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
+  output.print({ name, isReleased }, text);
+  return exitCodes.done;
+};

@@ -1,0 +1,196 @@
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { FencepostError } from '../../base/errors.ts';
+import type { ClientOptions, FencepostClient } from '../../client/client.ts';
+import { readArgument } from '../arguments.ts';
+import { type ClientFlags, clientOptions, withClientOptions } from '../connection-options.ts';
+import { parseDuration, parseTtl } from '../duration.ts';
+import { writeUsageError } from '../exit-codes.ts';
+import { Output } from '../output.ts';
+
+/** The options of all commands for locks. Each command has some of them. */
+export interface LockOptions {
+  readonly ttl: number;
+  readonly wait: number;
+  readonly shared?: boolean;
+  readonly limit?: number;
+  readonly owner?: string;
+  readonly reason?: string;
+  /** False with `--no-expiry`. */
+  readonly expiry?: boolean;
+}
+
+/** What the commands entered in an interactive shell have in common. */
+export interface Shell {
+  readonly connection: ClientOptions;
+  readonly isJson: boolean;
+  /** Whether names and owners in double quotes have escapes. */
+  readonly isQuoted: boolean;
+  /** The owners of the locks taken in this shell, by the name of the lock. */
+  readonly owners: Map<string, string>;
+  /** Aborts when the user presses Ctrl-C. */
+  readonly signal: AbortSignal;
+}
+
+export interface Context extends Partial<Shell> {
+  readonly connection: ClientOptions;
+  readonly isJson: boolean;
+  readonly isQuoted: boolean;
+  readonly client: FencepostClient;
+  readonly output: Output;
+}
+
+/** Runs a command for locks, and returns its exit code. */
+export type Action = (
+  context: Context,
+  args: readonly string[],
+  options: LockOptions,
+) => Promise<number>;
+
+type ActionName = keyof typeof import('./lock-actions.ts');
+
+export const ttlMsDefault = 30_000;
+
+export function quotedInputOption(): Option {
+  const summary = String.raw`read names and owners in double quotes with escapes, such as "\xff"`;
+  return new Option('--quoted-input', summary);
+}
+
+/**
+ * Rejects an empty argument, which is usually an unset variable.
+ *
+ * @throws FencepostError
+ */
+export function readName(argument: string, isQuoted?: boolean): string {
+  if (argument === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
+  return readArgument(argument, isQuoted);
+}
+
+/** Explains an unknown option. */
+function withHint(name: ActionName, text: string): string {
+  return name === 'run'
+    ? text
+        .replace(/unknown option \S+/, '$&: write -- before the command')
+        .replace(/missing required argument \S+/, `$&: ${runUsage}`)
+    : text;
+}
+
+const runUsage = 'write the name of one lock, then --, then the command';
+
+/**
+ * Returns the arguments of a command. `run $LOCK -- nice ls` may have no name at all, and would
+ * otherwise take the lock `nice`.
+ *
+ * @throws FencepostError
+ */
+function readArguments(command: ActionName, args: readonly string[], isQuoted: boolean): string[] {
+  // Commander removes the separator.
+  const separator = command === 'run' ? process.argv.indexOf('--') : -1;
+  const nameCount = args.length - (process.argv.length - separator - 1);
+  if (separator !== -1 && nameCount !== 1) throw new FencepostError('BAD_OPTION', runUsage);
+  return args.map((arg, at) => {
+    if (at === 0) return readName(arg, isQuoted);
+    return command === 'run' ? arg : readArgument(arg, isQuoted);
+  });
+}
+
+/**
+ * Adds the commands for locks to the `fencepost` command or to its interactive shell.
+ *
+ * @param exit called with the exit code
+ */
+export function addLockCommands(
+  program: Command,
+  exit: (code: number) => void,
+  shell?: Shell,
+): void {
+  const add = (name: ActionName, args: string, summary: string): Command => {
+    const command = program.command(`${name} ${args}`).description(summary);
+    command.configureOutput({ outputError: (text) => writeUsageError(withHint(name, text)) });
+    return command.action(async () => exit(await runAction(name, command, shell)));
+  };
+  // The shell remembers the owners.
+  const owner = shell === undefined ? '<owner>' : '[owner]';
+  if (shell === undefined) {
+    const run = add('run', '<name> <command...>', 'Run a command while holding a lock.')
+      .usage('[options] <name> -- <command...>')
+      .addOption(ttlOption());
+    withModeOptions(run);
+  }
+  withModeOptions(
+    add('lock', '<name>', 'Acquire a lock, and print its owner and token.')
+      .addOption(ttlOption())
+      .option('--owner <owner>', 'unique for each attempt (default: a random one)'),
+  );
+  // A default could shorten the lock.
+  add('extend', `<name> ${owner}`, 'Extend a lock.').addOption(
+    ttlOption().default(undefined).makeOptionMandatory(),
+  );
+  add('unlock', `<name> ${owner}`, 'Release a lock.');
+  add('get', '<name>', 'Show who holds a lock.');
+  add(
+    'locks',
+    '[pattern]',
+    'List all locks, or those that match a pattern like `report:*`.',
+  ).option('--no-expiry', 'list only locks that never expire');
+  add('waiters', '<name>', 'List the clients that wait for a lock, the next one first.');
+  add('history', '<name>', 'Show the latest events of a lock.');
+  add('force', '<name>', 'Release a lock without its holder.').option(
+    '--reason <text>',
+    'shown in the history of the lock',
+  );
+  add('watch', '[pattern]', 'Print the events of locks as they happen.');
+  if (shell !== undefined) return;
+  add('shell', '', 'Enter commands interactively.');
+  for (const command of program.commands) {
+    withClientOptions(command).addOption(quotedInputOption());
+  }
+}
+
+async function runAction(name: ActionName, command: Command, shell?: Shell): Promise<number> {
+  const flags = command.opts<LockOptions & ClientFlags & { quotedInput?: boolean }>();
+  const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
+  const args = readArguments(name, command.args, isQuoted);
+  const { owner, reason } = flags;
+  const options = {
+    ...flags,
+    ...(owner !== undefined && { owner: readArgument(owner, isQuoted) }),
+    ...(reason !== undefined && { reason: readArgument(reason, isQuoted) }),
+  };
+  const { [name]: act } = await import('./lock-actions.ts');
+  const { FencepostClient } = await import('../../client/client.ts');
+  const common = shell ?? {
+    connection: clientOptions(flags),
+    isJson: flags.json === true,
+    isQuoted,
+  };
+  const client = new FencepostClient(common.connection);
+  const output = new Output(process.stdout, common.isJson);
+  try {
+    return await act({ ...common, client, output }, args, options);
+  } finally {
+    // This also stops extending a lock, so it expires unless the user extends or releases it.
+    await client.close();
+  }
+}
+
+function ttlOption(): Option {
+  const summary = 'the lock expires after this time unless it is extended';
+  return new Option('--ttl <duration>', summary).argParser(parseTtl).default(ttlMsDefault, '30s');
+}
+
+/** Adds the options for acquiring a lock. */
+function withModeOptions(command: Command): void {
+  command
+    .option('--wait <duration>', 'how long to wait while others hold the lock', parseDuration, 0)
+    .option('--shared', 'share the lock with other clients that use this option')
+    .addOption(
+      new Option('--limit <n>', 'how many clients may hold the lock at the same time')
+        .argParser(parseCount)
+        .conflicts('shared'),
+    );
+}
+
+function parseCount(text: string): number {
+  if (/^[1-9]\d{0,8}$/.test(text)) return Number(text);
+  throw new InvalidArgumentError('It must be a positive number.');
+}

@@ -1,0 +1,137 @@
+import fs from 'node:fs';
+import { open } from 'node:fs/promises';
+import { pipeline } from 'node:stream/promises';
+import { FencepostError } from '../../base/errors.ts';
+import { Connection } from '../../client/connection.ts';
+import { ReplyError } from '../../client/errors.ts';
+import { timerMsMax } from '../../client/nodes.ts';
+import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
+import { fenceFloorKey } from '../../commands/locks/fence.ts';
+import { Config, clusterSettings, readSettings } from '../../config/config.ts';
+import { readBackup, restore, verifyBackup } from '../../recovery/restore.ts';
+import { diskError, nodeDisk } from '../../store/platform.ts';
+import { publishDraft } from '../../store/replace-file.ts';
+import type { Texts } from '../connection-options.ts';
+import { formatTable, type Output } from '../output.ts';
+
+/**
+ * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
+ * if the file is `-`. An incomplete copy never gets the final name.
+ */
+export async function backup(file: string, options: ClientOptions, output: Output): Promise<void> {
+  const draft = `${file}.incomplete`;
+  try {
+    if (file === '-') return await pipeline(piecesFrom(options), process.stdout, { end: false });
+    // Other users must not be able to read the clients' data.
+    const target = await open(draft, 'w', 0o600);
+    try {
+      for await (const piece of piecesFrom(options)) await target.appendFile(piece);
+      await target.sync();
+    } finally {
+      await target.close();
+    }
+    await verifyBackup(draft);
+    publishDraft(nodeDisk, { file, draft });
+  } catch (failure) {
+    if (file !== '-') fs.rmSync(draft, { force: true });
+    throw failure instanceof ReplyError ? failure : diskError(failure, `writing ${file}`);
+  }
+  const { size: bytes } = fs.statSync(file);
+  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}`);
+}
+
+/** Requests a backup from the first node that can provide it. */
+async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
+  const {
+    addresses,
+    loginOf,
+    timeoutMs = timerMsMax,
+  } = readClientSettings(options, 'fencepost-backup');
+  let failure: unknown;
+  for (const node of addresses) {
+    const connection = new Connection(node, loginOf(node));
+    const request = (...words: readonly string[]) => {
+      const timer = setTimeout(() => connection.close(), Math.min(timeoutMs, timerMsMax));
+      return connection.sendForBytes(words).finally(() => clearTimeout(timer));
+    };
+    let hasBegun = false;
+    try {
+      let piece = await request('FENCEPOST', 'BACKUP');
+      while (piece instanceof Buffer) {
+        hasBegun = true;
+        yield piece;
+        piece = await request('FENCEPOST', 'BACKUP', 'NEXT');
+      }
+      return;
+    } catch (error) {
+      // A refusal or a mistake in the settings explains more than that another node is down.
+      if (error instanceof ReplyError || error instanceof FencepostError) failure = error;
+      else if (hasBegun || failure === undefined) {
+        failure = new FencepostError('NO_REPLY', `no reply from ${node}`, error);
+      }
+      if (hasBegun) break;
+    } finally {
+      connection.close();
+    }
+  }
+  throw failure;
+}
+
+/** `fencepost backup --check FILE`: verifies a backup and shows what it contains. */
+export async function checkBackup(file: string, output: Output): Promise<void> {
+  const { clusterId, createdAtMs, partitions } = await readBackup(file);
+  const rows = partitions.slice(1).map(({ base }, at) => {
+    const databases = Array.from({ length: base.databaseCount }, (_, db) => db);
+    const sizeOf = (total: number, db: number): number => total + base.size(db);
+    const keys = databases.reduce(sizeOf, 0);
+    const hidden = databases.map((db) => base.hiddenDatabaseOf(db));
+    const floors = hidden.filter((db) => base.find(db, fenceFloorKey) !== undefined);
+    const values = hidden.reduce(sizeOf, 0) - floors.length;
+    return { partition: at + 1, lastToken: base.lastToken, keys, values };
+  });
+  const scripts = partitions[0]?.base.scripts.size ?? 0;
+  const time = createdAtMs === undefined ? undefined : new Date(createdAtMs).toISOString();
+  const table = formatTable(
+    ['PARTITION', 'LAST TOKEN', 'KEYS', 'KFENCE AND KWRITE'],
+    rows.map(({ partition, lastToken, keys, values }) => [partition, lastToken, keys, values]),
+  );
+  const source = `cluster ${clusterId}${time === undefined ? '' : `, ${time}`}`;
+  output.print(
+    { cluster: clusterId, time, scripts, partitions: rows },
+    `${source}, ${scripts} scripts\n\n${table.trimEnd()}`,
+  );
+}
+
+/**
+ * `fencepost restore FILE`: creates a data folder from a backup, or from the data folder of a
+ * stopped node.
+ */
+export async function restoreBackup(source: string, flags: Texts, output: Output): Promise<void> {
+  const readFile = (file: string): Buffer => fs.readFileSync(file);
+  const config = new Config(readSettings({ flags, environment: process.env, readFile }));
+  const { nodeId, peers } = clusterSettings(config, readFile);
+  // Several nodes with a restored folder would be separate clusters that grant the same locks.
+  const first = peers.size === 0 ? 0 : Math.min(...peers.keys());
+  if (nodeId !== first) {
+    const what = first === 0 ? '--node-id requires --peers' : `--node-id must be ${first}`;
+    const reason = 'only the first node in --peers is restored, and the others copy its data';
+    throw new FencepostError('BAD_OPTION', `${what}: ${reason}`);
+  }
+  const folder = config.text('dir');
+  const saved = await readBackup(source);
+  const tokensAbove = await restore(saved, {
+    folder,
+    partitionCount: config.number('partitions'),
+    tokensAbove: config.number('tokens-above'),
+    peers,
+    nodeId: nodeId || 1,
+  });
+  output.print(
+    { data: folder, tokensAbove },
+    [
+      `restored ${source} to ${folder}; new tokens start above ${tokensAbove}`,
+      'Locks that were acquired or extended after the backup are missing or expire too early.',
+      'Wait until they would have expired before you start the server.',
+    ].join('\n'),
+  );
+}

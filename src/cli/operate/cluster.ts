@@ -1,0 +1,137 @@
+import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
+import { type CallOptions, sendCommand } from '../call.ts';
+import { exitCodes } from '../exit-codes.ts';
+import { formatTable } from '../output.ts';
+
+/**
+ * `fencepost cluster status`: shows the nodes and partitions as seen by the queried node.
+ *
+ * @returns the exit code, which indicates whether a leader or a voter is missing
+ */
+export async function showCluster(options: CallOptions): Promise<number> {
+  const answer = await sendCommand(['FENCEPOST', 'STATUS'], options);
+  if (!answer.ok) return answer.exitCode;
+  const { cluster, node, state, nodes, partitions } = clusterStatusOf(answer.reply);
+  const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
+  const summary = `${who}: ${state}, as seen by node ${node}`;
+  const tables = `${nodeTable(nodes)}\n${partitionTable(partitions)}`;
+  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}`);
+  if (state === 'ok') return exitCodes.done;
+  return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
+}
+
+/** The interval at which `cluster init` checks whether the cluster is ready. */
+const initPollMs = 200;
+
+/**
+ * `fencepost cluster init`: creates a cluster and waits until the queried node belongs to it. Only
+ * one cluster is created, even if the command runs again or on several nodes at once.
+ *
+ * @param tokensAbove the highest token that may have been used before all data was lost
+ * @returns the exit code
+ */
+export async function initCluster(
+  tokensAbove: string | undefined,
+  options: CallOptions,
+): Promise<number> {
+  const request = [
+    'FENCEPOST',
+    'INIT',
+    ...(tokensAbove === undefined ? [] : ['TOKENS-ABOVE', tokensAbove]),
+  ];
+  const deadlineMs = performance.now() + options.timeoutMs;
+  let hasWaited = false;
+  for (;;) {
+    let reason = '';
+    const answer = await sendCommand(request, {
+      ...options,
+      writeError: (line) => {
+        reason = line;
+      },
+    });
+    if (answer.ok) {
+      options.output.write(hasWaited ? 'the cluster is ready\n' : 'the cluster already exists\n');
+      return exitCodes.done;
+    }
+    // A node that is starting may not reply yet, and a node that has just joined closes and reopens
+    // its port.
+    const mayChange = answer.exitCode === exitCodes.unavailable || reason.startsWith('TRYAGAIN ');
+    if (!mayChange || performance.now() >= deadlineMs) {
+      options.writeError(reason.replace(/^TRYAGAIN /, ''));
+      return answer.exitCode;
+    }
+    hasWaited ||= reason.startsWith('TRYAGAIN ');
+    await new Promise((resolve) => setTimeout(resolve, initPollMs));
+  }
+}
+
+/**
+ * `fencepost cluster add | promote | remove | transfer`: changes the cluster and waits until the
+ * change is complete. The cluster completes the change even if this command is interrupted.
+ *
+ * @param args the subcommand of FENCEPOST and its arguments
+ * @returns the exit code
+ */
+export async function changeCluster(
+  args: readonly string[],
+  options: CallOptions,
+): Promise<number> {
+  const answer = await sendCommand(['FENCEPOST', ...args], options);
+  if (!answer.ok) return answer.exitCode;
+  options.output.write(`${outcomeOf(args)}\n`);
+  return exitCodes.done;
+}
+
+function outcomeOf([action, first = '', second = '']: readonly string[]): string {
+  switch (action) {
+    case 'add':
+      return `node ${first} is a member of every partition; a new node votes once it is promoted`;
+    case 'promote':
+      return `node ${first} votes in every partition`;
+    case 'remove':
+      return `node ${first} is not a member of any partition`;
+    default:
+      return first.toLowerCase() === 'all'
+        ? `node ${second} leads every partition`
+        : `node ${second} leads partition ${first}`;
+  }
+}
+
+/** The suffix shown after a node's current role while the role is changing. */
+const wantedRoles: ReadonlyMap<string, string> = new Map([
+  ['voter', ', to become a voter'],
+  ['learner', ', to become a learner'],
+  ['removed', ', to be removed'],
+]);
+
+function nodeTable(nodes: ClusterStatus['nodes']): string {
+  const rows = nodes.map(({ id, peer, client, state, role, wanted = '', leads }) => {
+    return [id, peer, client, state, `${role}${wantedRoles.get(wanted) ?? ''}`, leads];
+  });
+  return formatTable(['NODE', 'PEERS AT', 'CLIENTS AT', 'STATE', 'ROLE', 'LEADS'], rows);
+}
+
+/** Formats the partitions. Partition 0 has no slots. */
+function partitionTable(partitions: ClusterStatus['partitions']): string {
+  const rows = partitions.map((partition) => {
+    const { id, slots, leader, term, commit, applied } = partition;
+    const { voters = '', learners = '', outgoing = '' } = partition;
+    const members = [
+      voters,
+      ...(learners === '' ? [] : [`learning ${learners}`]),
+      ...(outgoing === '' ? [] : [`changing from ${outgoing}`]),
+    ];
+    const shownLeader = leader === '0' ? 'none' : leader;
+    return [id, slots, shownLeader, term, commit, applied, members.join(', ')];
+  });
+  const heads = ['PARTITION', 'SLOTS', 'LEADER', 'TERM', 'COMMIT', 'APPLIED', 'VOTERS'];
+  return formatTable(heads, rows);
+}
+
+/** Returns a line for each partition whose membership change is blocked, with the reason. */
+function waitingLines(partitions: ClusterStatus['partitions']): string {
+  const lines = partitions
+    .filter(({ waiting }) => waiting !== undefined)
+    .map(({ id, waiting }) => `partition ${id} can't change its members yet: ${waiting}\n`);
+  return lines.length === 0 ? '' : `\n${lines.join('')}`;
+}

@@ -1,0 +1,168 @@
+import { limits } from '../../base/limits.ts';
+import {
+  type Command,
+  createCommandTable,
+  findByFullName,
+  hasKeys,
+} from '../../commands/command.ts';
+import { probes, type RedisFamily, redisCommands } from '../../commands/redis-names.ts';
+import { allCommands } from '../../commands/table.ts';
+
+/** A line of `INFO commandstats`. */
+export interface Usage {
+  /** In lower case, such as `client|list`. Before Redis 7, only `client`. */
+  readonly command: string;
+  readonly calls: number;
+  /** Calls that Redis refused or redirected. They still show what a client needs. */
+  readonly rejectedCalls: number;
+}
+
+export interface Finding extends Usage {
+  readonly difference: string;
+}
+
+/** The commands in use, by what a switch to Fencepost means for them. The most used come first. */
+export interface Assessment {
+  /** `unknown` if the statistics show no work of an application. */
+  readonly verdict: 'can-switch' | 'blocked' | 'unknown';
+  /** Commands of applications that Fencepost lacks. */
+  readonly missing: readonly Finding[];
+  /** Commands on which some libraries build locks that are unsafe in a cluster. */
+  readonly unsafe: readonly Finding[];
+  readonly different: readonly Finding[];
+  /** Missing or different, but sent by operators, monitoring tools or Redis itself. */
+  readonly administrative: readonly Finding[];
+  readonly supported: readonly Usage[];
+}
+
+/** Returns the commands that were called, according to the reply to `INFO commandstats`. */
+export function parseCommandStats(info: string): readonly Usage[] {
+  const usages = [...info.matchAll(/^cmdstat_(\S+):(calls=.*)$/gm)].map(([, name = '', fields]) => {
+    const count = (field: string): number =>
+      Number(new RegExp(`(?:^|,)${field}=([0-9]+)`).exec(fields ?? '')?.[1] ?? 0);
+    // Some versions replace the colon in the name of the pseudo-command `host:`.
+    const command = name.toLowerCase().replace(/^host_$/, 'host:');
+    return { command, calls: count('calls'), rejectedCalls: count('rejected_calls') };
+  });
+  return usages
+    .filter((usage) => totalOf(usage) > 0)
+    .sort((a, b) => totalOf(b) - totalOf(a) || (a.command < b.command ? -1 : 1));
+}
+
+/** Compares the commands in use with Fencepost's command table. */
+export function assess(usages: readonly Usage[]): Assessment {
+  const groups: Record<Group, Finding[]> = {
+    missing: [],
+    unsafe: [],
+    different: [],
+    administrative: [],
+  };
+  const supported: Usage[] = [];
+  for (const usage of usages) {
+    const [group, difference] = findDifference(usage.command) ?? [];
+    if (group === undefined || difference === undefined) supported.push(usage);
+    else groups[group].push({ ...usage, difference });
+  }
+  const hasWork = groups.unsafe.length > 0 || usages.some(isApplicationWork);
+  const verdict = groups.missing.length > 0 ? 'blocked' : hasWork ? 'can-switch' : 'unknown';
+  return { verdict, ...groups, supported };
+}
+
+/** Returns a name as it is typed: `CLIENT LIST` for `client|list`. */
+export function typedName(command: string): string {
+  return command.toUpperCase().replace('|', ' ');
+}
+
+type Group = 'missing' | 'unsafe' | 'different' | 'administrative';
+
+const commands = createCommandTable(allCommands);
+
+function totalOf({ calls, rejectedCalls }: Usage): number {
+  return calls + rejectedCalls;
+}
+
+/** An idle Redis still gets PING and INFO from monitoring tools, and PUBLISH from Sentinels. */
+function isApplicationWork({ command: name, calls }: Usage): boolean {
+  const command = findByFullName(commands, name);
+  return calls > 0 && command !== undefined && hasKeys(command) && !isAdministrative(name);
+}
+
+function isAdministrative(name: string): boolean {
+  // Later versions of Redis may add subcommands.
+  const family = redisCommands.get(name) ?? redisCommands.get(name.replace(/\|.*/, ''));
+  return family === 'administration';
+}
+
+function findDifference(name: string): readonly [Group, string] | undefined {
+  if (name === 'pubsub|numsub') return ['unsafe', COUNTS_SUBSCRIBERS];
+  if (name === 'pubsub') return ['unsafe', `may be PUBSUB NUMSUB, which ${COUNTS_SUBSCRIBERS}`];
+  const groupOr = (group: Group): Group => (isAdministrative(name) ? 'administrative' : group);
+  const known = differences.get(name);
+  if (known !== undefined) return [groupOr('different'), known];
+  const command = findByFullName(commands, name);
+  if (command === undefined) {
+    if (probes.has(name)) return ['administrative', 'not supported; clients only probe for it'];
+    return [groupOr('missing'), describeMissing(name)];
+  }
+  if (command.summary.startsWith('Not supported')) return [groupOr('missing'), 'not supported'];
+  return findMissingSubcommands(command);
+}
+
+function describeMissing(name: string): string {
+  const family = redisCommands.get(name);
+  if (family === undefined) return 'not supported: a command of a module, or of a newer Redis';
+  const feature = omittedFeatures[family];
+  return feature === undefined ? 'not supported' : `Fencepost has no ${feature}`;
+}
+
+/** Redis 5 and 6 count all subcommands under the name of their container. */
+function findMissingSubcommands({ name }: Command): readonly [Group, string] | undefined {
+  const lacking = [...redisCommands.keys()].filter(
+    (each) => each.startsWith(`${name}|`) && findByFullName(commands, each) === undefined,
+  );
+  if (lacking.length === 0) return undefined;
+  const isHarmless = lacking.every((each) => isAdministrative(each) || probes.has(each));
+  const list = lacking.map((each) => typedName(each.slice(name.length + 1))).join(', ');
+  const difference = `Redis doesn't name the subcommands in use; Fencepost lacks ${list}`;
+  return [isHarmless ? 'administrative' : 'different', difference];
+}
+
+const omittedFeatures: Partial<Record<RedisFamily, string>> = {
+  stream: 'streams',
+  geo: 'geospatial indexes',
+  bitmap: 'bitmaps',
+  hyperloglog: 'HyperLogLog',
+  sort: 'SORT',
+  function: 'functions; use EVAL',
+  array: 'arrays',
+  'vector-set': 'vector sets',
+};
+
+const COUNTS_SUBSCRIBERS =
+  'counts the subscribers of one node: a lock that relies on it, such as that of portalocker, ' +
+  'gets one holder per node';
+
+const replyMebibytesMax = limits.replyBytesMax / 2 ** 20;
+
+/** Commands that don't behave as in a single Redis server, with the difference. */
+export const differences: ReadonlyMap<string, string> = new Map(
+  Object.entries({
+    'eval evalsha eval_ro evalsha_ro':
+      'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines',
+    exec: 'a transaction that exceeds --command-time-limit is rolled back',
+    'script|kill': 'always returns an error, because the time limit stops slow scripts',
+    'script|debug': 'there is no script debugger',
+    'publish spublish': 'reaches the subscribers of all nodes, but counts only those of one',
+    'pubsub|channels pubsub|numpat pubsub|shardchannels': 'covers the subscribers of one node',
+    'pubsub|shardnumsub': 'returns an error in a cluster',
+    wait: 'returns 0 immediately, because a majority stores each write before its reply',
+    waitaof: 'not supported, and not needed; Redisson only probes for it',
+    select: `there are ${limits.databaseCount} databases`,
+    keys: `fails if the reply exceeds ${replyMebibytesMax} MiB; use SCAN`,
+    'object|freq': 'returns an error, because keys are never evicted',
+    'client|list client|kill client|unblock monitor': 'covers the clients of one node',
+    'config config|get config|set': "has Fencepost's settings, and applies to one node",
+    'latency|history latency|latest': 'returns an empty list',
+    role: 'every node reports the role master',
+  }).flatMap(([names, difference]) => names.split(' ').map((name) => [name, difference] as const)),
+);

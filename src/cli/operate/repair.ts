@@ -1,0 +1,182 @@
+import fs from 'node:fs';
+import readline from 'node:readline';
+import type { Readable, Writable } from 'node:stream';
+import { FencepostError } from '../../base/errors.ts';
+import { recordLoss } from '../../store/identity.ts';
+import { nodeDisk } from '../../store/platform.ts';
+import { folders } from '../../store/recover.ts';
+import { cutLog, type PartitionLoss, planRepair, type RepairPlan } from '../../store/repair.ts';
+import { State } from '../../store/state.ts';
+
+export interface RepairOptions {
+  /** The data folder. */
+  readonly folder: string;
+  readonly input: Readable & { readonly isTTY?: boolean };
+  readonly output: Writable;
+  /** Truncates without confirmation. */
+  readonly yes?: boolean;
+  /** The folder is a restored backup, so tokens may have been granted that it doesn't contain. */
+  readonly restored?: boolean;
+}
+
+const confirmationWord = 'cut';
+const recordsShownMax = 20;
+
+/**
+ * `fencepost repair`: shows the damage in a data folder and the entries that would be lost, asks
+ * for confirmation, and truncates the log. The removed part stays in the data folder. An undamaged
+ * folder isn't changed, unless it is a restored backup. Its tokens then skip ahead.
+ *
+ * @returns the exit code: 0 if a server can now use the folder, otherwise 1
+ * @throws FencepostError if `folder` is not a data folder, or is in use
+ */
+export async function repair(options: RepairOptions): Promise<number> {
+  const { folder } = options;
+  const say = (line: string): void => {
+    options.output.write(`${line}\n`);
+  };
+  if (!fs.existsSync(folders.identity(folder)) && !fs.existsSync(folders.log(folder))) {
+    const problem = `${folder} is not a data folder: it has neither an identity file nor a log`;
+    throw new FencepostError('DATA_FOLDER_UNUSABLE', problem);
+  }
+  try {
+    const state = await State.open(folders.state(folder));
+    try {
+      return await repairLocked(options, state, say);
+    } finally {
+      await state.close();
+    }
+  } catch (error) {
+    if (!(error instanceof FencepostError) || error.code !== 'DATA_DAMAGED') throw error;
+    say(error.message);
+    say(restoreAdvice);
+    return 1;
+  }
+}
+
+const restoreAdvice =
+  "Truncating the log can't repair this damage: restore the data folder from a backup.";
+
+const rejoinAdvice =
+  'Start the node with --node-id and --peers, as on its first start. It sets the damaged files ' +
+  'aside and copies its data from the other nodes.';
+
+async function repairLocked(
+  options: RepairOptions,
+  state: State,
+  say: (line: string) => void,
+): Promise<number> {
+  const { folder } = options;
+  fs.mkdirSync(folders.log(folder), { recursive: true });
+  const plan = await planRepair({ disk: nodeDisk, folder }, state);
+  if (plan.damages.length === 0) {
+    say(`No damage found in ${folder}.`);
+    if (plan.examination.log.broken !== undefined) {
+      say('The log ends with an incomplete write that was never acknowledged. It will be removed.');
+    }
+    return options.restored === true ? skipAhead(plan, say) : 0;
+  }
+  for (const damage of plan.damages) say(`Damaged: ${damage.message}`);
+  if (plan.member !== undefined) {
+    say(`This folder belongs to node ${plan.member} of a cluster and was not changed.`);
+    say(rejoinAdvice);
+    return 1;
+  }
+  if (!plan.possible) {
+    say(restoreAdvice);
+    return 1;
+  }
+  showPlan(plan, say);
+  if (!(await confirm(options, say))) return 1;
+  const cutFolder = cutLog(plan);
+  const { damages } = await planRepair({ disk: nodeDisk, folder }, state);
+  for (const damage of damages) say(`Still damaged: ${damage.message}`);
+  if (damages.length > 0) return 1;
+  say(`Done. The removed part of the log is in ${cutFolder}. Fencing tokens skip ahead by 2^40.`);
+  return 0;
+}
+
+/**
+ * Makes the fencing tokens of a restored backup skip ahead. Rejects cluster nodes: they may have
+ * voted since the backup, so they must not continue from it.
+ */
+function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
+  const { folder, member } = plan;
+  const { identity } = plan.examination;
+  if (member !== undefined || identity === undefined) {
+    say(
+      "A cluster node can't be restored from a backup. Start it with an empty data folder instead.",
+    );
+    return 1;
+  }
+  const record = recordLoss(nodeDisk, folders.identity(folder), identity.record);
+  say(`Done. New fencing tokens start above ${record.lossCount} * 2^40.`);
+  say('Tokens repeat if the same copy is put back and repaired again.');
+  say('KFENCE accepts old tokens that it had only begun to reject after the copy was made.');
+  say("To avoid both, use 'fencepost restore FOLDER' instead.");
+  return 0;
+}
+
+function showPlan(plan: RepairPlan, say: (line: string) => void): void {
+  const { segment, offset } = plan.cutAt;
+  const { broken } = plan.examination.log;
+  if (broken !== undefined && !broken.torn) {
+    say(`The log will be truncated at byte ${offset} of segment ${segment}.`);
+  } else {
+    say('A new identity file will be written. All readable log entries will be kept.');
+    say("The log's original length is unknown, so its last entries may be missing.");
+  }
+  for (const loss of plan.losses) say(describeLoss(loss));
+  const { readable } = plan;
+  if (readable.length === 0) {
+    say('No record after the damage is readable.');
+    return;
+  }
+  say(`${readable.length} records after the damage are readable, but will be removed too:`);
+  for (const { position, ranges } of readable.slice(0, recordsShownMax)) {
+    const entries = ranges.map(
+      ({ partition, first, last }) => `partition ${partition} ${describeRange(first, last)}`,
+    );
+    const content = entries.length === 0 ? 'no entries' : entries.join(', ');
+    say(`  segment ${position.segment} byte ${position.offset}: ${content}`);
+  }
+  if (readable.length > recordsShownMax) say(`  and ${readable.length - recordsShownMax} more`);
+}
+
+function describeLoss(loss: PartitionLoss): string {
+  const { partition, keptIndex, knownIndex, checkpoint } = loss;
+  const kept = `partition ${partition}: kept up to index ${keptIndex}`;
+  const state = checkpoint === 0 ? 'no checkpoint' : `checkpoint at ${checkpoint}`;
+  if (knownIndex <= keptIndex) return `${kept} (${state}), no entry is known to be lost`;
+  const count = knownIndex - keptIndex;
+  const range = describeRange(keptIndex + 1, knownIndex);
+  return `${kept} (${state}), LOST: ${range} (${count}), and the locks granted in them`;
+}
+
+function describeRange(first: number, last: number): string {
+  return first === last ? `entry ${first}` : `entries ${first} to ${last}`;
+}
+
+async function confirm(options: RepairOptions, say: (line: string) => void): Promise<boolean> {
+  if (options.yes === true) return true;
+  if (options.input.isTTY !== true) {
+    say('Nothing was changed: confirmation requires a terminal. Use --yes to skip it.');
+    return false;
+  }
+  say('Locks granted in the lost entries can be granted again while their owners still hold them.');
+  const lines = readline.createInterface({ input: options.input, output: options.output });
+  try {
+    const answer = await new Promise<string>((resolve) => {
+      lines.once('close', () => resolve(''));
+      lines.question(
+        `Type "${confirmationWord}" to truncate the log, or anything else to cancel: `,
+        resolve,
+      );
+    });
+    if (answer.trim() === confirmationWord) return true;
+    say('Nothing was changed.');
+    return false;
+  } finally {
+    lines.close();
+  }
+}

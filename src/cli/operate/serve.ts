@@ -1,0 +1,147 @@
+import { readFileSync } from 'node:fs';
+import { constants } from 'node:os';
+import { performance } from 'node:perf_hooks';
+import { inspect } from 'node:util';
+import type { Logger } from 'pino';
+import { Config, readSettings, unknownVariables } from '../../config/config.ts';
+import { type RunningServer, startServer } from '../../server/server.ts';
+import { createLogger } from '../../telemetry/logging.ts';
+import { fencepostVersion } from '../../telemetry/version.ts';
+import { exitCodeOf, exitCodes } from '../exit-codes.ts';
+
+export interface ServeOptions {
+  /** Flag values by name, without dashes. */
+  readonly flags: Readonly<Record<string, string | undefined>>;
+  readonly environment: Readonly<Record<string, string | undefined>>;
+  /** Writes one line to the log. */
+  readonly writeLine: (line: string) => void;
+  /** Whether an empty node asks for a new cluster without waiting for `cluster init`. */
+  readonly createsCluster?: boolean;
+  /** Called when the server accepts clients. */
+  readonly onStarted?: (server: RunningServer) => void;
+}
+
+/**
+ * Under `npm start`, Ctrl-C sends SIGINT twice: once from the terminal and once from npm. Ignore a
+ * second signal within this time.
+ */
+const repeatedSignalMs = 250;
+
+/**
+ * `fencepost serve`: runs the server until a signal, SHUTDOWN or a fatal error stops it.
+ *
+ * @returns the exit code
+ * @throws FencepostError if a flag, the data folder or an address can't be used
+ */
+export async function serve(options: ServeOptions): Promise<number> {
+  const { flags, environment, writeLine, createsCluster = false, onStarted } = options;
+  const readFile = (path: string) => readFileSync(path);
+  const warnings: string[] = [];
+  const sources = { flags, environment, readFile, warn: (text: string) => warnings.push(text) };
+  const config = new Config(readSettings(sources), sources);
+  const log = createLogger({
+    level: config.text('loglevel'),
+    format: config.text('log-format'),
+    write: writeLine,
+  });
+  nameNode(log, config.number('node-id'));
+  for (const warning of warnings) log.warn(warning);
+  for (const name of unknownVariables(environment)) log.warn(`ignoring ${name}: unknown setting`);
+  exitOnBrokenInvariants(log);
+  const ending = new Ending(log);
+  const started = startServer({
+    config,
+    log,
+    readFile,
+    createsCluster,
+    onShutdown: () => ending.begin('SHUTDOWN', exitCodes.done),
+    onFailure: (failure) => {
+      const exitCode = exitCodeOf(failure);
+      const level = exitCode === exitCodes.done ? 'info' : 'fatal';
+      log[level]({ code: failure.code }, failure.message);
+      ending.begin(failure.code, exitCode);
+    },
+  });
+  // A node that has no cluster yet may wait forever, so let a signal interrupt the startup. This is
+  // safe: the next start recovers as after a crash.
+  const running = await Promise.race([started, ending.began]);
+  if (typeof running === 'number') {
+    log.info('stopped');
+    return running;
+  }
+  // Only the first start needs --node-id. Later starts read the id from the data folder.
+  if (config.number('node-id') === 0) nameNode(log, running.nodeId);
+  log.info(readyLine(running, config));
+  onStarted?.(running);
+  const exitCode = await ending.began;
+  await running.stop();
+  log.info('stopped');
+  return exitCode;
+}
+
+/** Adds the node id to every log line, since the nodes of a cluster may share one log. */
+function nameNode(log: Logger, nodeId = 0): void {
+  if (nodeId !== 0) log.setBindings({ node: nodeId });
+}
+
+/** Waits for the first event that stops the server. This event determines the exit code. */
+class Ending {
+  readonly began: Promise<number>;
+  #resolve: (exitCode: number) => void = () => {};
+  #begunAtMs: number | undefined;
+  readonly #log: Logger;
+
+  constructor(log: Logger) {
+    this.#log = log;
+    this.began = new Promise((resolve) => {
+      this.#resolve = resolve;
+    });
+    for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+      process.on(signal, () => this.#signalled(signal));
+    }
+    // SIGHUP is sent when a terminal closes. The server ignores it, as Redis does.
+    process.on('SIGHUP', () => log.info('ignored SIGHUP: settings are only read at startup'));
+    process.on('SIGUSR1', () => log.info('ignored SIGUSR1: no log file needs to be reopened'));
+  }
+
+  begin(cause: string, exitCode: number): void {
+    if (this.#begunAtMs !== undefined) return;
+    this.#begunAtMs = performance.now();
+    this.#log.info({ cause }, 'stopping');
+    this.#resolve(exitCode);
+  }
+
+  /** Exits immediately on a second signal. All acknowledged writes are already on disk. */
+  #signalled(signal: 'SIGTERM' | 'SIGINT'): void {
+    if (this.#begunAtMs === undefined) return this.begin(signal, exitCodes.done);
+    if (performance.now() - this.#begunAtMs < repeatedSignalMs) return;
+    process.exit(128 + constants.signals[signal]);
+  }
+}
+
+/** Exits on a broken invariant: continuing with an invalid state could grant a lock twice. */
+function exitOnBrokenInvariants(log: Logger): void {
+  const end = (failure: unknown) => {
+    const known = failure instanceof Error ? failure : new Error(inspect(failure));
+    log.fatal(known, `internal error, exiting immediately: ${known.message}`);
+    process.exit(exitCodes.internalError);
+  };
+  process.on('uncaughtException', end);
+  process.on('unhandledRejection', end);
+}
+
+function readyLine({ addresses, nodeId, leaseCount }: RunningServer, config: Config): string {
+  const partitions = counted(config.number('partitions'), 'partition');
+  // A cluster node doesn't know the current leases until it has caught up with the leader.
+  const leases = nodeId === undefined ? [`${counted(leaseCount, 'lease')} recovered`] : [];
+  const where = addresses
+    .map(({ host, port, isTls }) => `${host}:${port}${isTls ? ' (TLS)' : ''}`)
+    .join(', ');
+  const took = `${Math.round(performance.now())} ms`;
+  const parts = [`data in ${config.text('dir')}`, partitions, ...leases, took];
+  return `fencepost ${fencepostVersion} ready on ${where}, ${parts.join(', ')}`;
+}
+
+function counted(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}

@@ -1,0 +1,101 @@
+import { FencepostError, messageOf } from '../../base/errors.ts';
+import { displayText } from '../../base/lossless-text.ts';
+import { LockTimeoutError, quoted } from '../../client/errors.ts';
+import type { Lock } from '../../client/lock.ts';
+import { formatDuration } from '../duration.ts';
+import { exitCodes, writeError } from '../exit-codes.ts';
+import type { Action, Context, LockOptions } from '../locks/lock-commands.ts';
+import { Output } from '../output.ts';
+import { exitCodeOfSignal, Job } from './job.ts';
+
+const forwardedSignals = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2'] as const;
+
+/**
+ * `fencepost run`: runs a command while holding a lock.
+ *
+ * @returns the exit code of the command, but never 0 if the lock was lost before the command ended
+ */
+export const run: Action = async (context, [name = '', ...words], options) => {
+  // Windows has no process groups to signal, and can't list the environments of processes.
+  if (process.platform === 'win32') {
+    const why = "it couldn't stop all processes of the command if the lock is lost";
+    throw new FencepostError('BAD_OPTION', `'run' doesn't work on Windows: ${why}; use WSL`);
+  }
+  const interrupted = new AbortController();
+  let handleSignal = (signal: NodeJS.Signals): void => interrupted.abort(signal);
+  for (const signal of forwardedSignals) process.on(signal, () => handleSignal(signal));
+  const job = new Job(options.ttl);
+  try {
+    await job.guarded;
+    // Standard output belongs to the command.
+    const output = context.isJson ? new Output(process.stderr, true) : undefined;
+    const lock = await acquire({ ...context, output, signal: interrupted.signal }, name, options);
+    handleSignal = (signal) => job.forward(signal);
+    const exitCode = await runJob(job, words, lock, options);
+    return (await release(lock, options)) ? exitCode : exitCode || exitCodes.failed;
+  } catch (failure) {
+    if (!interrupted.signal.aborted) throw failure;
+    return exitCodeOfSignal(interrupted.signal.reason);
+  } finally {
+    job.close();
+  }
+};
+
+async function runJob(
+  job: Job,
+  words: readonly string[],
+  lock: Lock,
+  { ttl }: LockOptions,
+): Promise<number> {
+  job.allow(lock.trustedMs);
+  const timer = setInterval(() => job.allow(lock.trustedMs), Math.min(ttl / 20, 60_000));
+  let stopped: Promise<void> | undefined;
+  lock.signal.addEventListener('abort', () => {
+    clearInterval(timer);
+    writeError(`${lock.signal.reason.message}; stopping the command`);
+    stopped = job.stop();
+  });
+  const exitCode = await job.run(words, { FENCEPOST_TOKEN: String(lock.token) });
+  await stopped;
+  clearInterval(timer);
+  return exitCode;
+}
+
+/** Acquires a lock, and prints its owner and token. */
+export async function acquire(
+  { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
+  name: string,
+  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen }: LockOptions,
+): Promise<Lock> {
+  try {
+    const lock = await client.acquire(name, {
+      ttlMs,
+      waitMs,
+      shared,
+      ...(limit !== undefined && { limit }),
+      ...(chosen !== undefined && { owner: chosen }),
+      ...(signal && { signal }),
+    });
+    const { token, owner } = lock;
+    output?.print({ name, isAcquired: true, token, owner }, `${displayText(owner)} ${token}`);
+    return lock;
+  } catch (failure) {
+    if (failure instanceof LockTimeoutError) output?.print({ name, isAcquired: false });
+    throw failure;
+  }
+}
+
+/** Returns whether the lock was held until now. */
+async function release(lock: Lock, { ttl }: LockOptions): Promise<boolean> {
+  const wasLost = lock.signal.aborted;
+  try {
+    if ((await lock.release()) || wasLost) return !wasLost;
+    writeError(`lock ${quoted(lock.name)} was lost before the command ended`);
+    return false;
+  } catch (failure) {
+    const reason = messageOf(failure);
+    const expiry = `it expires within ${formatDuration(ttl)}`;
+    if (!wasLost) writeError(`can't release lock ${quoted(lock.name)}, ${expiry}: ${reason}`);
+    return !wasLost;
+  }
+}

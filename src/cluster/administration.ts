@@ -1,0 +1,302 @@
+import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
+import { assertNever, FencepostError } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import type { AdminRequest } from '../commands/server/cluster-view.ts';
+import type { Partition } from '../partition/partition.ts';
+import { NO_REPLICA, nodeOf } from '../raft/types.ts';
+import { error, OK, type Reply } from '../resp/reply.ts';
+import type { Cluster } from './cluster.ts';
+import type { MemberMemory } from './member-memory.ts';
+import { type Claim, isClaim, type Member } from './member-record.ts';
+
+type Change = Exclude<AdminRequest, { kind: 'status' | 'init' | 'backup' }>;
+
+interface Pending {
+  readonly change: Change;
+  readonly done: (reply: Reply) => void;
+  readonly deadlineMs: number;
+  retryAtMs: number;
+  /** Whether this node has seen the change in the member record. */
+  isRecorded: boolean;
+}
+
+const retryMs = 1_000;
+
+const CANNOT_REMOVE_SELF = error('ERR a node cannot remove itself; ask another node to do that');
+
+const TOO_MANY_NODES = error(`ERR a cluster has at most ${limits.peerCountMax} nodes`);
+
+const TOO_MANY_CHANGES = error('ERR too many cluster changes in progress');
+
+const REPLACED = error('ERR a later change of the same node has replaced this one');
+
+/**
+ * Carries out cluster changes requested by operators. Resends each request to the responsible
+ * leader until it is in the member record, so that a change survives a leader failure. After that,
+ * the partition leaders complete it, and sending it again could undo a later change.
+ */
+export class Administration {
+  readonly #cluster: Cluster;
+  readonly #partitions: readonly Partition[];
+  readonly #monotonicMs: () => number;
+  #pending: Pending[] = [];
+
+  constructor(options: {
+    readonly cluster: Cluster;
+    readonly partitions: readonly Partition[];
+    readonly monotonicMs: () => number;
+  }) {
+    this.#cluster = options.cluster;
+    this.#partitions = options.partitions;
+    this.#monotonicMs = options.monotonicMs;
+  }
+
+  begin(change: Change, done: (reply: Reply) => void): void {
+    const refusal = this.#refusalOf(change);
+    if (refusal !== undefined) return done(refusal);
+    if (this.#pending.length >= limits.clusterChangesMax) return done(TOO_MANY_CHANGES);
+    const nowMs = this.#monotonicMs();
+    const deadlineMs = nowMs + limits.clusterChangeMs;
+    const retryAtMs = nowMs + retryMs;
+    this.#pending.push({ change, done, deadlineMs, retryAtMs, isRecorded: false });
+    // Send the request even if the change is already in effect: a transfer also pins the leader.
+    this.#send(change);
+    this.tick();
+  }
+
+  /** Retries pending changes and replies to those that are complete or timed out. */
+  tick(): void {
+    if (this.#pending.length === 0) return;
+    const nowMs = this.#monotonicMs();
+    const waiting: Pending[] = [];
+    const answers: (() => void)[] = [];
+    for (const pending of this.#pending) {
+      const { change, done, deadlineMs } = pending;
+      const isRecorded = this.#isRecorded(change);
+      if (this.#isComplete(change)) {
+        answers.push(() => done(OK));
+      } else if (pending.isRecorded && !isRecorded) {
+        answers.push(() => done(REPLACED));
+      } else if (nowMs >= deadlineMs) {
+        answers.push(() => done(this.#timeoutReply(change)));
+      } else {
+        waiting.push(pending);
+        pending.isRecorded = isRecorded;
+        if (!isRecorded && nowMs >= pending.retryAtMs) {
+          pending.retryAtMs = nowMs + retryMs;
+          this.#send(change);
+        }
+      }
+    }
+    this.#pending = waiting;
+    for (const answer of answers) answer();
+  }
+
+  /** Replies to all pending requests before the process exits. */
+  stop(): void {
+    const pending = this.#pending;
+    this.#pending = [];
+    for (const { done } of pending)
+      done(error('ERR the node is shutting down; the cluster completes the change without it'));
+  }
+
+  #send(change: Change): void {
+    switch (change.kind) {
+      case 'add':
+        return this.#cluster.setMember({
+          kind: 'member',
+          nodeId: change.nodeId,
+          role: 'learner',
+          address: change.address,
+        });
+      case 'promote':
+        return this.#setRole(change.nodeId, 'voter');
+      case 'remove':
+        return this.#setRole(change.nodeId, 'removed');
+      case 'transfer':
+        for (const { id } of this.#findPartitions(change.partition)) {
+          this.#cluster.transfer(id, change.nodeId);
+        }
+        return;
+      default:
+        return assertNever(change);
+    }
+  }
+
+  #setRole(nodeId: number, role: Member['role']): void {
+    this.#cluster.setMember({ kind: 'member', nodeId, role, address: '' });
+  }
+
+  /** Whether the member record contains the change. Transfers aren't recorded. */
+  #isRecorded(change: Change): boolean {
+    const member = this.#memberOf(change.nodeId);
+    switch (change.kind) {
+      case 'add':
+        return member?.role !== 'removed' && member?.address === change.address;
+      case 'promote':
+        return member?.role === 'voter';
+      case 'remove':
+        return member?.role === 'removed';
+      case 'transfer':
+        return false;
+      default:
+        return assertNever(change);
+    }
+  }
+
+  /**
+   * Whether the change is complete, according to this node's replicas. A replica that has an entry
+   * from the current leader also has all entries from earlier leaders, and receives newer ones
+   * within moments.
+   */
+  #isComplete(change: Change): boolean {
+    if (change.kind === 'transfer') {
+      return this.#findPartitions(change.partition).every(
+        ({ raft }) => raft.leader !== NO_REPLICA && nodeOf(raft.leader) === change.nodeId,
+      );
+    }
+    if (!this.#isRecorded(change)) return false;
+    return this.#partitions.every(({ raft }) => {
+      if (raft.leader === NO_REPLICA || raft.lastTerm !== raft.term) return false;
+      const { voters, learners, outgoing } = raft.configuration;
+      const isVoter = voters.some((id) => nodeOf(id) === change.nodeId);
+      const isLearner = learners.some((id) => nodeOf(id) === change.nodeId);
+      // Until its last entry is committed, a new leader may still have to finish the change.
+      if (outgoing.length > 0 || raft.changing) return false;
+      if (change.kind === 'add') return isVoter || isLearner;
+      if (change.kind === 'promote') return isVoter && !isLearner;
+      return !isVoter && !isLearner;
+    });
+  }
+
+  #refusalOf(change: Change): Reply | undefined {
+    const member = this.#memberOf(change.nodeId);
+    const isMember = member !== undefined && member.role !== 'removed';
+    const who = `node ${change.nodeId}`;
+    if (change.kind === 'add') {
+      const other = this.#cluster.members.find(
+        ({ nodeId, address, role }) =>
+          address === change.address && role !== 'removed' && nodeId !== change.nodeId,
+      );
+      if (other !== undefined) {
+        return error(`ERR ${change.address} is the address of node ${other.nodeId}`);
+      }
+      if (isMember && this.#cluster.isElsewhere(change.nodeId, change.address)) {
+        return error(`ERR ${who} is already a member, at ${member.address}`);
+      }
+      return isMember || !this.#cluster.full ? undefined : TOO_MANY_NODES;
+    }
+    if (change.kind !== 'transfer') {
+      // An operator may repeat a removal whose reply was lost.
+      const isRepeated = change.kind === 'remove' && member?.role === 'removed';
+      if (!isMember && !isRepeated) return error(`ERR ${who} is not a member of the cluster`);
+      const others = this.#cluster.members.filter(
+        ({ role, nodeId }) => role === 'voter' && nodeId !== change.nodeId,
+      );
+      if (change.kind === 'promote') return undefined;
+      if (others.length === 0) return error(`ERR ${who} is the last voter of the cluster`);
+      // A removed node receives no more updates, so it couldn't confirm its own removal.
+      return change.nodeId === this.#cluster.nodeId ? CANNOT_REMOVE_SELF : undefined;
+    }
+    const concerned = this.#findPartitions(change.partition);
+    if (concerned.length === 0) return error(`ERR there is no partition ${change.partition}`);
+    const mayLead = concerned.every(({ raft }) =>
+      raft.configuration.voters.some((id) => nodeOf(id) === change.nodeId),
+    );
+    return mayLead ? undefined : error(`ERR ${who} is not a voter in that partition`);
+  }
+
+  #timeoutReply(change: Change): Reply {
+    const seconds = limits.clusterChangeMs / 1000;
+    if (change.kind === 'transfer') {
+      return error(`ERR the change has not taken effect after ${seconds} seconds`);
+    }
+    const state = `is still in progress after ${seconds} seconds and continues automatically`;
+    return error(`ERR the change ${state}; run FENCEPOST STATUS to see its progress`);
+  }
+
+  #findPartitions(partition: number | 'all'): readonly Partition[] {
+    return partition === 'all'
+      ? this.#partitions
+      : this.#partitions.filter(({ id }) => id === partition);
+  }
+
+  #memberOf(id: number): Member | undefined {
+    return this.#cluster.members.find(({ nodeId }) => nodeId === id);
+  }
+}
+
+/**
+ * The messages that nodes send to change the cluster. All are idempotent, so they may be repeated.
+ */
+export type ControlMessage =
+  /** To the leader of partition 0: add a member or change its record. */
+  | {
+      readonly kind: 'member';
+      readonly nodeId: number;
+      readonly role: 'learner' | 'voter' | 'removed';
+      /** Empty to keep the recorded address. */
+      readonly address: string;
+    }
+  /** To the leader of partition 0: grant an incarnation to a node without data. */
+  | ({ readonly kind: 'claim' } & Claim)
+  /** To the leader of partition 0: record the `maxmemory` of a member. */
+  | ({ readonly kind: 'maxmemory' } & MemberMemory)
+  /** To every node: transfer leadership of the partition to node `nodeId`, and keep it there. */
+  | { readonly kind: 'transfer'; readonly partition: number; readonly nodeId: number };
+
+const kindCodes = {
+  member: 1,
+  transfer: 2,
+  claim: 3,
+  maxmemory: 4,
+} as const;
+
+const roles = ['learner', 'voter', 'removed'] as const;
+
+export function encodeControl(message: ControlMessage): Buffer {
+  const writer = new ByteWriter(64);
+  writer.u8(kindCodes[message.kind]);
+  writer.varint(message.nodeId);
+  switch (message.kind) {
+    case 'transfer':
+      writer.varint(message.partition);
+      break;
+    case 'claim':
+      writer.varint(message.incarnation);
+      writer.string(message.claim);
+      break;
+    case 'maxmemory':
+      writer.varint(message.bytesMax);
+      break;
+    case 'member':
+      writer.u8(roles.indexOf(message.role));
+      writer.string(message.address);
+      break;
+    default:
+      assertNever(message);
+  }
+  return writer.take();
+}
+
+/** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
+export function decodeControl(body: Buffer): ControlMessage {
+  const reader = new ByteReader(body);
+  const code = reader.u8();
+  const nodeId = reader.varint();
+  if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
+  if (code === kindCodes.claim) {
+    const incarnation = reader.varint();
+    const claim = reader.string();
+    if (!isClaim(claim)) throw new FencepostError('DATA_FORMAT', 'malformed claim');
+    return { kind: 'claim', nodeId, incarnation, claim };
+  }
+  if (code === kindCodes.maxmemory) {
+    return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };
+  }
+  const role = roles[reader.u8()];
+  if (code !== kindCodes.member || role === undefined) {
+    throw new FencepostError('DATA_FORMAT', `unknown control message type ${code}`);
+  }
+  return { kind: 'member', nodeId, role, address: reader.string() };
+}

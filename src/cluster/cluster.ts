@@ -1,0 +1,507 @@
+import { assertNever } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
+import { protocolVersions } from '../base/versions.ts';
+import type { Partition } from '../partition/partition.ts';
+import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
+import type { ErrorReply } from '../resp/reply.ts';
+import type { PeerHello } from '../transport/handshake.ts';
+import type { LinkDirection, Refusal, TransportOptions } from '../transport/transport.ts';
+import { type ControlMessage, encodeControl } from './administration.ts';
+import { refusalOf, sortedPeers } from './admission.ts';
+import {
+  formatReplica,
+  groupOf,
+  preferredLeader,
+  successor,
+  transferTarget,
+  transferToSuccessor,
+} from './leadership.ts';
+import { MemberMemories, type MemberMemory } from './member-memory.ts';
+import {
+  Claims,
+  findGrant,
+  findMember,
+  findProtocolVersion,
+  isLastVoter,
+  keepRecord,
+  type Member,
+  membersOf,
+  recordMember,
+  recordProtocolVersion,
+} from './member-record.ts';
+import {
+  isInAnyConfiguration,
+  type MembershipStep,
+  nextMembership,
+  peersToDial,
+  RecordCheck,
+} from './membership.ts';
+import { Contacts } from './peer-health.ts';
+
+/** A node that has connected to this one, as described by its hello. */
+interface Caller {
+  readonly address: string;
+  readonly incarnation: number;
+}
+
+/**
+ * Manages membership and leadership: tracks the peers, changes the members of the partitions that
+ * this node leads, and transfers leadership to the preferred nodes.
+ *
+ * About once a second, the leader of each partition compares its configuration with the member
+ * record and proposes the next step. A new leader continues where the previous one stopped.
+ */
+export class Cluster {
+  readonly #options: ClusterDependencies;
+  readonly #contacts: Contacts;
+  /** Unknown nodes that have connected to this one. */
+  readonly #callers = new Map<number, Caller>();
+  readonly #claims: Claims | undefined;
+  readonly #check: RecordCheck | undefined;
+  readonly #memories: MemberMemories | undefined;
+  /** The leader that an operator chose for each partition. */
+  readonly #pins = new Map<number, { readonly nodeId: number; readonly untilMs: number }>();
+  readonly #startMs: number;
+  /** When the preferred leader last led, by partition. */
+  readonly #ledMs = new Map<number, number>();
+  /** The last log index of partition 0 when this process started. */
+  readonly #startIndex: number;
+  #peers: ReadonlyMap<number, string>;
+  #draining = false;
+
+  constructor(options: ClusterDependencies) {
+    this.#options = options;
+    this.#contacts = new Contacts(options);
+    this.#peers = options.peers;
+    const [meta] = options.partitions;
+    this.#startIndex = meta?.raft.lastIndex ?? 0;
+    this.#startMs = options.monotonicMs();
+    if (meta === undefined) return;
+    const pass = (request: ControlMessage): void => this.#sendToLeader(meta, request);
+    const { nodeId, memoryBytesMax: ownBytesMax, onProgress } = options;
+    this.#memories = new MemberMemories({ nodeId, meta, ownBytesMax, pass, onProgress });
+    this.#claims = new Claims({ meta, isAlive: (id) => this.isAlive(id), pass, onProgress });
+    this.#check = new RecordCheck(meta, options.catchUpWithMeta);
+  }
+
+  get nodeId(): number {
+    return this.#options.nodeId;
+  }
+
+  get members(): readonly Member[] {
+    const meta = this.#options.partitions[0];
+    return meta === undefined ? [] : membersOf(meta.keyspace.base);
+  }
+
+  /**
+   * Whether the cluster has the maximum number of nodes. The number is limited because a hello
+   * lists all nodes.
+   */
+  get full(): boolean {
+    return this.members.filter(({ role }) => role !== 'removed').length >= limits.peerCountMax;
+  }
+
+  /** The member with the smallest `maxmemory`. */
+  get smallestMemory(): MemberMemory | undefined {
+    return this.#memories?.smallest;
+  }
+
+  get peers(): ReadonlyMap<number, string> {
+    return this.#peers;
+  }
+
+  /** Returns the hello that this node sends to its peers. */
+  hello(): PeerHello {
+    const { clusterId, nodeId, incarnation, partitions, ...options } = this.#options;
+    const { oldest, current } = protocolVersions;
+    const [meta] = partitions;
+    const recorded = (meta && findProtocolVersion(meta.keyspace.base)) ?? oldest;
+    return {
+      clusterId,
+      nodeId,
+      incarnation,
+      // Once all members have had a version, the log may contain entries that need it.
+      protocolVersions: { oldest: Math.max(oldest, Math.min(recorded, current)), current },
+      partitionCount: partitions.length - 1,
+      peers: sortedPeers(this.#peers).slice(0, limits.peerCountMax),
+      clientAddress: options.clientAddress(this.#peers.get(nodeId)),
+      clientTlsPort: options.clientTlsPort,
+    };
+  }
+
+  /** Returns the last hello received from a peer. */
+  helloOf(nodeId: number): PeerHello | undefined {
+    return this.#contacts.helloOf(nodeId);
+  }
+
+  /**
+   * The latest protocol version that every member supports. For members that haven't connected
+   * since this node started, the recorded version of the cluster counts.
+   */
+  get protocolVersion(): number {
+    const [meta] = this.#options.partitions;
+    const recorded = meta === undefined ? undefined : findProtocolVersion(meta.keyspace.base);
+    const others = [...this.#peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
+    const versions = others.map((nodeId) => {
+      const { current } = this.helloOf(nodeId)?.protocolVersions ?? {};
+      return current ?? recorded ?? protocolVersions.oldest;
+    });
+    return Math.min(protocolVersions.current, ...versions);
+  }
+
+  isAlive(nodeId: number): boolean {
+    return nodeId === this.#options.nodeId || !this.#contacts.isSilent(nodeId);
+  }
+
+  /** Whether a member is alive at an address other than `address`. */
+  isElsewhere(nodeId: number, address: string): boolean {
+    const member = this.members.find((each) => each.nodeId === nodeId);
+    return member !== undefined && member.address !== address && this.isAlive(nodeId);
+  }
+
+  /** Whether this node has an outgoing connection to the given node. */
+  isLinked(nodeId: number): boolean {
+    return nodeId === this.#options.nodeId || this.#contacts.isLinked(nodeId);
+  }
+
+  /** Whether the replica's node is reachable and still has this incarnation. */
+  isReachable(id: ReplicaId): boolean {
+    const nodeId = nodeOf(id);
+    const isCurrent = this.#heardIncarnationOf(nodeId) === incarnationOf(id);
+    return isCurrent && this.isLinked(nodeId) && this.isAlive(nodeId);
+  }
+
+  /**
+   * Returns the node that clients should use for the partition, or 0 if it is unknown.
+   *
+   * That is the leader. But if the preferred leader has lost its role only recently, for example
+   * during a restart, it keeps the slots: it soon gets its role back, and until then it forwards
+   * commands. Clients such as Redisson reconnect whenever slots move, and may miss the release of a
+   * lock if that happens twice in a row.
+   */
+  ownerOf({ id, raft }: Partition): number {
+    const preferred = preferredLeader({ id, configuration: raft.configuration });
+    const nodeId = nodeOf(preferred);
+    // The preferred leader may have led until this node started.
+    const awayMs = this.#options.monotonicMs() - (this.#ledMs.get(id) ?? this.#startMs);
+    const returns = this.#spreadsLeaders && awayMs < timing.leaderReturnMs;
+    const accepts = nodeId === this.nodeId || this.#contacts.isSteady(nodeId, timing.acceptMs);
+    return returns && accepts && this.isReachable(preferred) ? nodeId : nodeOf(raft.leader);
+  }
+
+  /** With a single partition for data, leadership stays where it is, and slots rarely move. */
+  get #spreadsLeaders(): boolean {
+    return this.#options.partitions.length > 2;
+  }
+
+  accept(hello: PeerHello): Refusal | undefined {
+    const { partitions } = this.#options;
+    const [meta] = partitions;
+    const refusal = refusalOf(hello, {
+      self: this.hello(),
+      members: this.members,
+      grant: meta && findGrant(meta.keyspace.base, hello.nodeId),
+      takesPart: isInAnyConfiguration(
+        partitions,
+        (id) => id === replicaOf(hello.nodeId, hello.incarnation),
+      ),
+    });
+    if (refusal !== undefined) this.#claims?.enqueue(hello, refusal);
+    return refusal;
+  }
+
+  linkUp(hello: PeerHello): void {
+    if (hello.waiting !== undefined) return;
+    this.#contacts.linkUp(hello);
+  }
+
+  /**
+   * Remembers a node that has connected to this one. Its record may be missing here because this
+   * node was down or has just joined. If the caller is a leader, this node can reply to it only
+   * after connecting back.
+   */
+  addCaller({ nodeId, incarnation, peers, waiting }: PeerHello): void {
+    const own = peers.find((peer) => peer.nodeId === nodeId);
+    const isKnown = this.#peers.has(nodeId) && !this.#callers.has(nodeId);
+    if (waiting !== undefined || own === undefined || isKnown) return;
+    if (this.#callers.size >= limits.peerCountMax && !this.#callers.has(nodeId)) return;
+    this.#callers.set(nodeId, { address: own.address, incarnation });
+  }
+
+  linkDown(nodeId: number, direction: LinkDirection): void {
+    this.#contacts.linkDown(nodeId, direction);
+  }
+
+  /** Called every tick. */
+  tick(): void {
+    this.#claims?.tick();
+  }
+
+  /** Compares the partitions with the member record. Called about once a second. */
+  maintain(): void {
+    this.#updatePeers();
+    const [meta] = this.#options.partitions;
+    const incarnationOf = (nodeId: number): number => this.#heardIncarnationOf(nodeId);
+    const founders = sortedPeers(this.#options.peers);
+    const record = { members: this.members, founders, incarnationOf };
+    if (meta?.ready === true) {
+      keepRecord(meta.keyspace, record);
+      if (this.#peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
+    }
+    this.#memories?.look(this.members);
+    this.#check?.look(this.#options.partitions);
+    const members = this.members;
+    for (const partition of this.#options.partitions) {
+      const { id, raft } = partition;
+      if (raft.leader === preferredLeader({ id, configuration: raft.configuration })) {
+        this.#ledMs.set(id, this.#options.monotonicMs());
+      }
+      if (!partition.ready || raft.transferring) continue;
+      if (this.#check?.isCurrent(partition)) this.#changeMembers(partition, members);
+      else if (this.#check?.hasTimedOut(partition)) transferToSuccessor(partition);
+      // A transfer may have just started above.
+      if (this.#draining || raft.transferring) continue;
+      this.#transferToPreferred(partition, members);
+    }
+  }
+
+  /** Returns why the partition's members don't match the record yet, one reason per replica. */
+  reasonsToWait(partition: Partition): readonly string[] {
+    return this.#planFor(partition, this.members).waitsFor.map((id) => {
+      const node = `node ${formatReplica(id)}`;
+      if (this.isReachable(id)) return `${node} is catching up`;
+      const isReplaced = this.#heardIncarnationOf(nodeOf(id)) > incarnationOf(id);
+      return isReplaced ? `${node} lost its data` : `${node} is unreachable`;
+    });
+  }
+
+  /** Handles a control message from another node. */
+  control(message: ControlMessage): void {
+    switch (message.kind) {
+      case 'member':
+        return this.setMember(message);
+      case 'claim':
+        return this.#claims?.grant(message);
+      case 'maxmemory':
+        return this.#memories?.record(message);
+      case 'transfer':
+        return this.#pinAndTransfer(message.partition, message.nodeId);
+      default:
+        return assertNever(message);
+    }
+  }
+
+  /** Updates the member record, or forwards the request to the leader of partition 0. */
+  setMember(request: Extract<ControlMessage, { kind: 'member' }>): void {
+    const [meta] = this.#options.partitions;
+    if (meta === undefined) return;
+    if (!meta.ready) return this.#sendToLeader(meta, request);
+    // Wait for the founders to be recorded. A record with only the new node would replace them.
+    if (this.members.length === 0) return;
+    const known = findMember(meta.keyspace, request.nodeId);
+    const isMember = known !== undefined && known.role !== 'removed';
+    if (!isMember && (request.role !== 'learner' || this.full)) return;
+    if (request.role === 'removed' && isLastVoter(meta.keyspace, this.members, request.nodeId))
+      return;
+    // Reject a mistyped address: it would disconnect a working member.
+    const moves = isMember && request.address !== '';
+    if (moves && this.isElsewhere(request.nodeId, request.address)) return;
+    const address = request.address === '' ? (known?.address ?? '') : request.address;
+    const incarnation = known?.incarnation ?? 0;
+    // Adding an existing voter again must not demote it.
+    const role = request.role === 'learner' && isMember ? known.role : request.role;
+    recordMember(meta.keyspace, { nodeId: request.nodeId, role, incarnation, address });
+    this.#options.onProgress();
+  }
+
+  /** Transfers leadership to a node and tells every peer to keep it there. */
+  transfer(partition: number, nodeId: number): void {
+    this.#pinAndTransfer(partition, nodeId);
+    const body = encodeControl({ kind: 'transfer', partition, nodeId });
+    for (const peer of this.#peers.keys()) {
+      if (peer !== this.#options.nodeId) this.#options.sendControl(peer, body);
+    }
+  }
+
+  /**
+   * Transfers leadership of all partitions away from this node. Returns true once it leads none.
+   */
+  drain(): boolean {
+    this.#draining = true;
+    let leads = false;
+    for (const partition of this.#options.partitions) {
+      const { raft } = partition;
+      if (raft.role !== 'leader' || raft.configuration.voters.length < 2) continue;
+      const target = successor(groupOf(partition));
+      if (target === undefined) continue;
+      leads = true;
+      if (!raft.transferring) raft.transferLeadership(target);
+    }
+    this.#options.onProgress();
+    return !leads;
+  }
+
+  #pinAndTransfer(id: number, nodeId: number): void {
+    const partition = this.#options.partitions[id];
+    if (partition === undefined) return;
+    const untilMs = this.#options.monotonicMs() + limits.leaderPinMs;
+    this.#pins.set(id, { nodeId, untilMs });
+    const { raft } = partition;
+    const target = raft.configuration.voters.find((voter) => nodeOf(voter) === nodeId);
+    if (!partition.ready || target === undefined || target === raft.self) return;
+    raft.transferLeadership(target);
+    this.#options.onProgress();
+  }
+
+  /** Returns the node that an operator chose to lead the partition. */
+  #pinOf(partition: number): number | undefined {
+    const pin = this.#pins.get(partition);
+    return pin === undefined || this.#options.monotonicMs() > pin.untilMs ? undefined : pin.nodeId;
+  }
+
+  /** Sends a request to the partition's leader. It is lost if there is none, so callers retry. */
+  #sendToLeader({ raft }: Partition, request: ControlMessage): void {
+    const leader = raft.leader === NO_REPLICA ? this.#options.nodeId : nodeOf(raft.leader);
+    if (leader !== this.#options.nodeId) this.#options.sendControl(leader, encodeControl(request));
+  }
+
+  #updatePeers(): void {
+    const { partitions } = this.#options;
+    const { members } = this;
+    // Until the log from before the restart is applied, the record is older than the known peers.
+    const isBehind = members.length === 0 || (partitions[0]?.appliedIndex ?? 0) < this.#startIndex;
+    const callers = this.#callersToDial(members);
+    const known = new Map([...this.#peers].filter(([nodeId]) => !this.#callers.has(nodeId)));
+    const peers = peersToDial({ members, known, callers, partitions, isBehind });
+    const same =
+      peers.size === this.#peers.size &&
+      [...peers].every(([nodeId, address]) => this.#peers.get(nodeId) === address);
+    if (same) return;
+    this.#peers = peers;
+    this.#options.onPeers(peers);
+  }
+
+  /**
+   * Returns the addresses of callers that are missing from the member record, or whose incarnation
+   * is newer than the recorded one.
+   */
+  #callersToDial(members: readonly Member[]): ReadonlyMap<number, string> {
+    for (const { nodeId, incarnation } of members) {
+      const caller = this.#callers.get(nodeId);
+      // An outdated record may list a node as removed although it has been added again.
+      if (caller !== undefined && caller.incarnation <= incarnation) this.#callers.delete(nodeId);
+    }
+    return new Map([...this.#callers].map(([nodeId, { address }]) => [nodeId, address]));
+  }
+
+  #changeMembers(partition: Partition, members: readonly Member[]): void {
+    const { raft } = partition;
+    const { next } = this.#planFor(partition, members);
+    if (next === undefined) return;
+    if (raft.configuration.voters.includes(raft.self) && !next.voters.includes(raft.self)) {
+      // Let the next leader remove this node, so that requests in flight here get a definite reply.
+      const target = successor(groupOf(partition), (id) => next.voters.includes(id));
+      if (target !== undefined && raft.transferLeadership(target))
+        return this.#options.onProgress();
+    }
+    const index = partition.proposeConfiguration(next);
+    if (typeof index !== 'number') return;
+    const [voters, learners] = [next.voters, next.learners].map((ids) => ids.map(formatReplica));
+    const { id } = partition;
+    this.#options.log('changing the members of a partition', { partition: id, voters, learners });
+    this.#options.onProgress();
+  }
+
+  #planFor({ raft }: Partition, members: readonly Member[]): MembershipStep {
+    const progress = raft.progress();
+    const isReady = (id: ReplicaId): boolean => {
+      if (id === raft.self) return true;
+      if (!this.isReachable(id)) return false;
+      // Only the leader tracks the replication progress of the others.
+      if (!raft.isLeader) return raft.configuration.voters.includes(id);
+      const peer = progress.find((each) => each.id === id);
+      return peer?.isActive === true && peer.isCaughtUp;
+    };
+    const recordedIncarnationOf = (nodeId: number) => this.#incarnationOf(nodeId, members);
+    const { configuration } = raft;
+    return nextMembership({ configuration, recordedIncarnationOf, isReady }, members);
+  }
+
+  /** Returns the incarnation from the node's last hello, or 0 if it never connected. */
+  #heardIncarnationOf(nodeId: number): number {
+    const { nodeId: self, incarnation } = this.#options;
+    return nodeId === self ? incarnation : (this.helloOf(nodeId)?.incarnation ?? 0);
+  }
+
+  /**
+   * Returns the recorded incarnation of a node. An incarnation known only from a hello must not
+   * vote yet: if the node lost its data again before the incarnation was recorded, it could reuse
+   * it and vote twice.
+   */
+  #incarnationOf(nodeId: number, members: readonly Member[]): number | undefined {
+    const heard = this.#heardIncarnationOf(nodeId);
+    if (nodeId === this.#options.nodeId) return heard;
+    const recorded = members.find((member) => member.nodeId === nodeId)?.incarnation ?? 0;
+    return recorded === 0 || heard > recorded ? undefined : recorded;
+  }
+
+  #transferToPreferred(partition: Partition, members: readonly Member[]): void {
+    const staying = new Set(
+      members.filter(({ role }) => role === 'voter').map(({ nodeId }) => nodeId),
+    );
+    if (staying.size === 0) return;
+    const target = transferTarget(groupOf(partition), {
+      self: this.#options.nodeId,
+      stays: (nodeId) => staying.has(nodeId),
+      pinnedTo: this.#pinOf(partition.id) ?? (this.#spreadsLeaders ? undefined : this.nodeId),
+      isSteady: (nodeId) => this.#contacts.isSteady(nodeId),
+    });
+    if (target === undefined) return;
+    // Drop the pin after one transfer. A node that missed it would transfer the partition back, and
+    // the two would alternate.
+    if (this.#pinOf(partition.id) === nodeOf(target)) this.#pins.delete(partition.id);
+    partition.raft.transferLeadership(target);
+    this.#options.onProgress();
+  }
+}
+
+/** The identity and settings of a cluster node, determined at startup. */
+export interface ClusterStart {
+  readonly clusterId: string;
+  readonly nodeId: number;
+  readonly incarnation: number;
+  readonly peers: ReadonlyMap<number, string>;
+  readonly listen: TransportOptions['listen'];
+  readonly secret: Buffer | undefined;
+  readonly tls?: TransportOptions['tls'];
+  readonly clientAddress: (peerAddress?: string) => string;
+  readonly clientTlsPort?: number | undefined;
+}
+
+/** The dependencies of `Cluster`. */
+export interface ClusterDependencies {
+  readonly clusterId: string;
+  readonly nodeId: number;
+  readonly incarnation: number;
+  readonly partitions: readonly Partition[];
+  /** The stored `host:port` of each node, including this one. */
+  readonly peers: ReadonlyMap<number, string>;
+  /** The `host:port` that clients connect to. */
+  readonly clientAddress: (peerAddress?: string) => string;
+  readonly clientTlsPort?: number | undefined;
+  /** The `maxmemory` of this node, in bytes. */
+  readonly memoryBytesMax: () => number;
+  /** The monotonic time in whole milliseconds. */
+  readonly monotonicMs: () => number;
+  /** The monotonic time of the last message from a node; undefined if there was none. */
+  readonly lastHeardMs: (nodeId: number) => number | undefined;
+  readonly sendControl: (nodeId: number, body: Buffer) => void;
+  /** Waits until this node's replica of partition 0 is up to date; see `Forwarder.catchUp`. */
+  readonly catchUpWithMeta: (done: (failure?: ErrorReply) => void) => void;
+  /** Called when the peers or their addresses have changed. */
+  readonly onPeers: (peers: ReadonlyMap<number, string>) => void;
+  /** Called after a proposal. */
+  readonly onProgress: () => void;
+  readonly log: (message: string, details: object) => void;
+}

@@ -1,0 +1,357 @@
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import { stepsPerKey } from '../../base/meter.ts';
+import { holderOf, isRateLimit } from '../../keyspace/grant.ts';
+import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
+import {
+  findHold,
+  firstHoldersOf,
+  holderCountOf,
+  holdersOf,
+  isLock,
+  modeOf,
+} from '../../keyspace/holders.ts';
+import { type Holder, type Lease, NEVER, splitAddress } from '../../keyspace/lease.ts';
+import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
+import {
+  array,
+  bulk,
+  bulkOrNull,
+  error,
+  integer,
+  map,
+  NULL,
+  ONE,
+  type Reply,
+  ZERO,
+} from '../../resp/reply.ts';
+import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
+import { type Command, KEY, NO_KEYS, ONE_KEY, word, wrongArity } from '../command.ts';
+import type { KeyContext, WaitingCommand } from '../context.ts';
+import { remainingMs, timeReply, toUnixMs } from '../keys/expiry.ts';
+import { scanLeases } from '../keys/keys.ts';
+
+/*
+ * Commands for operators: who holds a lock, who waits for it, and what happened to it. They return
+ * maps, to which later versions may add fields.
+ */
+
+/** `KGET key [OWNER owner]`. With `OWNER`, describes only that holder, or returns nil. */
+export const kget: Command = {
+  name: 'kget',
+  arity: -2,
+  flags: ['readonly', 'fast'],
+  keys: ONE_KEY,
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Returns the holders of a lock and the number of waiting clients, or nil if it is free.',
+  complexity: 'O(N), where N is the number of holders; O(log(N)) with OWNER',
+  arguments: [KEY, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
+  runs: 'keys',
+  execute(context, args) {
+    const [, key = '', option = 'OWNER', owner] = args;
+    if (args.length !== 2 && args.length !== 4) return wrongArity('kget');
+    if (asciiUpper(option) !== 'OWNER') return SYNTAX_ERROR;
+    const lease = context.keyspace.read(context.db, key);
+    if (lease === undefined) return NULL;
+    if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
+    const hold = findHold(lease, owner);
+    return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));
+  },
+};
+
+/** Returns the reply to `KLOCK … GET` if the lock is taken. */
+export function describeLock(context: KeyContext, lease: Lease): Reply {
+  return map(fieldsOf(context, lease));
+}
+
+/** Returns the fields of the first holder, and then those of the lock. */
+function fieldsOf(
+  context: KeyContext,
+  lease: Lease,
+  listed: readonly OwnedHold[] = firstHoldersOf(lease, limits.listedHolderCountMax),
+): Readonly<Record<string, Reply>> {
+  const count = holderCountOf(lease);
+  const holders = listed.map((holder) => {
+    context.meter.step(stepsPerKey);
+    return holderFields(context, holder);
+  });
+  // Each lock library has its own format for owners in a collection, so the owner is nil.
+  const [first = holderFields(context, lease)] = holders;
+  return {
+    owner: first.owner,
+    token: first.token,
+    'ttl-ms': first['ttl-ms'],
+    mode: modeReply(lease),
+    waiters: integer(context.waitersOf(lease.db, lease.key).length),
+    holders: array((holders.length === 0 ? [first] : holders).map(map)),
+    ...(count > listed.length && { 'holder-count': integer(count) }),
+  };
+}
+
+function holderFields(context: KeyContext, holder: Hold & { readonly owner?: ByteString }) {
+  const client = holderOf(holder);
+  return {
+    owner: bulkOrNull(holder.owner),
+    token: integer(holder.token),
+    'ttl-ms': timeReply(holder.expiresAtMs === NEVER ? -1 : remainingMs(context, holder)),
+    'held-ms': client ? integer(context.keyspace.nowMs - client.sinceMs) : NULL,
+    ...clientFields(client),
+  };
+}
+
+/** @param client undefined if unknown, because an older version granted the lock */
+function clientFields(client: Holder | undefined) {
+  return {
+    'client-name': bulkOrNull(client?.name),
+    'client-address': bulkOrNull(client?.peerAddress),
+    'client-user': bulkOrNull(client?.account.name),
+  };
+}
+
+function modeReply(lease: Lease): Reply {
+  return isLock(lease) ? bulk(modeOf(lease)) : NULL;
+}
+
+/** `KLOCKS [cursor] [option ...]`. Works like SCAN, but doesn't need a cursor to start. */
+const klocks: Command = {
+  name: 'klocks',
+  arity: -1,
+  flags: ['readonly'],
+  keys: NO_KEYS,
+  tips: ['nondeterministic_output', 'request_policy:special'],
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Lists the locks that the user may read, with their holders, like SCAN.',
+  complexity: 'O(N), where N is the number of locks examined',
+  arguments: [
+    { name: 'cursor', type: 'integer', optional: true },
+    { name: 'pattern', type: 'pattern', token: 'MATCH', optional: true },
+    { name: 'count', type: 'integer', token: 'COUNT', optional: true },
+    { ...word('NOEXPIRY'), optional: true },
+    { ...word('WAITING'), optional: true },
+  ],
+  runs: 'cursor',
+  execute(context, [, ...options]) {
+    const cursor = /^[0-9]/.test(options[0] ?? '') ? options.shift() : '0';
+    const { words, others } = splitOptions(options);
+    const source = words.has('WAITING') ? waitedLocks(context) : undefined;
+    const step = scanLeases(context, cursor ?? '0', ['COUNT', defaultCount, ...others], source);
+    if ('kind' in step) return step;
+    const mayExpire = !words.has('NOEXPIRY');
+    const { permissions } = context.session.account;
+    const leases = step.leases.filter(
+      (lease) =>
+        (mayExpire || lease.expiresAtMs === NEVER) &&
+        !isRateLimit(lease) &&
+        permissions?.allowsReading(lease.key, context.meter) !== false,
+    );
+    const locks = leases.map((lease) => {
+      context.meter.step(stepsPerKey);
+      return map({ key: bulk(lease.key), ...fieldsOf(context, lease) });
+    });
+    return array([bulk(String(step.position)), array(locks)]);
+  },
+};
+
+/** Separates the words of KLOCKS that have no value from its other options. */
+function splitOptions(options: readonly ByteString[]) {
+  const words = new Set<ByteString>();
+  const others: ByteString[] = [];
+  for (let at = 0; at < options.length; ) {
+    const word = asciiUpper(options[at] ?? '');
+    const isAlone = word === 'NOEXPIRY' || word === 'WAITING';
+    if (isAlone) words.add(word);
+    else others.push(...options.slice(at, at + 2));
+    at += isAlone ? 1 : 2;
+  }
+  return { words, others };
+}
+
+/** Yields the locks that clients wait for, the longest queue first. */
+function* waitedLocks(context: KeyContext): Iterable<Lease> {
+  const { keyspace, db, meter } = context;
+  const queues = [...context.waitedKeys(db)].sort(([, left], [, right]) => right - left);
+  for (const [key] of queues) {
+    meter.step(stepsPerKey);
+    const lease = keyspace.peek(db, key);
+    if (lease !== undefined) yield lease;
+  }
+}
+
+/** The default COUNT of KLOCKS and KWAITERS. */
+const defaultCount = '100';
+
+/** `KWAITERS key [COUNT count]` */
+const kwaiters: Command = {
+  name: 'kwaiters',
+  arity: -2,
+  flags: ['readonly'],
+  keys: ONE_KEY,
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Lists the clients that wait for a lock, the next one first.',
+  complexity: 'O(N), where N is the number of clients returned',
+  arguments: [KEY, { name: 'count', type: 'integer', token: 'COUNT', optional: true }],
+  runs: 'keys',
+  execute(context, [, key = '', ...options]) {
+    const [word = 'COUNT', countText = defaultCount] = options;
+    const isComplete = options.length === 0 || options.length === 2;
+    if (asciiUpper(word) !== 'COUNT' || !isComplete) return SYNTAX_ERROR;
+    const count = parseInteger(countText);
+    if (count === undefined) return NOT_AN_INTEGER;
+    if (count < 1) return SYNTAX_ERROR;
+    const waiters: Reply[] = [];
+    for (const request of context.waitersOf(context.db, key)) {
+      if (waiters.length >= count) break;
+      context.meter.step(stepsPerKey);
+      waiters.push(describeWaiter(context, request));
+    }
+    return array(waiters);
+  },
+};
+
+/** The owner and the mode are nil if the client doesn't wait for a lock but for a list (BLPOP). */
+function describeWaiter({ keyspace }: KeyContext, { work, ticket }: WaitingCommand): Reply {
+  const words = work.args.map(asciiUpper);
+  const isGroup = words[0] === 'KMLOCK';
+  const isLock = isGroup || words[0] === 'KLOCK';
+  const options = isGroup ? [] : words.slice(4);
+  const others = options.includes('LIMIT') ? 'limit' : 'exclusive';
+  return map({
+    owner: isLock ? bulkOrNull(work.args[isGroup ? 2 + Number(words[1]) : 2]) : NULL,
+    mode: isLock ? bulk(options.includes('SHARED') ? 'shared' : others) : NULL,
+    'waiting-ms': integer(Math.max(0, keyspace.nowMs - ticket.sinceMs)),
+    ...clientFields(work.sender),
+  });
+}
+
+/** `KSTATS` */
+const kstats: Command = {
+  name: 'kstats',
+  arity: 1,
+  flags: ['readonly', 'fast'],
+  keys: NO_KEYS,
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Returns how many locks, waiting clients and grants there are, and which nodes lag.',
+  complexity: 'O(1)',
+  arguments: [],
+  runs: 'every',
+  execute({ keyspace, waiting, lags, term }) {
+    let held = 0;
+    for (let db = 0; db < keyspace.base.databaseCount; db += 1) held += keyspace.size(db);
+    return map({
+      held: integer(held),
+      waiters: integer(waiting.count),
+      'longest-wait-ms': integer(waiting.longestMs),
+      // Every leader counts only its own grants.
+      grants: integer(keyspace.history.counts.events.granted),
+      terms: integer(term),
+      ...Object.fromEntries([...lags].map(([id, count]) => [`lag-node${id}`, integer(count)])),
+    });
+  },
+  merge(replies) {
+    const merged = new Map<string, number>();
+    for (const reply of replies) {
+      for (const [name, value] of reply.kind === 'map' ? reply.entries : []) {
+        if (name.kind !== 'bulk' || value.kind !== 'integer') continue;
+        const [total, count] = [merged.get(name.value) ?? 0, Number(value.value)];
+        const isLongest = name.value === 'longest-wait-ms';
+        merged.set(name.value, isLongest ? Math.max(total, count) : total + count);
+      }
+    }
+    return map(Object.fromEntries([...merged].map(([name, total]) => [name, integer(total)])));
+  },
+};
+
+/** `KHISTORY key` */
+const khistory: Command = {
+  name: 'khistory',
+  arity: 2,
+  flags: ['readonly'],
+  keys: ONE_KEY,
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Returns the latest events of a lock, such as granted, extended and released.',
+  complexity: 'O(N), where N is the number of events returned',
+  arguments: [KEY],
+  runs: 'keys',
+  execute(context, [, key = '']) {
+    const { keyspace, db } = context;
+    const events = keyspace.history.eventsOf(db, key, keyspace.base.find(db, key), context.meter);
+    return array(events.map((event) => describeEvent(context, event)));
+  },
+};
+
+/** The client is the holder. If another client caused the event, further fields name it. */
+function describeEvent(context: KeyContext, event: LockEvent): Reply {
+  const { kind, count, cause } = event;
+  return map({
+    event: bulk(kind),
+    'time-ms': integer(toUnixMs(context, event.atMs)),
+    owner: bulkOrNull(event.owner),
+    token: integer(event.token),
+    ...clientFields(holderOf(event)),
+    ...(kind === 'extended' && { count: integer(count) }),
+    ...(cause && causeFields(cause)),
+  });
+}
+
+function causeFields(cause: Cause): Readonly<Record<string, Reply>> {
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  const prefix = cause.kind === 'force' ? 'forced-by' : 'actor';
+  return {
+    ...(cause.kind === 'force' && { reason: bulk(cause.reason) }),
+    [`${prefix}-name`]: bulk(cause.name),
+    [`${prefix}-address`]: bulk(peerAddress),
+    [`${prefix}-user`]: bulk(account.name),
+  };
+}
+
+/**
+ * `KFORCE key [OWNER owner] [reason]`. With `OWNER`, only that owner loses the lock, and only if it
+ * still holds it.
+ */
+const kforce: Command = {
+  name: 'kforce',
+  arity: -2,
+  flags: ['write'],
+  keys: ONE_KEY,
+  keyUse: 'RM delete',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Releases a lock that another client holds. Returns 1, or 0 if it was free.',
+  complexity: 'O(1)',
+  arguments: [
+    KEY,
+    { name: 'owner', type: 'string', token: 'OWNER', optional: true },
+    { name: 'reason', type: 'string', optional: true },
+  ],
+  runs: 'keys',
+  execute({ keyspace, db }, [, key = '', ...options]) {
+    const isOneOwner = asciiUpper(options[0] ?? '') === 'OWNER';
+    const [, owner] = isOneOwner ? options.splice(0, 2) : [];
+    const [reason = '', ...more] = options;
+    if (more.length > 0 || (isOneOwner && owner === undefined)) return SYNTAX_ERROR;
+    if (reason.length > limits.forceReasonBytesMax) return REASON_TOO_LONG;
+    const lease = keyspace.find(db, key);
+    if (lease === undefined) return ZERO;
+    if (owner !== undefined && findHold(lease, owner) === undefined) return ZERO;
+    keyspace.force(reason);
+    if (owner === undefined) keyspace.delete(db, key);
+    else keyspace.release(lease, owner);
+    return ONE;
+  },
+};
+
+const REASON_TOO_LONG = error(`ERR the reason is longer than ${limits.forceReasonBytesMax} bytes`);
+
+export const lockInspectionCommands: readonly Command[] = [
+  kget,
+  klocks,
+  kwaiters,
+  kstats,
+  khistory,
+  kforce,
+];

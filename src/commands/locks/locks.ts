@@ -1,0 +1,460 @@
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import { stepsPerKey } from '../../base/meter.ts';
+import { collectionOf } from '../../keyspace/collections/packed.ts';
+import { isCancellable, isForSession, isSessionId } from '../../keyspace/grant.ts';
+import type { Hold } from '../../keyspace/hold.ts';
+import { findHold, holderCountOf, isLock, type LockMode, modeOf } from '../../keyspace/holders.ts';
+import { type Lease, NEVER, type Token } from '../../keyspace/lease.ts';
+import {
+  array,
+  type ErrorReply,
+  error,
+  integer,
+  NULL,
+  NULL_ARRAY,
+  ONE,
+  type Reply,
+  WRONG_TYPE,
+  ZERO,
+} from '../../resp/reply.ts';
+import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
+import { TOO_LARGE_FOR_OLDER } from '../collections/collections.ts';
+import {
+  type ArgumentDoc,
+  COUNTED_KEYS,
+  type Command,
+  KEY,
+  KEYS,
+  keysOf,
+  ONE_KEY,
+  OWNER,
+  optionalChoice,
+  TTL_MS,
+  word,
+} from '../command.ts';
+import type { KeyContext } from '../context.ts';
+import { MILLISECONDS, parseExpiry } from '../keys/expiry.ts';
+import { describeLock } from './lock-inspection.ts';
+
+/*
+ * Fencepost's own lock commands (design/locks.md). A lock is an ordinary string key whose value is
+ * the owner, so these commands and SET, GET or DEL can be used on the same lock. Unlike those,
+ * KLOCK and KEXTEND return the fencing token. A lock with several holders has a type of its own;
+ * see `holders.ts`.
+ */
+
+/** The reply doesn't wait for the disks (design/consensus.md). */
+const EPHEMERAL: ArgumentDoc = { ...word('EPHEMERAL'), optional: true };
+
+/**
+ * `KLOCK key owner ttl-ms [option ...]`. If the owner already holds the lock, it gets the same
+ * token, and the lease never becomes shorter. So a client that got no reply can simply send the
+ * command again.
+ */
+const klock: Command = {
+  name: 'klock',
+  arity: -4,
+  flags: ['write', 'denyoom', 'fast'],
+  keys: ONE_KEY,
+  keyUse: 'RW update',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Acquires a lock. Returns its fencing token, or nil if another owner holds it.',
+  complexity: 'O(log(N)), where N is the number of holders',
+  arguments: [
+    KEY,
+    OWNER,
+    TTL_MS,
+    optionalChoice('mode', [word('SHARED'), { name: 'n', type: 'integer', token: 'LIMIT' }]),
+    { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true },
+    { ...word('GET'), optional: true },
+    { ...word('SESSION'), optional: true },
+    EPHEMERAL,
+  ],
+  wait: {
+    msMaxOf(args) {
+      const options = parseOptions(args);
+      return 'kind' in options || options.waitMs === 0 ? undefined : options.waitMs;
+    },
+    // An owner may wait on several connections, for example because it lost one and tried again.
+    ownerOf: ([, , owner]) => owner,
+    canRun(lease, args, isFirst) {
+      if (lease === undefined || findHold(lease, args[2] ?? '') !== undefined) return true;
+      if (!isFirst) return false;
+      const options = parseOptions(args);
+      return !('kind' in options) && hasRoom(lease, options);
+    },
+    endReply(context, args) {
+      const options = parseOptions(args);
+      const lease = context.keyspace.find(context.db, args[1] ?? '');
+      if ('kind' in options || !options.wantsHolder || lease === undefined) return NULL;
+      return holderFor(context, lease);
+    },
+  },
+  runs: 'keys',
+  execute(context, args) {
+    const { keyspace, db } = context;
+    const [, key = '', owner = '', ttl = ''] = args;
+    const options = parseOptions(args);
+    if ('kind' in options) return options;
+    if (owner === '') return NO_OWNER;
+    if (options.isEphemeral) context.isEphemeral = true;
+    if (options.isSession) {
+      if (context.within !== 'nothing') return NO_SESSION;
+      if (Number(ttl) > 0 && Number(ttl) < limits.sessionLockMsMin) return SHORT_SESSION_LOCK;
+    }
+    const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'klock' });
+    if (typeof expiresAtMs !== 'number') return expiresAtMs;
+    const { mode } = options;
+    const lease = keyspace.find(db, key);
+    if (lease !== undefined) {
+      const hold = findHold(lease, owner);
+      if (hold !== undefined && mode !== modeOf(lease)) return OTHER_MODE;
+      if (hold !== undefined) return integer(renew(context, lease, { owner, hold, expiresAtMs }));
+      if (!hasRoom(lease, options) || isOvertaking(context, key)) {
+        // A client that waits gets the holder at the end; see `endReply`.
+        if (options.waitMs > 0 && context.within === 'nothing') return NULL;
+        keyspace.countRefusal();
+        return options.wantsHolder ? holderFor(context, lease) : NULL;
+      }
+      const bytes = collectionOf(lease).textBytes + owner.length;
+      if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
+    }
+    if (mode === 'exclusive') return integer(keyspace.put(db, key, owner, expiresAtMs).token);
+    const token = keyspace.join(db, key, owner, expiresAtMs, mode);
+    return token === undefined ? TOO_LARGE_FOR_OLDER : integer(token);
+  },
+};
+
+/** Describes the holder of a lock, unless the user may not read the key. */
+function holderFor(context: KeyContext, lease: Lease): Reply {
+  const { permissions } = context.session.account;
+  const mayRead = permissions?.allowsReading(lease.key, context.meter) !== false;
+  return mayRead ? describeLock(context, lease) : NULL;
+}
+
+interface Renewal {
+  readonly owner: ByteString;
+  readonly hold: Hold;
+  readonly expiresAtMs: number;
+}
+
+/** Repeats an acquisition. The owner keeps its token, and the later expiry applies. */
+function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token {
+  const { owner, hold, expiresAtMs } = renewal;
+  const isLater = hold.expiresAtMs !== NEVER && expiresAtMs > hold.expiresAtMs;
+  if (isLater) keyspace.extend(lease, owner, expiresAtMs);
+  // The owner repeats a request that may have been cancelled on another connection, or the lock is
+  // now released when this connection closes.
+  else if (isCancellable(hold) || isSessionId(keyspace.requestId))
+    keyspace.extend(lease, owner, hold.expiresAtMs);
+  return hold.token;
+}
+
+/** Returns whether the lock allows another holder. */
+function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
+  return lease.type === 'holders' && mode === modeOf(lease) && holderCountOf(lease) < limit;
+}
+
+/** Returns whether a new holder would overtake a client that waits for the lock. */
+function isOvertaking(context: KeyContext, key: ByteString): boolean {
+  return !context.session.isWaiting && context.waitersOf(context.db, key, klock).length > 0;
+}
+
+/** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */
+const NO_OWNER = error('ERR the owner is empty');
+
+const OTHER_MODE = error('ERR this owner already holds the lock in another mode');
+
+const OWNERS_TOO_LONG = error(
+  `ERR the holders of a lock can take at most ${limits.collectionBytesMax} bytes`,
+);
+
+/** The options of KLOCK. */
+interface LockOptions {
+  /** `WAIT`: how long to wait for the lock; 0 to return at once. */
+  readonly waitMs: number;
+  /** `SHARED` or `LIMIT`: other clients may hold the lock at the same time. */
+  readonly mode: LockMode;
+  /** How many clients may hold the lock. */
+  readonly limit: number;
+  /** `SESSION`: the lock is released when the connection closes. */
+  readonly isSession: boolean;
+  /** `GET`: if the lock is taken, the reply describes its holder. */
+  readonly wantsHolder: boolean;
+  /** `EPHEMERAL`: the reply doesn't wait for the disks. */
+  readonly isEphemeral: boolean;
+}
+
+const NO_OPTIONS: LockOptions = {
+  waitMs: 0,
+  mode: 'exclusive',
+  limit: 1,
+  isSession: false,
+  wantsHolder: false,
+  isEphemeral: false,
+};
+
+function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
+  if (args.length === 4) return NO_OPTIONS;
+  const options: { -readonly [name in keyof LockOptions]: LockOptions[name] } = { ...NO_OPTIONS };
+  for (let at = 4; at < args.length; at += 1) {
+    switch (asciiUpper(args[at] ?? '')) {
+      case 'SHARED':
+        if (options.mode === 'limit') return SYNTAX_ERROR;
+        options.mode = 'shared';
+        options.limit = limits.holderCountMax;
+        break;
+      case 'SESSION':
+        options.isSession = true;
+        break;
+      case 'GET':
+        options.wantsHolder = true;
+        break;
+      case 'EPHEMERAL':
+        options.isEphemeral = true;
+        break;
+      case 'WAIT': {
+        at += 1;
+        const waitMs = parseWait(args[at]);
+        if (typeof waitMs !== 'number') return waitMs;
+        options.waitMs = waitMs;
+        break;
+      }
+      case 'LIMIT': {
+        at += 1;
+        const limit = parseInteger(args[at] ?? '');
+        if (limit === undefined) return at < args.length ? NOT_AN_INTEGER : SYNTAX_ERROR;
+        if (limit < 1 || limit > limits.holderCountMax) return INVALID_LIMIT;
+        if (options.mode === 'shared') return SYNTAX_ERROR;
+        options.mode = 'limit';
+        options.limit = Number(limit);
+        break;
+      }
+      default:
+        return SYNTAX_ERROR;
+    }
+  }
+  return options;
+}
+
+/** Parses the argument of WAIT, in ms. */
+function parseWait(text: ByteString | undefined): number | ErrorReply {
+  if (text === undefined) return SYNTAX_ERROR;
+  const ms = parseInteger(text);
+  if (ms === undefined) return NOT_AN_INTEGER;
+  return ms < 0 ? NEGATIVE_WAIT : Number(ms);
+}
+
+const NEGATIVE_WAIT = error('ERR the time to wait is negative');
+
+const INVALID_LIMIT = error(`ERR the limit must be between 1 and ${limits.holderCountMax}`);
+
+const NO_SESSION = error("ERR KLOCK with SESSION can't be used in a script or transaction");
+
+const SHORT_SESSION_LOCK = error(
+  `ERR with SESSION, the time to live must be at least ${limits.sessionLockMsMin} ms`,
+);
+
+/** Returns whether the call is `KLOCK … SESSION`. */
+export function isSessionLock({ name }: Command, args: readonly ByteString[]): boolean {
+  if (name !== 'klock' || args.length === 4) return false;
+  const options = parseOptions(args);
+  return !('kind' in options) && options.isSession;
+}
+
+/** Parses the only option of KEXTEND and KUNLOCK. Returns false if it is invalid. */
+function parseEphemeral(context: KeyContext, args: readonly ByteString[], at: number): boolean {
+  if (args.length === at) return true;
+  context.isEphemeral = true;
+  return args.length === at + 1 && asciiUpper(args[at] ?? '') === 'EPHEMERAL';
+}
+
+/**
+ * `KEXTEND key owner ttl-ms [EPHEMERAL]`. Replaces the expiry. As with PEXPIRE, the new expiry can
+ * be earlier than the old one. Nodes extend the locks of their clients with it (`KLOCK … SESSION`),
+ * and name the request that acquired the lock.
+ */
+const kextend: Command = {
+  name: 'kextend',
+  arity: -4,
+  flags: ['write', 'fast'],
+  keys: ONE_KEY,
+  keyUse: 'RW update',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Extends a lock. Returns its fencing token, or nil if the owner no longer holds it.',
+  complexity: 'O(log(N)), where N is the number of holders',
+  arguments: [KEY, OWNER, TTL_MS, EPHEMERAL],
+  runs: 'keys',
+  execute(context, args) {
+    const { keyspace, db } = context;
+    const [, key = '', owner = '', ttl = ''] = args;
+    if (!parseEphemeral(context, args, 4)) return SYNTAX_ERROR;
+    const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'kextend' });
+    if (typeof expiresAtMs !== 'number') return expiresAtMs;
+    const lease = keyspace.find(db, key);
+    if (lease === undefined) return NULL;
+    const hold = findHold(lease, owner);
+    const isForNode = keyspace.requestId !== '';
+    if (isForNode && (hold === undefined || !keyspace.isOwnGrant(hold))) return NULL;
+    if (!isLock(lease)) return WRONG_TYPE;
+    if (hold === undefined) return NULL;
+    return integer(keyspace.extend(lease, owner, expiresAtMs));
+  },
+};
+
+/** `KUNLOCK key owner [EPHEMERAL]` */
+const kunlock: Command = {
+  name: 'kunlock',
+  arity: -3,
+  flags: ['write', 'fast'],
+  keys: ONE_KEY,
+  keyUse: 'RM delete',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Releases a lock. Returns 1, or 0 if the owner no longer holds it.',
+  complexity: 'O(log(N)), where N is the number of holders',
+  arguments: [KEY, OWNER, EPHEMERAL],
+  runs: 'keys',
+  execute(context, args) {
+    const { keyspace, db } = context;
+    const [, key = '', owner = ''] = args;
+    if (!parseEphemeral(context, args, 3)) return SYNTAX_ERROR;
+    const lease = keyspace.find(db, key);
+    if (lease === undefined) return ZERO;
+    if (!isLock(lease)) return WRONG_TYPE;
+    return release(context, lease, owner) ? ONE : ZERO;
+  },
+};
+
+/** Releases the lock for its owner. Returns false if the owner doesn't hold it. */
+function release({ keyspace }: KeyContext, lease: Lease, owner: ByteString): boolean {
+  const hold = findHold(lease, owner);
+  if (hold === undefined) return false;
+  // Take the lease over first. Otherwise its connection would be closed, as it is after DEL.
+  if (isForSession(hold)) keyspace.extend(lease, owner, hold.expiresAtMs);
+  keyspace.release(lease, owner);
+  return true;
+}
+
+/**
+ * `KMLOCK numkeys key [key ...] owner ttl-ms [WAIT ms]`. Acquires all locks in one step, or none. A
+ * client that waits reserves no lock, so two clients that need the same locks can't block each
+ * other, whatever the order of their keys.
+ */
+const kmlock: Command = {
+  name: 'kmlock',
+  arity: -5,
+  flags: ['write', 'denyoom', 'movablekeys'],
+  keys: COUNTED_KEYS,
+  keyUse: 'RW update',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Acquires several locks, or none. Returns their tokens, or nil if one of them is taken.',
+  complexity: 'O(N), where N is the number of keys',
+  arguments: [
+    { name: 'numkeys', type: 'integer' },
+    KEYS,
+    OWNER,
+    TTL_MS,
+    { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true },
+  ],
+  wait: {
+    msMaxOf(args) {
+      const group = parseGroup(args);
+      return 'kind' in group || group.waitMs === 0 ? undefined : group.waitMs;
+    },
+    ownerOf: groupOwnerOf,
+    canRun: (lease, args) =>
+      lease === undefined || findHold(lease, groupOwnerOf(args)) !== undefined,
+    needsAllKeys: true,
+  },
+  runs: 'keys',
+  execute(context, args) {
+    const { keyspace, db, meter } = context;
+    const group = parseGroup(args);
+    if ('kind' in group) return group;
+    const { keys, owner, ttl } = group;
+    const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'kmlock' });
+    if (typeof expiresAtMs !== 'number') return expiresAtMs;
+    for (const key of keys) {
+      meter.step(stepsPerKey);
+      const lease = keyspace.find(db, key);
+      if (lease === undefined) continue;
+      if (findHold(lease, owner) === undefined) {
+        if (group.waitMs === 0 || context.within !== 'nothing') keyspace.countRefusal();
+        return NULL_ARRAY;
+      }
+      if (modeOf(lease) !== 'exclusive') return OTHER_MODE;
+    }
+    const tokens = keys.map((key) => {
+      const lease = keyspace.find(db, key);
+      if (lease === undefined) return keyspace.put(db, key, owner, expiresAtMs).token;
+      return renew(context, lease, { owner, hold: lease, expiresAtMs });
+    });
+    return array(tokens.map(integer));
+  },
+};
+
+/** Called for each key of a waiting client, so this doesn't parse all arguments. */
+function groupOwnerOf(args: readonly ByteString[]): ByteString {
+  return args[2 + Number(args[1])] ?? '';
+}
+
+interface LockGroup {
+  readonly keys: readonly ByteString[];
+  readonly owner: ByteString;
+  readonly ttl: ByteString;
+  readonly waitMs: number;
+}
+
+function parseGroup(args: readonly ByteString[]): LockGroup | ErrorReply {
+  const keys = keysOf(kmlock, args);
+  if (keys === undefined || keys.length === 0) return INVALID_COUNT;
+  if (keys.length > limits.lockGroupCountMax) return TOO_MANY_LOCKS;
+  const [owner, ttl, wait, waitMs, ...more] = args.slice(2 + keys.length);
+  if (owner === undefined || ttl === undefined || more.length > 0) return SYNTAX_ERROR;
+  if (owner === '') return NO_OWNER;
+  if (wait === undefined) return { keys, owner, ttl, waitMs: 0 };
+  const ms = asciiUpper(wait) === 'WAIT' ? parseWait(waitMs) : SYNTAX_ERROR;
+  return typeof ms === 'number' ? { keys, owner, ttl, waitMs: ms } : ms;
+}
+
+const INVALID_COUNT = error('ERR invalid numkeys value');
+
+const TOO_MANY_LOCKS = error(
+  `ERR at most ${limits.lockGroupCountMax} locks can be acquired at once`,
+);
+
+/** `KMUNLOCK numkeys key [key ...] owner` */
+const kmunlock: Command = {
+  name: 'kmunlock',
+  arity: -4,
+  flags: ['write', 'movablekeys'],
+  keys: COUNTED_KEYS,
+  keyUse: 'RM delete',
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: 'Releases several locks in one step. Returns how many of them the owner still held.',
+  complexity: 'O(N), where N is the number of keys',
+  arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER],
+  runs: 'keys',
+  execute(context, args) {
+    const { keyspace, db, meter } = context;
+    const keys = keysOf(kmunlock, args);
+    if (keys === undefined || keys.length === 0) return INVALID_COUNT;
+    const [owner, ...more] = args.slice(2 + keys.length);
+    if (owner === undefined || more.length > 0) return SYNTAX_ERROR;
+    let count = 0;
+    for (const key of keys) {
+      meter.step(stepsPerKey);
+      const lease = keyspace.find(db, key);
+      if (lease !== undefined && release(context, lease, owner)) count += 1;
+    }
+    return integer(count);
+  },
+};
+
+export const lockCommands: readonly Command[] = [klock, kextend, kunlock, kmlock, kmunlock];

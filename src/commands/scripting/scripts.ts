@@ -1,0 +1,564 @@
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { assertNever } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import type { Meter } from '../../base/meter.ts';
+import type { Keyspace, Savepoint } from '../../keyspace/keyspace.ts';
+import {
+  array,
+  bulk,
+  type ErrorReply,
+  error,
+  OK,
+  ONE,
+  type Reply,
+  ZERO,
+} from '../../resp/reply.ts';
+import { findKnownScript, type KnownScript, replacedCommands } from '../../script/known-scripts.ts';
+import { ScriptLimitExceeded } from '../../script/lua/value.ts';
+import { runScript, type ScriptHost, type ScriptLimits } from '../../script/script.ts';
+import { NOT_AN_INTEGER, parseInteger, refuseLongArguments } from '../arguments.ts';
+import {
+  type ArgumentDoc,
+  type Command,
+  type CommandInfo,
+  type CommandTable,
+  containerOf,
+  FLUSH_MODE,
+  hasArity,
+  keysOf,
+  NO_KEYS,
+  optionalChoice,
+  word,
+} from '../command.ts';
+import { selectDatabase } from '../connection/connection.ts';
+import {
+  type Counted,
+  isRefused,
+  type KeyContext,
+  outOfMemory,
+  type Rollback,
+  type ServerPort,
+  type SessionPort,
+  STOPPED,
+  stepsOf,
+  type WaitingCommand,
+} from '../context.ts';
+import { findMissingName } from '../redis-names.ts';
+import { findDenial } from '../users/acl.ts';
+import {
+  findCachedScript,
+  isScriptCached,
+  loadScript,
+  type ReadyScript,
+} from './script-sources.ts';
+
+/** The position of `numkeys`, which the keys follow. */
+const keyCountAt = 2;
+
+const firstKeyAt = keyCountAt + 1;
+
+/** Metadata shared by EVAL, EVALSHA and their read-only variants. */
+const common = {
+  arity: -3,
+  keys: { first: 0, last: 0, step: 0, countAt: keyCountAt },
+  group: 'scripting',
+  complexity: 'Depends on the script.',
+} satisfies Partial<CommandInfo>;
+
+const EVAL_FLAGS: CommandInfo['flags'] = [
+  'noscript',
+  'stale',
+  'skip_monitor',
+  'no_mandatory_keys',
+  'movablekeys',
+];
+
+const KEYS_AND_ARGUMENTS: readonly ArgumentDoc[] = [
+  { name: 'numkeys', type: 'integer' },
+  { name: 'key', type: 'key', optional: true, multiple: true },
+  { name: 'arg', type: 'string', optional: true, multiple: true },
+];
+
+/** redis.io/commands/eval */
+const evalCommand: Command = {
+  ...common,
+  name: 'eval',
+  flags: EVAL_FLAGS,
+  keyUse: 'RW access update',
+  since: '2.6.0',
+  summary: 'Runs a Lua script atomically.',
+  arguments: [{ name: 'script', type: 'string' }, ...KEYS_AND_ARGUMENTS],
+  runs: 'keys',
+  execute: (context, args) => evaluate(context, args, loadScript, false),
+};
+
+/** redis.io/commands/eval_ro */
+const evalRo: Command = {
+  ...common,
+  name: 'eval_ro',
+  flags: ['readonly', ...EVAL_FLAGS],
+  since: '7.0.0',
+  summary: 'Runs a read-only Lua script atomically.',
+  arguments: [{ name: 'script', type: 'string' }, ...KEYS_AND_ARGUMENTS],
+  runs: 'keys',
+  execute: (context, args) => evaluate(context, args, loadScript, true),
+};
+
+/** redis.io/commands/evalsha */
+const evalsha: Command = {
+  ...common,
+  name: 'evalsha',
+  flags: EVAL_FLAGS,
+  keyUse: 'RW access update',
+  since: '2.6.0',
+  summary: 'Runs a cached Lua script by its SHA-1 hash.',
+  arguments: [{ name: 'sha1', type: 'string' }, ...KEYS_AND_ARGUMENTS],
+  runs: 'keys',
+  execute: (context, args) => evaluate(context, args, findCachedScript, false),
+};
+
+/** redis.io/commands/evalsha_ro */
+const evalshaRo: Command = {
+  ...common,
+  name: 'evalsha_ro',
+  flags: ['readonly', ...EVAL_FLAGS],
+  since: '7.0.0',
+  summary: 'Runs a cached read-only Lua script by its SHA-1 hash.',
+  arguments: [{ name: 'sha1', type: 'string' }, ...KEYS_AND_ARGUMENTS],
+  runs: 'keys',
+  execute: (context, args) => evaluate(context, args, findCachedScript, true),
+};
+
+function evaluate(
+  context: KeyContext,
+  args: readonly ByteString[],
+  load: (context: KeyContext, scriptOrSha1: ByteString) => ReadyScript | ErrorReply,
+  readOnly: boolean,
+): Reply {
+  const keyCount = parseInteger(args[keyCountAt] ?? '');
+  if (keyCount === undefined) return NOT_AN_INTEGER;
+  if (keyCount > args.length - firstKeyAt) {
+    return error("ERR Number of keys can't be greater than number of args");
+  }
+  if (keyCount < 0) return error("ERR Number of keys can't be negative");
+  const ready = load(context, args[1] ?? '');
+  if ('kind' in ready) return ready;
+  const argvAt = firstKeyAt + Number(keyCount);
+  const keys = args.slice(firstKeyAt, argvAt);
+  const call = { request: args, keys, argv: args.slice(argvAt), readOnly };
+  return runOverKeyspace(context, ready, call);
+}
+
+/*
+ * These errors come from `script.c` in Redis 7.0. The interpreter appends the SHA-1 and the line
+ * number.
+ */
+const UNKNOWN = error('ERR Unknown Redis command called from script');
+
+const WRONG_COUNT = error('ERR Wrong number of args calling Redis command from script');
+
+const NOT_ALLOWED = error('ERR This Redis command is not allowed from script');
+
+const READ_ONLY = error('ERR Write commands are not allowed from read-only scripts.');
+
+const MAY_WRITE = error('ERR Can not execute a script with write flag using *_ro command.');
+
+const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
+
+/** These keys have different slots, so only a server with a single partition owns both. */
+const KEYS_OF_TWO_SLOTS = ['a', 'b'] as const;
+
+const scriptLimits: ScriptLimits = {
+  bytesMax: limits.scriptBytesMax,
+  depthMax: limits.scriptDepthMax,
+};
+
+/** Commands with more arguments may take long, so their run time is measured. */
+const shortArgumentCountMax = 32;
+
+interface ScriptCall {
+  /** All arguments of EVAL or its variant, for the server log. */
+  readonly request: readonly ByteString[];
+  readonly keys: readonly ByteString[];
+  readonly argv: readonly ByteString[];
+  readonly readOnly: boolean;
+}
+
+/**
+ * Runs a script. As in Redis, a script that raises an error keeps the changes that it has made. If
+ * a limit stops the script, or it accesses a key in another partition, all its changes are undone.
+ *
+ * @param findKnown finds the native implementation of a well-known lock script
+ */
+export function runOverKeyspace(
+  context: KeyContext,
+  { script, sha1 }: ReadyScript,
+  call: ScriptCall,
+  findKnown: (sha1: ByteString) => KnownScript | undefined = findKnownScript,
+): Reply {
+  const writesNothing = script.flags.includes('no-writes');
+  if (call.readOnly && script.hasShebang && !writesNothing) return MAY_WRITE;
+  const { observer } = context.server;
+  // Only the interpreter shows each command to monitoring clients.
+  const mustInterpret = call.readOnly || observer.monitors.isActive || !allowsKnownScripts(context);
+  const known = mustInterpret ? undefined : findKnown(sha1);
+  if (known !== undefined && context.owns(call.keys)) {
+    const reply = known.run(context.keyspace, context.db, call.keys, call.argv, observer);
+    if (reply !== undefined) return reply;
+  }
+  const run = new ScriptRun(context, call.request, call.readOnly || writesNothing);
+  const outcome = runScript(script, {
+    keys: call.keys,
+    argv: call.argv,
+    sha1,
+    host: run,
+    limits: scriptLimits,
+    meter: context.meter,
+    protocol: 2,
+  });
+  if (run.refusal === outOfMemory(run.keyspace)) run.reportRollback('maxmemory', run.refusal);
+  if (run.refusal !== undefined) return run.undo({ ...run.refusal, isCounted: true });
+  if (outcome.limited && outcome.reply.kind === 'error') {
+    run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
+  }
+  return outcome.limited ? run.undo(outcome.reply) : run.markError(outcome.reply);
+}
+
+/** Whether the user may run all commands that the well-known scripts call. */
+function allowsKnownScripts({ session, commands }: KeyContext): boolean {
+  const { permissions } = session.account;
+  if (permissions === undefined) return true;
+  return permissions.allowsInScripts(replacedCommands.map((name) => commands.findByName(name)));
+}
+
+/** One run of a script. It is also the context of the commands that the script calls. */
+class ScriptRun implements ScriptHost, KeyContext {
+  readonly keyspace: Keyspace;
+  readonly meta: Keyspace;
+  readonly session: SessionPort;
+  readonly server: ServerPort;
+  readonly commands: CommandTable;
+  readonly wallMs: number;
+  readonly within = 'script';
+  readonly meter: Meter;
+  db: number;
+  /**
+   * Set if the script must stop because it accessed a key in another partition, or because memory
+   * is full.
+   */
+  refusal: ErrorReply | undefined = undefined;
+  readonly #outer: KeyContext;
+  readonly #request: readonly ByteString[];
+  readonly #readOnly: boolean;
+  readonly #ownsEverything: boolean;
+  /** Taken before the first command that may write. */
+  #savepoint: Savepoint | undefined = undefined;
+  readonly #effectBytesBefore: number;
+  /** The last error that a command returned to the script. */
+  #lastError: ByteString = '';
+
+  constructor(outer: KeyContext, request: readonly ByteString[], readOnly: boolean) {
+    this.keyspace = outer.keyspace;
+    this.meta = outer.meta;
+    this.session = outer.session;
+    this.server = outer.server;
+    this.meter = outer.meter;
+    this.commands = outer.commands;
+    this.wallMs = outer.wallMs;
+    this.db = outer.db;
+    this.#outer = outer;
+    this.#request = request;
+    this.#readOnly = readOnly;
+    this.#ownsEverything = outer.owns(KEYS_OF_TWO_SLOTS);
+    this.#effectBytesBefore = outer.keyspace.effectBytes;
+  }
+
+  get redisVersion(): ByteString {
+    return this.server.redisVersion;
+  }
+
+  set isEphemeral(isEphemeral: boolean) {
+    if (!isEphemeral) this.#outer.isEphemeral = false;
+  }
+
+  owns(keys: readonly ByteString[]): boolean {
+    return this.#outer.owns(keys);
+  }
+
+  waitersOf(db: number, key: ByteString, command?: Command): Counted<WaitingCommand> {
+    return this.#outer.waitersOf(db, key, command);
+  }
+
+  get waiting(): KeyContext['waiting'] {
+    return this.#outer.waiting;
+  }
+
+  get lags(): KeyContext['lags'] {
+    return this.#outer.lags;
+  }
+
+  get term(): number {
+    return this.#outer.term;
+  }
+
+  waitedKeys(db: number): Iterable<readonly [ByteString, number]> {
+    return this.#outer.waitedKeys(db);
+  }
+
+  call(args: readonly ByteString[]): Reply {
+    if (this.refusal !== undefined) return this.refusal;
+    this.meter.step();
+    this.#checkEffectBytes();
+    const command = this.commands.find(args);
+    if (command === undefined) return this.#refuseUnknown(args);
+    this.meter.step(stepsOf(command));
+    if (command.flags.includes('fast')) this.server.timeLimit.countQuickCall();
+    const refusal = this.#findRefusal(command, args);
+    if (refusal !== undefined) return this.#refuse(command, refusal);
+    if (this.#savepoint === undefined && mayLeaveEffects(command)) {
+      this.#savepoint = this.keyspace.savepoint();
+    }
+    return this.#run(command, args);
+  }
+
+  mayRun(args: readonly ByteString[]): boolean | undefined {
+    const command = this.commands.find(args);
+    if (command === undefined) return undefined;
+    const { permissions } = this.session.account;
+    return permissions?.findDenial(command, args, this.meter) === undefined;
+  }
+
+  sha1Hex(bytes: ByteString): ByteString {
+    return this.server.sha1Hex(bytes);
+  }
+
+  randomSeed(): number {
+    return this.server.randomSeed();
+  }
+
+  log(level: number, message: ByteString): void {
+    this.server.log(level, message);
+  }
+
+  /** Commands return the same replies in both protocols, so there is nothing to switch here. */
+  setProtocol(): void {}
+
+  /** Undoes all changes of the script. */
+  undo(reply: Reply): Reply {
+    if (this.#savepoint !== undefined) this.keyspace.rollback(this.#savepoint);
+    return reply;
+  }
+
+  /** If the script only passes on an error from a command, marks it as already counted by INFO. */
+  markError(reply: Reply): Reply {
+    if (reply.kind !== 'error' || this.#lastError === '') return reply;
+    return reply.text.startsWith(this.#lastError) ? { ...reply, isCounted: true } : reply;
+  }
+
+  reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
+    this.server.observer.rolledBack(this.session, { limit, refusal, script: this.#request });
+  }
+
+  /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
+  wroteTooMuch(): boolean {
+    return this.keyspace.effectBytes - this.#effectBytesBefore > limits.scriptEffectBytesMax;
+  }
+
+  #checkEffectBytes(): void {
+    if (this.wroteTooMuch()) {
+      throw new ScriptLimitExceeded(
+        `Script stopped: it wrote more than ${limits.scriptEffectBytesMax} bytes`,
+      );
+    }
+  }
+
+  /** Reports the command here, because `redis.pcall` may hide the error from the client. */
+  #refuseUnknown(args: readonly ByteString[]): ErrorReply {
+    const name = findMissingName(this.commands, args);
+    if (name !== undefined) this.server.observer.commandMissing(this.session, name, this.#request);
+    return this.#refuse(undefined, UNKNOWN);
+  }
+
+  #refuse(command: Command | undefined, refusal: ErrorReply): ErrorReply {
+    this.#lastError = refusal.text;
+    this.server.observer.commandRefused(command, refusal);
+    return refusal;
+  }
+
+  #findRefusal(command: Command, args: readonly ByteString[]): ErrorReply | undefined {
+    if (!hasArity(command, args.length)) return WRONG_COUNT;
+    if (command.flags.includes('noscript')) return NOT_ALLOWED;
+    if (this.session.account.permissions !== undefined) {
+      const reason = findDenial(this, command, args, 'lua');
+      if (reason !== undefined) return error(`ERR ACL failure in script: ${reason}`);
+    }
+    if (this.#readOnly && mayLeaveEffects(command)) return READ_ONLY;
+    const refused = refuseLongArguments(command, args);
+    if (refused !== undefined) return refused;
+    if (!this.#ownsEverything && !this.owns(keysOf(command, args) ?? [])) {
+      this.refusal = CROSSSLOT;
+      return CROSSSLOT;
+    }
+    if (!isRefused(this.keyspace, command, args)) return undefined;
+    // As in Redis, a script can handle the error if its first write is refused. If a later write is
+    // refused, the script stops, because its work is already half done.
+    if (this.#savepoint !== undefined) this.refusal = outOfMemory(this.keyspace);
+    return outOfMemory(this.keyspace);
+  }
+
+  /**
+   * Runs a command and reports it to the observer. Reads the clock only for commands that may take
+   * long.
+   */
+  #run(command: Command, args: readonly ByteString[]): Reply {
+    const { observer } = this.server;
+    const isScan = command.runs === 'every' || command.runs === 'cursor';
+    const isShort = !isScan && args.length <= shortArgumentCountMax;
+    const beganMicros = isShort ? 0 : observer.micros();
+    let reply: Reply = STOPPED;
+    try {
+      reply = this.#execute(command, args);
+    } finally {
+      const micros = isShort ? 0 : observer.micros() - beganMicros;
+      observer.commandDone(this.session, command, args, micros, reply);
+    }
+    if (reply.kind === 'error') this.#lastError = reply.text;
+    const { monitors } = observer;
+    if (monitors.isActive) monitors.show({ db: this.db, peerAddress: 'lua' }, command, args);
+    return reply;
+  }
+
+  #execute(command: Command, args: readonly ByteString[]): Reply {
+    switch (command.runs) {
+      case 'keys':
+      case 'channel':
+        return command.execute(this, args);
+      case 'session':
+        if (command.name === 'select') return selectDatabase(this, args[1] ?? '');
+        return command.execute(this, args);
+      case 'every':
+      case 'cursor':
+        if (this.#ownsEverything) return command.execute(this, args);
+        return error(`ERR scripts can only call '${command.name}' on a server with one partition`);
+      case 'meta':
+        return NOT_ALLOWED;
+      case 'container':
+        return UNKNOWN;
+      default:
+        return assertNever(command);
+    }
+  }
+}
+
+/** As in Redis, PUBLISH counts as a write. */
+function mayLeaveEffects(command: Command): boolean {
+  return command.runs === 'channel' || command.flags.includes('write');
+}
+
+/** redis.io/commands/script-debug */
+const scriptDebug: Command = {
+  name: 'script|debug',
+  arity: 3,
+  flags: ['noscript'],
+  keys: NO_KEYS,
+  group: 'scripting',
+  since: '3.2.0',
+  summary: 'Only accepts NO, because there is no script debugger.',
+  complexity: 'O(1)',
+  arguments: [{ ...optionalChoice('mode', ['YES', 'SYNC', 'NO'].map(word)), optional: false }],
+  runs: 'meta',
+  execute(_context, args) {
+    const mode = asciiUpper(args[2] ?? '');
+    if (mode === 'NO') return OK;
+    if (mode === 'YES' || mode === 'SYNC') return error('ERR the script debugger is not supported');
+    return error('ERR Use SCRIPT DEBUG YES/SYNC/NO');
+  },
+};
+
+/** redis.io/commands/script-exists */
+const scriptExists: Command = {
+  name: 'script|exists',
+  arity: -3,
+  flags: ['noscript'],
+  keys: NO_KEYS,
+  group: 'scripting',
+  since: '2.6.0',
+  summary: 'Returns whether scripts are cached.',
+  complexity: 'O(N), where N is the number of hashes',
+  arguments: [{ name: 'sha1', type: 'string', multiple: true }],
+  runs: 'meta',
+  execute({ meta }, args) {
+    return array(args.slice(2).map((sha1) => (isScriptCached(meta, sha1) ? ONE : ZERO)));
+  },
+};
+
+/** redis.io/commands/script-flush */
+const scriptFlush: Command = {
+  name: 'script|flush',
+  arity: -2,
+  flags: ['noscript'],
+  keys: NO_KEYS,
+  group: 'scripting',
+  since: '2.6.0',
+  summary: 'Removes all scripts from the cache.',
+  complexity: 'O(N), where N is the number of scripts',
+  arguments: [FLUSH_MODE],
+  runs: 'meta',
+  execute({ meta }, args) {
+    const mode = asciiUpper(args[2] ?? 'SYNC');
+    if (args.length > 3 || (mode !== 'SYNC' && mode !== 'ASYNC')) {
+      return error('ERR SCRIPT FLUSH only support SYNC|ASYNC option');
+    }
+    if (meta.scriptCount > 0) meta.flushScripts();
+    return OK;
+  },
+};
+
+/**
+ * redis.io/commands/script-kill. No command can run during a script, so there is never a script to
+ * kill.
+ */
+const scriptKill: Command = {
+  name: 'script|kill',
+  arity: 2,
+  flags: ['noscript', 'allow_busy'],
+  keys: NO_KEYS,
+  group: 'scripting',
+  since: '2.6.0',
+  summary: 'Returns an error: a time limit stops slow scripts automatically.',
+  complexity: 'O(1)',
+  arguments: [],
+  runs: 'meta',
+  execute: () => error('NOTBUSY No scripts in execution right now.'),
+};
+
+/** redis.io/commands/script-load */
+const scriptLoad: Command = {
+  name: 'script|load',
+  arity: 3,
+  flags: ['noscript', 'stale'],
+  keys: NO_KEYS,
+  group: 'scripting',
+  since: '2.6.0',
+  summary: 'Caches a script for EVALSHA on all nodes. Returns its SHA-1 hash.',
+  complexity: 'O(N), where N is the length of the script',
+  arguments: [{ name: 'script', type: 'string' }],
+  runs: 'meta',
+  execute(context, args) {
+    const ready = loadScript(context, args[2] ?? '');
+    return 'kind' in ready ? ready : bulk(ready.sha1);
+  },
+};
+
+/** redis.io/commands/script */
+const script = containerOf(
+  {
+    name: 'script',
+    group: 'scripting',
+    since: '2.6.0',
+    summary: 'Manages the cache of Lua scripts.',
+  },
+  [scriptDebug, scriptExists, scriptFlush, scriptKill, scriptLoad],
+);
+
+export const scriptCommands: readonly Command[] = [evalCommand, evalRo, evalsha, evalshaRo, script];

@@ -1,0 +1,150 @@
+import { protocolVersions } from '../../base/versions.ts';
+import { SLOT_COUNT } from '../../keyspace/slot.ts';
+
+/** The role of a node in the Raft groups. `mixed` means that it is a voter in only some of them. */
+export type ClusterNodeRole = 'voter' | 'learner' | 'mixed';
+
+/** A member of the cluster, as seen by this node. */
+export interface ClusterNode {
+  readonly nodeId: number;
+  /** `host:port` for connections from other nodes. */
+  readonly peerAddress: string;
+  /**
+   * The address for clients. It is unknown ('' and 0) until the member has sent this node a
+   * message.
+   */
+  readonly clientHost: string;
+  readonly clientPort: number;
+  /** The port for clients that use TLS, if it is another one. */
+  readonly clientTlsPort?: number | undefined;
+  /** Whether this node has recently received a message from the member. */
+  readonly alive: boolean;
+  /** Whether this node can send messages to the member. */
+  readonly linked: boolean;
+  readonly role: ClusterNodeRole;
+  /** The role that an operator has requested for the member, until the change is complete. */
+  readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
+}
+
+/** Returns the port of a node for clients like this one, with or without TLS. */
+export function portFor(
+  { usesTls }: { readonly usesTls?: boolean },
+  { clientPort, clientTlsPort }: ClusterNode,
+): number {
+  return usesTls ? (clientTlsPort ?? clientPort) : clientPort;
+}
+
+export type ClusterGroupRole = 'leader' | 'follower' | 'candidate' | 'pre-candidate' | 'learner';
+
+/** A Raft group, as seen by the replica on this node. */
+export interface ClusterGroup {
+  readonly partition: number;
+  /** The node ID of the leader, or 0 if it is unknown. */
+  readonly leader: number;
+  /** The ID of the node that clients should use, or 0 if it is unknown; see `Cluster.ownerOf`. */
+  readonly owner: number;
+  /** The role of this node. */
+  readonly role: ClusterGroupRole;
+  readonly term: number;
+  /** Log indexes of the last committed entry, the last applied entry, and the last entry. */
+  readonly commit: number;
+  readonly applied: number;
+  readonly last: number;
+  /** Node IDs. */
+  readonly voters: readonly number[];
+  /** Voters that are down, or that have lost their data and can't vote yet. */
+  readonly unreachable: readonly number[];
+  readonly learners: readonly number[];
+  /** The old voters during a joint configuration; otherwise empty. */
+  readonly outgoing: readonly number[];
+  /** The slots of the partition, or -1 for partition 0, which has none. */
+  readonly firstSlot: number;
+  readonly lastSlot: number;
+}
+
+/** The cluster state that commands can read. `src/node` implements this interface. */
+export interface ClusterView {
+  /** Whether the node was started as part of a cluster. */
+  readonly enabled: boolean;
+  /** 32 hexadecimal digits, or '' if there is no cluster. */
+  readonly clusterId: string;
+  /** The ID of this node. */
+  readonly self: number;
+  /**
+   * The latest protocol version that every member supports. Effects of a later version must not be
+   * created before the whole cluster has been upgraded.
+   */
+  readonly protocolVersion: number;
+  /** Sorted by node ID. */
+  nodes(): readonly ClusterNode[];
+  /** Sorted by partition, starting with partition 0. */
+  groups(): readonly ClusterGroup[];
+  /** Returns the reasons why a requested membership change of the partition is blocked. */
+  blockingReasons(partition: number): readonly string[];
+}
+
+/** A request of an operator (FENCEPOST). */
+export type AdminRequest =
+  | { readonly kind: 'status'; readonly usesTls: boolean }
+  | { readonly kind: 'init'; readonly tokensAbove: number }
+  /** Starts a backup for the client with this id, or returns its next piece. */
+  | { readonly kind: 'backup'; readonly clientId: number; readonly isNext: boolean }
+  | { readonly kind: 'add'; readonly nodeId: number; readonly address: string }
+  | { readonly kind: 'remove'; readonly nodeId: number }
+  | { readonly kind: 'promote'; readonly nodeId: number }
+  | {
+      readonly kind: 'transfer';
+      readonly partition: number | 'all';
+      readonly nodeId: number;
+    };
+
+/** Used by tests without a cluster. */
+const NO_CLUSTER: ClusterView = {
+  enabled: false,
+  clusterId: '',
+  self: 1,
+  protocolVersion: protocolVersions.current,
+  nodes: () => [],
+  groups: () => [],
+  blockingReasons: () => [],
+};
+
+export interface Redundancy {
+  readonly voterCount: number;
+  readonly reachableCount: number;
+}
+
+/** Returns the redundancy of the partition with the most unreachable voters. */
+export function redundancyOf(groups: readonly ClusterGroup[]): Redundancy {
+  let worst: ClusterGroup | undefined;
+  for (const group of groups) {
+    if (group.unreachable.length >= (worst?.unreachable.length ?? 0)) worst = group;
+  }
+  const voterCount = worst?.voters.length ?? 0;
+  return { voterCount, reachableCount: voterCount - (worst?.unreachable.length ?? 0) };
+}
+
+/** Whether the node has joined the cluster, but has not received any partition yet. */
+export function hasNoData(groups: readonly ClusterGroup[]): boolean {
+  return groups.length > 0 && groups.every(({ voters }) => voters.length === 0);
+}
+
+/** Explains why a node without data serves nothing. The node can't tell whether it is a member. */
+export function noDataText(nodeId: number): string {
+  const advice = `if it isn't a member, run "fencepost cluster add ${nodeId} host:port"`;
+  return `node ${nodeId} has no data yet; ${advice}`;
+}
+
+export function clusterOf(server: { readonly cluster?: ClusterView }): ClusterView {
+  return server.cluster ?? NO_CLUSTER;
+}
+
+/** Returns the slots that `partitionOfSlot` assigns to the partition. */
+export function slotRangeOf(
+  partition: number,
+  partitionCount: number,
+): Pick<ClusterGroup, 'firstSlot' | 'lastSlot'> {
+  if (partition === 0) return { firstSlot: -1, lastSlot: -1 };
+  const firstOf = (number: number) => Math.ceil(((number - 1) * SLOT_COUNT) / partitionCount);
+  return { firstSlot: firstOf(partition), lastSlot: firstOf(partition + 1) - 1 };
+}

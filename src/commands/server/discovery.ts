@@ -1,0 +1,50 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import type { ErrorReply } from '../../resp/reply.ts';
+import type { ServerPort, SessionPort } from '../context.ts';
+import { type ClusterNode, portFor } from './cluster-view.ts';
+
+/** The channel on which Sentinel clients learn of a new master. Only the server publishes on it. */
+export const switchMasterChannel = '+switch-master';
+
+export interface ClientAddress {
+  readonly host: ByteString;
+  readonly port: number;
+}
+
+/** How a client has reached this node. */
+export type ClientRoute = Pick<SessionPort, 'localAddress' | 'usesTls'>;
+
+/** Tells cluster and Sentinel clients which nodes to use. `server/discovery.ts` implements it. */
+export interface DiscoveryPort {
+  /** Returns an error if this node's view of the cluster would mislead clients. */
+  findRefusal(): ErrorReply | undefined;
+  /** Returns the address at which the client can reach the node. */
+  addressOf(node: ClusterNode, client: ClientRoute): ClientAddress;
+  /** Returns the master for Sentinel clients, or undefined until this node has known a leader. */
+  findMaster(): ClusterNode | undefined;
+  /** The names that SENTINEL MASTERS lists. */
+  readonly masterNames: readonly ByteString[];
+  /**
+   * Remembers a name that a client uses, so that `+switch-master` is also sent for it, but only on
+   * that client's port.
+   */
+  addMasterName(name: ByteString, client: ClientRoute): void;
+}
+
+/** Lettuce follows Sentinel differently from other libraries; see the callers. */
+export function isLettuce({ clientLibraryName }: SessionPort): boolean {
+  return /lettuce/i.test(clientLibraryName);
+}
+
+export function discoveryOf(server: ServerPort): DiscoveryPort {
+  return server.discovery ?? NO_DISCOVERY;
+}
+
+/** Used by tests without a real server. */
+const NO_DISCOVERY: DiscoveryPort = {
+  findRefusal: () => undefined,
+  addressOf: (node, client) => ({ host: node.clientHost, port: portFor(client, node) }),
+  findMaster: () => undefined,
+  masterNames: [],
+  addMasterName: () => undefined,
+};

@@ -1,0 +1,305 @@
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { bulk, type ErrorReply, error, map, NONE, type Reply } from '../../resp/reply.ts';
+import { parseInteger, SYNTAX_ERROR } from '../arguments.ts';
+import {
+  type ArgumentDoc,
+  type Command,
+  type CommandInfo,
+  containerOf,
+  NO_KEYS,
+  word,
+} from '../command.ts';
+import type { SessionContext } from '../context.ts';
+import {
+  type AdminRequest,
+  type ClusterGroup,
+  type ClusterNode,
+  type ClusterView,
+  hasNoData,
+  noDataText,
+  portFor,
+  redundancyOf,
+} from './cluster-view.ts';
+
+/*
+ * FENCEPOST commands manage the cluster. They can be sent to any node. The reply to a change is
+ * sent when the change is complete, which can take as long as copying a snapshot. If the connection
+ * is lost, the change continues: the client can send the same command again, or check FENCEPOST
+ * STATUS.
+ */
+
+/**
+ * Metadata shared by the subcommands. Scripts and transactions can't call these, because they can't
+ * wait for the replies.
+ */
+const common = {
+  flags: ['admin', 'noscript', 'stale', 'no_multi'],
+  keys: NO_KEYS,
+  group: 'server',
+  since: 'fencepost 0.1.0',
+} satisfies Partial<CommandInfo>;
+
+const NODE_ID: ArgumentDoc = { name: 'node-id', type: 'integer' };
+
+const status: Command = {
+  ...common,
+  name: 'fencepost|status',
+  arity: 2,
+  summary: 'Returns the state of all nodes and partitions, as seen by this node.',
+  complexity: 'O(N), where N is the number of partitions',
+  arguments: [],
+  runs: 'session',
+  execute: (context) =>
+    administer(context, { kind: 'status', usesTls: context.session.usesTls === true }),
+};
+
+const add: Command = {
+  ...common,
+  name: 'fencepost|add',
+  arity: 4,
+  summary: 'Adds a node to the cluster as a learner. Replies once every partition has added it.',
+  complexity: 'O(N), where N is the number of bytes to copy',
+  arguments: [NODE_ID, { name: 'host:port', type: 'string' }],
+  runs: 'session',
+  execute: (context, [, , id = '', address = '']): Reply => {
+    const nodeId = parseNodeId(id);
+    if (typeof nodeId !== 'number') return nodeId;
+    if (!isAddress(address)) return error('ERR invalid address, expected host:port');
+    return administer(context, { kind: 'add', nodeId, address });
+  },
+};
+
+const init: Command = {
+  ...common,
+  name: 'fencepost|init',
+  arity: -2,
+  summary: 'Creates a cluster from the nodes in --peers, unless they already belong to one.',
+  complexity: 'O(1)',
+  arguments: [{ name: 'token', type: 'integer', token: 'TOKENS-ABOVE', optional: true }],
+  runs: 'session',
+  execute: (context, [, , option, token = '0']): Reply => {
+    if (option !== undefined && asciiUpper(option) !== 'TOKENS-ABOVE') return SYNTAX_ERROR;
+    const tokensAbove = parseInteger(token);
+    const isToken = typeof tokensAbove === 'number' && tokensAbove >= 0;
+    if (!isToken || tokensAbove > tokensAboveMax) return NOT_A_TOKEN;
+    return administer(context, { kind: 'init', tokensAbove });
+  },
+};
+
+/** Half of the token range. No cluster will ever use up the other half. */
+const tokensAboveMax = 2 ** 52;
+
+const NOT_A_TOKEN = error(`ERR token is not an integer from 0 to ${tokensAboveMax}`);
+
+const backup: Command = {
+  ...common,
+  name: 'fencepost|backup',
+  arity: -2,
+  summary:
+    'Starts a backup and returns its first piece; with NEXT, the next one, or nil at the end.',
+  complexity: 'O(1)',
+  arguments: [{ ...word('NEXT'), optional: true }],
+  runs: 'session',
+  execute: (context, [, , option, ...rest]): Reply => {
+    const isNext = option !== undefined;
+    if (rest.length > 0 || (isNext && asciiUpper(option) !== 'NEXT')) return SYNTAX_ERROR;
+    return administer(context, { kind: 'backup', clientId: context.session.id, isNext });
+  },
+};
+
+const promote: Command = {
+  ...common,
+  name: 'fencepost|promote',
+  arity: 3,
+  summary: 'Makes a learner a voter. Replies once it has caught up and votes in every partition.',
+  complexity: 'O(N), where N is the number of partitions',
+  arguments: [NODE_ID],
+  runs: 'session',
+  execute: (context, [, , id = '']): Reply => {
+    const nodeId = parseNodeId(id);
+    return typeof nodeId === 'number' ? administer(context, { kind: 'promote', nodeId }) : nodeId;
+  },
+};
+
+const remove: Command = {
+  ...common,
+  name: 'fencepost|remove',
+  arity: 3,
+  summary: 'Removes a node from the cluster. Replies once every partition has removed it.',
+  complexity: 'O(N), where N is the number of partitions',
+  arguments: [NODE_ID],
+  runs: 'session',
+  execute: (context, [, , id = '']): Reply => {
+    const nodeId = parseNodeId(id);
+    return typeof nodeId === 'number' ? administer(context, { kind: 'remove', nodeId }) : nodeId;
+  },
+};
+
+const transfer: Command = {
+  ...common,
+  name: 'fencepost|transfer',
+  arity: 4,
+  summary: 'Makes a node the leader of one or ALL partitions. Replies once it is the leader.',
+  complexity: 'O(1)',
+  arguments: [{ name: 'partition', type: 'string' }, NODE_ID],
+  runs: 'session',
+  execute: (context, [, , partitionText = '', id = '']): Reply => {
+    const partition = asciiUpper(partitionText) === 'ALL' ? 'all' : parseInteger(partitionText);
+    if (partition !== 'all' && !(typeof partition === 'number' && partition >= 0)) {
+      return error('ERR invalid partition, expected a number or ALL');
+    }
+    const nodeId = parseNodeId(id);
+    if (typeof nodeId !== 'number') return nodeId;
+    return administer(context, { kind: 'transfer', partition, nodeId });
+  },
+};
+
+export const fencepost = containerOf(
+  {
+    name: 'fencepost',
+    group: 'server',
+    since: 'fencepost 0.1.0',
+    summary: 'Shows and changes the members and leaders of the cluster.',
+  },
+  [add, backup, init, promote, remove, status, transfer],
+);
+
+/** Returns the reply if it is available immediately, and otherwise defers it. */
+function administer({ server, session }: SessionContext, request: AdminRequest): Reply {
+  if (server.administer === undefined) return error('ERR this node is not part of a cluster');
+  const immediate: Reply[] = [];
+  let sendLater: ((reply: Reply) => void) | undefined;
+  server.administer(request, (reply) => {
+    if (sendLater === undefined) immediate.push(reply);
+    else sendLater(reply);
+  });
+  if (immediate[0] !== undefined) return immediate[0];
+  sendLater = session.deferReply();
+  return NONE;
+}
+
+/** Node IDs are stored in 32 bits. */
+const nodeIdMax = 2 ** 32 - 1;
+
+function parseNodeId(text: ByteString): number | ErrorReply {
+  const id = parseInteger(text);
+  if (typeof id === 'number' && id >= 1 && id <= nodeIdMax) return id;
+  return error(`ERR invalid node ID, expected an integer from 1 to ${nodeIdMax}`);
+}
+
+/** Maximum length of a host name (RFC 1035, 2.3.4). */
+const hostBytesMax = 255;
+
+const portMax = 65_535;
+
+/** Accepts `host:port`, with IPv6 addresses in brackets. */
+function isAddress(text: ByteString): boolean {
+  const [, host = '', port = ''] =
+    /^(\[[0-9A-Za-z:.%_-]+\]|[0-9A-Za-z._-]+):([0-9]{1,5})$/.exec(text) ?? [];
+  const isHost = host !== '' && host.length <= hostBytesMax;
+  return isHost && Number(port) >= 1 && Number(port) <= portMax;
+}
+
+/**
+ * Creates the reply to FENCEPOST STATUS: a map that is readable in redis-cli with both protocols.
+ * Each node and each partition has a line of `name=value` pairs, as in `INFO raft`. Programs parse
+ * these lines, so add new fields only at the end.
+ *
+ * @param client the addresses in the reply are those for clients like this one
+ */
+export function statusReply(view: ClusterView, client: { readonly usesTls: boolean }): Reply {
+  const groups = view.groups();
+  const members = view.nodes();
+  const nodes = members.map(
+    (node) => [`node${node.nodeId}`, bulk(nodeLine(node, portFor(client, node), groups))] as const,
+  );
+  const partitions = groups.map((group) => {
+    const waiting = view.blockingReasons(group.partition);
+    return [`partition${group.partition}`, bulk(partitionLine(group, waiting))] as const;
+  });
+  return map({
+    cluster: bulk(view.enabled ? view.clusterId : 'none'),
+    node: bulk(String(view.self)),
+    state: bulk(stateOfCluster({ groups, members, self: view.self })),
+    nodes: map(Object.fromEntries(nodes)),
+    partitions: map(Object.fromEntries(partitions)),
+  });
+}
+
+/** `fencepost cluster status` derives its exit code from this text. */
+function stateOfCluster(cluster: {
+  readonly groups: readonly ClusterGroup[];
+  readonly members: readonly ClusterNode[];
+  readonly self: number;
+}): string {
+  const { groups, members, self } = cluster;
+  const leaderlessCount = groups.filter(({ leader }) => leader === 0).length;
+  if (leaderlessCount > 0) {
+    if (hasNoData(groups)) return noDataText(self);
+    return `${leaderlessCount} of ${groups.length} partitions have no leader`;
+  }
+  // The node hears from the leaders before it has their snapshots, and knows no voters until then.
+  const emptyCount = groups.filter(({ voters }) => voters.length === 0).length;
+  if (emptyCount > 0) {
+    return `degraded: node ${self} has no data yet in ${emptyCount} of ${groups.length} partitions`;
+  }
+  const { voterCount, reachableCount } = redundancyOf(groups);
+  if (reachableCount < voterCount) {
+    return `degraded: ${reachableCount} of ${voterCount} voters reachable`;
+  }
+  // After a restore, the first node votes alone and has the only copy until the others catch up.
+  const joining = members.filter(({ requestedRole }) => requestedRole === 'voter');
+  if (joining.length === 0) return 'ok';
+  const names = joining.map(({ nodeId }) => `node ${nodeId}`);
+  return `degraded: waiting for ${names.join(' and ')} to vote`;
+}
+
+function nodeLine(node: ClusterNode, port: number, groups: readonly ClusterGroup[]): string {
+  const { nodeId, peerAddress, clientHost, role, requestedRole: wanted } = node;
+  return fieldsText([
+    ['peer', peerAddress],
+    ['client', port === 0 ? '' : `${clientHost}:${port}`],
+    ['state', stateOfNode(node)],
+    ['role', role],
+    ['leads', groups.filter(({ leader }) => leader === nodeId).length],
+    ...(wanted === undefined ? [] : [['wanted', wanted] as const]),
+  ]);
+}
+
+/** `one-way` means that this node receives messages from the other node but can't send it any. */
+function stateOfNode({ alive, linked }: ClusterNode): 'up' | 'one-way' | 'down' {
+  if (!alive) return 'down';
+  return linked ? 'up' : 'one-way';
+}
+
+/**
+ * `slots` is empty for partition 0. `outgoing` is empty unless the voters are being changed, and
+ * `waiting` is only present if a membership change is blocked.
+ */
+function partitionLine(group: ClusterGroup, waiting: readonly string[]): string {
+  const { firstSlot, lastSlot } = group;
+  const members = fieldsText([
+    ['last', group.last],
+    ['slots', firstSlot === -1 ? '' : `${firstSlot}-${lastSlot}`],
+    ['voters', group.voters.join('/')],
+    ['learners', group.learners.join('/')],
+    ['outgoing', group.outgoing.join('/')],
+    ...(waiting.length === 0 ? [] : [['waiting', waiting.join(' and ')] as const]),
+  ]);
+  return `${raftLine(group)},${members}`;
+}
+
+/** Formats a partition's line in `INFO raft`. */
+export function raftLine({ leader, role, term, commit, applied }: ClusterGroup): string {
+  return fieldsText([
+    ['leader', leader],
+    ['role', role],
+    ['term', term],
+    ['commit', commit],
+    ['applied', applied],
+  ]);
+}
+
+function fieldsText(fields: readonly (readonly [string, string | number])[]): string {
+  return fields.map(([name, value]) => `${name}=${value}`).join(',');
+}

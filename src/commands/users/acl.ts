@@ -1,0 +1,491 @@
+import { asciiLower, asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { messageOf } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { redisRulesVersion } from '../../base/versions.ts';
+import { defaultUserName } from '../../keyspace/lease.ts';
+import {
+  array,
+  bulk,
+  bulks,
+  double,
+  type ErrorReply,
+  error,
+  integer,
+  map,
+  NULL,
+  OK,
+  type Reply,
+} from '../../resp/reply.ts';
+import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
+import {
+  type Command,
+  type CommandInfo,
+  containerOf,
+  hasArity,
+  NO_KEYS,
+  optionalChoice,
+  word,
+  wrongArity,
+} from '../command.ts';
+import { describeClient } from '../connection/client.ts';
+import { type KeyContext, type SessionContext, timeLimitReply } from '../context.ts';
+import { categories, categoriesOf, commandsAndSubcommands } from './categories.ts';
+import { type Denial, permissionsOf } from './permissions.ts';
+import {
+  changeUser,
+  describeChannels,
+  describeKeyPattern,
+  FIRST_USER,
+  findRedisRule,
+  flagsOf,
+  hasSpaces,
+  isPasswordRule,
+  joinSelectors,
+  type RuleContext,
+  type Selector,
+} from './user.ts';
+import { describeUsers, parseAclFile, type UserMap } from './users.ts';
+
+/*
+ * The leader of partition 0 runs the commands that read or change users, so they always see the
+ * latest rules. All other nodes follow the partition (`Users`).
+ */
+
+const common = {
+  flags: ['admin', 'noscript', 'loading', 'stale'],
+  keys: NO_KEYS,
+  group: 'server',
+  since: '6.0.0',
+  complexity: 'O(N), where N is the number of users and rules',
+} satisfies Partial<CommandInfo>;
+
+/** For commands that don't require an administrator. */
+const open = { ...common, flags: ['noscript', 'loading', 'stale'] } satisfies Partial<CommandInfo>;
+
+const USER_NAME = { name: 'username', type: 'string' } as const;
+
+/**
+ * Checks whether the user of the session may run the command. If not, adds an entry to ACL LOG.
+ *
+ * @returns the reason for the error reply
+ */
+export function findDenial(
+  context: SessionContext,
+  command: Command,
+  args: readonly ByteString[],
+  within: 'toplevel' | 'multi' | 'lua',
+): ByteString | undefined {
+  const { session, server, meter } = context;
+  const { name, permissions } = session.account;
+  const denial = permissions?.findDenial(command, args, meter);
+  if (denial === undefined) return undefined;
+  server.users.denials.add({
+    ...denial,
+    context: within,
+    userName: name,
+    clientInfo: describeClient(server, session),
+    atMs: Math.floor(server.wallMicros() / 1000),
+  });
+  if (denial.reason === 'command') return describeDenial(name, denial);
+  return `No permissions to access a ${denial.reason}`;
+}
+
+/** Returns the error for a command that the rules of the user forbid, before it runs. */
+export function refuseForbidden(
+  context: SessionContext,
+  command: Command,
+  args: readonly ByteString[],
+): ErrorReply | undefined {
+  const { transaction } = context.session;
+  context.server.timeLimit.begin();
+  try {
+    const within = transaction === undefined ? 'toplevel' : 'multi';
+    let reason = findDenial(context, command, args, within);
+    // The rules may have changed since the commands were queued.
+    for (const queued of (command.name === 'exec' && transaction?.queue) || []) {
+      reason ??= findDenial(context, queued.command, queued.args, within);
+    }
+    return reason === undefined ? undefined : error(`NOPERM ${reason}`);
+  } catch (thrown) {
+    return timeLimitReply(thrown);
+  }
+}
+
+function describeDenial(userName: ByteString, { reason, object }: Denial): ByteString {
+  const verb = reason === 'command' ? 'run' : 'access';
+  return `User ${userName} has no permissions to ${verb} the '${object}' ${reason}`;
+}
+
+/** redis.io/commands/acl-cat */
+const aclCat: Command = {
+  ...open,
+  name: 'acl|cat',
+  arity: -2,
+  summary: 'Lists the ACL categories, or the commands in a category.',
+  complexity: 'O(N), where N is the number of commands',
+  arguments: [{ name: 'category', type: 'string', optional: true }],
+  runs: 'session',
+  execute: ({ commands }, [, subcommand = '', name, ...more]): Reply => {
+    if (more.length > 0) return wrongSubcommand(subcommand);
+    if (name === undefined) return bulks(categories);
+    const category = categories.find((each) => each === asciiLower(name));
+    if (category === undefined) return error(`ERR Unknown category '${name}'`);
+    const found = commandsAndSubcommands(commands).filter((each) =>
+      categoriesOf(each).includes(category),
+    );
+    return bulks(found.map((each) => each.name));
+  },
+};
+
+/** redis.io/commands/acl-deluser */
+const aclDeluser: Command = {
+  ...common,
+  name: 'acl|deluser',
+  arity: -3,
+  summary: 'Deletes users on all nodes, and closes their connections.',
+  arguments: [{ ...USER_NAME, multiple: true }],
+  runs: 'meta',
+  execute: (context, [, , ...names]): Reply => {
+    if (names.includes(defaultUserName)) return error("ERR The 'default' user cannot be removed");
+    const users = new Map(context.server.users.latestStored(context.keyspace));
+    const count = names.filter((name) => users.delete(name)).length;
+    return count === 0 ? integer(0) : (storeUsers(context, users) ?? integer(count));
+  },
+};
+
+/** redis.io/commands/acl-dryrun */
+const aclDryrun: Command = {
+  ...common,
+  name: 'acl|dryrun',
+  arity: -4,
+  since: '7.0.0',
+  summary: 'Returns whether a user may run a command, without running it.',
+  arguments: [
+    USER_NAME,
+    { name: 'command', type: 'string' },
+    { name: 'arg', type: 'string', optional: true, multiple: true },
+  ],
+  runs: 'meta',
+  execute: ({ server, keyspace, commands, meter }, [, , name = '', ...request]): Reply => {
+    const user = server.users.latest(keyspace).get(name);
+    if (user === undefined) return error(`ERR User '${name}' not found`);
+    const command = commands.find(request);
+    if (command === undefined) return error(`ERR Command '${request[0]}' not found`);
+    if (!hasArity(command, request.length)) return wrongArity(command.name);
+    const denial = permissionsOf(user)?.findDenial(command, request, meter);
+    return denial === undefined ? OK : bulk(describeDenial(name, denial));
+  },
+};
+
+/** redis.io/commands/acl-genpass */
+const aclGenpass: Command = {
+  ...open,
+  name: 'acl|genpass',
+  arity: -2,
+  summary: 'Generates a random password.',
+  complexity: 'O(1)',
+  arguments: [{ name: 'bits', type: 'integer', optional: true }],
+  runs: 'session',
+  execute: ({ server }, [, subcommand = '', bits = '256', ...more]): Reply => {
+    if (more.length > 0) return wrongSubcommand(subcommand);
+    const bitCount = parseInteger(bits);
+    if (bitCount === undefined) return NOT_AN_INTEGER;
+    if (bitCount <= 0 || bitCount > passwordBitsMax) return INVALID_BITS;
+    const digitCount = Math.ceil(Number(bitCount) / 4);
+    let password = '';
+    while (password.length < digitCount) {
+      password += server.randomSeed().toString(16).padStart(12, '0');
+    }
+    return bulk(password.slice(0, digitCount));
+  },
+};
+
+const passwordBitsMax = 4096;
+
+const INVALID_BITS = error(
+  'ERR ACL GENPASS argument must be the number of bits for the output password, a positive ' +
+    `number up to ${passwordBitsMax}`,
+);
+
+/** redis.io/commands/acl-getuser */
+const aclGetuser: Command = {
+  ...common,
+  name: 'acl|getuser',
+  arity: 3,
+  summary: 'Returns the rules of a user.',
+  arguments: [USER_NAME],
+  runs: 'meta',
+  execute: ({ server, keyspace }, [, , name = '']): Reply => {
+    const user = server.users.latest(keyspace).get(name);
+    if (user === undefined) return NULL;
+    return map({
+      flags: { kind: 'set', items: flagsOf(user).map(bulk) },
+      passwords: bulks(user.passwords),
+      ...selectorFields(user),
+      selectors: array(user.selectors.map((selector) => map(selectorFields(selector)))),
+    });
+  },
+};
+
+function selectorFields(selector: Selector): Readonly<Record<string, Reply>> {
+  return {
+    commands: bulk(selector.commands.join(' ')),
+    keys: bulk(selector.keys.map(describeKeyPattern).join(' ')),
+    channels: bulk(describeChannels(selector)),
+  };
+}
+
+/** redis.io/commands/acl-list */
+const aclList: Command = {
+  ...common,
+  name: 'acl|list',
+  arity: 2,
+  summary: 'Lists the users with their rules, in the format of ACL files.',
+  arguments: [],
+  runs: 'meta',
+  execute: ({ server, keyspace }) => bulks(describeUsers(server.users.latest(keyspace))),
+};
+
+/** redis.io/commands/acl-load */
+const aclLoad: Command = {
+  ...common,
+  name: 'acl|load',
+  arity: 2,
+  summary: 'Replaces the users on all nodes by those in the ACL file of this node.',
+  arguments: [],
+  runs: 'meta',
+  prepare: (context) => {
+    const { file } = context.server.users;
+    if (file === undefined) return NO_FILE;
+    let text: ByteString;
+    try {
+      text = file.read();
+    } catch (failure) {
+      const reason = messageOf(failure);
+      return error(`ERR Error loading ACLs, opening file '${file.path}': ${reason}`);
+    }
+    const users = parseAclFile(text, file.path, ruleContext(context));
+    return typeof users === 'string' ? invalidFile(users) : loadRequest(file.path, users);
+  },
+  execute: (context, [, , path = '', text = '', condition]): Reply => {
+    const { server, keyspace } = context;
+    if (condition === 'NX' && server.users.areStoredIn(keyspace)) return OK;
+    const users = parseAclFile(text, path, ruleContext(context));
+    if (typeof users === 'string') return invalidFile(users);
+    return storeUsers(context, new Map([[defaultUserName, FIRST_USER], ...users])) ?? OK;
+  },
+};
+
+/**
+ * Returns the request with which a node sends the users of its ACL file to the leader of partition
+ * 0. It contains only hashes of passwords, because connections between nodes may be unencrypted.
+ *
+ * @param condition `NX` to keep the users that partition 0 already has
+ */
+export function loadRequest(
+  path: ByteString,
+  users: UserMap,
+  condition?: 'NX',
+): readonly ByteString[] {
+  const text = describeUsers(users).join('\n');
+  return ['ACL', 'LOAD', path, text, ...(condition === undefined ? [] : [condition])];
+}
+
+const NO_FILE = error(
+  'ERR This Redis instance is not configured to use an ACL file. You may want to specify users ' +
+    'via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis ' +
+    'configuration file set) in order to store users in the Redis configuration.',
+);
+
+function invalidFile(problems: ByteString): ErrorReply {
+  const unchanged = 'no change to the previously active ACL rules was performed';
+  return error(`ERR ${problems}WARNING: ACL errors detected, ${unchanged}`);
+}
+
+/** redis.io/commands/acl-log */
+const aclLog: Command = {
+  ...common,
+  name: 'acl|log',
+  arity: -2,
+  summary: 'Lists the last failed logins and refused commands on this node.',
+  complexity: 'O(N), where N is the number of entries',
+  arguments: [optionalChoice('operation', [{ name: 'count', type: 'integer' }, word('RESET')])],
+  runs: 'session',
+  execute: ({ server }, [, subcommand = '', option = '10', ...more]): Reply => {
+    if (more.length > 0) return wrongSubcommand(subcommand);
+    const { denials } = server.users;
+    if (asciiUpper(option) === 'RESET') {
+      denials.reset();
+      return OK;
+    }
+    const count = parseInteger(option);
+    if (count === undefined) return NOT_AN_INTEGER;
+    const nowMs = server.wallMicros() / 1000;
+    return array(
+      denials.entries.slice(0, Math.max(0, Number(count))).map((entry) =>
+        map({
+          count: integer(entry.count),
+          reason: bulk(entry.reason),
+          context: bulk(entry.context),
+          object: bulk(entry.object),
+          username: bulk(entry.userName),
+          'age-seconds': double(Math.max(0, nowMs - entry.atMs) / 1000),
+          'client-info': bulk(entry.clientInfo),
+          'entry-id': integer(entry.id),
+          'timestamp-created': integer(entry.firstAtMs),
+          'timestamp-last-updated': integer(entry.atMs),
+        }),
+      ),
+    );
+  },
+};
+
+/** redis.io/commands/acl-save */
+const aclSave: Command = {
+  ...common,
+  name: 'acl|save',
+  arity: 2,
+  summary: 'Writes the users to the ACL file of this node.',
+  arguments: [],
+  runs: 'session',
+  execute: ({ server }): Reply => {
+    const { file, all } = server.users;
+    if (file === undefined) return NO_FILE;
+    try {
+      file.write(`${describeUsers(all).join('\n')}\n`);
+      return OK;
+    } catch (failure) {
+      server.log(3, `ACL SAVE failed: ${messageOf(failure)}`);
+      return error(
+        'ERR There was an error trying to save the ACLs. Please check the server logs for more ' +
+          'information',
+      );
+    }
+  },
+};
+
+/** redis.io/commands/acl-setuser */
+const aclSetuser: Command = {
+  ...common,
+  name: 'acl|setuser',
+  arity: -3,
+  summary: 'Creates a user, or changes its rules, on all nodes.',
+  arguments: [USER_NAME, { name: 'rule', type: 'string', optional: true, multiple: true }],
+  runs: 'meta',
+  // Connections between nodes may be unencrypted, so they only carry hashes of passwords.
+  prepare: ({ server, meter }, args) =>
+    args.map((arg, at) => {
+      if (at < 3 || !/^[><]/.test(arg)) return arg;
+      meter.step(arg.length);
+      return (arg.startsWith('>') ? '#' : '!') + server.users.sha256Hex(arg.slice(1));
+    }),
+  execute: (context, [, , name = '', ...words]): Reply => {
+    if (hasSpaces(name)) {
+      return error("ERR Usernames can't contain spaces or null characters");
+    }
+    const rules = joinSelectors(words);
+    if (typeof rules === 'string') {
+      return error(`ERR Unmatched parenthesis in acl selector starting at '${rules}'.`);
+    }
+    const { keyspace, server } = context;
+    const stored = server.users.latestStored(keyspace);
+    // As in Redis, `default` keeps the password of `requirepass` when it gets another one.
+    const known = rules.some(isPasswordRule) ? server.users.latest(keyspace) : stored;
+    const user = changeUser(known.get(name), rules, ruleContext(context));
+    if ('problem' in user) {
+      return error(`ERR Error in ACL SETUSER modifier '${user.rule}': ${user.problem}`);
+    }
+    return storeUsers(context, new Map(stored).set(name, user)) ?? OK;
+  },
+};
+
+/** redis.io/commands/acl-users */
+const aclUsers: Command = {
+  ...common,
+  name: 'acl|users',
+  arity: 2,
+  summary: 'Lists the names of the users.',
+  arguments: [],
+  runs: 'meta',
+  execute: ({ server, keyspace }) => bulks([...server.users.latest(keyspace).keys()].sort()),
+};
+
+/** redis.io/commands/acl-whoami */
+const aclWhoami: Command = {
+  ...open,
+  name: 'acl|whoami',
+  arity: 2,
+  summary: 'Returns the user of the connection.',
+  complexity: 'O(1)',
+  arguments: [],
+  runs: 'session',
+  execute: ({ session }) => bulk(session.account.name),
+};
+
+/** redis.io/commands/acl */
+export const acl = containerOf(
+  {
+    name: 'acl',
+    group: 'server',
+    since: '6.0.0',
+    summary: 'Manages users and their permissions.',
+  },
+  [
+    aclCat,
+    aclDeluser,
+    aclDryrun,
+    aclGenpass,
+    aclGetuser,
+    aclList,
+    aclLoad,
+    aclLog,
+    aclSave,
+    aclSetuser,
+    aclUsers,
+    aclWhoami,
+  ],
+);
+
+function wrongSubcommand(name: ByteString): ErrorReply {
+  return error(`ERR unknown subcommand or wrong number of arguments for '${name}'. Try ACL HELP.`);
+}
+
+function ruleContext({ commands, server, meter }: SessionContext): RuleContext {
+  return { commands, sha256Hex: server.users.sha256Hex, meter };
+}
+
+/** Stores the users in partition 0, unless that exceeds a limit. */
+function storeUsers(context: KeyContext, users: UserMap): ErrorReply | undefined {
+  const { server, keyspace } = context;
+  if (users.size > limits.userCountMax) {
+    return error(`ERR there can be at most ${limits.userCountMax} users`);
+  }
+  for (const [name, user] of users) {
+    if (name.length > limits.clientNameBytesMax) {
+      return error(`ERR a user name is longer than ${limits.clientNameBytesMax} bytes`);
+    }
+    if (JSON.stringify(user).length > limits.userBytesMax) {
+      return error(`ERR the rules of a user are longer than ${limits.userBytesMax} bytes`);
+    }
+  }
+  const refusal = refuseRedisRules(context, users);
+  if (refusal === undefined) server.users.store(keyspace, users);
+  return refusal;
+}
+
+/** An older node would write such a rule with ACL SAVE, and then fail to start with that file. */
+function refuseRedisRules(context: KeyContext, users: UserMap): ErrorReply | undefined {
+  const { server, keyspace } = context;
+  if ((server.cluster?.protocolVersion ?? Infinity) >= redisRulesVersion) return undefined;
+  const stored = server.users.areStoredIn(keyspace)
+    ? server.users.latestStored(keyspace)
+    : undefined;
+  const { commands } = ruleContext(context);
+  for (const [name, user] of users) {
+    const rule = findRedisRule(user, commands);
+    const known = stored?.get(name);
+    if (rule === undefined || (known && findRedisRule(known, commands))) continue;
+    return error(`ERR the rule '${rule}' names a missing command; upgrade all nodes first`);
+  }
+  return undefined;
+}

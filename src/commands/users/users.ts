@@ -1,0 +1,442 @@
+import { type ByteString, copyPrefix } from '../../base/byte-string.ts';
+import { assert } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import type { Base } from '../../keyspace/base.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
+import { defaultUserName, NEVER } from '../../keyspace/lease.ts';
+import type { SessionPort } from '../context.ts';
+import { type Denial, Permissions, permissionsOf } from './permissions.ts';
+import {
+  changeUser,
+  describeUser,
+  FIRST_USER,
+  hasSpaces,
+  type InvalidRule,
+  joinSelectors,
+  NEW_USER,
+  type RuleContext,
+  SYNTAX,
+  UNKNOWN_COMMAND,
+  type User,
+} from './user.ts';
+
+/**
+ * Partition 0 stores the users in this database, as leases without an expiry. The key is the name
+ * of the user, and the value is the `User` as JSON. Database 0 contains the members.
+ */
+const userDb = 1;
+
+/** A user as the sessions see it. Changes as soon as this node learns of new rules. */
+export interface Account {
+  readonly name: ByteString;
+  readonly user: User;
+  /** Undefined if the user may do everything. Then no command needs a check. */
+  readonly permissions: Permissions | undefined;
+  readonly isDeleted: boolean;
+}
+
+interface MutableAccount extends Account {
+  user: User;
+  permissions: Permissions | undefined;
+  isDeleted: boolean;
+}
+
+/** The account of the user `default` with its initial rules, which allow everything. */
+export const UNLIMITED: Account = {
+  name: defaultUserName,
+  user: FIRST_USER,
+  permissions: undefined,
+  isDeleted: false,
+};
+
+/** The account of a user that no longer exists, who may do nothing. */
+export function deletedAccount(name: ByteString): Account {
+  return { name, user: NEW_USER, permissions: new Permissions(NEW_USER), isDeleted: true };
+}
+
+/** A successful login. */
+export interface Login {
+  readonly account: Account;
+  /** The hash of the password; '' if the user needs none. */
+  readonly passwordHash: ByteString;
+}
+
+/** The file with the users (`aclfile`). Both functions throw if the file can't be used. */
+export interface AclFile {
+  readonly path: ByteString;
+  readonly read: () => ByteString;
+  readonly write: (text: ByteString) => void;
+}
+
+export interface UsersOptions {
+  readonly sha256Hex: RuleContext['sha256Hex'];
+  readonly file?: AclFile | undefined;
+}
+
+export type UserMap = ReadonlyMap<ByteString, User>;
+
+/**
+ * All users, as this node knows them. The leader of partition 0 changes them (`acl.ts`), and every
+ * node follows its replica. A client's commands are checked on the node that it is connected to.
+ *
+ * `requirepass` is the password of `default`, until a password for that user is set with ACL
+ * SETUSER. Like other settings, it can differ between nodes.
+ */
+export class Users {
+  readonly denials = new DenialLog();
+  readonly sha256Hex: RuleContext['sha256Hex'];
+  readonly file: AclFile | undefined;
+  /** Called when partition 0 has new rules. `isLoggedOut` may then be true for some sessions. */
+  onChange: () => void = () => undefined;
+  /**
+   * False while a starting node may lack changes, or all users. Then `default` seems to need no
+   * password, so clients without one may only run a few commands.
+   */
+  isCurrent = true;
+  readonly #accounts = new Map<ByteString, MutableAccount>();
+  readonly #changed = new Set<Account>();
+  /** The users of partition 0 as JSON. */
+  #stored: ReadonlyMap<ByteString, ByteString> = new Map();
+  #first: UserMap = new Map([[defaultUserName, FIRST_USER]]);
+  #requiredHash: ByteString = '';
+  #closesChanged = false;
+
+  constructor({ sha256Hex, file }: UsersOptions) {
+    this.sha256Hex = sha256Hex;
+    this.file = file;
+    this.#update(this.#first);
+  }
+
+  /** The account of new connections. */
+  get default(): Account {
+    const account = this.#accounts.get(defaultUserName);
+    assert(account !== undefined, 'the user default always exists');
+    return account;
+  }
+
+  /** Whether clients can use the server without a password. */
+  get areOpen(): boolean {
+    const { isOn, noPassword } = this.default.user;
+    return isOn && noPassword;
+  }
+
+  /** Whether ACL SETUSER has set a password for `default`, so that `requirepass` has no effect. */
+  get ignoresRequired(): boolean {
+    const text = this.#stored.get(defaultUserName);
+    return text !== undefined && !parseUser(text).noPassword;
+  }
+
+  /** Whether partition 0 has users. Until then, those of `aclfile` apply. */
+  get areStored(): boolean {
+    return this.#stored.size > 0;
+  }
+
+  get all(): UserMap {
+    return new Map([...this.#accounts].map(([name, { user }]) => [name, user]));
+  }
+
+  /** The users until partition 0 has any. */
+  get first(): UserMap {
+    return this.#first;
+  }
+
+  /** The users whose stored rules differ from those in `aclfile`, or that only one of them has. */
+  get differingNames(): readonly ByteString[] {
+    const [ofFile, current] = [this.#withPassword(this.#first), this.all];
+    const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
+      const user = users.get(name);
+      return user && describeUser({ ...user, passwords: user.passwords.toSorted() });
+    };
+    const names = [...new Set([...ofFile.keys(), ...current.keys()])].sort();
+    return names.filter((name) => rulesIn(ofFile, name) !== rulesIn(current, name));
+  }
+
+  find(name: ByteString): Account | undefined {
+    return this.#accounts.get(name);
+  }
+
+  /** Returns the account if the user may log in. Clients with a certificate need no password. */
+  findEnabled(name: ByteString): Account | undefined {
+    const account = this.#accounts.get(name);
+    return account?.user.isOn === true ? account : undefined;
+  }
+
+  logIn(name: ByteString, password: ByteString): Login | undefined {
+    const hash = this.sha256Hex(password);
+    const account = this.findEnabled(name);
+    if (account === undefined) return undefined;
+    if (account.user.noPassword) return { account, passwordHash: '' };
+    const isCorrect = account.user.passwords.some((each) => isSameHash(each, hash));
+    return isCorrect ? { account, passwordHash: hash } : undefined;
+  }
+
+  /** Applies the setting `requirepass`; '' is no password. As in Redis, closes no connection. */
+  requirePassword(password: ByteString): void {
+    const hadChanged = this.#changed.has(this.default);
+    this.#requiredHash = password === '' ? '' : this.sha256Hex(password);
+    this.#updateAll();
+    if (!hadChanged) this.#changed.delete(this.default);
+  }
+
+  /** Sets the users from `aclfile`, which apply until partition 0 has any. */
+  setFirst(users: UserMap): void {
+    this.#first = new Map([[defaultUserName, FIRST_USER], ...users]);
+    this.#updateAll();
+  }
+
+  /** Follows the replica of partition 0. */
+  follow(base: Pick<Base, 'list'>): void {
+    const stored = new Map<ByteString, ByteString>();
+    for (const { key, value } of base.list(userDb)) stored.set(key, value);
+    const isSame =
+      stored.size === this.#stored.size &&
+      [...stored].every(([name, text]) => this.#stored.get(name) === text);
+    if (isSame) return;
+    this.#stored = stored;
+    // Clients may have logged in with rules that were already outdated.
+    this.#closesChanged ||= !this.isCurrent;
+    this.#updateAll();
+    this.onChange();
+  }
+
+  /**
+   * Returns whether the session must be closed because of changes since the last call of
+   * `forgetChanges`: its user was deleted, its password was removed, or it is subscribed to a
+   * channel that the user may no longer access.
+   */
+  isLoggedOut(session: SessionPort): boolean {
+    const { account, passwordHash, channels, shardChannels, patterns } = session;
+    if (!this.#changed.has(account)) return false;
+    const { isDeleted, permissions, user } = account;
+    if (isDeleted || this.#closesChanged) return true;
+    const isUsed = passwordHash !== '' && !user.noPassword;
+    if (isUsed && !user.passwords.includes(passwordHash)) return true;
+    if (permissions === undefined) return false;
+    return (
+      [...channels, ...shardChannels].some(
+        (each) => !permissions.allowsSubscription(each, false),
+      ) || [...patterns].some((each) => !permissions.allowsSubscription(each, true))
+    );
+  }
+
+  forgetChanges(): void {
+    this.#changed.clear();
+    this.#closesChanged = false;
+  }
+
+  /**
+   * Returns all users as the leader of partition 0 sees them, including uncommitted changes. The
+   * password of `default` is that of this node, if only `requirepass` sets one.
+   */
+  latest(meta: Keyspace): UserMap {
+    return this.#withPassword(this.latestStored(meta));
+  }
+
+  /**
+   * Like `latest`, but without the password of `requirepass`. Only these users may be stored again:
+   * otherwise, CONFIG SET could no longer change that password.
+   */
+  latestStored(meta: Keyspace): UserMap {
+    const stored = new Map<ByteString, User>();
+    for (const { key, value } of meta.leases(userDb)) stored.set(key, parseUser(value));
+    return stored.size > 0 ? stored : this.#first;
+  }
+
+  /** Whether partition 0 has users, including uncommitted ones. */
+  areStoredIn(meta: Keyspace): boolean {
+    return meta.size(userDb) > 0;
+  }
+
+  /** Replaces the users in partition 0. Only for its leader. */
+  store(meta: Keyspace, users: UserMap): void {
+    for (const { key } of [...meta.leases(userDb)]) if (!users.has(key)) meta.delete(userDb, key);
+    for (const [name, user] of users) {
+      const text = JSON.stringify(user);
+      if (meta.peek(userDb, name)?.value !== text) meta.put(userDb, name, text, NEVER);
+    }
+  }
+
+  #updateAll(): void {
+    const stored = [...this.#stored].map(([name, text]) => [name, parseUser(text)] as const);
+    this.#update(this.#withPassword(this.areStored ? new Map(stored) : this.#first));
+  }
+
+  #update(users: UserMap): void {
+    for (const [name, account] of this.#accounts) {
+      if (users.has(name)) continue;
+      this.#accounts.delete(name);
+      account.isDeleted = true;
+      account.permissions = new Permissions(NEW_USER);
+      this.#changed.add(account);
+    }
+    for (const [name, user] of users) {
+      const account = this.#accounts.get(name);
+      if (account === undefined) {
+        const permissions = permissionsOf(user);
+        this.#accounts.set(name, { name, user, permissions, isDeleted: false });
+      } else if (describeUser(account.user) !== describeUser(user)) {
+        account.user = user;
+        account.permissions = permissionsOf(user);
+        this.#changed.add(account);
+      }
+    }
+  }
+
+  #withPassword(users: UserMap): UserMap {
+    const user = users.get(defaultUserName) ?? FIRST_USER;
+    if (!user.noPassword || this.#requiredHash === '') return users;
+    const protectedUser = { ...user, noPassword: false, passwords: [this.#requiredHash] };
+    return new Map(users).set(defaultUserName, protectedUser);
+  }
+}
+
+function parseUser(text: ByteString): User {
+  return JSON.parse(text);
+}
+
+/** Compares all characters, so that the time reveals nothing about the hash. */
+function isSameHash(one: ByteString, other: ByteString): boolean {
+  let difference = one.length ^ other.length;
+  for (let at = 0; at < one.length; at += 1) {
+    difference |= one.charCodeAt(at) ^ other.charCodeAt(at);
+  }
+  return difference === 0;
+}
+
+/**
+ * Parses an ACL file, with a line `user <name> <rule> ...` for each user.
+ *
+ * @returns the problems in Redis' wording if any line is invalid
+ */
+export function parseAclFile(
+  text: ByteString,
+  path: ByteString,
+  context: RuleContext,
+): UserMap | ByteString {
+  const { users, problems } = parseAclLines(text, path, context);
+  return problems.length === 0 ? users : problems.join('');
+}
+
+/** Returns the users of the valid lines of an ACL file, and a problem for each other line. */
+export function parseAclLines(
+  text: ByteString,
+  path: ByteString,
+  context: RuleContext,
+): { readonly users: UserMap; readonly problems: readonly ByteString[] } {
+  const users = new Map<ByteString, User>();
+  const problems: ByteString[] = [];
+  for (const [at, line] of text.split('\n').entries()) {
+    // As in Redis, two spaces after `user` enclose an empty name.
+    const [keyword, name, ...words] = line.replace(/^[ \t\r]+|[ \t\r]+$/g, '').split(' ');
+    if (keyword === '') continue;
+    const place = `${path}:${at + 1}`;
+    const rules = joinSelectors(words);
+    if (keyword !== 'user' || name === undefined) {
+      problems.push(`${place} should start with user keyword followed by the username. `);
+    } else if (hasSpaces(name)) {
+      problems.push(`'${place}: username '${name}' contains invalid characters. `);
+    } else if (users.has(name)) {
+      problems.push(`WARNING: Duplicate user '${name}' found on line ${at + 1}. `);
+    } else if (typeof rules === 'string') {
+      problems.push(`${place}: Unmatched parenthesis in selector definition.`);
+    } else {
+      const user = changeUser(undefined, rules, context);
+      if (!('problem' in user)) users.set(name, user);
+      else problems.push(`${place}: ${describeProblem(user, rules)}. `);
+    }
+  }
+  return { users, problems };
+}
+
+/** Names most rules by position: they may be a password without `>`, or its part after a space. */
+function describeProblem({ rule, problem }: InvalidRule, rules: readonly ByteString[]): ByteString {
+  // A selector may contain a misplaced password.
+  if (problem === UNKNOWN_COMMAND && !/ [><]/.test(rule)) {
+    return `Error in applying operation '${rule}': ${problem}`;
+  }
+  const position = rules.filter((each) => each !== '').indexOf(rule) + 1;
+  const where = `rule ${position} after the user name`;
+  if (problem !== SYNTAX) return `${problem} (${where})`;
+  const cause = syntaxCauses[rule.charAt(0)] ?? unknownRuleCause;
+  return `${problem} in ${where}: ${cause}`;
+}
+
+const syntaxCauses: Readonly<Record<string, ByteString>> = {
+  '%': 'expected %R~, %W~ or %RW~ and a pattern without spaces',
+  '~': "a pattern can't contain spaces",
+  '&': "a pattern can't contain spaces",
+  '+': 'expected an argument after |',
+  '(': 'a selector takes only valid rules for keys, channels and commands',
+};
+
+const unknownRuleCause =
+  "expected a keyword such as 'on', or >password without spaces, ~keys, &channels, +command or " +
+  '-command';
+
+/** Returns the lines of an ACL file, sorted by name. */
+export function describeUsers(users: UserMap): readonly ByteString[] {
+  return [...users].map(([name, user]) => `user ${name} ${describeUser(user)}`).sort();
+}
+
+/** An entry of ACL LOG. */
+export interface DenialEntry {
+  readonly reason: Denial['reason'] | 'auth';
+  readonly context: 'toplevel' | 'multi' | 'lua';
+  readonly object: ByteString;
+  readonly userName: ByteString;
+  /** The client in the format of CLIENT LIST. */
+  readonly clientInfo: ByteString;
+  /** The Unix time in ms at which this happened last. */
+  readonly atMs: number;
+}
+
+interface CountedDenial extends DenialEntry {
+  readonly id: number;
+  readonly count: number;
+  readonly firstAtMs: number;
+}
+
+/** The last failed logins and refused commands on this node. */
+export class DenialLog {
+  /** Newest first. */
+  #entries: readonly CountedDenial[] = [];
+  #nextId = 0;
+
+  get entries(): readonly CountedDenial[] {
+    return this.#entries;
+  }
+
+  reset(): void {
+    this.#entries = [];
+  }
+
+  /** Adds an entry. Like Redis, counts it together with a similar one from the last minute. */
+  add(entry: DenialEntry): void {
+    const object = copyPrefix(entry.object, shownBytesMax);
+    const added = { ...entry, object, userName: copyPrefix(entry.userName, shownBytesMax) };
+    const known = this.#entries.slice(0, comparedCountMax).find((each) => isSimilar(each, added));
+    const others = this.#entries.filter((each) => each !== known);
+    const { id = this.#nextId, count = 0, firstAtMs = entry.atMs } = known ?? {};
+    if (known === undefined) this.#nextId += 1;
+    this.#entries = [{ ...added, id, count: count + 1, firstAtMs }, ...others].slice(
+      0,
+      limits.aclLogLengthMax,
+    );
+  }
+}
+
+/** Keys can be much longer, and the log keeps them in memory. */
+const shownBytesMax = 1_024;
+
+const comparedCountMax = 10;
+
+const similarMs = 60_000;
+
+function isSimilar(one: DenialEntry, other: DenialEntry): boolean {
+  const isSame =
+    one.reason === other.reason &&
+    one.context === other.context &&
+    one.object === other.object &&
+    one.userName === other.userName;
+  return isSame && Math.abs(other.atMs - one.atMs) <= similarMs;
+}

@@ -1,0 +1,434 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import { assert, assertNever } from '../../base/errors.ts';
+import type { Meter } from '../../base/meter.ts';
+import { hashBytes, mix } from '../digest.ts';
+import type { ValueType } from '../lease.ts';
+import {
+  compareNames,
+  compareScores,
+  compareValues,
+  type Element,
+  elementOf,
+  sortByName,
+} from './element.ts';
+import { RankedTree } from './ranked-tree.ts';
+
+/** A type whose values consist of elements. */
+export type ElementType = Exclude<ValueType, 'string'>;
+
+/** A change of elements. Replicas that apply it to equal collections get equal ones. */
+export type Edit =
+  | { readonly kind: 'set'; readonly name: ByteString; readonly value: ByteString }
+  | {
+      readonly kind: 'set-score';
+      readonly name: ByteString;
+      readonly value: ByteString;
+      readonly score: number;
+    }
+  | { readonly kind: 'delete'; readonly name: ByteString }
+  | { readonly kind: 'insert' | 'replace'; readonly rank: number; readonly value: ByteString }
+  | { readonly kind: 'delete-range'; readonly start: number; readonly end: number };
+
+interface Content {
+  byScore: RankedTree<Element>;
+  /** Undefined in lists. */
+  byName: RankedTree<Element> | undefined;
+  /** Only for holders, whose values start with a request id. */
+  byValue: RankedTree<Element> | undefined;
+  nextId: number;
+  textBytes: number;
+  digest: number;
+  /** The element that was found last. A script often reads an element and then changes it. */
+  found: Element | undefined;
+}
+
+/**
+ * The elements of a hash, list, set or sorted set, or the holders of a lock. It never changes: a
+ * `Draft` creates the next version, which shares most of its memory. So the overlay, rollbacks and
+ * checkpoints can keep a version at no cost. Lookups take O(log n).
+ */
+export class Collection {
+  readonly type: ElementType;
+  /**
+   * Names the rows of the elements in checkpoints: the token that the lease had when it got this
+   * collection. 0 if no lease has it.
+   */
+  readonly id: number;
+  protected readonly content: Content;
+
+  constructor(type: ElementType, id = 0, content: Content = emptyContent(type)) {
+    this.type = type;
+    this.id = id;
+    this.content = content;
+  }
+
+  get size(): number {
+    return this.content.byScore.size;
+  }
+
+  /** The total length of names and values. */
+  get textBytes(): number {
+    return this.content.textBytes;
+  }
+
+  /** Estimated memory use, which is the same on every replica. */
+  get memoryBytes(): number {
+    return collectionOverheadBytes + this.size * elementOverheadBytes + this.textBytes;
+  }
+
+  /** A hash of all elements; see `StateHash`. */
+  get digest(): number {
+    return mix(this.content.digest, this.id, this.content.nextId);
+  }
+
+  /** The `id` of the next new element. */
+  get nextId(): number {
+    return this.content.nextId;
+  }
+
+  find(name: ByteString): Element | undefined {
+    const { content } = this;
+    if (content.found?.name !== name)
+      content.found = content.byName?.find(elementOf(name, '', 0, 0));
+    return content.found;
+  }
+
+  /** Returns the first holder whose value starts with `prefix`. */
+  findByValue(prefix: ByteString): Element | undefined {
+    const { byValue } = this.content;
+    const found = byValue?.at(byValue.countWhile(({ value }) => value < prefix));
+    return found?.value.startsWith(prefix) === true ? found : undefined;
+  }
+
+  at(rank: number): Element | undefined {
+    return this.content.byScore.at(rank);
+  }
+
+  rankOf(element: Element): number {
+    return this.countWhile((each) => compareScores(each, element) < 0);
+  }
+
+  /**
+   * Returns the rank of the first element that fails `test`, by binary search.
+   *
+   * @param test may only read the score and the name
+   */
+  countWhile(test: (element: Element) => boolean): number {
+    return this.content.byScore.countWhile(test);
+  }
+
+  /** Returns the elements from rank `start` up to, but not including, rank `end`. */
+  slice(start = 0, end: number = this.size): Element[] {
+    return this.content.byScore.slice(start, end);
+  }
+
+  /**
+   * Returns about `count` elements, and the cursor for the next call, which is 0 at the end. A
+   * cursor is the hash of a name, so it stays valid after any change, and on every replica.
+   */
+  scan(cursor: number, count: number): { readonly cursor: number; readonly elements: Element[] } {
+    const { byName } = this.content;
+    assert(byName !== undefined, 'lists have no cursors');
+    const start = byName.countWhile(({ nameHash }) => nameHash < cursor);
+    const last = byName.at(start + count - 1);
+    const end = last ? byName.countWhile(({ nameHash }) => nameHash <= last.nameHash) : byName.size;
+    return { cursor: byName.at(end)?.nameHash ?? 0, elements: byName.slice(start, end) };
+  }
+
+  /**
+   * Returns the elements that a later version has removed or changed, and those that it has added
+   * or changed. Takes time in proportion to the changes in between. May list unchanged elements
+   * twice.
+   */
+  changesUntil(later: Collection): readonly [before: Element[], after: Element[]] {
+    return this.content.byScore.differences(later.content.byScore);
+  }
+
+  draft(meter?: Meter): Draft {
+    const { byScore, byName, byValue, nextId, textBytes, digest, found } = this.content;
+    const content = {
+      byScore: byScore.copy(),
+      byName: byName?.copy(),
+      byValue: byValue?.copy(),
+      nextId,
+      textBytes,
+      digest,
+      found,
+    };
+    return new Draft(this.type, this.id, content, meter);
+  }
+}
+
+/** The next version of a collection. It records its changes for the log. */
+export class Draft extends Collection {
+  readonly edits: Edit[] = [];
+  /** Whether the change increments a number, so that `max-ttl` doesn't apply. */
+  isCounter = false;
+  readonly #meter: Meter | undefined;
+  #isTouched = false;
+  #removesOwner = false;
+  #addsOwner = false;
+
+  constructor(type: ElementType, id = 0, content?: Content, meter?: Meter) {
+    super(type, id, content);
+    this.#meter = meter;
+  }
+
+  /** Whether Redis would consider the key modified, which WATCH notices. */
+  get isChanged(): boolean {
+    return this.#isTouched || this.edits.length > 0;
+  }
+
+  /**
+   * Whether the change may have ended an owner's hold: it removes an element, or changes a value.
+   * Numbers that stay above zero don't matter, because they are counts and deadlines.
+   */
+  get removesOwner(): boolean {
+    return this.#removesOwner;
+  }
+
+  /** Whether the change adds an element, which may be a new owner. */
+  get addsOwner(): boolean {
+    return this.#addsOwner;
+  }
+
+  /** Counts as a change, although the elements stay the same. */
+  touch(): void {
+    this.#isTouched = true;
+  }
+
+  /** Sets a field of a hash, or adds a member to a set. Returns whether it is new. */
+  set(name: ByteString, value: ByteString = ''): boolean {
+    this.#record({ kind: 'set', name, value }, name.length + value.length);
+    const previous = this.find(name);
+    const id = previous?.id ?? this.#takeId();
+    if (previous === undefined) this.#addsOwner = true;
+    else if (!isSameOwner(previous.value, value)) this.#removesOwner = true;
+    this.#put(previous, elementOf(name, value, id, id));
+    return previous === undefined;
+  }
+
+  /** Sets the score of a member of a sorted set, or of a holder. Returns whether it is new. */
+  setScore(name: ByteString, score: number, value: ByteString = ''): boolean {
+    this.#record({ kind: 'set-score', name, value, score }, name.length + value.length);
+    const previous = this.find(name);
+    if (previous === undefined) this.#addsOwner = true;
+    this.#put(previous, elementOf(name, value, score, previous?.id ?? this.#takeId()));
+    return previous === undefined;
+  }
+
+  /** Removes an element, and returns whether it existed. */
+  delete(name: ByteString): boolean {
+    this.#meter?.step();
+    const previous = this.find(name);
+    if (previous === undefined) return false;
+    this.#record({ kind: 'delete', name }, name.length);
+    this.#removesOwner = true;
+    this.#remove(previous);
+    return true;
+  }
+
+  /** Inserts an item into a list, before the one that has this rank. */
+  insert(rank: number, value: ByteString): void {
+    this.#record({ kind: 'insert', rank, value }, value.length);
+    const [before, after] = [this.at(rank - 1), this.at(rank)];
+    // An owner that pushes its own value again acquires its lock reentrantly.
+    if (before?.value !== value && after?.value !== value) this.#addsOwner = true;
+    let score = positionBetween(before, after);
+    if (score === before?.score || score === after?.score) {
+      this.#spreadAround(rank);
+      score = positionBetween(this.at(rank - 1), this.at(rank));
+    }
+    this.#put(undefined, elementOf('', value, score, this.#takeId()));
+  }
+
+  /** Replaces an item of a list. */
+  replace(rank: number, value: ByteString): void {
+    const previous = this.at(rank);
+    assert(previous !== undefined, 'the list has an item at this rank');
+    this.#record({ kind: 'replace', rank, value }, value.length);
+    if (previous.value !== value) this.#removesOwner = true;
+    this.#put(previous, elementOf('', value, previous.score, previous.id));
+  }
+
+  /** Removes the elements from rank `start` up to, but not including, rank `end`. */
+  deleteRange(start: number, end: number): void {
+    const removed = this.slice(start, end);
+    if (removed.length === 0) return;
+    const first = Math.max(0, start);
+    this.#record({ kind: 'delete-range', start: first, end: first + removed.length }, 0);
+    this.#meter?.step(removed.length);
+    if (removed.length > 64 + this.size / 16) this.#rebuildWithout(removed);
+    else for (const element of removed) this.#remove(element);
+    const kept = this.type === 'list' ? this.slice(first - 1, first + 1) : [];
+    const isRepeated = ({ value }: Element): boolean => kept.some((each) => each.value === value);
+    if (!removed.every(isRepeated)) this.#removesOwner = true;
+  }
+
+  /** Makes several changes, such as those of another replica's draft. */
+  applyAll(edits: readonly Edit[]): void {
+    if (this.size === 0 && edits.length > 64 && this.#load(edits)) return;
+    for (const edit of edits) this.#apply(edit);
+  }
+
+  /** Adds an element as it was stored, without recording a change. */
+  restore(element: Element): void {
+    this.content.nextId = Math.max(this.content.nextId, element.id + 1);
+    this.#put(undefined, element);
+  }
+
+  /** Returns the finished version. The draft must not change afterwards. */
+  finish(id: number, nextId: number = this.nextId): Collection {
+    this.content.nextId = nextId;
+    return new Collection(this.type, id, this.content);
+  }
+
+  #apply(edit: Edit): void {
+    switch (edit.kind) {
+      case 'set':
+        return void this.set(edit.name, edit.value);
+      case 'set-score':
+        return void this.setScore(edit.name, edit.score, edit.value);
+      case 'delete':
+        return void this.delete(edit.name);
+      case 'insert':
+        return this.insert(edit.rank, edit.value);
+      case 'replace':
+        return this.replace(edit.rank, edit.value);
+      case 'delete-range':
+        return this.deleteRange(edit.start, edit.end);
+      default:
+        return assertNever(edit);
+    }
+  }
+
+  /** Fills an empty draft in bulk. Does nothing and returns false unless each edit adds a name. */
+  #load(edits: readonly Edit[]): boolean {
+    const { content } = this;
+    if (content.byName === undefined || content.byValue !== undefined) return false;
+    const elements: Element[] = [];
+    for (const edit of edits) {
+      this.#meter?.step();
+      if (edit.kind !== 'set' && edit.kind !== 'set-score') return false;
+      const id = content.nextId + elements.length;
+      elements.push(elementOf(edit.name, edit.value, edit.kind === 'set' ? id : edit.score, id));
+    }
+    const byName = sortByName(elements);
+    if (byName.some((each, at) => at > 0 && byName[at - 1]?.name === each.name)) return false;
+    for (const element of elements) this.#count(element, 1);
+    for (const edit of edits) this.edits.push(edit);
+    content.nextId += elements.length;
+    content.byName = RankedTree.ofSorted(byName, compareNames);
+    content.byScore = RankedTree.ofSorted(elements.sort(compareScores), compareScores);
+    this.#addsOwner = true;
+    return true;
+  }
+
+  #record(edit: Edit, textBytes: number): void {
+    this.#meter?.step(stepsPerEdit + (textBytes >>> 8));
+    this.edits.push(edit);
+  }
+
+  #takeId(): number {
+    this.content.nextId += 1;
+    return this.content.nextId - 1;
+  }
+
+  #put(previous: Element | undefined, element: Element): void {
+    const { content } = this;
+    if (previous !== undefined && previous.value.length > retainedBytesMax) {
+      this.#remove(previous);
+    } else if (previous !== undefined) {
+      if (previous.score !== element.score) content.byScore.delete(previous);
+      content.byValue?.delete(previous);
+      this.#count(previous, -1);
+    }
+    content.byScore.put(element);
+    content.byName?.put(element);
+    content.byValue?.put(element);
+    this.#count(element, 1);
+  }
+
+  #remove(element: Element): void {
+    const { byScore, byName, byValue } = this.content;
+    byScore.delete(element);
+    byName?.delete(element);
+    byValue?.delete(element);
+    this.#count(element, -1);
+  }
+
+  /** Removes a long range of elements, much faster than one by one. */
+  #rebuildWithout(range: readonly Element[]): void {
+    const { content } = this;
+    const [first, last] = [range[0], range.at(-1)];
+    assert(first !== undefined && last !== undefined, 'the range has an element');
+    const isKept = (element: Element): boolean =>
+      compareScores(element, first) < 0 || compareScores(element, last) > 0;
+    content.byScore = content.byScore.filter(isKept);
+    content.byName = content.byName?.filter(isKept);
+    content.byValue = content.byValue?.filter(isKept);
+    for (const element of range) this.#count(element, -1);
+  }
+
+  #count({ name, value, score, id, nameHash }: Element, sign: 1 | -1): void {
+    const { content } = this;
+    content.found = undefined;
+    content.textBytes += sign * (name.length + value.length);
+    const hash = mix(hashBytes(value, nameHash), score, id) ^ ((score % 1) * 2 ** 31);
+    content.digest = (content.digest + sign * hash) | 0;
+  }
+
+  /**
+   * Gives the items near a rank of a list evenly spaced positions, because no number is left
+   * between two of them. Longer ranges need wider gaps, so that they are rarely needed.
+   */
+  #spreadAround(rank: number): void {
+    for (let radius = 2; ; radius *= 2) {
+      const [start, end] = [Math.max(0, rank - radius), Math.min(this.size, rank + radius)];
+      const items = this.slice(start, end);
+      this.#meter?.step(items.length);
+      const low = this.at(start - 1)?.score ?? (items[0]?.score ?? 0) - items.length;
+      const high = this.at(end)?.score ?? (items.at(-1)?.score ?? 0) + items.length;
+      const gap = (high - low) / (items.length + 1);
+      const gapMin = Math.max(1, -low, high) * Number.EPSILON * 16 * radius;
+      if (gap < gapMin && items.length < this.size) continue;
+      for (const item of items) this.#remove(item);
+      for (const [at, { value, id }] of items.entries()) {
+        this.#put(undefined, elementOf('', value, low + gap * (at + 1), id));
+      }
+      return;
+    }
+  }
+}
+
+/** Memory that a collection and each of its elements take in addition to their text. */
+const collectionOverheadBytes = 800;
+const elementOverheadBytes = 200;
+
+const stepsPerEdit = 2;
+
+/** Longer values are removed before they are replaced, so that no tree keeps them in memory. */
+const retainedBytesMax = 256;
+
+function emptyContent(type: ElementType): Content {
+  return {
+    byScore: RankedTree.empty(compareScores),
+    byName: type === 'list' ? undefined : RankedTree.empty(compareNames),
+    byValue: type === 'holders' ? RankedTree.empty(compareValues) : undefined,
+    nextId: 0,
+    textBytes: 0,
+    digest: 0,
+    found: undefined,
+  };
+}
+
+function isSameOwner(value: ByteString, next: ByteString): boolean {
+  return value === next || (positive.test(value) && positive.test(next));
+}
+
+const positive = /^[1-9]\d*(?:\.\d+)?$/;
+
+function positionBetween(before: Element | undefined, after: Element | undefined): number {
+  if (before === undefined) return (after?.score ?? 1) - 1;
+  return after === undefined ? before.score + 1 : (before.score + after.score) / 2;
+}

@@ -1,0 +1,61 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import { hashBytes, mix } from '../digest.ts';
+
+/** A field of a hash, an item of a list, a member of a set, or a holder (`holders.ts`). */
+export interface Element {
+  /** Unique in its collection, except in a list, where it is empty. */
+  readonly name: ByteString;
+  readonly value: ByteString;
+  /** Orders the elements. In a hash or set it is `id`, and in a list it is a position. */
+  readonly score: number;
+  /** Counts the additions to the collection. Names the element's row in checkpoints. */
+  readonly id: number;
+  /** Orders the elements for lookups and scans. */
+  readonly nameHash: number;
+}
+
+/** Creates an element. All get the same fields in the same order, so that V8 can optimize them. */
+export function elementOf(name: ByteString, value: ByteString, score: number, id: number): Element {
+  if (name !== hashed.name) hashed = { name, hash: hashName(name) };
+  return { name, value, score, id, nameHash: hashed.hash };
+}
+
+/** A command looks up a name before it sets it. */
+let hashed = { name: '', hash: hashName('') };
+
+function hashName(name: ByteString): number {
+  return mix(hashBytes(name, 0), 0, 0) >>> 2;
+}
+
+/** Returns the elements in the order of `compareNames`, several times faster than `toSorted`. */
+export function sortByName(elements: readonly Element[]): Element[] {
+  const { length } = elements;
+  const places = new Float64Array(length);
+  for (const [at, { nameHash }] of elements.entries()) places[at] = nameHash * length + at;
+  const sorted: Element[] = [];
+  for (const place of places.sort()) {
+    const element = elements[place % length];
+    if (element !== undefined) sorted.push(element);
+  }
+  // Only elements with equal hashes still move.
+  return sorted.sort(compareNames);
+}
+
+/** Compares by score, then by the bytes of the names, as Redis does in sorted sets. */
+export function compareScores(one: Element, other: Element): number {
+  if (one.score !== other.score) return one.score < other.score ? -1 : 1;
+  return compareText(one.name, other.name);
+}
+
+export function compareNames(one: Element, other: Element): number {
+  return one.nameHash - other.nameHash || compareText(one.name, other.name);
+}
+
+export function compareValues(one: Element, other: Element): number {
+  return compareText(one.value, other.value) || compareText(one.name, other.name);
+}
+
+function compareText(one: ByteString, other: ByteString): number {
+  if (one === other) return 0;
+  return one < other ? -1 : 1;
+}

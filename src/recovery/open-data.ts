@@ -1,0 +1,564 @@
+import { randomBytes, randomInt } from 'node:crypto';
+import { FencepostError } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { Prng } from '../base/prng.ts';
+import { sortedPeers } from '../cluster/admission.ts';
+import {
+  deleteFounding,
+  enterCluster,
+  type Founding,
+  findFounding,
+  type WaitingNode,
+} from '../cluster/bootstrap.ts';
+import type { ClusterStart } from '../cluster/cluster.ts';
+import {
+  type ClusterOptions,
+  checkFirstStart,
+  type Endpoint,
+  isUnconfigured,
+  laterListenAddress,
+  listenAddress,
+  storedSecret,
+  storeSecret,
+  textOf,
+} from '../cluster/cluster-identity.ts';
+import { firstIncarnation } from '../cluster/member-record.ts';
+import { Base } from '../keyspace/base.ts';
+import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
+import { hashSeedMax } from '../keyspace/key-index.ts';
+import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
+import { tokenOf } from '../keyspace/lease.ts';
+import { type LockEventListener, LockHistory } from '../keyspace/lock-history.ts';
+import { Partition, type PartitionOptions } from '../partition/partition.ts';
+import { noMembers } from '../raft/configuration.ts';
+import { Raft } from '../raft/raft.ts';
+import {
+  type Configuration,
+  indexOf,
+  NO_REPLICA,
+  nodeOf,
+  replicaOf,
+  termOf,
+} from '../raft/types.ts';
+import {
+  type Identity,
+  type RecoveredPartition,
+  Store,
+  type StoreOptions,
+} from '../store/store.ts';
+import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
+
+/** The settings that a node needs to open or create its data folder. */
+export interface OpenOptions {
+  readonly dataFolder: string;
+  /**
+   * The number of partitions with slots, not counting partition 0. 0 means the stored number, or 1
+   * for a new data folder.
+   */
+  readonly partitionCount: number;
+  readonly fsyncMode: NonNullable<StoreOptions['mode']>;
+  /**
+   * Undefined for a single node. A cluster node can also read its settings from the data folder.
+   */
+  readonly cluster?: ClusterOptions | undefined;
+  /** The tokens of a new single node start above this one. */
+  readonly tokensAbove?: number;
+  /**
+   * Serves clients until the node belongs to a cluster. Returns a function that stops serving them.
+   */
+  readonly serveWaiting?: (node: WaitingNode) => Promise<() => Promise<void>>;
+  /**
+   * Rejects if the node can't listen for clients. Awaited before a single node creates its data
+   * folder, so that a failed start leaves nothing behind.
+   */
+  readonly checkAddresses?: () => Promise<void>;
+  readonly log: (message: string, details: object, level?: 'debug' | 'info' | 'warn') => void;
+}
+
+/** An open data folder, and the settings of its cluster if it has one. */
+export interface OpenData {
+  readonly store: Store;
+  readonly partitionCount: number;
+  /**
+   * The founders of the cluster; empty if this node joined it later; undefined for a single node.
+   */
+  readonly founders: readonly number[] | undefined;
+  readonly cluster: ClusterStart | undefined;
+}
+
+/**
+ * Opens the data folder of a node. A cluster node without usable data first joins its cluster, or
+ * waits until an operator creates one.
+ *
+ * @throws FencepostError as `startNode`
+ */
+export async function openData(
+  options: OpenOptions,
+  onFailure: StoreOptions['onFailure'],
+): Promise<OpenData> {
+  const { dataFolder: folder } = options;
+  const open = openerOf(options, onFailure);
+  let store: Store;
+  try {
+    // Without its identity file, a folder with a log is damaged, not new.
+    const isNew = Store.findIdentity(folder) === undefined && !Store.hasLog(folder);
+    if (isNew) return await openNew(options, open);
+    store = await open();
+  } catch (failure) {
+    if (!isDamage(failure)) throw failure;
+    return await rejoin(options, open, failure);
+  }
+  try {
+    const founding = findFounding(folder);
+    // The first start was interrupted after creating the folder.
+    if (founding?.clusterId === store.identity.clusterId) {
+      return await beginAsFounder(options, founding, store);
+    }
+    return await openKnown(options, store);
+  } catch (failure) {
+    await store.close();
+    throw failure;
+  }
+}
+
+/**
+ * Rejoins the cluster as a new replica after damage was found in the data folder. The caller must
+ * have closed the store.
+ *
+ * @throws FencepostError as `startNode`
+ */
+export async function reopenDamaged(
+  options: OpenOptions,
+  onFailure: StoreOptions['onFailure'],
+  damage: FencepostError,
+): Promise<OpenData> {
+  return await rejoin(options, openerOf(options, onFailure), damage);
+}
+
+export function isDamage(failure: unknown): failure is FencepostError {
+  return failure instanceof FencepostError && failure.code === 'DATA_DAMAGED';
+}
+
+function openerOf(options: OpenOptions, onFailure: StoreOptions['onFailure']): Open {
+  const { dataFolder: folder, fsyncMode: mode, log } = options;
+  return (create) => Store.open({ folder, mode, log, onFailure, ...(create && { create }) });
+}
+
+type Open = (create?: NonNullable<StoreOptions['create']>) => Promise<Store>;
+
+/** Creates the data folder on the first start, for a single node or a cluster node. */
+async function openNew(options: OpenOptions, open: Open): Promise<OpenData> {
+  const { cluster, partitionCount, tokensAbove = 0 } = options;
+  if (cluster === undefined || isUnconfigured(cluster)) {
+    // As a single node, it would grant the same locks as the cluster that it was meant to join.
+    if (cluster?.onlyJoins === true) {
+      throw new FencepostError('BAD_OPTION', '--join yes requires --node-id and --peers');
+    }
+    await options.checkAddresses?.();
+    const create = {
+      clusterId: randomBytes(16).toString('hex'),
+      nodeId: 1,
+      lossCount: lossCountFor(tokensAbove),
+    };
+    const store = await open(create);
+    const count = Math.max(1, partitionCount);
+    return { store, partitionCount: count, founders: undefined, cluster: undefined };
+  }
+  checkFirstStart(cluster);
+  checkTokensAbove(tokensAbove);
+  return await enter(options, open, cluster, {
+    nodeId: cluster.nodeId,
+    clusterId: '',
+    incarnation: firstIncarnation,
+    partitionCount,
+    peers: cluster.peers,
+    listen: listenAddress(cluster, cluster.peers),
+  });
+}
+
+/** Rejects `--tokens-above` on a cluster node. */
+function checkTokensAbove(tokensAbove: number): void {
+  if (tokensAbove === 0) return;
+  const what = '--tokens-above is for a single node; for a cluster, use "fencepost cluster init"';
+  throw new FencepostError('BAD_OPTION', what);
+}
+
+/** Moves the files of a damaged folder aside and rejoins the cluster with a new incarnation. */
+async function rejoin(options: OpenOptions, open: Open, damage: FencepostError): Promise<OpenData> {
+  const known = findIdentity(options.dataFolder);
+  const peers = known?.peers ?? options.cluster?.peers ?? new Map<number, string>();
+  // A single node has no peers to copy its data from, so an operator has to repair it.
+  if (peers.size < 2) throw damage;
+  const { identity, folder } = Store.setAside(options.dataFolder, undefined, peers);
+  if (identity === undefined) throw damage;
+  options.log(damage.message, { aside: folder }, 'warn');
+  const { nodeId, clusterId, incarnation } = identity;
+  options.log('the data folder is not usable; copying all data from the other nodes', {}, 'warn');
+  const cluster = withPeers(options.cluster, nodeId, peers);
+  const address = known?.peerAddress ?? '';
+  return await enter(options, open, cluster, {
+    nodeId,
+    clusterId,
+    incarnation: incarnation + 1,
+    partitionCount: options.partitionCount,
+    peers,
+    listen: laterListenAddress(cluster, peers, address),
+  });
+}
+
+/** Returns the identity of a data folder; undefined if its file is missing or damaged. */
+function findIdentity(folder: string): Identity | undefined {
+  try {
+    return Store.findIdentity(folder);
+  } catch (failure) {
+    if (isDamage(failure)) return undefined;
+    throw failure;
+  }
+}
+
+interface Entrance {
+  readonly nodeId: number;
+  /** Empty for a node without data. */
+  readonly clusterId: string;
+  readonly incarnation: number;
+  /** 0 if `--partitions` is not set. */
+  readonly partitionCount: number;
+  readonly peers: ReadonlyMap<number, string>;
+  readonly listen: Endpoint;
+}
+
+/**
+ * Waits until a node without data has joined or created a cluster, then creates its data folder.
+ */
+async function enter(
+  options: OpenOptions,
+  open: Open,
+  cluster: ClusterOptions,
+  entrance: Entrance,
+): Promise<OpenData> {
+  const { dataFolder: folder, log, serveWaiting } = options;
+  const { nodeId, peers, listen } = entrance;
+  const secret = cluster.secret ?? (await storedSecret(folder));
+  const entry = await enterCluster({
+    ...{ ...entrance, folder, secret, tls: cluster.tls, onlyJoins: cluster.onlyJoins === true },
+    log: (level, message, details) => log(message, details, level),
+    serveClients: async (node) => {
+      const stopServing = await serveWaiting?.(node);
+      const stopReminding = startReminders(node, log);
+      return async () => {
+        stopReminding();
+        await stopServing?.();
+      };
+    },
+  });
+  if (entry.kind === 'founder') {
+    const { founding } = entry;
+    const store = await open({
+      clusterId: founding.clusterId,
+      nodeId,
+      peers: founding.peers,
+      peerAddress: textOf(listen),
+      lossCount: lossCountFor(founding.tokensAbove),
+    });
+    return await beginAsFounder({ ...options, cluster: { ...cluster, secret } }, founding, store);
+  }
+  const { incarnation, member } = entry;
+  const known = new Map(peers);
+  for (const peer of member.peers) known.set(peer.nodeId, peer.address);
+  // Leave this node out, so that it doesn't count as a founder if this start is interrupted.
+  if (incarnation === firstIncarnation) known.delete(nodeId);
+  if (member.peers.some((peer) => peer.nodeId === nodeId)) {
+    log('joined the cluster; copying all data from the other nodes', { nodeId, incarnation });
+  } else {
+    const add = `fencepost cluster add ${nodeId} ${peers.get(nodeId) ?? textOf(listen)}`;
+    log(`node ${nodeId} is not a member yet; run "${add}"`, {}, 'warn');
+  }
+  const { clusterId, partitionCount } = member;
+  const identity = { clusterId, nodeId, incarnation, peers: known };
+  deleteFounding(folder);
+  const store = await open({ ...identity, peerAddress: textOf(listen) });
+  storeSecret(folder, secret);
+  await createPartitions(store, partitionCount, []);
+  const start = { ...identity, listen, secret, ...connectionsOf(cluster) };
+  return { store, partitionCount, founders: [], cluster: start };
+}
+
+/**
+ * Creates the partitions of a founder. Deletes the founding record last: while it exists, the node
+ * hasn't started, and the next start resumes here.
+ */
+async function beginAsFounder(
+  options: OpenOptions,
+  { peers, partitionCount }: Founding,
+  store: Store,
+): Promise<OpenData> {
+  const { dataFolder: folder } = options;
+  const { nodeId, clusterId, incarnation, peerAddress } = store.identity;
+  const cluster = withPeers(options.cluster, nodeId, peers);
+  const secret = cluster.secret ?? (await storedSecret(folder));
+  storeSecret(folder, secret);
+  const founders = [...peers.keys()];
+  await createPartitions(store, partitionCount, founders);
+  deleteFounding(folder);
+  options.log('created the cluster with the other nodes', { nodes: founders.join() });
+  const listen = laterListenAddress(cluster, peers, peerAddress);
+  const connections = connectionsOf(cluster);
+  const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...connections };
+  return { store, partitionCount, founders, cluster: start };
+}
+
+/** Longer than a restart takes, so that a node that rejoins its cluster logs no reminder. */
+const firstReminderMs = 5_000;
+const reminderMs = 300_000;
+
+/**
+ * Logs reminders of why the node is waiting and how to create a cluster. Returns a function that
+ * stops the reminders.
+ */
+function startReminders(node: WaitingNode, log: OpenOptions['log']): () => void {
+  const remind = (): void => {
+    log(`this node has no data yet: ${node.reasonToWait()}; ${node.advice}`, {}, 'warn');
+    timer = setTimeout(remind, reminderMs);
+  };
+  let timer = setTimeout(remind, firstReminderMs);
+  return () => clearTimeout(timer);
+}
+
+/**
+ * Opens an existing data folder. The folder determines the cluster; the flags only set the
+ * addresses and the secret.
+ */
+async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> {
+  const { nodeId, clusterId, incarnation, peers, peerAddress } = store.identity;
+  const found = Math.max(0, ...store.recovered.keys());
+  const asked = options.partitionCount;
+  if (found > 0 && asked !== 0 && asked !== found) {
+    const what = `the data folder has ${found} partition(s), but --partitions is ${asked}`;
+    throw new FencepostError('BAD_OPTION', what);
+  }
+  const partitionCount = found > 0 ? found : Math.max(1, asked);
+  if (peers.size === 0) {
+    if (options.cluster === undefined || isUnconfigured(options.cluster)) {
+      return { store, partitionCount, founders: undefined, cluster: undefined };
+    }
+    const what = 'the data folder belongs to a single node; a cluster node needs an empty one';
+    throw new FencepostError('BAD_OPTION', what);
+  }
+  checkTokensAbove(options.tokensAbove ?? 0);
+  const flags = options.cluster;
+  if (flags !== undefined && flags.nodeId !== 0 && flags.nodeId !== nodeId) {
+    const what = `the data folder belongs to node ${nodeId}, but --node-id is ${flags.nodeId}`;
+    throw new FencepostError('BAD_OPTION', what);
+  }
+  if (flags !== undefined) checkPeers(flags.peers, peers, options.log);
+  if (found === 0) {
+    const what = 'the first start of this node was interrupted';
+    const advice = `remove ${options.dataFolder} and start the node again`;
+    throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
+  }
+  const isFounder = incarnation === firstIncarnation && peers.has(nodeId);
+  const founders = isFounder ? [...peers.keys()] : [];
+  await createPartitions(store, partitionCount, founders);
+  const cluster = withPeers(flags, nodeId, peers);
+  const listen = laterListenAddress(cluster, peers, peerAddress);
+  const secret = flags?.secret ?? (await storedSecret(options.dataFolder));
+  // It may have changed since the last start.
+  storeSecret(options.dataFolder, secret);
+  const connections = connectionsOf(cluster);
+  const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...connections };
+  return { store, partitionCount, founders, cluster: start };
+}
+
+/**
+ * Checks `--peers` against the members that the folder stores. They may differ, because members
+ * change. If they have none in common, the folder belongs to another cluster.
+ */
+function checkPeers(
+  asked: ReadonlyMap<number, string>,
+  known: ReadonlyMap<number, string>,
+  log: OpenOptions['log'],
+): void {
+  if (asked.size === 0) return;
+  const others = [...asked].filter(([nodeId, address]) => known.get(nodeId) !== address);
+  if (others.length < asked.size) {
+    const peers = others.map(([nodeId, address]) => `${nodeId}=${address}`).join();
+    if (others.length > 0) {
+      log('ignoring --peers: the data folder already stores the members', { ignored: peers });
+    }
+    return;
+  }
+  const [there, here] = [known, asked].map((peers) =>
+    sortedPeers(peers).map(({ nodeId, address }) => `${nodeId}=${address}`),
+  );
+  const what = `the data folder belongs to the cluster ${there?.join(',')}, but --peers is ${here}`;
+  throw new FencepostError('BAD_OPTION', what);
+}
+
+function connectionsOf({
+  tls,
+  clientAddress,
+  clientTlsPort,
+}: ClusterOptions): Pick<ClusterStart, 'tls' | 'clientAddress' | 'clientTlsPort'> {
+  return { tls, clientAddress, clientTlsPort };
+}
+
+/** Replaces the node id and peers from the flags with the stored ones. */
+function withPeers(
+  flags: ClusterOptions | undefined,
+  nodeId: number,
+  peers: ReadonlyMap<number, string>,
+): ClusterOptions {
+  const defaults = { peerPort: 0, peerHost: '', secret: undefined, clientAddress: () => '' };
+  return { ...defaults, ...flags, nodeId, peers };
+}
+
+interface RecoveryOptions
+  extends KeyspaceOptions,
+    Pick<
+      PartitionOptions,
+      'monotonicMs' | 'graceMs' | 'onPublish' | 'keyEventFlags' | 'invalidations' | 'onMetaChange'
+    > {
+  readonly onLockEvent?: LockEventListener | undefined;
+  readonly partitionCount: number;
+  readonly electionTimeoutTicks: number;
+  readonly heartbeatTicks: number;
+}
+
+/**
+ * Stores the initial members in an empty checkpoint of every partition, so that a replica never
+ * depends on the flags of a later start (`test/mutants/classes.ts`, B14). Writes the last partition
+ * first: a start that resumes after an interruption reads the partition count from it.
+ *
+ * @param founders the founders of a new cluster; empty if this node joins an existing one
+ */
+export async function createPartitions(
+  store: Store,
+  partitionCount: number,
+  founders: readonly number[],
+): Promise<void> {
+  const voters = founders.map((nodeId) => replicaOf(nodeId, firstIncarnation));
+  const meta = encodeCheckpointMeta({
+    configuration: { ...noMembers, voters },
+    keyspace: undefined,
+  });
+  for (let partition = partitionCount; partition >= 0; partition -= 1) {
+    if (store.recovered.get(partition)?.checkpoint !== undefined) continue;
+    const index = indexOf(0);
+    await store.checkpoint({ partition, index, term: termOf(0), timeMs: 0, meta, changes: [] });
+  }
+}
+
+/**
+ * Restores the partitions from disk: the state of the last checkpoint and the log after it. Raft
+ * applies the log entries once it knows which ones are committed.
+ *
+ * @param founders as passed to `createPartitions`; a stored configuration takes precedence.
+ *   Undefined for a single node, which is the only voter, regardless of its incarnation
+ * @throws FencepostError `DATA_DAMAGED` if the state fails its checks, `DATA_FOLDER_UNUSABLE` if a
+ *   single node finds that its partitions have, or had, other members
+ */
+export async function recoverPartitions(
+  store: Pick<Store, 'identity' | 'recovered'>,
+  options: RecoveryOptions,
+  founders: readonly number[] | undefined,
+): Promise<readonly Partition[]> {
+  const { nodeId, incarnation } = store.identity;
+  const self = replicaOf(nodeId, incarnation);
+  const alone = founders === undefined;
+  const voters = founders?.map((founder) => replicaOf(founder, firstIncarnation)) ?? [self];
+  const partitions: Partition[] = [];
+  const { leaseGuardPercent } = options;
+  const history = new LockHistory(undefined, options.onLockEvent);
+  for (let id = 0; id <= options.partitionCount; id += 1) {
+    const recovered = store.recovered.get(id);
+    const meta = metaOf(recovered);
+    if (alone) checkAlone(nodeId, meta?.configuration, recovered);
+    const base = await recoverBase(recovered);
+    const { checkpoint } = recovered ?? {};
+    const snapshot = {
+      index: checkpoint?.index ?? indexOf(0),
+      term: checkpoint?.term ?? termOf(0),
+      timeMs: checkpoint?.timeMs ?? 0,
+      configuration: alone ? undefined : meta?.configuration,
+    };
+    const raft = new Raft({
+      self,
+      configuration: { ...noMembers, voters },
+      hardState: recovered?.hardState ?? { term: termOf(0), votedFor: NO_REPLICA },
+      snapshot,
+      entries: recovered?.entries ?? [],
+      electionTimeoutTicks: options.electionTimeoutTicks,
+      heartbeatTicks: options.heartbeatTicks,
+      prng: new Prng(self + id),
+    });
+    const reportedUntilMs = raft.lastTimeMs - reportDelayMsMax;
+    const partition = new Partition({
+      ...options,
+      id,
+      raft,
+      isOnlyReplica: alone,
+      // The keys of partition 0 are internal.
+      keyspace: new Keyspace(
+        base,
+        id === 0 ? { leaseGuardPercent } : { ...options, history, reportedUntilMs },
+      ),
+      appliedIndex: snapshot.index,
+      appliedTerm: snapshot.term,
+      appliedTimeMs: snapshot.timeMs,
+      lostToken: tokenOf(store.identity.lossCount * tokenLeap),
+    });
+    partitions.push(partition);
+  }
+  return partitions;
+}
+
+/**
+ * How long before a crash the events of locks may not have reached the audit log yet. They are
+ * reported again after the restart.
+ */
+const reportDelayMsMax = 1_000;
+
+/**
+ * Rejects the data of a cluster node whose identity file names no peers. A repair that finds no
+ * identity file creates one without peers. Starting as a single node would then grant locks that
+ * the cluster also grants.
+ */
+function checkAlone(
+  nodeId: number,
+  members: Configuration | undefined,
+  recovered: RecoveredPartition | undefined,
+): void {
+  const isOwn = members?.voters.every((id) => nodeOf(id) === nodeId) ?? true;
+  const isJoined = members?.voters.length === 0;
+  const changed = recovered?.entries.some(({ kind }) => kind === 'configuration') ?? false;
+  if (isOwn && !isJoined && !changed) return;
+  const what = 'the data folder belongs to a cluster node, but its identity file lists no peers';
+  const advice = 'start the node on an empty folder, with its --node-id and --peers';
+  throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
+}
+
+function metaOf(recovered: Pick<RecoveredPartition, 'checkpoint'> | undefined) {
+  const { checkpoint } = recovered ?? {};
+  return checkpoint === undefined ? undefined : decodeCheckpointMeta(checkpoint.meta);
+}
+
+/** Loads the state of a partition from its checkpoint, without the log entries after it. */
+export async function recoverBase(
+  recovered: Pick<RecoveredPartition, 'checkpoint' | 'state'> | undefined,
+): Promise<Base> {
+  const base = new Base(limits.databaseCount, randomInt(hashSeedMax));
+  if (recovered?.checkpoint === undefined) return base;
+  const meta = metaOf(recovered)?.keyspace;
+  if (meta !== undefined) beginRestore(base, meta);
+  for await (const rows of recovered.state()) for (const row of rows) restoreRow(base, row);
+  if (meta !== undefined) endRestore(base, meta);
+  return base;
+}
+
+/** More tokens than a partition ever grants (design/locks.md). */
+export const tokenLeap = 2 ** 40;
+
+/** Returns the number of token leaps after which all new tokens are above `token`. */
+export function lossCountFor(token: number): number {
+  return Math.ceil(token / tokenLeap);
+}

@@ -1,0 +1,388 @@
+import { createHash, randomBytes, randomInt } from 'node:crypto';
+import fs from 'node:fs';
+import { type FileHandle, open } from 'node:fs/promises';
+import path from 'node:path';
+import { ByteReader } from '../base/byte-codec.ts';
+import { assert, assertNever, FencepostError, messageOf } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { publicClusterId } from '../cluster/cluster-identity.ts';
+import { describesMembers, firstIncarnation } from '../cluster/member-record.ts';
+import { fenceFloorKey } from '../commands/locks/fence.ts';
+import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
+import { takeCheckpoint } from '../keyspace/checkpoint.ts';
+import { Draft } from '../keyspace/collections/collection.ts';
+import { isPackable, pack } from '../keyspace/collections/packed.ts';
+import { decodeEffects } from '../keyspace/effect.ts';
+import {
+  decodeGrant,
+  encodeGrant,
+  type Grant,
+  hasImpliedExpiry,
+  markImpliedExpiry,
+} from '../keyspace/grant.ts';
+import type { Hold } from '../keyspace/hold.ts';
+import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.ts';
+import { hashSeedMax } from '../keyspace/key-index.ts';
+import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
+import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
+import { noMembers } from '../raft/configuration.ts';
+import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
+import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
+import { folders } from '../store/recover.ts';
+import { type RecoveredPartition, Store } from '../store/store.ts';
+import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
+import { encodeCheckpointMeta } from './checkpointer.ts';
+import { recoverBase, tokenLeap } from './open-data.ts';
+import { firstRestoredToken } from './restored-tokens.ts';
+import { readRows } from './snapshot-transfer.ts';
+
+/** The data of a cluster, as of one log index for each partition. */
+export interface Backup {
+  readonly clusterId: string;
+  /** Unix time; undefined if the data comes from a data folder. */
+  readonly createdAtMs: number | undefined;
+  /** `createdAtMs`, or the Unix time at which the log of the data folder was last written. */
+  readonly savedAtMs: number;
+  /** Starts with partition 0. */
+  readonly partitions: readonly SavedPartition[];
+}
+
+export interface SavedPartition {
+  readonly base: Base;
+  /** The log time at which the copy was made. */
+  readonly timeMs: number;
+}
+
+/**
+ * Reads a backup file, or the data folder of a stopped node. The latter may contain entries that
+ * were never committed. They count as committed, because the lost nodes may have acknowledged them.
+ *
+ * @throws FencepostError `BAD_OPTION` if the file can't be read, `DATA_…`
+ */
+export async function readBackup(source: string): Promise<Backup> {
+  if (Store.findIdentity(source) !== undefined) return await readDataFolder(source);
+  await verifyBackup(source);
+  const file = await open(source);
+  try {
+    return await readFile(file);
+  } finally {
+    await file.close();
+  }
+}
+
+/**
+ * Verifies the hash of a backup file.
+ *
+ * @throws FencepostError `BAD_OPTION` if the file can't be read, `DATA_DAMAGED`
+ */
+export async function verifyBackup(source: string): Promise<void> {
+  const hash = createHash('sha256');
+  // The end of the file that may be the hash.
+  let rest = Buffer.alloc(0);
+  try {
+    for await (const chunk of fs.createReadStream(source)) {
+      const bytes = Buffer.concat([rest, chunk]);
+      const end = Math.max(0, bytes.length - backupHashBytes);
+      hash.update(bytes.subarray(0, end));
+      rest = bytes.subarray(end);
+    }
+  } catch (cause) {
+    const reason = messageOf(cause);
+    throw new FencepostError('BAD_OPTION', `can't read the backup: ${reason}`, cause);
+  }
+  if (hash.digest().equals(rest)) return;
+  const what = `${source} is not a backup, or it is damaged or incomplete`;
+  throw new FencepostError('DATA_DAMAGED', `${what}: its SHA-256 doesn't match`);
+}
+
+async function readFile(file: FileHandle): Promise<Backup> {
+  const end = (await file.stat()).size - backupHashBytes;
+  let position = backupMagic.length;
+  const nextRecord = async (): Promise<Buffer> => {
+    const length = new ByteReader(await readAt(file, position, 4)).u32();
+    position += 4 + length;
+    if (position > end || length > limits.peerPacketBytesMax) throw damaged('a record is too long');
+    return await readAt(file, position - length, length);
+  };
+  async function* rows(): AsyncGenerator<readonly KeyAndValue[]> {
+    for (let last: Buffer | undefined; ; ) {
+      const batch = readRows(new ByteReader(await nextRecord()));
+      if (batch.length === 0) return;
+      for (const [key] of batch) {
+        if (last !== undefined && key.compare(last) <= 0) throw damaged('its rows are not sorted');
+        last = key;
+      }
+      yield batch;
+    }
+  }
+  const { clusterId, createdAtMs, checkpoints } = decodeHeader(await nextRecord());
+  const isPlausible = checkpoints.length > 1 && !Number.isNaN(new Date(createdAtMs).getTime());
+  if (!isPlausible) throw damaged('its header is invalid');
+  const partitions: SavedPartition[] = [];
+  for (const checkpoint of checkpoints) {
+    partitions.push(await loadPartition({ checkpoint, entries: [], state: rows }));
+  }
+  return { clusterId, createdAtMs, savedAtMs: createdAtMs, partitions };
+}
+
+function damaged(why: string): FencepostError {
+  return new FencepostError('DATA_DAMAGED', `the backup is damaged: ${why}`);
+}
+
+async function readAt(file: FileHandle, position: number, length: number): Promise<Buffer> {
+  const bytes = Buffer.alloc(length);
+  const { bytesRead } = await file.read(bytes, 0, length, position);
+  return bytes.subarray(0, bytesRead);
+}
+
+async function readDataFolder(folder: string): Promise<Backup> {
+  const store = await Store.open({ folder, readOnly: true, onFailure: () => undefined });
+  try {
+    const partitions: SavedPartition[] = [];
+    for (let id = 0; id < store.recovered.size; id += 1) {
+      const recovered = store.recovered.get(id);
+      assert(recovered !== undefined, 'partitions are numbered without gaps');
+      partitions.push(await loadPartition(recovered));
+    }
+    const clusterId = publicClusterId(store.identity.clusterId);
+    const log = folders.log(folder);
+    const times = fs.readdirSync(log).map((name) => fs.statSync(path.join(log, name)).mtimeMs);
+    const savedAtMs = Math.floor(Math.max(fs.statSync(log).mtimeMs, ...times));
+    return { clusterId, createdAtMs: undefined, savedAtMs, partitions };
+  } finally {
+    await store.close();
+  }
+}
+
+/** Loads the checkpoint of a partition, and applies all entries after it. */
+async function loadPartition(
+  recovered: Pick<RecoveredPartition, 'checkpoint' | 'entries' | 'state'>,
+): Promise<SavedPartition> {
+  const { checkpoint, entries } = recovered;
+  const base = await recoverBase(recovered);
+  for (const { kind, payload, timeMs } of entries) {
+    if (kind !== 'effects') continue;
+    for (const effect of decodeEffects(payload)) base.apply(effect, timeMs);
+  }
+  return { base, timeMs: entries.at(-1)?.timeMs ?? checkpoint?.timeMs ?? 0 };
+}
+
+export interface RestoreOptions {
+  /** The new data folder. It must be missing, or empty except for the `lost+found` of ext4. */
+  readonly folder: string;
+  /** 0 to keep the number of partitions. */
+  readonly partitionCount: number;
+  /** The highest token that may have been used, if a repair has followed the backup; or 0. */
+  readonly tokensAbove: number;
+  /** The nodes of the new cluster, and the one that gets this folder; empty for a single node. */
+  readonly peers: ReadonlyMap<number, string>;
+  readonly nodeId: number;
+}
+
+/**
+ * Creates a data folder from a backup. All leases get new tokens, above those that the old cluster
+ * can have granted since the backup. They keep their owners and their remaining time, which
+ * continues when the new server starts.
+ *
+ * In a new cluster, only this node is a voter at first. The other nodes start without data, as if
+ * they had lost it, and copy everything from this one.
+ *
+ * @returns the token above which all new ones start
+ * @throws FencepostError `DATA_FOLDER_UNUSABLE`, `DISK_FULL`, `DISK_FAILED`
+ */
+export async function restore(backup: Backup, options: RestoreOptions): Promise<number> {
+  const { folder, tokensAbove, peers, nodeId } = options;
+  const draft = path.join(folder, draftName);
+  const names = fs.existsSync(folder) ? fs.readdirSync(folder) : [];
+  if (names.some((name) => name !== draftName && name !== 'lost+found')) {
+    const what = `${folder} is not empty: delete its content, or choose another folder with --data`;
+    throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
+  }
+  const lastToken = Math.max(...backup.partitions.map(({ base }) => base.lastToken));
+  const { savedAtMs } = backup;
+  const firstToken = firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs: Date.now() });
+  const lossCount = firstToken / tokenLeap;
+  fs.rmSync(draft, { recursive: true, force: true });
+  makeFolders(nodeDisk, draft);
+  const clusterId = randomBytes(16).toString('hex');
+  const peerAddress = peers.get(nodeId) ?? '';
+  let onFailure: (failure: FencepostError) => void = () => undefined;
+  const failed = new Promise<never>((_resolve, reject) => {
+    onFailure = reject;
+  });
+  const store = await Store.open({
+    folder: draft,
+    create: { clusterId, nodeId, lossCount, peers, peerAddress },
+    ballastBytes: 0,
+    onFailure,
+  });
+  try {
+    const count = options.partitionCount || backup.partitions.length - 1;
+    const written = writePartitions(store, backup, { count, firstToken });
+    await Promise.race([written, failed]);
+  } finally {
+    await store.close();
+  }
+  moveUp(draft, folder);
+  return firstToken;
+}
+
+/** The subfolder in which the data is created, so that no server can start with a part of it. */
+const draftName = 'restoring';
+
+/** Moves the content of a folder to its parent. The data is usable once it has an identity. */
+function moveUp(draft: string, folder: string): void {
+  const names = fs.readdirSync(draft).filter((name) => name !== 'identity');
+  for (const name of names) fs.renameSync(path.join(draft, name), path.join(folder, name));
+  syncFolder(nodeDisk, folder);
+  fs.renameSync(path.join(draft, 'identity'), path.join(folder, 'identity'));
+  fs.rmdirSync(draft);
+  syncFolder(nodeDisk, folder);
+}
+
+/** Distributes the data over new partitions. */
+async function writePartitions(
+  store: Store,
+  backup: Backup,
+  { count, firstToken }: { readonly count: number; readonly firstToken: number },
+): Promise<void> {
+  const timeMs = Math.max(...backup.partitions.map((partition) => partition.timeMs));
+  const created: NewPartition[] = [];
+  for (let id = 0; id <= count; id += 1) {
+    created.push(await NewPartition.create(store, { id, timeMs, firstToken }));
+  }
+  for (const [id, { base, timeMs: savedAtMs }] of backup.partitions.entries()) {
+    for (const lease of leasesOf(base)) {
+      if (id === 0 && describesMembers(lease)) continue;
+      if (base.isHidden(lease.db) && lease.key === fenceFloorKey) continue;
+      const target = id === 0 ? 0 : partitionOfSlot(slotOf(routingKeyOf(base, lease)), count);
+      const partition = created[target];
+      assert(partition !== undefined, 'every slot belongs to a partition');
+      await partition.grant(lease, timeMs - savedAtMs);
+    }
+    // Only partition 0 has scripts.
+    for (const [sha1, source] of base.scripts) {
+      created[0]?.base.apply({ kind: 'script', sha1, source }, timeMs);
+    }
+  }
+  for (const partition of created.slice(1)) await partition.fence(firstToken);
+  for (const partition of created) await partition.save();
+}
+
+function* leasesOf(base: Base): Iterable<Lease> {
+  const count = databaseCountWithHidden(base.databaseCount);
+  for (let db = 0; db < count; db += 1) yield* base.list(db);
+}
+
+/** Returns the key whose slot determines the partition of a lease; see `hiddenDatabaseOf`. */
+function routingKeyOf(base: Base, { db, key }: Lease): string {
+  return base.isHidden(db) ? key.slice(key.indexOf(':') + 1) : key;
+}
+
+/** A partition of the new folder. Its log starts after a checkpoint with all data. */
+class NewPartition {
+  readonly base = new Base(limits.databaseCount, randomInt(hashSeedMax));
+  readonly #store: Store;
+  readonly #id: number;
+  readonly #timeMs: number;
+
+  private constructor(store: Store, id: number, timeMs: number) {
+    this.#store = store;
+    this.#id = id;
+    this.#timeMs = timeMs;
+  }
+
+  static async create(
+    store: Store,
+    { id, timeMs, firstToken }: { id: number; timeMs: number; firstToken: number },
+  ): Promise<NewPartition> {
+    // The checkpoint covers this entry. A node with an empty log lacks it, so it needs a snapshot.
+    const [index, term] = [indexOf(1), termOf(1)];
+    const entry = { index, term, timeMs, kind: 'noop', payload: Buffer.alloc(0) } as const;
+    const hardState = { term, votedFor: NO_REPLICA };
+    await new Promise<void>((resolve) => {
+      store.append([{ partition: id, hardState, entries: [entry] }], resolve);
+    });
+    const partition = new NewPartition(store, id, timeMs);
+    partition.#raiseToken(firstToken);
+    return partition;
+  }
+
+  /** Grants a lease of the backup again. @param shiftMs the difference between the log times */
+  async grant(lease: Lease, shiftMs: number): Promise<void> {
+    const { db, key } = lease;
+    const firstToken = this.base.lastToken + 1;
+    let granted: Lease;
+    if (lease.type === 'holders') {
+      const [mode, holds, holders] = [modeOf(lease), holdersOf(lease), new Draft('holders')];
+      // All readers have the same token, and each permit its own.
+      const tokenAt = (at: number) => tokenOf(mode === 'shared' ? firstToken : firstToken + at);
+      const token = tokenAt(holds.length - 1);
+      for (const [at, hold] of holds.entries()) {
+        setHold(holders, hold.owner, renewedHold(hold, tokenAt(at), shiftMs));
+      }
+      const empty = leaseOfHolders({ db, key, token }, mode, holders);
+      granted = isPackable(holders)
+        ? leaseOf({ ...empty, value: empty.value + pack(holders) })
+        : leaseOf({ ...empty, elements: holders.finish(token) });
+      if (token > firstToken) this.#raiseToken(token - 1);
+    } else {
+      const elements = lease.elements?.draft().finish(firstToken);
+      granted = leaseOf({
+        ...lease,
+        elements,
+        ...renewedHold(lease, tokenOf(firstToken), shiftMs),
+      });
+    }
+    this.base.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
+    const { changedKeyCount, lastingChangeCount } = this.base;
+    if (changedKeyCount + lastingChangeCount >= 2 * limits.checkpointKeyCount) await this.save();
+  }
+
+  /** Makes KFENCE reject all tokens of the old cluster. */
+  async fence(lastOldToken: number): Promise<void> {
+    const fields = { key: fenceFloorKey, type: 'string', value: `${lastOldToken + 1}` } as const;
+    const hold = { token: tokenOf(0), expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
+    for (let db = 0; db < this.base.databaseCount; db += 1) {
+      await this.grant({ db: this.base.hiddenDatabaseOf(db), ...fields, ...hold, grant: '' }, 0);
+    }
+  }
+
+  /** Writes everything that has changed since the last call. */
+  async save(): Promise<void> {
+    const { meta: keyspace, changes } = takeCheckpoint(this.base);
+    const voters = [replicaOf(this.#store.identity.nodeId, firstIncarnation)];
+    const meta = encodeCheckpointMeta({ configuration: { ...noMembers, voters }, keyspace });
+    const place = { partition: this.#id, index: indexOf(1), term: termOf(1) };
+    await this.#store.checkpoint({ ...place, timeMs: this.#timeMs, meta, changes });
+  }
+
+  #raiseToken(token: number): void {
+    this.base.apply({ kind: 'raise-token', token: tokenOf(token) }, this.#timeMs);
+  }
+}
+
+function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
+  const shifted = (ms: number): number => (ms === NEVER ? NEVER : ms + shiftMs);
+  const grant = encodeGrant(renewedGrant(decodeGrant(hold.grant), shiftMs));
+  return {
+    token,
+    expiresAtMs: shifted(hold.expiresAtMs),
+    serverExpiresAtMs: shifted(hold.serverExpiresAtMs),
+    grant: markImpliedExpiry(grant, hasImpliedExpiry(hold)),
+  };
+}
+
+/** The request that acquired the lease can no longer be retried or cancelled. */
+function renewedGrant(grant: Grant, shiftMs: number): Grant {
+  switch (grant.kind) {
+    case 'client':
+      return { ...grant, requestId: '', sinceMs: grant.sinceMs + shiftMs };
+    case 'anonymous':
+      return { ...grant, requestId: '' };
+    case 'rate-limit':
+      return grant;
+    default:
+      return assertNever(grant);
+  }
+}

@@ -1,0 +1,404 @@
+import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import type { Histogram as Buckets } from '../base/histogram.ts';
+import { rollbackLimits } from '../commands/context.ts';
+import { redundancyOf } from '../commands/server/cluster-view.ts';
+import { effectiveBytesMax } from '../node/memory.ts';
+import type { NodeStatus, PartitionStatus } from '../node/status.ts';
+import type { InfoSources } from './info.ts';
+import { fencepostVersion } from './version.ts';
+
+type Sources = Omit<InfoSources, 'status'> & { readonly status: NodeStatus };
+
+/** The values of a metric, each with the value of the metric's label. */
+type Series<Value> = readonly (readonly [label: string | number, value: Value])[];
+
+interface Info {
+  readonly help: string;
+  /** The name of the label, if the metric has one. */
+  readonly label?: string;
+}
+
+export type MetricInfo =
+  | (Info & {
+      readonly type: 'counter' | 'gauge';
+      readonly read: (sources: Sources) => number | Series<number>;
+    })
+  | (Info & {
+      readonly type: 'histogram';
+      /** Counts milliseconds. Prometheus gets seconds. */
+      readonly read: (sources: Sources) => Buckets | Series<Buckets>;
+    });
+
+/**
+ * Returns all metrics in the text format of Prometheus. The server counts them where things happen.
+ * Only a scrape creates the objects of prom-client, and it never reads the locks themselves.
+ */
+export function metricsText(infoSources: InfoSources): Promise<string> {
+  const sources = { ...infoSources, status: infoSources.status() };
+  const registry = new Registry();
+  for (const [name, info] of Object.entries(metrics)) register(registry, name, info, sources);
+  return registry.metrics();
+}
+
+/**
+ * All metrics. Their names follow etcd and prometheus.io/docs/practices/naming. Keys, owners and
+ * clients are never labels, because there may be millions of them.
+ */
+export const metrics: Readonly<Record<string, MetricInfo>> = {
+  fencepost_build_info: {
+    type: 'gauge',
+    help: 'The version of the server. The value is always 1.',
+    label: 'version',
+    read: () => [[fencepostVersion, 1]],
+  },
+  fencepost_partitions: {
+    type: 'gauge',
+    help: 'Number of partitions. 0 while the node waits for a cluster.',
+    read: ({ status }) => dataPartitionsOf(status).length,
+  },
+  fencepost_partitions_with_leader: {
+    type: 'gauge',
+    help: 'Number of partitions whose leader this node knows. Locks of the others are unavailable.',
+    read: ({ status }) => dataPartitionsOf(status).filter(({ served }) => served).length,
+  },
+  fencepost_partitions_led: {
+    type: 'gauge',
+    help: 'Number of partitions that this node leads.',
+    read: ({ status }) => dataPartitionsOf(status).filter(({ ready }) => ready).length,
+  },
+  fencepost_leader_changes_total: {
+    type: 'counter',
+    help: 'How often this node became the leader of a partition.',
+    read: ({ status }) => sumOf(status, ({ counts }) => counts.leaderChanges),
+  },
+  fencepost_voters: {
+    type: 'gauge',
+    help: 'Number of voting nodes.',
+    read: ({ cluster }) => redundancyOf(cluster().groups()).voterCount,
+  },
+  fencepost_voters_reachable: {
+    type: 'gauge',
+    help: 'Number of voting nodes that this node can reach, including itself.',
+    read: ({ cluster }) => redundancyOf(cluster().groups()).reachableCount,
+  },
+  fencepost_locks_held: {
+    type: 'gauge',
+    help: 'Number of locks and other keys that are held now.',
+    read: ({ status }) => heldCountOf(status),
+  },
+  fencepost_lock_waiters: {
+    type: 'gauge',
+    help: 'Number of clients that wait for a lock now, with WAIT or a command like BLPOP.',
+    read: ({ status }) => status.waiting.count,
+  },
+  fencepost_lock_longest_wait_seconds: {
+    type: 'gauge',
+    help: 'How long the client has waited that waits longest now.',
+    read: ({ status }) => status.waiting.longestMs / 1000,
+  },
+  fencepost_lock_grants_total: {
+    type: 'counter',
+    help: 'Locks granted.',
+    read: ({ status }) => status.lockCounts.events.granted,
+  },
+  fencepost_lock_extensions_total: {
+    type: 'counter',
+    help: 'Locks extended.',
+    read: ({ status }) => status.lockCounts.events.extended,
+  },
+  fencepost_lock_releases_total: {
+    type: 'counter',
+    help:
+      'Locks that ended: released by a client, expired, forced (KFORCE), replaced by another ' +
+      'owner (SET), or flushed (FLUSHALL).',
+    label: 'reason',
+    read: ({ status }) => {
+      const { granted: _granted, extended: _extended, ...ends } = status.lockCounts.events;
+      return Object.entries(ends);
+    },
+  },
+  fencepost_lock_refusals_total: {
+    type: 'counter',
+    help: 'Requests refused at once because another client held the lock.',
+    read: ({ status }) => status.lockCounts.refusalCount,
+  },
+  fencepost_lock_wait_timeouts_total: {
+    type: 'counter',
+    help: 'Clients that waited in vain until their time was over.',
+    read: ({ status }) => status.lockCounts.timeoutCount,
+  },
+  fencepost_lock_wait_duration_seconds: {
+    type: 'histogram',
+    help: 'How long clients waited until they got a lock. Excludes grants without a wait.',
+    read: ({ status }) => status.lockCounts.waitMs,
+  },
+  fencepost_lock_hold_duration_seconds: {
+    type: 'histogram',
+    help: 'How long locks were held, from the grant to the end.',
+    read: ({ status }) => status.lockCounts.holdMs,
+  },
+  fencepost_audit_events_lost_total: {
+    type: 'counter',
+    help: 'Events missing in the audit log (--audit-file), because the disk was full or too slow.',
+    read: ({ statistics }) => statistics.lostAuditEventCount,
+  },
+  fencepost_proposals_total: {
+    type: 'counter',
+    help: 'Log entries that this node proposed as a leader. An entry can contain many changes.',
+    read: ({ status }) => sumOf(status, ({ counts }) => counts.proposals),
+  },
+  fencepost_proposals_pending: {
+    type: 'gauge',
+    help: 'Log entries proposed by this node that a majority has not stored yet.',
+    read: ({ status }) =>
+      sumOf(status, ({ ready, lastIndex, commitIndex }) => (ready ? lastIndex - commitIndex : 0)),
+  },
+  fencepost_committed_index: {
+    type: 'gauge',
+    help: 'The last log entry of a partition that this node knows to be committed.',
+    label: 'partition',
+    read: ({ status }) => status.partitions.map(({ id, commitIndex }) => [id, commitIndex]),
+  },
+  fencepost_applied_index: {
+    type: 'gauge',
+    help: 'The last log entry of a partition that this node has applied.',
+    label: 'partition',
+    read: ({ status }) => status.partitions.map(({ id, appliedIndex }) => [id, appliedIndex]),
+  },
+  fencepost_snapshots_installed_total: {
+    type: 'counter',
+    help: 'Snapshots that this node installed because it lagged too far behind, or was new.',
+    read: ({ status }) => sumOf(status, ({ counts }) => counts.installedSnapshots),
+  },
+  fencepost_disk_wal_fsync_duration_seconds: {
+    type: 'histogram',
+    help: 'How long it took to write a record to the log and to sync it.',
+    read: ({ status }) => status.diskCounts.writeMs,
+  },
+  fencepost_disk_wal_write_bytes_total: {
+    type: 'counter',
+    help: 'Bytes written to the log.',
+    read: ({ status }) => status.diskCounts.writtenBytes,
+  },
+  fencepost_disk_wal_segments: {
+    type: 'gauge',
+    help: 'Number of log files. If it only grows, checkpoints fail.',
+    read: ({ status }) => status.log.segmentCount,
+  },
+  fencepost_disk_checkpoints_total: {
+    type: 'counter',
+    help: 'Checkpoints written.',
+    read: ({ status }) => status.log.checkpointCount,
+  },
+  fencepost_network_peer_round_trip_time_seconds: {
+    type: 'histogram',
+    help: 'Round trip time to another node, measured every 4 seconds.',
+    label: 'peer',
+    read: ({ status }) => [...(status.peerCounts?.roundTripMs ?? [])],
+  },
+  fencepost_network_peer_sent_bytes_total: {
+    type: 'counter',
+    help: 'Bytes sent to other nodes.',
+    read: ({ status }) => status.peerCounts?.sentBytes ?? 0,
+  },
+  fencepost_network_peer_received_bytes_total: {
+    type: 'counter',
+    help: 'Bytes received from other nodes.',
+    read: ({ status }) => status.peerCounts?.receivedBytes ?? 0,
+  },
+  fencepost_network_client_sent_bytes_total: {
+    type: 'counter',
+    help: 'Bytes sent to clients.',
+    read: ({ statistics }) => statistics.outputBytes,
+  },
+  fencepost_network_client_received_bytes_total: {
+    type: 'counter',
+    help: 'Bytes received from clients.',
+    read: ({ statistics }) => statistics.inputBytes,
+  },
+  fencepost_connected_clients: {
+    type: 'gauge',
+    help: 'Number of client connections.',
+    read: ({ sessions }) => [...sessions.all()].length,
+  },
+  fencepost_max_clients: {
+    type: 'gauge',
+    help: 'The highest number of client connections that the server accepts (maxclients).',
+    read: ({ config }) => config.number('maxclients'),
+  },
+  fencepost_connections_total: {
+    type: 'counter',
+    help: 'Client connections accepted.',
+    read: ({ statistics }) => statistics.connectionCount,
+  },
+  fencepost_connections_refused_total: {
+    type: 'counter',
+    help: 'Client connections refused because of maxclients or protected mode.',
+    read: ({ statistics }) => statistics.refusedConnectionCount,
+  },
+  fencepost_commands_total: {
+    type: 'counter',
+    help: 'Commands run by this node, including those that other nodes forwarded to it.',
+    label: 'command',
+    read: ({ statistics }) =>
+      [...statistics.commands].map(([name, { callCount }]) => [name, callCount]),
+  },
+  fencepost_command_duration_seconds_total: {
+    type: 'counter',
+    help: 'Time spent running commands, without the wait for the disk and other nodes.',
+    label: 'command',
+    read: ({ statistics }) =>
+      [...statistics.commands].map(([name, { micros }]) => [name, micros / 1_000_000]),
+  },
+  fencepost_error_replies_total: {
+    type: 'counter',
+    help: 'Error replies by error code. Codes that scripts invented count as "other".',
+    label: 'code',
+    read: ({ statistics }) => errorSeriesOf(statistics.errorCodes),
+  },
+  fencepost_missing_commands_total: {
+    type: 'counter',
+    help: 'Calls of Redis commands that Fencepost lacks, also in scripts. Excludes routine probes.',
+    label: 'command',
+    read: ({ statistics }) => [...statistics.missingCommands],
+  },
+  fencepost_rollbacks_total: {
+    type: 'counter',
+    help: `Scripts and transactions that a limit rolled back: ${rollbackLimits.join(', ')}.`,
+    label: 'limit',
+    read: ({ statistics }) =>
+      rollbackLimits.map((limit) => [limit, statistics.rollbacks.get(limit) ?? 0]),
+  },
+  fencepost_event_loop_delay_seconds: {
+    type: 'histogram',
+    help: 'How late a timer ran that is due every 100 ms: the server was busy or paused meanwhile.',
+    read: ({ statistics }) => statistics.loopDelays,
+  },
+  fencepost_memory_used_bytes: {
+    type: 'gauge',
+    help: 'The memory that maxmemory limits: locks, log entries, scripts and connections.',
+    read: ({ status }) => status.memory.usedBytes,
+  },
+  fencepost_memory_max_bytes: {
+    type: 'gauge',
+    help:
+      "The smallest maxmemory of all members, or less if this node's heap will be full first. " +
+      'Above it, only small locks are granted.',
+    read: ({ status, config }) => effectiveBytesMax(status.memory) || config.number('maxmemory'),
+  },
+  fencepost_memory_heap_used_bytes: {
+    type: 'gauge',
+    help: "The part of the used memory that is on V8's heap: long values and large collections.",
+    read: ({ status }) => status.memory.heapBytes,
+  },
+  fencepost_memory_heap_max_bytes: {
+    type: 'gauge',
+    help: 'The limit for that part, which follows from --max-old-space-size of Node.js.',
+    read: ({ status }) => status.memory.heapBytesMax,
+  },
+  fencepost_tls_certificate_expiry_timestamp_seconds: {
+    type: 'gauge',
+    help: 'When the certificate or one of its issuers expires, in seconds since 1970; 0: no TLS.',
+    read: ({ certificates }) => (certificates?.expiresAtMs ?? 0) / 1000,
+  },
+  fencepost_tls_certificate_warning_timestamp_seconds: {
+    type: 'gauge',
+    help: 'When the server starts to warn of that expiry, in seconds since 1970; 0: no TLS.',
+    read: ({ certificates }) => (certificates?.warnAtMs ?? 0) / 1000,
+  },
+  process_resident_memory_bytes: {
+    type: 'gauge',
+    help: 'Resident memory of the process.',
+    read: () => process.memoryUsage.rss(),
+  },
+  process_cpu_seconds_total: {
+    type: 'counter',
+    help: 'CPU time of the process, in user and system mode.',
+    read: () => {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1_000_000;
+    },
+  },
+  process_start_time_seconds: {
+    type: 'gauge',
+    help: 'When the process started, in seconds since 1970.',
+    // Must not change: alerts for restarts compare it.
+    read: () => performance.timeOrigin / 1000,
+  },
+};
+
+/** Partition 0 stores what the others share, and has no locks. */
+function dataPartitionsOf({ partitions }: NodeStatus): readonly PartitionStatus[] {
+  return partitions.filter(({ id }) => id > 0);
+}
+
+function heldCountOf(status: NodeStatus): number {
+  return sumOf(status, ({ ready, leaseCount }) => (ready ? leaseCount : 0));
+}
+
+function sumOf({ partitions }: NodeStatus, read: (partition: PartitionStatus) => number): number {
+  return partitions.reduce((sum, partition) => sum + read(partition), 0);
+}
+
+/** Scripts can return errors with any code, and may put a key into it. */
+const errorCodes: readonly string[] = [
+  ...['CLUSTERDOWN', 'CROSSSLOT', 'DENIED', 'ERR', 'EXECABORT', 'LOCKED', 'NOAUTH', 'NOPERM'],
+  ...['NOSCRIPT', 'OOM', 'UNBLOCKED', 'UNCERTAIN', 'WRONGPASS', 'WRONGTYPE'],
+];
+
+function errorSeriesOf(counts: ReadonlyMap<string, number>): Series<number> {
+  const series = errorCodes.map((code) => [code, counts.get(code) ?? 0] as const);
+  const others = [...counts].filter(([code]) => !errorCodes.includes(code));
+  return [...series, ['other', others.reduce((sum, [, count]) => sum + count, 0)]];
+}
+
+function register(registry: Registry, name: string, info: MetricInfo, sources: Sources): void {
+  const { help, label } = info;
+  const labelsOf = (value: string | number) => (label === undefined ? {} : { [label]: value });
+  if (info.type === 'histogram') {
+    const read = info.read(sources);
+    const series = 'bounds' in read ? [['', read] as const] : read;
+    const lines = series.flatMap(([value, buckets]) => linesOf(name, labelsOf(value), buckets));
+    return registry.registerMetric(new CountedHistogram(name, help, lines));
+  }
+  const labelNames = label === undefined ? [] : [label];
+  const configuration = { name, help, labelNames, registers: [registry] };
+  const metric = info.type === 'counter' ? new Counter(configuration) : new Gauge(configuration);
+  const read = info.read(sources);
+  const series = typeof read === 'number' ? [['', read] as const] : read;
+  for (const [value, count] of series) metric.inc(labelsOf(value), count);
+}
+
+interface Line {
+  readonly metricName: string;
+  readonly labels: Readonly<Record<string, string | number>>;
+  readonly value: number;
+}
+
+/** A histogram of values that have already been counted. */
+class CountedHistogram extends Histogram {
+  readonly #exported: object;
+
+  constructor(name: string, help: string, values: readonly Line[]) {
+    super({ name, help, registers: [] });
+    this.#exported = { name, help, type: 'histogram', values };
+  }
+
+  /** `Registry` calls this method, but the types of prom-client omit it. */
+  getForPromString(): object {
+    return this.#exported;
+  }
+}
+
+function linesOf(name: string, labels: Line['labels'], { bounds, counts, sum }: Buckets): Line[] {
+  let count = 0;
+  const lines = [...counts].map((added, at): Line => {
+    count += added;
+    const bound = bounds[at];
+    const le = bound === undefined ? '+Inf' : bound / 1000;
+    return { metricName: `${name}_bucket`, labels: { ...labels, le }, value: count };
+  });
+  lines.push({ metricName: `${name}_sum`, labels, value: sum / 1000 });
+  lines.push({ metricName: `${name}_count`, labels, value: count });
+  return lines;
+}

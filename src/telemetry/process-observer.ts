@@ -1,0 +1,369 @@
+import { createHash } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
+import type { Logger } from 'pino';
+import type { ByteString } from '../base/byte-string.ts';
+import { decodeText } from '../base/lossless-text.ts';
+import type { Command } from '../commands/command.ts';
+import type { Monitors } from '../commands/connection/monitor.ts';
+import type { CommandObserver, Rollback, Sender, SessionPort } from '../commands/context.ts';
+import { probes } from '../commands/redis-names.ts';
+import type { ErrorReply, Reply } from '../resp/reply.ts';
+import { LineLimiter } from '../transport/line-limiter.ts';
+import { type Statistics, sampleMs } from './info.ts';
+import type { Slowlog } from './slowlog.ts';
+
+/** Records events in the statistics, the slow log and the server log. */
+export class ProcessObserver implements SessionObserver {
+  readonly monitors: Monitors;
+  readonly #statistics: Statistics;
+  readonly #slowlog: Slowlog;
+  readonly #log: Logger;
+  readonly #limiter: LineLimiter;
+  /**
+   * A separate limiter, so that refused connections can't suppress lines about administrative
+   * commands.
+   */
+  readonly #administrationLimiter: LineLimiter;
+  /** A separate limiter, so that scripts can't suppress other log lines. */
+  readonly #scriptLimiter: LineLimiter;
+  readonly #redlockLimiter: LineLimiter;
+  readonly #missingLimiter: LineLimiter;
+  readonly #rollbackLimiter: LineLimiter;
+  #sampledAtMs = Number.POSITIVE_INFINITY;
+  /** The command that took longest since the last sample. */
+  #longest: LongCommand | undefined;
+
+  constructor(options: {
+    readonly statistics: Statistics;
+    readonly slowlog: Slowlog;
+    readonly log: Logger;
+    readonly monitors: Monitors;
+    /** A monotonic clock. Tests replace it. */
+    readonly monotonicMs?: () => number;
+  }) {
+    this.#statistics = options.statistics;
+    this.#slowlog = options.slowlog;
+    this.#log = options.log;
+    this.monitors = options.monitors;
+    const monotonicMs = options.monotonicMs ?? (() => performance.now());
+    this.#limiter = new LineLimiter(monotonicMs);
+    this.#administrationLimiter = new LineLimiter(monotonicMs);
+    this.#scriptLimiter = new LineLimiter(monotonicMs);
+    this.#redlockLimiter = new LineLimiter(monotonicMs, hourMs);
+    this.#missingLimiter = new LineLimiter(monotonicMs);
+    this.#rollbackLimiter = new LineLimiter(monotonicMs);
+  }
+
+  sessionOpened({ id, peerAddress, isInternal }: OpenedSession): void {
+    if (!isInternal) this.#statistics.countConnection();
+    this.#log.debug({ client: peerAddress, id }, 'accepted a connection');
+  }
+
+  sessionClosed({ id, peerAddress }: SessionPort, reason: CloseReason): void {
+    if (reason === 'evicted because all clients together exceed maxmemory-clients') {
+      this.#statistics.evictedConnectionCount += 1;
+    }
+    const message = `closed a connection: ${reason}`;
+    if (suspicious.has(reason)) this.#warn(peerAddress, message);
+    else this.#log.debug({ client: peerAddress, id }, message);
+  }
+
+  connectionRefused(peerAddress: string, reason: RefusalReason): void {
+    this.#statistics.countRefusedConnection();
+    this.#warn(peerAddress, `refused a connection: ${refusals[reason]}`);
+  }
+
+  handshakeFailed(peerAddress: string, reason: string): void {
+    this.#statistics.countRefusedConnection();
+    this.#warn(peerAddress, `TLS handshake failed: ${reason}`);
+  }
+
+  /** Logs the message that a script passed to `redis.log`. */
+  scriptLogged(level: 'debug' | 'info' | 'warn', message: string): void {
+    if (!this.#log.isLevelEnabled(level)) return;
+    const suppressed = this.#scriptLimiter.admit('script', message);
+    if (suppressed === undefined) return;
+    // Without the source, a script could write lines that look like the server's own.
+    this.#log[level]({ source: 'script', ...(suppressed > 0 && { suppressed }) }, message);
+  }
+
+  messageDropped(): void {
+    this.#warn('', 'dropped a published message: too many others wait for delivery to subscribers');
+  }
+
+  /** Logs only the 1st, 10th, 100th… failure, so that a brute-force attack can't flood the log. */
+  loginFailed({ peerAddress }: SessionPort, count: number): void {
+    if (!Number.isInteger(Math.log10(count))) return;
+    this.#log.warn({ client: peerAddress, count }, 'login failed: wrong password');
+  }
+
+  bytesReceived(count: number): void {
+    this.#statistics.inputBytes += count;
+  }
+
+  bytesSent(count: number): void {
+    this.#statistics.outputBytes += count;
+  }
+
+  micros(): number {
+    return performance.now() * 1000;
+  }
+
+  commandDone(
+    sender: Sender,
+    command: Command,
+    args: readonly ByteString[],
+    micros: number,
+    reply: Reply,
+  ): void {
+    const failure = reply.kind === 'error' ? reply : undefined;
+    this.#statistics.countCommand(command.name, micros, failure);
+    this.#noteTime(sender, command, args, micros);
+    if (administrative.has(command.name) && failure === undefined) this.#logCommand(sender, args);
+  }
+
+  partitionDone(
+    sender: Sender,
+    command: Command,
+    args: readonly ByteString[],
+    micros: number,
+  ): void {
+    this.#statistics.addTime(command.name, micros);
+    this.#noteTime(sender, command, args, micros);
+  }
+
+  commandReplaced(name: ByteString): void {
+    this.#statistics.countCommand(name, 0);
+  }
+
+  commandRefused(command: Command | undefined, { text }: ErrorReply): void {
+    this.#statistics.countRejected(command?.name, text);
+  }
+
+  redlockDetected(key: ByteString): void {
+    const message =
+      'clients requested a lock through several nodes with the same owner, and only one request ' +
+      'can succeed. If they use a Redlock library, give it a different database for each ' +
+      'address, or only one address (docs/clients.md#redlock-libraries)';
+    // One warning per hour is enough, whichever locks are affected.
+    if (this.#redlockLimiter.admit('', message) === undefined) return;
+    this.#log.warn({ key: decodeText(key) }, message);
+  }
+
+  commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void {
+    const isProbe = probes.has(name) && script === undefined;
+    if (!isProbe) this.#statistics.countMissing(name);
+    const level = isProbe ? 'debug' : 'warn';
+    if (!this.#log.isLevelEnabled(level)) return;
+    const suppressed = this.#missingLimiter.admit(hostOf(sender.peerAddress), name);
+    if (suppressed === undefined) return;
+    const command = name.toUpperCase().replace('|', ' ');
+    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    const message =
+      `a ${script === undefined ? 'client' : 'script'} called a Redis command that Fencepost ` +
+      'lacks, and got an error (docs/migrate.md#missing-commands)';
+    this.#log[level]({ command, ...details }, message);
+  }
+
+  rolledBack(sender: Sender, { limit, refusal, script }: Rollback): void {
+    this.#statistics.countRollback(limit);
+    const message =
+      `a ${script === undefined ? 'transaction' : 'script'} exceeded a limit and was rolled ` +
+      'back (docs/reference/limits.md)';
+    const host = hostOf(sender.peerAddress);
+    const suppressed = this.#rollbackLimiter.admit(host, `${limit} ${message}`);
+    if (suppressed === undefined) return;
+    const command = (script?.[0] ?? 'exec').toUpperCase();
+    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    this.#log.warn({ command, limit, ...details, error: decodeText(refusal.text) }, message);
+  }
+
+  /** Updates the rates. Warns if the event loop was blocked since the last sample. */
+  sample(monotonicMs: number): void {
+    const blockedMs = Math.round(monotonicMs - this.#sampledAtMs - sampleMs);
+    if (blockedMs > blockedMsMax) this.#warnOfBlockedLoop(blockedMs);
+    this.#sampledAtMs = monotonicMs;
+    this.#longest = undefined;
+    this.#statistics.sample(monotonicMs);
+  }
+
+  #noteTime(sender: Sender, command: Command, args: readonly ByteString[], micros: number): void {
+    this.#slowlog.note(sender, command, args, micros);
+    if (micros <= (this.#longest?.micros ?? longMicrosMin)) return;
+    // The commands of a transaction are reported individually.
+    if (command.name === 'exec') return;
+    const { peerAddress, name } = sender;
+    this.#longest = { name: command.name, micros, peerAddress, clientName: name };
+  }
+
+  #warnOfBlockedLoop(blockedMs: number): void {
+    const commandMs = Math.round((this.#longest?.micros ?? 0) / 1000);
+    if (this.#longest === undefined || commandMs < blockedMs / 2) {
+      const message =
+        'the event loop was blocked, but not by a command: the process was paused, ' +
+        'or the machine is overloaded';
+      return this.#warn('', message, { blockedMs });
+    }
+    const { name, peerAddress, clientName } = this.#longest;
+    const details = { clientName: decodeText(clientName), blockedMs, commandMs };
+    this.#warn(peerAddress, `${name.toUpperCase()} blocked the event loop`, details);
+  }
+
+  #logCommand(sender: Sender, args: readonly ByteString[]): void {
+    const { peerAddress, account, name } = sender;
+    const command = shownCommand(args);
+    const user = decodeText(account.name);
+    const source = `${user}@${hostOf(peerAddress)} ${name}`;
+    const suppressed = this.#administrationLimiter.admit(source, command);
+    if (suppressed === undefined) return;
+    const client = clientFields(sender, suppressed);
+    this.#log.info({ command, ...client }, 'a client ran an administrative command');
+  }
+
+  /** Limits log lines per host, because each connection of a client has its own port. */
+  #warn(client: string, message: string, details: object = {}): void {
+    const suppressed = this.#limiter.admit(hostOf(client), message);
+    if (suppressed === undefined) return;
+    const about = client === '' ? details : { client, ...details };
+    this.#log.warn({ ...about, ...(suppressed > 0 && { suppressed }) }, message);
+  }
+}
+
+/** Reasons for closing a connection that are logged as warnings. */
+const suspicious = new Set<CloseReason>([
+  'the client sent HTTP, not the Redis protocol',
+  'the client sent TLS, not the Redis protocol',
+  'query buffer limit exceeded',
+  'too many requests before authentication',
+  'output buffer limit exceeded',
+  'evicted because all clients together exceed maxmemory-clients',
+  'could not extend a lock in time',
+  'lost a lock with SESSION',
+]);
+
+const hourMs = 3_600_000;
+
+/** Commands that affect all clients or the cluster. The log records which client ran them. */
+const administrative = new Set([
+  'acl|deluser',
+  'acl|load',
+  'acl|setuser',
+  'config|set',
+  'fencepost|add',
+  'fencepost|backup',
+  'fencepost|promote',
+  'fencepost|remove',
+  'fencepost|transfer',
+  'flushall',
+  'flushdb',
+  'kforce',
+  'shutdown',
+]);
+
+/** The log truncates commands to this length. */
+const shownCommandLength = 256;
+
+const refusals = {
+  maxclients: 'maxclients is reached; raise it to accept more clients',
+  'no certificate': 'it has no valid client certificate, which tls-auth-clients requires',
+  'protected mode': 'protected mode allows only local clients until requirepass is set',
+} as const;
+
+type RefusalReason = keyof typeof refusals;
+
+/** Returns the command as it was sent, with passwords masked. */
+function shownCommand(args: readonly ByteString[]): string {
+  // The rules of a user contain passwords.
+  const isAcl = /^acl$/i.test(args[0] ?? '');
+  const shown = (isAcl ? args.slice(0, 3) : args).map((arg, at) =>
+    /^requirepass$/i.test(args[at - 1] ?? '') ? '***' : arg,
+  );
+  return shortened(shown.slice(0, shownCommandLength).map(asWord).join(' '));
+}
+
+/** Quotes an argument whose ends wouldn't be clear. The logger escapes the other bytes. */
+function asWord(arg: ByteString): ByteString {
+  const start = arg.slice(0, shownCommandLength + 1);
+  return /^$|^"| /.test(start) ? `"${start.replace(/["\\]/g, '\\$&')}"` : start;
+}
+
+function shortened(bytes: ByteString): string {
+  const start = decodeText(bytes.slice(0, shownCommandLength));
+  return bytes.length > shownCommandLength ? `${start}...` : start;
+}
+
+/** @param suppressed how many such lines about the client were omitted */
+function clientFields({ peerAddress, account, name }: Sender, suppressed: number): object {
+  return {
+    client: peerAddress,
+    user: decodeText(account.name),
+    ...(name !== '' && { name: decodeText(name) }),
+    ...(suppressed > 0 && { suppressed }),
+  };
+}
+
+/** Identifies a script by its SHA-1 and its first key. Its other arguments may be secrets. */
+function scriptFields([command = '', script = '', keyCount, key]: readonly ByteString[]): object {
+  const isHash = /^evalsha/i.test(command);
+  const hasKey = keyCount !== '0' && key !== undefined;
+  return {
+    script: isHash
+      ? script.toLowerCase()
+      : createHash('sha1').update(script, 'latin1').digest('hex'),
+    ...(hasKey && { key: shortened(key) }),
+  };
+}
+
+function hostOf(address: string): string {
+  return address.replace(/:[0-9]+$/, '');
+}
+
+interface LongCommand {
+  readonly name: ByteString;
+  readonly micros: number;
+  readonly peerAddress: string;
+  readonly clientName: ByteString;
+}
+
+/** The shortest election timeout: a leader that is blocked for longer may be replaced. */
+const blockedMsMax = 500;
+
+/** A shorter command can't have blocked the event loop long enough for a warning. */
+const longMicrosMin = 10_000;
+
+interface OpenedSession extends SessionPort {
+  /** Whether the session runs the commands of an HTTP request, and isn't a connection. */
+  readonly isInternal: boolean;
+}
+
+/** Receives events from sessions, for INFO, the slow log and the server log. */
+export interface SessionObserver extends CommandObserver {
+  sessionOpened(session: OpenedSession): void;
+  sessionClosed(session: SessionPort, reason: CloseReason): void;
+  /** Called when a connection is rejected before a session is created. */
+  connectionRefused(peerAddress: string, reason: RefusalReason): void;
+  /** Called when a client on the TLS port could not establish a TLS connection. */
+  handshakeFailed(peerAddress: string, reason: string): void;
+  /** @param count how many wrong passwords this address has sent recently */
+  loginFailed(session: SessionPort, count: number): void;
+  bytesReceived(count: number): void;
+  bytesSent(count: number): void;
+}
+
+/** The reason for closing a session, as shown in the log. */
+export type CloseReason =
+  | 'closed by the client'
+  | 'closed by a command'
+  | 'could not extend a lock in time'
+  | 'lost a lock with SESSION'
+  | 'connection error'
+  | 'idle timeout'
+  | 'this node reaches no leader'
+  | 'not authenticated while maxclients was reached'
+  | 'too many requests before authentication'
+  | 'the client sent HTTP, not the Redis protocol'
+  | 'the client sent TLS, not the Redis protocol'
+  | 'query buffer limit exceeded'
+  | 'output buffer limit exceeded'
+  | 'evicted because all clients together exceed maxmemory-clients'
+  | 'server shutdown';

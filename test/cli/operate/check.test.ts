@@ -1,0 +1,151 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { redisCommands } from '../../../src/commands/redis-names.ts';
+import { TestAuthority } from '../../harness/certificates.ts';
+import { Connection } from '../../harness/connection.ts';
+import { findFreePort } from '../../harness/free-port.ts';
+import { runFencepost } from '../../harness/run-command.ts';
+import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+
+if (redisIsMissing) console.warn('fencepost check is skipped: redis-server is not installed');
+
+describe.skipIf(redisIsMissing)('fencepost check', () => {
+  const password = 'hunter2/@%ä';
+  const encoded = encodeURIComponent(password);
+  let authority: TestAuthority;
+  let server: ServerProcess;
+  let redis: Connection;
+  let address: string;
+  let url: string;
+  let tlsPort: number;
+
+  beforeAll(async () => {
+    authority = new TestAuthority();
+    const { cert, key } = authority.issue('redis');
+    tlsPort = await findFreePort();
+    const tls = [
+      '--tls-cert-file',
+      cert,
+      '--tls-key-file',
+      key,
+      '--tls-ca-cert-file',
+      authority.cert,
+    ];
+    const users = [
+      ...['--user', 'checker', 'on', `>${password}`, '+info'],
+      ...['--user', 'app', 'on', `>${password}`, '+get'],
+    ];
+    const args = ['--tls-port', String(tlsPort), ...tls, '--requirepass', 'admin-secret', ...users];
+    server = await startServer({ kind: 'redis', args });
+    redis = await Connection.open(server.port);
+    await redis.send('AUTH', 'admin-secret');
+    address = `127.0.0.1:${server.port}`;
+    url = `redis://checker:${encoded}@${address}/5`;
+  });
+
+  beforeEach(async () => {
+    await redis.sendAll([
+      ['CONFIG', 'RESETSTAT'],
+      ['SET', 'report', 'ann', 'NX', 'PX', '1000'],
+    ]);
+  });
+
+  afterAll(async () => {
+    redis?.close();
+    await server?.stop();
+    authority?.remove();
+  });
+
+  test('the table of names contains every command of redis-server', async () => {
+    const names = (await redis.send('COMMAND', 'LIST')) as readonly string[];
+    expect(names.length).toBeGreaterThan(300);
+    expect(names.filter((name) => !redisCommands.has(name.toLowerCase()))).toEqual([]);
+  });
+
+  test('locks and administration allow a switch, and only AUTH and INFO are sent', async () => {
+    await redis.sendAll([['EVAL', 'return 1', '0'], ['LASTSAVE']]);
+    const { code, stdout, stderr } = await runFencepost(['check', url]);
+    expect({ code, stderr }).toEqual({ code: 0, stderr: '' });
+    expect(stdout).toMatch(/^Different in Fencepost\n.*\nEVAL +1 +a script that exceeds/m);
+    expect(stdout).toMatch(/^Administration.*\n.*\nLASTSAVE +1 +not supported/m);
+    expect(stdout).toContain('CONFIG RESETSTAT has reset the statistics');
+    expect(stdout).toContain('On Redis Cluster, each node has its own statistics');
+    expect(stdout).toMatch(/^You can switch: /m);
+    const called = String(await redis.send('INFO', 'commandstats')).match(/(?<=cmdstat_)[^:]+/g);
+    expect(called?.sort()).toEqual(['auth', 'config|resetstat', 'eval', 'info', 'lastsave', 'set']);
+  });
+
+  test('missing commands block, also in scripts and if Redis rejected them', async () => {
+    const script = "redis.call('pfadd', 'p', 'a') redis.call('pfadd', 'p', 'b')";
+    await redis.sendAll([['EVAL', script, '0'], ['XADD']]);
+    const text = await runFencepost(['check', url]);
+    expect(text.code).toBe(4);
+    expect(text.stdout).toMatch(/^XADD +0 \(\+1 rejected\) +Fencepost has no streams$/m);
+    expect(text.stdout).toMatch(/^Blocked: Fencepost lacks 2 of /m);
+    const json = await runFencepost(['check', '--json', url]);
+    expect(json.code).toBe(4);
+    expect(JSON.parse(json.stdout)).toMatchObject({
+      verdict: 'blocked',
+      missing: [
+        { command: 'pfadd', calls: 2, rejectedCalls: 0 },
+        { command: 'xadd', calls: 0, rejectedCalls: 1 },
+      ],
+    });
+  });
+
+  test('warns of locks that count subscribers', async () => {
+    await redis.send('PUBSUB', 'NUMSUB', 'report');
+    const { code, stdout } = await runFencepost(['check', url]);
+    expect(code).toBe(0);
+    expect(stdout).toMatch(/^PUBSUB NUMSUB +1 .*portalocker, gets one holder per node$/m);
+    expect(stdout).toMatch(/^You can switch, unless a lock counts subscribers/m);
+  });
+
+  test('statistics that were just reset allow no verdict', async () => {
+    await redis.send('CONFIG', 'RESETSTAT');
+    const { code, stdout, stderr } = await runFencepost(['check', '--json', url]);
+    expect(code).toBe(5);
+    expect(JSON.parse(stdout)).toMatchObject({ verdict: 'unknown', reason: expect.any(String) });
+    expect(stderr).toContain("can't check: the statistics show no command that uses a key");
+  });
+
+  test('takes the password from a file or REDISCLI_AUTH, but not from Fencepost', async () => {
+    const file = join(authority.folder, 'password');
+    writeFileSync(file, `${password}\r\n`);
+    const args = ['check', `redis://${address}`];
+    const login = ['--user', 'checker', '--requirepass-file', file];
+    expect((await runFencepost([...args, ...login])).code).toBe(0);
+    expect((await runFencepost(args, { env: { REDISCLI_AUTH: 'admin-secret' } })).code).toBe(0);
+    const own = await runFencepost(args, { env: { FENCEPOST_REQUIREPASS: 'admin-secret' } });
+    expect(own).toMatchObject({ code: 5, stderr: expect.stringContaining('requires a password') });
+  });
+
+  test('connects with TLS, and verifies the certificate', async () => {
+    const { cert, key } = authority.issue('checker');
+    const secure = `rediss://checker:${encoded}@127.0.0.1:${tlsPort}`;
+    const files = ['--cacert', authority.cert, '--cert', cert, '--key', key];
+    expect((await runFencepost(['check', secure, ...files])).code).toBe(0);
+    const untrusted = await runFencepost(['check', secure]);
+    expect(untrusted).toMatchObject({ code: 5, stderr: expect.stringContaining('certificate') });
+  });
+
+  test('failures have their own exit codes, and never show the password', async () => {
+    const args = ['--rename-command', 'AUTH', ''];
+    const withoutAuth = await startServer({ kind: 'redis', args });
+    onTestFinished(async () => void (await withoutAuth.stop()));
+    for (const [words, code, problem] of [
+      [[`redis://app:${encoded}@${address}`], 5, 'a user that may run INFO'],
+      [[`redis://:${encoded}@${address}`], 5, 'WRONGPASS'],
+      [[`redis://:${encoded}@127.0.0.1:${await findFreePort()}`], 5, 'ECONNREFUSED'],
+      [[`redis://:${encoded.repeat(20)}@127.0.0.1:${withoutAuth.port}`], 5, 'unknown command'],
+      [[`redis://:${password}@${address}`], 64, 'percent-encode'],
+      [[url, `--uri=${url}`], 64, 'unknown option'],
+      [[url, `--url=${url}`], 64, 'check needs one server'],
+    ] as const) {
+      const result = await runFencepost(['check', ...words]);
+      expect(result).toEqual({ code, stdout: '', stderr: expect.stringContaining(problem) });
+      expect(result.stderr).not.toContain('hunter2');
+    }
+  });
+});

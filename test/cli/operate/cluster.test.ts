@@ -1,0 +1,214 @@
+import { once } from 'node:events';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { createServer, type Server } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, describe, expect, test, vi } from 'vitest';
+import { main } from '../../../src/cli/main.ts';
+import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
+import { error, OK, type Reply } from '../../../src/resp/reply.ts';
+import {
+  ClusterServer,
+  clusterId,
+  groupsOf,
+  nodeOf,
+  viewOf,
+} from '../../commands/server/cluster-server.ts';
+
+let listening: Server | undefined;
+
+afterEach(async () => {
+  vi.restoreAllMocks();
+  if (listening === undefined) return;
+  listening.close();
+  await once(listening, 'close');
+  listening = undefined;
+});
+
+interface Ran {
+  readonly code: number;
+  readonly text: string;
+  readonly errors: string;
+}
+
+/**
+ * Runs `fencepost cluster` against a fake server with this view of the cluster. The server replies
+ * to each change with `reply`.
+ */
+async function run(
+  args: readonly string[],
+  view: ClusterView | undefined,
+  reply: Reply = OK,
+): Promise<Ran & { readonly asked: ClusterServer['asked'] }> {
+  const server = new ClusterServer(view);
+  server.answer = reply;
+  listening = createServer((socket) => {
+    server.accept(socket);
+  }).listen(0, '127.0.0.1');
+  await once(listening, 'listening');
+  const address = listening.address();
+  const port = typeof address === 'object' && address !== null ? address.port : 0;
+  return { ...(await fencepost('cluster', ...args, '--port', String(port))), asked: server.asked };
+}
+
+async function fencepost(...args: readonly string[]): Promise<Ran> {
+  let text = '';
+  let errors = '';
+  vi.spyOn(process.stdout, 'write').mockImplementation((chunk) => {
+    text += String(chunk);
+    return true;
+  });
+  vi.spyOn(process.stderr, 'write').mockImplementation((chunk) => {
+    errors += String(chunk);
+    return true;
+  });
+  // Prevent each call of `main` from adding more error listeners.
+  vi.spyOn(process.stdout, 'on').mockReturnThis();
+  vi.spyOn(process.stderr, 'on').mockReturnThis();
+  const code = await main(args);
+  vi.restoreAllMocks();
+  return { code, text, errors };
+}
+
+describe('fencepost cluster status', () => {
+  test('shows nodes and partitions as tables', async () => {
+    const nodes = [
+      nodeOf(1),
+      nodeOf(2, { alive: false }),
+      nodeOf(12, { role: 'learner', clientHost: '', clientPort: 0 }),
+    ];
+    const groups = groupsOf([1, 2, 2], { voters: [1, 2], learners: [12], outgoing: [1, 2, 3] });
+    const { code, text } = await run(['status'], viewOf(groups, { nodes, self: 2 }));
+    const voters = '1/2, learning 12, changing from 1/2/3';
+    expect(text).toBe(
+      [
+        `cluster ${clusterId}: ok, as seen by node 2`,
+        '',
+        'NODE  PEERS AT         CLIENTS AT     STATE  ROLE     LEADS',
+        '1     10.0.0.1:17379   10.0.0.1:7001  up     voter    1',
+        '2     10.0.0.2:17379   10.0.0.2:7002  down   voter    2',
+        '12    10.0.0.12:17379  -              up     learner  0',
+        '',
+        'PARTITION  SLOTS       LEADER  TERM  COMMIT  APPLIED  VOTERS',
+        `0          -           1       5     100     99       ${voters}`,
+        `1          0-8191      2       6     101     100      ${voters}`,
+        `2          8192-16383  2       7     102     101      ${voters}`,
+        '',
+      ].join('\n'),
+    );
+    expect(code).toBe(0);
+  });
+
+  test('shows pending changes', async () => {
+    const nodes = [
+      nodeOf(1),
+      nodeOf(2, { role: 'mixed', requestedRole: 'voter' }),
+      nodeOf(3, { requestedRole: 'removed' }),
+    ];
+    const { text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
+    expect(text).toMatch(/^1 .* up +voter +2$/m);
+    expect(text).toMatch(/^2 .* up +mixed, to become a voter +0$/m);
+    expect(text).toMatch(/^3 .* up +voter, to be removed +0$/m);
+  });
+
+  test("shows why a partition can't change its members yet", async () => {
+    const waiting = ['node 3 (incarnation 2) lost its data', 'node 4 is unreachable'];
+    const reasonsToWait = (partition: number) => (partition === 1 ? waiting : []);
+    const { text } = await run(['status'], {
+      ...viewOf(groupsOf([1, 1])),
+      blockingReasons: reasonsToWait,
+    });
+    const reason = 'node 3 (incarnation 2) lost its data and node 4 is unreachable';
+    expect(text).toContain(`\npartition 1 can't change its members yet: ${reason}\n`);
+    expect(text).not.toContain('partition 0 can');
+  });
+
+  test('returns exit code 2 while a partition has no leader', async () => {
+    const { code, text } = await run(['status'], viewOf(groupsOf([1, 0])));
+    expect(text).toContain('1 of 2 partitions have no leader, as seen by node 1\n');
+    expect(text).toMatch(/^1 +0-16383 +none /m);
+    expect(code).toBe(2);
+  });
+
+  test('returns exit code 3 while a voter of any partition is unreachable', async () => {
+    const [first, ...others] = groupsOf([1, 1, 1], { unreachable: [3] });
+    const groups = first === undefined ? [] : [{ ...first, unreachable: [] }, ...others];
+    const { code, text } = await run(['status'], viewOf(groups));
+    expect(text).toContain('degraded: 2 of 3 voters reachable, as seen by node 1\n');
+    expect(code).toBe(3);
+  });
+
+  test('returns exit code 3 until every node that is to vote does so', async () => {
+    const nodes = [
+      nodeOf(1),
+      nodeOf(2, { role: 'mixed', requestedRole: 'voter' }),
+      nodeOf(3, { role: 'learner', requestedRole: 'voter' }),
+      nodeOf(4, { role: 'learner' }),
+    ];
+    const { code, text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
+    expect(text).toContain('degraded: waiting for node 2 and node 3 to vote, as seen by node 1\n');
+    expect(code).toBe(3);
+  });
+
+  test('returns exit code 3 on a node that knows the leaders but has no data yet', async () => {
+    const { code, text } = await run(['status'], viewOf(groupsOf([2, 2], { voters: [] })));
+    expect(text).toContain('degraded: node 1 has no data yet in 2 of 2 partitions');
+    expect(code).toBe(3);
+  });
+
+  test("shows a node that isn't part of a cluster", async () => {
+    const { code, text } = await run(['status'], undefined);
+    expect(text).toMatch(/^no cluster: ok, as seen by node 1\n/);
+    expect(code).toBe(0);
+  });
+});
+
+describe('fencepost cluster changes', () => {
+  test.for([
+    [['add', '4', '10.0.0.4:17379'], 'node 4 is a member of every partition; a new node votes'],
+    [['promote', '2'], 'node 2 votes in every partition'],
+    [['remove', '3'], 'node 3 is not a member of any partition'],
+    [['transfer', '1', '2'], 'node 2 leads partition 1'],
+    [['transfer', 'ALL', '2'], 'node 2 leads every partition'],
+  ] as const)('%o reports success', async ([args, told]) => {
+    const { code, text, asked } = await run(args, viewOf(groupsOf([1, 1])));
+    expect(text).toContain(told);
+    expect(asked.map(({ request }) => request.kind)).toEqual([args[0]]);
+    expect(code).toBe(0);
+  });
+
+  test('prints error replies to standard error and returns exit code 1', async () => {
+    const refusal = error('ERR the majority of partition 1 does not answer');
+    expect(await run(['remove', '3'], viewOf(groupsOf([1, 1])), refusal)).toMatchObject({
+      code: 1,
+      text: '',
+      errors: 'fencepost: ERR the majority of partition 1 does not answer\n',
+    });
+  });
+
+  test('prints an error and returns exit code 69 if there is no reply', async () => {
+    // No process listens on port 1 of the loopback interface.
+    const { code, text, errors } = await fencepost('cluster', 'promote', '2', '--port', '1');
+    expect(errors).toMatch(/^fencepost: no reply from 127\.0\.0\.1:1: [^\n]+\n$/);
+    expect([code, text]).toEqual([69, '']);
+  });
+
+  test('reports a missing argument without sending a request', async () => {
+    const { code, errors } = await fencepost('cluster', 'add', '4');
+    expect(errors).toBe("fencepost: missing required argument 'host:port'\n");
+    expect(code).toBe(64);
+  });
+
+  test('reads the password from a file', async () => {
+    const folder = await mkdtemp(join(tmpdir(), 'fencepost-cluster-'));
+    const file = join(folder, 'password');
+    await writeFile(file, 'wrong\n');
+    const view = viewOf(groupsOf([1, 1]));
+    const { code, errors } = await run(['promote', '2', '--requirepass-file', file], view);
+    await rm(folder, { recursive: true, force: true });
+    expect(errors).toMatch(
+      /^fencepost: ERR AUTH <password> called without any password configured/,
+    );
+    expect(code).toBe(1);
+  });
+});

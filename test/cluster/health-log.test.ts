@@ -1,0 +1,67 @@
+import { expect, test } from 'vitest';
+import { HealthLog } from '../../src/cluster/peer-health.ts';
+import type { Partition } from '../../src/partition/partition.ts';
+import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
+import { groupsOf } from '../commands/server/cluster-server.ts';
+
+/** `+`: this node leads the partition, `-`: another node does, `?`: there is no leader. */
+function partitionsOf(signs: string): readonly Partition[] {
+  const partitions = [...signs].map((sign, id) => {
+    const leader = sign === '?' ? NO_REPLICA : replicaOf(sign === '+' ? 1 : 2, 1);
+    return { id, ready: sign === '+', raft: { leader } };
+  });
+  return partitions as unknown as readonly Partition[];
+}
+
+test('logs partitions with a local leader or no leader once, and ignores brief changes', () => {
+  const lines: unknown[] = [];
+  const log = new HealthLog((message, details, level = 'info') => {
+    lines.push([level, message, Object.values(details).join()]);
+  });
+  const looks = ['????', '-+++', '-+++', '-+?+', '-+-+', '????', '????', '????', '+--+', '+--+'];
+  for (const signs of looks) log.look(partitionsOf(signs), []);
+  expect(lines).toEqual([
+    ['info', 'this node leads partitions', '1-3'],
+    ['info', 'this node leads partitions', '1,3'],
+    ['info', 'this node leads partitions', 'none'],
+    ['warn', 'partitions have no leader', '0-3'],
+    ['info', 'this node leads partitions', '0,3'],
+    ['info', 'every partition has a leader again', ''],
+  ]);
+});
+
+test('a node that was not added logs how to add it', () => {
+  const lines: string[] = [];
+  const log = new HealthLog((message) => lines.push(message));
+  const raft = { leader: NO_REPLICA, self: replicaOf(3, 1) };
+  const partitions = [{ id: 0, ready: false, raft }] as unknown as readonly Partition[];
+  for (let count = 0; count < 3; count += 1) log.look(partitions, groupsOf([0], { voters: [] }));
+  expect(lines).toHaveLength(1);
+  expect(lines[0]).toContain('run "fencepost cluster add 3 host:port"');
+});
+
+test('warns while a voter is unreachable, but not when a node only restarts', () => {
+  const lines: unknown[] = [];
+  const log = new HealthLog((message, details, level = 'info') => {
+    lines.push([level, message, details]);
+  });
+  const look = (times: number, ...unreachable: readonly number[]): void => {
+    const groups = groupsOf([1, 1, 1], { unreachable });
+    for (let count = 0; count < times; count += 1) log.look([], groups);
+  };
+  look(1);
+  look(4, 2);
+  look(3);
+  expect(lines).toEqual([]);
+  look(60, 3);
+  look(60, 2, 3);
+  look(2);
+  const advice = 'restart or replace the unreachable nodes';
+  expect(lines).toEqual([
+    ['warn', `degraded: 2 of 3 voters reachable; ${advice}`, { unreachable: '3' }],
+    ['warn', expect.stringContaining('1 of 3 voters reachable; restart'), { unreachable: '2,3' }],
+    ['info', 'all voters are reachable again', {}],
+  ]);
+  // No node can be replaced without a majority.
+  expect(JSON.stringify(lines[1])).toContain('recover.md');
+});

@@ -1,0 +1,180 @@
+import { describe, expect, test, vi } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
+import { Routed } from '../../routing/routed.ts';
+import { shownReply } from '../../routing/small-cluster.ts';
+import { timeLimitOf } from '../../time-limit.ts';
+import { OnePartition } from '../one-partition.ts';
+
+/* Behaviour of sets and sorted sets that a comparison with Redis can't show. */
+
+const namesOf = (count: number, first = 0): string[] =>
+  Array.from({ length: count }, (_, at) => `m${first + at}`);
+
+/** Creates the set `s` and the sorted set `z`, both with the members m0, m1, … */
+function fill(run: (...args: string[]) => unknown, count: number): void {
+  for (let first = 0; first < count; first += 1_000) {
+    const names = namesOf(Math.min(1_000, count - first), first);
+    run('SADD', 's', ...names);
+    run('ZADD', 'z', ...names.flatMap((name) => [name.slice(1), name]));
+  }
+}
+
+function filled(count: number): OnePartition {
+  const partition = new OnePartition();
+  fill((...args) => partition.run(...args), count);
+  return partition;
+}
+
+function itemsOf(partition: OnePartition, line: string): readonly unknown[] {
+  const reply = partition.runLine(line);
+  return 'items' in reply ? reply.items.map(shownReply) : [shownReply(reply)];
+}
+
+describe('random members', () => {
+  test('SPOP returns each member exactly once, in a random order', () => {
+    const partition = filled(3_000);
+    const popped = ['SPOP s', 'SPOP s 1500', 'SPOP s 1498', 'SPOP s'].flatMap((line) =>
+      itemsOf(partition, line),
+    );
+    expect(popped.toSorted()).toEqual(namesOf(3_000).sort());
+    expect(popped.slice(0, 10)).not.toEqual(namesOf(10));
+    expect(itemsOf(partition, 'EXISTS s')).toEqual([0]);
+  });
+
+  test.each(['SPOP s', 'SRANDMEMBER s', 'ZRANDMEMBER z'])('%s can return every member', (line) => {
+    const partition = new OnePartition();
+    const seen = new Set<unknown>();
+    for (let round = 0; round < 200; round += 1) {
+      fill((...args) => partition.run(...args), 5);
+      seen.add(itemsOf(partition, line)[0]);
+    }
+    expect([...seen].sort()).toEqual(namesOf(5));
+  });
+
+  test.each(['SRANDMEMBER s', 'ZRANDMEMBER z'])(
+    '%s repeats members only for a negative count',
+    (line) => {
+      const partition = filled(3_000);
+      expect(new Set(itemsOf(partition, `${line} 2900`)).size).toBe(2_900);
+      const repeated = itemsOf(partition, `${line} -4000`);
+      expect(repeated).toHaveLength(4_000);
+      expect(new Set([...repeated, ...namesOf(3_000)]).size).toBe(3_000);
+      expect(partition.runLine(`${line} -9999999999`).kind).toBe('error');
+    },
+  );
+});
+
+test.each([
+  ['SSCAN s', 'SREM s'],
+  ['ZSCAN z', 'ZREM z'],
+])('%s returns all members while a client removes those that it has seen', (scan, remove) => {
+  const partition = filled(3_000);
+  const seen: string[] = [];
+  let cursor = '0';
+  let callCount = 0;
+  do {
+    const [next, items] = itemsOf(partition, `${scan} ${cursor} COUNT 50`);
+    const names = [items]
+      .flat()
+      .map(String)
+      .filter((item) => item.startsWith('m'));
+    if (names.length > 0) partition.runLine(`${remove} ${names.join(' ')}`);
+    seen.push(...names);
+    cursor = String(next);
+    callCount += 1;
+  } while (cursor !== '0' && callCount < 1_000);
+  expect(seen.sort()).toEqual(namesOf(3_000).sort());
+  expect(callCount).toBeGreaterThan(10);
+});
+
+test('a full destination refuses SMOVE and stored results, and nothing changes', () => {
+  const partition = filled(limits.elementCountMax);
+  partition.runLine('SADD t extra');
+  partition.runLine('SET d before');
+  for (const line of ['SMOVE t s extra', 'SUNIONSTORE d s t', 'ZUNIONSTORE d 2 z t']) {
+    expect(itemsOf(partition, line), line).toEqual([expect.stringMatching(/^ERR .* at most/)]);
+  }
+  expect(['SMEMBERS t', 'GET d', 'SCARD s'].flatMap((line) => itemsOf(partition, line))).toEqual([
+    'extra',
+    'before',
+    limits.elementCountMax,
+  ]);
+});
+
+test('a script that exceeds the time limit leaves all sets as they were', () => {
+  const routed = new Routed(1, { timeLimit: timeLimitOf(500_000) }).lead();
+  fill((...args) => routed.run(...args), 2_000);
+  routed.exec('SADD t x', 'SET d before');
+  const read = () =>
+    routed.exec('SMEMBERS s', 'SMEMBERS t', 'ZRANGE z 0 -1 WITHSCORES', 'GET d', 'EXISTS e');
+  const before = read();
+  const calls = [
+    ...['SMOVE s t m7', 'SPOP s 50', 'SUNIONSTORE d s t', 'SDIFFSTORE t t t', 'SINTERSTORE s s d'],
+    ...['ZPOPMIN z 9', 'ZPOPMAX z', 'ZMPOP 1 z MAX', 'BZMPOP 0 1 z MIN', 'ZINCRBY z 5 m500'],
+    ...['ZREMRANGEBYSCORE z 100 900', 'ZRANGESTORE e z 0 9', 'ZINTERSTORE z 2 z s WEIGHTS 0 0'],
+    ...['ZREMRANGEBYLEX z - [m15', 'ZUNIONSTORE d 2 z e', 'ZDIFFSTORE z 2 z z'],
+  ].map((line) => `redis.call('${line.replaceAll(' ', "', '")}')`);
+  const outcome = routed.run('EVAL', `${calls.join(' ')} while true do end`, '0');
+  routed.settle();
+  expect(shownReply(outcome.reply)).toMatch(/command-time-limit/);
+  expect(read()).toEqual(before);
+});
+
+describe('the work for 20,000 members', () => {
+  const timeLimit = timeLimitOf();
+  const routed = new Routed(1, { timeLimit }).lead();
+  fill((...args) => routed.run(...args), 20_000);
+  routed.exec('SADD few m1 m2 x');
+
+  function stepsOf(line: string): number {
+    const step = vi.spyOn(timeLimit, 'step');
+    const outcome = routed.say(line);
+    const steps = step.mock.calls.reduce((sum, [count = 1]) => sum + count, 0);
+    step.mockRestore();
+    routed.settle();
+    expect(outcome.reply.kind).not.toBe('error');
+    return steps;
+  }
+
+  test.each([
+    ...['SPOP s 3', 'SRANDMEMBER s 3', 'SSCAN s 0', 'SINTER s few', 'SDIFF few s', 'SMOVE s t m9'],
+    ...['SINTERCARD 2 s s LIMIT 5', 'ZINTERSTORE d 2 z few', 'ZDIFF 2 few z', 'ZPOPMAX z 3'],
+    ...[
+      'ZRANGE z 0 +inf BYSCORE LIMIT 15000 3',
+      'ZCOUNT z -inf +inf',
+      'ZREMRANGEBYRANK z 9000 9002',
+    ],
+  ])('is small in %s', (line) => {
+    expect(stepsOf(line)).toBeLessThan(1_000);
+  });
+
+  test.each([
+    ...['SMEMBERS s', 'SUNION s few', 'SDIFF s few', 'SINTERCARD 2 s s', 'SRANDMEMBER few -20000'],
+    ...['ZRANGE z 0 -1', 'ZINTER 2 z s', 'ZRANGESTORE d z 0 -1', 'ZPOPMIN d 20000'],
+  ])('counts towards the time limit in %s', (line) => {
+    expect(stepsOf(line)).toBeGreaterThan(19_000);
+  });
+});
+
+test.each([
+  ...['SMOVE a b m', 'SUNION a b', 'SDIFFSTORE a b', 'SINTERCARD 2 a b', 'ZRANGESTORE a b 0 1'],
+  ...[
+    'ZUNIONSTORE a 1 b',
+    'ZINTER 2 a b',
+    'ZMPOP 2 a b MIN',
+    'BZMPOP 0 2 a b MIN',
+    'BZPOPMIN a b 0',
+  ],
+])('%s needs all keys in one slot if there are several partitions', (line) => {
+  const routed = new Routed(4).lead();
+  expect(shownReply(routed.say(line).reply)).toMatch(/^CROSSSLOT/);
+});
+
+test('numkeys and options do not count as keys when a command is routed', () => {
+  const routed = new Routed(4).lead();
+  routed.exec('ZADD {a}z 1 m');
+  const outcome = routed.say('ZUNIONSTORE {a}d 1 {a}z WEIGHTS 2 AGGREGATE MAX');
+  routed.settle();
+  expect(shownReply(outcome.reply)).toBe(1);
+  expect(shownReply(routed.exec('ZRANGE {a}d 2 2 BYSCORE'))).toEqual([['m']]);
+});

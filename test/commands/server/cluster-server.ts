@@ -1,0 +1,160 @@
+import { type Duplex, duplexPair } from 'node:stream';
+import { pino } from 'pino';
+import { protocolVersions } from '../../../src/base/versions.ts';
+import { createCommandTable } from '../../../src/commands/command.ts';
+import {
+  type AdminRequest,
+  type ClusterGroup,
+  type ClusterNode,
+  type ClusterView,
+  slotRangeOf,
+} from '../../../src/commands/server/cluster-view.ts';
+import { allCommands } from '../../../src/commands/table.ts';
+import { Config } from '../../../src/config/config.ts';
+import { emptyStatus } from '../../../src/node/status.ts';
+import type { Reply } from '../../../src/resp/reply.ts';
+import { Dispatcher } from '../../../src/server/dispatch.ts';
+import { Server } from '../../../src/server/server.ts';
+import { Session } from '../../../src/server/session.ts';
+import { TestClient, TestServer } from '../../server/test-server.ts';
+
+export const clusterId = '0123456789abcdef0123456789abcdef';
+
+/** Creates a node. By default, its address and port are derived from its ID. */
+export function nodeOf(nodeId: number, changes: Partial<ClusterNode> = {}): ClusterNode {
+  return {
+    nodeId,
+    peerAddress: `10.0.0.${nodeId}:17379`,
+    clientHost: `10.0.0.${nodeId}`,
+    clientPort: 7000 + nodeId,
+    alive: true,
+    linked: true,
+    role: 'voter',
+    ...changes,
+  };
+}
+
+/** Creates one Raft group of three voters for each leader. The first one belongs to partition 0. */
+export function groupsOf(
+  leaders: readonly number[],
+  changes: Partial<ClusterGroup> = {},
+): readonly ClusterGroup[] {
+  return leaders.map((leader, partition) => ({
+    partition,
+    leader,
+    owner: leader,
+    role: leader === 1 ? 'leader' : 'follower',
+    term: 5 + partition,
+    commit: 100 + partition,
+    applied: 99 + partition,
+    last: 101 + partition,
+    voters: [1, 2, 3],
+    unreachable: [],
+    learners: [],
+    outgoing: [],
+    ...slotRangeOf(partition, leaders.length - 1),
+    ...changes,
+  }));
+}
+
+export function viewOf(
+  groups: readonly ClusterGroup[],
+  { self = 1, nodes = [nodeOf(1), nodeOf(2), nodeOf(3)] }: ViewOptions = {},
+): ClusterView {
+  const reasonsToWait = () => [];
+  return {
+    enabled: true,
+    clusterId,
+    self,
+    protocolVersion: protocolVersions.current,
+    nodes: () => nodes,
+    groups: () => groups,
+    blockingReasons: reasonsToWait,
+  };
+}
+
+export interface ViewOptions {
+  readonly self?: number;
+  readonly nodes?: readonly ClusterNode[];
+}
+
+export interface Administration {
+  readonly request: AdminRequest;
+  done(reply: Reply): void;
+}
+
+/**
+ * A server that supports all commands, but fakes the cluster. FENCEPOST requests are stored in
+ * `asked` until the test replies to them.
+ */
+export class ClusterServer {
+  readonly server: Server;
+  readonly asked: Administration[] = [];
+  /** If set, all FENCEPOST requests get this reply automatically. */
+  answer: Reply | undefined;
+  readonly #base: TestServer;
+  readonly #services: TestServer['services'];
+
+  /** Without a view, the server runs as a single node. */
+  constructor(cluster?: ClusterView) {
+    this.#base = new TestServer();
+    const commands = createCommandTable(allCommands);
+    const { registry, subscriptions, router, services } = this.#base;
+    this.server = new Server({
+      config: new Config(new Map()),
+      log: pino({ level: 'silent' }),
+      sessions: registry,
+      subscriptions,
+      wait: () => undefined,
+      node: () => ({
+        status: () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) }),
+        view: cluster,
+        administer: cluster && this.#administer,
+      }),
+      onShutdown: () => {},
+    });
+    router.serve(this.server, commands);
+    const { observer } = services;
+    const dispatcher = new Dispatcher({ commands, router, observer, turn: services.turn });
+    this.#services = { ...services, server: this.server, commands, dispatcher };
+  }
+
+  connect(): TestClient {
+    const [near, far] = duplexPair();
+    near.on('close', () => far.destroy());
+    far.on('close', () => near.destroy());
+    return new TestClient(far, this.accept(near));
+  }
+
+  accept(stream: Duplex): Session {
+    return new Session({
+      stream,
+      peerAddress: '127.0.0.1:50000',
+      localAddress: '127.0.0.1:7379',
+      authenticated: true,
+      services: this.#services,
+    });
+  }
+
+  readonly #administer = (request: AdminRequest, done: (reply: Reply) => void): void => {
+    this.asked.push({ request, done });
+    const { answer } = this;
+    if (answer !== undefined) setImmediate(() => done(answer));
+  };
+}
+
+function partitionStatus(id: number) {
+  return {
+    id,
+    ready: true,
+    served: true,
+    term: 3,
+    lastIndex: 9,
+    commitIndex: 8,
+    appliedIndex: 8,
+    lastToken: 0,
+    leaseCount: 0,
+    waitingCount: 0,
+    counts: { leaderChanges: 1, proposals: 9, installedSnapshots: 0 },
+  };
+}

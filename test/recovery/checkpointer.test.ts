@@ -1,0 +1,164 @@
+import { expect, test } from 'vitest';
+import { AssertionError, FencepostError } from '../../src/base/errors.ts';
+import { limits } from '../../src/base/limits.ts';
+import { Prng } from '../../src/base/prng.ts';
+import { Base } from '../../src/keyspace/base.ts';
+import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { tokenOf } from '../../src/keyspace/lease.ts';
+import { Partition } from '../../src/partition/partition.ts';
+import { Raft } from '../../src/raft/raft.ts';
+import { indexOf, NO_REPLICA, type ReplicaId, replicaIdOf, termOf } from '../../src/raft/types.ts';
+import { Checkpointer, type CheckpointStore } from '../../src/recovery/checkpointer.ts';
+import type { Checkpoint } from '../../src/store/store.ts';
+
+const self = replicaIdOf(2 ** 20 + 1);
+
+function storeThat(checkpoint: CheckpointStore['checkpoint']): CheckpointStore {
+  return {
+    checkpoint,
+    logBytesSinceCheckpoint: () => 0,
+    segmentCount: 1,
+    pinningPartitions: [],
+  };
+}
+
+test('checkpoints are written one at a time, with the state committed at their start', async () => {
+  const written: number[] = [];
+  let finish = (): void => undefined;
+  const checkpoint = ({ changes }: Checkpoint): Promise<void> => {
+    written.push([...changes].length);
+    return new Promise((resolve) => {
+      finish = resolve;
+    });
+  };
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [changedPartition()]);
+  checkpointer.maybeBegin();
+  checkpointer.maybeBegin();
+  finish();
+  await checkpointer.idle();
+  checkpointer.maybeBegin();
+  expect(written).toEqual([limits.checkpointKeyCount]);
+  expect(checkpointer.count).toBe(1);
+});
+
+test('leases that expire soon cause no checkpoint', () => {
+  const partition = changedPartition([self], limits.checkpointKeyCount, limits.briefLeaseMs);
+  const checkpoint = (): Promise<void> => expect.unreachable();
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [partition]);
+  checkpointer.maybeBegin();
+  return expect(checkpointer.idle()).resolves.toBeUndefined();
+});
+
+test.each([
+  ['a cluster node', false, 1],
+  ['a single node', true, 0],
+])(
+  'brief leases allow a longer log only if it is not kept in memory: %s',
+  async (_, isAlone, count) => {
+    const partition = changedPartition([self], limits.checkpointKeyCount, 1_000, isAlone);
+    const logBytesSinceCheckpoint = () => limits.checkpointLogBytes;
+    const store = { ...storeThat(() => Promise.resolve()), logBytesSinceCheckpoint };
+    const checkpointer = new Checkpointer(store, [partition]);
+    checkpointer.maybeBegin();
+    await checkpointer.idle();
+    expect(checkpointer.count).toBe(count);
+  },
+);
+
+test('stopping cancels the running checkpoint', async () => {
+  const states: unknown[] = [];
+  const checkpoint = async ({ isCancelled }: Checkpoint): Promise<void> => {
+    states.push(isCancelled?.());
+    await Promise.resolve();
+    states.push(isCancelled?.());
+  };
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [changedPartition()]);
+  checkpointer.maybeBegin();
+  await checkpointer.stop();
+  expect([states, checkpointer.count]).toEqual([[false, true], 0]);
+});
+
+test('a failed checkpoint write does not cause an unhandled rejection', async () => {
+  const failure = new FencepostError('DISK_FULL', 'no space left');
+  const refuse = (): Promise<void> => Promise.reject(failure);
+  const checkpointer = new Checkpointer(storeThat(refuse), [changedPartition()]);
+  checkpointer.maybeBegin();
+  await expect(checkpointer.idle()).resolves.toBeUndefined();
+  expect(checkpointer.count).toBe(0);
+});
+
+test('a broken invariant is not reported as a disk failure', async () => {
+  const breaks = (): Promise<void> => Promise.reject(new AssertionError('never'));
+  const checkpointer = new Checkpointer(storeThat(breaks), [changedPartition()]);
+  checkpointer.maybeBegin();
+  await expect(checkpointer.idle()).rejects.toThrow('never');
+});
+
+test.each([
+  [1, limits.checkpointLogBytes, Infinity],
+  [4, limits.checkpointLogBytes / 4, Infinity],
+  [256, limits.checkpointLogBytesMin, Infinity],
+  [1, limits.checkpointLogBytes / 2, 8 * limits.checkpointLogBytes],
+])('%i partitions share the log limit: %i bytes each', async (count, bytes, memory) => {
+  const begun: number[] = [];
+  const checkpoint = ({ partition }: Checkpoint): Promise<void> => {
+    begun.push(partition);
+    return Promise.resolve();
+  };
+  for (const logBytes of [bytes - 1, bytes]) {
+    const store = { ...storeThat(checkpoint), logBytesSinceCheckpoint: () => logBytes };
+    const partitions = Array.from({ length: count }, () => changedPartition([self], 1));
+    const checkpointer = new Checkpointer(store, partitions, { memoryBytesMax: () => memory });
+    checkpointer.maybeBegin();
+    await checkpointer.idle();
+    expect(begun).toEqual(logBytes < bytes ? [] : [0]);
+  }
+});
+
+test('no checkpoint is written while the replica does not know its members', async () => {
+  const checkpoint = (): Promise<void> => Promise.reject(new AssertionError('no members'));
+  for (const segmentCount of [1, 99]) {
+    const store = { ...storeThat(checkpoint), segmentCount, pinningPartitions: [0] };
+    const checkpointer = new Checkpointer(store, [changedPartition([])]);
+    checkpointer.maybeBegin();
+    await expect(checkpointer.idle()).resolves.toBeUndefined();
+  }
+});
+
+/** A partition with enough changes for a checkpoint, none of which are in the log. */
+function changedPartition(
+  voters: readonly ReplicaId[] = [self],
+  keyCount: number = limits.checkpointKeyCount,
+  ttlMs = 600_000,
+  isOnlyReplica = false,
+): Partition {
+  const base = new Base(limits.databaseCount);
+  const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
+  for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', ttlMs);
+  keyspace.seal(1);
+  keyspace.commit(1, 0);
+  const start = { index: indexOf(0), term: termOf(0), timeMs: 0 };
+  const raft = new Raft({
+    self,
+    configuration: { voters, outgoing: [], learners: [] },
+    hardState: { term: termOf(0), votedFor: NO_REPLICA },
+    snapshot: start,
+    entries: [],
+    electionTimeoutTicks: 10,
+    heartbeatTicks: 1,
+    prng: new Prng(1),
+  });
+  return new Partition({
+    id: 0,
+    raft,
+    keyspace,
+    appliedIndex: start.index,
+    appliedTerm: start.term,
+    appliedTimeMs: start.timeMs,
+    monotonicMs: 0,
+    graceMs: 0,
+    isOnlyReplica,
+    lostToken: tokenOf(0),
+    onPublish: () => undefined,
+  });
+}

@@ -1,0 +1,38 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { firstRestoredToken } from '../../src/recovery/restored-tokens.ts';
+import { seedOf } from '../seed.ts';
+
+const savedAtMs = Date.UTC(2027, 0, 1);
+const dayMs = 86_400_000;
+const saved = { lastToken: 1_000, tokensAbove: 0, savedAtMs };
+
+test('a later restore starts above all tokens that an earlier one can have granted', () => {
+  const token = fc.integer({ min: 0, max: 2 ** 52 });
+  const ms = fc.integer({ min: 0, max: 3_650 * dayMs });
+  fc.assert(
+    fc.property(token, token, ms, ms, (lastToken, tokensAbove, ageMs, laterMs) => {
+      const at = (nowMs: number) =>
+        firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs });
+      const [first, second] = [at(savedAtMs + ageMs), at(savedAtMs + ageMs + laterMs)];
+      expect(first).toBeGreaterThanOrEqual(Math.max(lastToken + 2 ** 40, tokensAbove));
+      expect(second - first).toBe(250 * laterMs);
+      expect(Number.isSafeInteger(second + 2 ** 45)).toBe(true);
+    }),
+    { seed: seedOf() },
+  );
+});
+
+test('backups of one cluster can be restored in any order', () => {
+  const nowMs = savedAtMs + 30 * dayMs;
+  const newer = { ...saved, lastToken: 9e9, savedAtMs: nowMs - 1, nowMs: nowMs + 1 };
+  expect(firstRestoredToken(newer)).toBeGreaterThan(firstRestoredToken({ ...saved, nowMs }));
+});
+
+test('tokens have 14 digits until 2038', () => {
+  expect(firstRestoredToken({ ...saved, nowMs: Date.UTC(2038, 0, 1) })).toBeLessThan(1e14);
+});
+
+test.each([0, Date.UTC(9_000, 0, 1)])('a clock that shows %i is refused', (nowMs) => {
+  expect(() => firstRestoredToken({ ...saved, nowMs })).toThrow(/this machine's clock shows/);
+});
