@@ -58,7 +58,7 @@ export class Cluster {
   /** Unknown nodes that have connected to this one. */
   readonly #callers = new Map<number, Caller>();
   readonly #claims: Claims | undefined;
-  readonly #check: RecordCheck | undefined;
+  readonly #recordCheck: RecordCheck | undefined;
   readonly #memories: MemberMemories | undefined;
   /** The leader that an operator chose for each partition. */
   readonly #pins = new Map<number, { readonly nodeId: number; readonly untilMs: number }>();
@@ -82,7 +82,7 @@ export class Cluster {
     const { nodeId, memoryBytesMax: ownBytesMax, onProgress } = options;
     this.#memories = new MemberMemories({ nodeId, meta, ownBytesMax, pass, onProgress });
     this.#claims = new Claims({ meta, isAlive: (id) => this.isAlive(id), pass, onProgress });
-    this.#check = new RecordCheck(meta, options.catchUpWithMeta);
+    this.#recordCheck = new RecordCheck(meta, options.catchUpWithMeta);
   }
 
   get nodeId(): number {
@@ -91,7 +91,7 @@ export class Cluster {
 
   get members(): readonly Member[] {
     const meta = this.#options.partitions[0];
-    return meta === undefined ? [] : membersOf(meta.keyspace.base);
+    return meta === undefined ? [] : membersOf(meta.keyspace.committed);
   }
 
   /**
@@ -116,7 +116,7 @@ export class Cluster {
     const { clusterId, nodeId, incarnation, partitions, ...options } = this.#options;
     const { oldest, current } = protocolVersions;
     const [meta] = partitions;
-    const recorded = (meta && findProtocolVersion(meta.keyspace.base)) ?? oldest;
+    const recorded = (meta && findProtocolVersion(meta.keyspace.committed)) ?? oldest;
     return {
       clusterId,
       nodeId,
@@ -141,7 +141,7 @@ export class Cluster {
    */
   get protocolVersion(): number {
     const [meta] = this.#options.partitions;
-    const recorded = meta === undefined ? undefined : findProtocolVersion(meta.keyspace.base);
+    const recorded = meta === undefined ? undefined : findProtocolVersion(meta.keyspace.committed);
     const others = [...this.#peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
     const versions = others.map((nodeId) => {
       const { current } = this.helloOf(nodeId)?.protocolVersions ?? {};
@@ -201,7 +201,7 @@ export class Cluster {
     const refusal = refusalOf(hello, {
       self: this.hello(),
       members: this.members,
-      grant: meta && findGrant(meta.keyspace.base, hello.nodeId),
+      grant: meta && findGrant(meta.keyspace.committed, hello.nodeId),
       takesPart: isInAnyConfiguration(
         partitions,
         (id) => id === replicaOf(hello.nodeId, hello.incarnation),
@@ -249,8 +249,8 @@ export class Cluster {
       keepRecord(meta.keyspace, record);
       if (this.#peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
     }
-    this.#memories?.look(this.members);
-    this.#check?.look(this.#options.partitions);
+    this.#memories?.check(this.members);
+    this.#recordCheck?.check(this.#options.partitions);
     const members = this.members;
     for (const partition of this.#options.partitions) {
       const { id, raft } = partition;
@@ -258,8 +258,8 @@ export class Cluster {
         this.#ledMs.set(id, this.#options.monotonicMs());
       }
       if (!partition.ready || raft.transferring) continue;
-      if (this.#check?.isCurrent(partition)) this.#changeMembers(partition, members);
-      else if (this.#check?.hasTimedOut(partition)) transferToSuccessor(partition);
+      if (this.#recordCheck?.isCurrent(partition)) this.#changeMembers(partition, members);
+      else if (this.#recordCheck?.hasTimedOut(partition)) transferToSuccessor(partition);
       // A transfer may have just started above.
       if (this.#draining || raft.transferring) continue;
       this.#transferToPreferred(partition, members);

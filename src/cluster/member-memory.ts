@@ -1,4 +1,4 @@
-import type { Base } from '../keyspace/base.ts';
+import type { CommittedState } from '../keyspace/committed-state.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -45,21 +45,21 @@ export class MemberMemories {
    * Records this node's value if it has changed, and reads those of the other members. Called about
    * once a second.
    */
-  look(members: readonly Member[]): void {
+  check(members: readonly Member[]): void {
     const { meta, pass } = this.#options;
     const own = this.#own;
-    const { base } = meta.keyspace;
+    const { committed } = meta.keyspace;
     const isMember = members.some(
       ({ nodeId, role }) => nodeId === own.nodeId && role !== 'removed',
     );
-    if (isMember && findBytesMax(base, own.nodeId) !== own.bytesMax) {
+    if (isMember && findBytesMax(committed, own.nodeId) !== own.bytesMax) {
       if (meta.ready) this.record(own);
       else pass({ kind: 'maxmemory', ...own });
     }
     this.#smallest = own;
     for (const { nodeId, role } of members) {
       if (role === 'removed' || nodeId === own.nodeId) continue;
-      const bytesMax = findBytesMax(base, nodeId) ?? Infinity;
+      const bytesMax = findBytesMax(committed, nodeId) ?? Infinity;
       if (bytesMax < this.#smallest.bytesMax) this.#smallest = { nodeId, bytesMax };
     }
   }
@@ -80,7 +80,10 @@ export class MemberMemories {
   }
 }
 
-function findBytesMax(state: Pick<Base | Keyspace, 'find'>, nodeId: number): number | undefined {
+function findBytesMax(
+  state: Pick<CommittedState | Keyspace, 'find'>,
+  nodeId: number,
+): number | undefined {
   const value = state.find(memberDb, keyOf(nodeId))?.value;
   return value === undefined ? undefined : Number(value);
 }

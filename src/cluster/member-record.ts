@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { Base } from '../keyspace/base.ts';
+import type { CommittedState } from '../keyspace/committed-state.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -49,9 +49,9 @@ export function describesMembers({ db, key }: Pick<Lease, 'db' | 'key'>): boolea
 }
 
 /** Returns all recorded members, including removed ones, ordered by id. */
-export function membersOf(base: Base): readonly Member[] {
+export function membersOf(committed: CommittedState): readonly Member[] {
   const members: Member[] = [];
-  for (const { key, value } of base.list(memberDb)) {
+  for (const { key, value } of committed.list(memberDb)) {
     if (key.startsWith(prefix)) members.push(memberOf(Number(key.slice(prefix.length)), value));
   }
   return members.sort((left, right) => left.nodeId - right.nodeId);
@@ -83,7 +83,9 @@ function memberOf(nodeId: number, value: ByteString): Member {
 const protocolVersionKey = 'protocol-version';
 
 /** Returns the latest protocol version that every member supported when the leader last checked. */
-export function findProtocolVersion(state: Pick<Base | Keyspace, 'find'>): number | undefined {
+export function findProtocolVersion(
+  state: Pick<CommittedState | Keyspace, 'find'>,
+): number | undefined {
   const value = state.find(memberDb, protocolVersionKey)?.value;
   return value === undefined ? undefined : Number(value);
 }
@@ -157,10 +159,13 @@ const keyPrefix = 'grant:';
 export const grantCountMax = 16 * limits.peerCountMax;
 
 /**
- * Returns a node's last grant: the committed one from a `Base`, or one that may still be
+ * Returns a node's last grant: the committed one from a `CommittedState`, or one that may still be
  * uncommitted from a `Keyspace`.
  */
-export function findGrant(state: Pick<Base | Keyspace, 'find'>, nodeId: number): Grant | undefined {
+export function findGrant(
+  state: Pick<CommittedState | Keyspace, 'find'>,
+  nodeId: number,
+): Grant | undefined {
   const value = state.find(memberDb, `${keyPrefix}${nodeId}`)?.value;
   if (value === undefined) return undefined;
   const [incarnation, claim = ''] = value.split(' ');
@@ -181,7 +186,7 @@ export function grantClaim(keyspace: Keyspace, { nodeId, incarnation, claim }: C
   const grant = findGrant(keyspace, nodeId);
   if (incarnation <= usedIncarnation(member, grant) || incarnation > limits.incarnationMax) return;
   const isNew = member === undefined && grant === undefined;
-  if (isNew && grantCount(keyspace.base) >= grantCountMax) return;
+  if (isNew && grantCount(keyspace.committed) >= grantCountMax) return;
   putGrant(keyspace, { nodeId, incarnation, claim });
 }
 
@@ -202,9 +207,9 @@ function putGrant(keyspace: Keyspace, { nodeId, incarnation, claim }: Claim): vo
   keyspace.put(memberDb, `${keyPrefix}${nodeId}`, `${incarnation} ${claim}`, NEVER);
 }
 
-function grantCount(base: Base): number {
+function grantCount(committed: CommittedState): number {
   let count = 0;
-  for (const { key } of base.list(memberDb)) if (key.startsWith(keyPrefix)) count += 1;
+  for (const { key } of committed.list(memberDb)) if (key.startsWith(keyPrefix)) count += 1;
   return count;
 }
 
@@ -250,7 +255,7 @@ export class Claims {
   /** Grants a claim once the founders are recorded, unless a node with this id is still alive. */
   grant(claim: Claim): void {
     const { meta, isAlive, onProgress } = this.#options;
-    if (!meta.ready || membersOf(meta.keyspace.base).length === 0) return;
+    if (!meta.ready || membersOf(meta.keyspace.committed).length === 0) return;
     if (isAlive(claim.nodeId)) return;
     grantClaim(meta.keyspace, claim);
     onProgress();

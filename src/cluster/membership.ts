@@ -167,13 +167,13 @@ export function peersToDial({
   return peers;
 }
 
-/** After this many calls of `look`, one per second, a problem no longer counts as temporary. */
-const lookCountMax = 10;
+/** After this many calls of `check`, one per second, a problem no longer counts as temporary. */
+const checkCountMax = 10;
 
 /** The check for a partition that this node leads, in one term. */
-interface Check {
+interface Attempt {
   readonly term: Term;
-  lookCount: number;
+  checkCount: number;
   isDone: boolean;
 }
 
@@ -187,9 +187,9 @@ interface Check {
 export class RecordCheck {
   readonly #meta: Partition;
   readonly #catchUp: ClusterDependencies['catchUpWithMeta'];
-  readonly #checks = new Map<number, Check>();
+  readonly #attempts = new Map<number, Attempt>();
   #isCatchingUp = false;
-  /** For how many calls of `look` partition 0 has had no leader. */
+  /** For how many calls of `check` partition 0 has had no leader. */
   #leaderlessCount = 0;
 
   constructor(meta: Partition, catchUp: ClusterDependencies['catchUpWithMeta']) {
@@ -207,37 +207,37 @@ export class RecordCheck {
    * partition, because partition 0 no longer sends it updates. Another node has to take over then.
    */
   hasTimedOut(partition: Partition): boolean {
-    const check = this.#find(partition);
-    return check !== undefined && !check.isDone && check.lookCount > lookCountMax;
+    const attempt = this.#find(partition);
+    return attempt !== undefined && !attempt.isDone && attempt.checkCount > checkCountMax;
   }
 
   /** Starts a check if this node leads partitions that haven't been checked in this term. */
-  look(partitions: readonly Partition[]): void {
+  check(partitions: readonly Partition[]): void {
     this.#leaderlessCount = this.#meta.raft.leader === NO_REPLICA ? this.#leaderlessCount + 1 : 0;
-    if (this.#leaderlessCount > lookCountMax) {
+    if (this.#leaderlessCount > checkCountMax) {
       // This node may have been removed, so earlier checks no longer count.
-      for (const check of this.#checks.values()) check.isDone = false;
+      for (const attempt of this.#attempts.values()) attempt.isDone = false;
     }
-    const open: Check[] = [];
+    const open: Attempt[] = [];
     for (const partition of partitions) {
       if (!partition.ready || this.isCurrent(partition)) continue;
       const { id, raft } = partition;
-      const check = this.#find(partition) ?? { term: raft.term, lookCount: 0, isDone: false };
-      check.lookCount += 1;
-      this.#checks.set(id, check);
-      open.push(check);
+      const attempt = this.#find(partition) ?? { term: raft.term, checkCount: 0, isDone: false };
+      attempt.checkCount += 1;
+      this.#attempts.set(id, attempt);
+      open.push(attempt);
     }
     if (open.length === 0 || this.#isCatchingUp) return;
     this.#isCatchingUp = true;
     this.#catchUp((failure) => {
       this.#isCatchingUp = false;
-      for (const check of open) check.isDone = failure === undefined;
+      for (const attempt of open) attempt.isDone = failure === undefined;
     });
   }
 
-  /** Returns the check in the partition's current term. */
-  #find({ id, raft }: Partition): Check | undefined {
-    const check = this.#checks.get(id);
-    return check?.term === raft.term ? check : undefined;
+  /** Returns the attempt in the partition's current term. */
+  #find({ id, raft }: Partition): Attempt | undefined {
+    const attempt = this.#attempts.get(id);
+    return attempt?.term === raft.term ? attempt : undefined;
   }
 }

@@ -68,7 +68,7 @@ export class Contacts {
 }
 
 /** Longer than a restart takes, so that restarting a node causes no warnings on the others. */
-const looksUntilDegraded = 5;
+const checksUntilDegraded = 5;
 
 /**
  * Logs which partitions this node leads, which have no leader, and which voters are unreachable.
@@ -81,24 +81,24 @@ export class HealthLog {
   #seenLeaderless = '';
   #unreachable = '';
   #seenUnreachable = '';
-  #unreachableLooks = 0;
+  #unreachableChecks = 0;
 
   constructor(log: (message: string, details: object, level?: LogLevel) => void) {
     this.#log = log;
   }
 
   /** Called about once a second. */
-  look(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {
+  check(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {
     const led = rangesOf(partitions.filter(({ ready }) => ready));
     if (led !== this.#led) {
       this.#led = led;
       this.#log('this node leads partitions', { partitions: led === '' ? 'none' : led });
     }
-    this.#lookForLeaders(partitions, groups);
-    this.#lookForVoters(groups);
+    this.#checkLeaders(partitions, groups);
+    this.#checkVoters(groups);
   }
 
-  #lookForLeaders(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {
+  #checkLeaders(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {
     const leaderless = rangesOf(partitions.filter(({ raft }) => raft.leader === NO_REPLICA));
     // Every leader change leaves a partition without a leader for a moment, so check twice.
     const lasts = leaderless === this.#seenLeaderless;
@@ -111,13 +111,14 @@ export class HealthLog {
     this.#log(reason, { partitions: leaderless }, 'warn');
   }
 
-  #lookForVoters(groups: readonly ClusterGroup[]): void {
+  #checkVoters(groups: readonly ClusterGroup[]): void {
     const nodeIds = new Set(groups.flatMap(({ unreachable }) => unreachable));
     const unreachable = [...nodeIds].sort((left, right) => left - right).join(',');
-    this.#unreachableLooks = unreachable === this.#seenUnreachable ? this.#unreachableLooks + 1 : 1;
+    this.#unreachableChecks =
+      unreachable === this.#seenUnreachable ? this.#unreachableChecks + 1 : 1;
     this.#seenUnreachable = unreachable;
     if (unreachable === this.#unreachable) return;
-    if (unreachable !== '' && this.#unreachableLooks < looksUntilDegraded) return;
+    if (unreachable !== '' && this.#unreachableChecks < checksUntilDegraded) return;
     this.#unreachable = unreachable;
     if (unreachable === '') return this.#log('all voters are reachable again', {});
     const { voterCount, reachableCount } = redundancyOf(groups);

@@ -176,7 +176,7 @@ export interface SessionPort {
    * Identifies the session in the log entries with its changes, so that the node of the session can
    * recognize them (NOLOOP, locks with SESSION). '' if it needn't recognize them.
    */
-  origin: ByteString;
+  author: ByteString;
   /** Set by CLIENT REPLY. `skip-next` becomes `skip` for one command. */
   replyMode: 'on' | 'off' | 'skip-next' | 'skip';
   transaction: Transaction | undefined;
@@ -241,7 +241,7 @@ export interface SlowlogEntry {
 }
 
 /** What the node that runs a command knows about the client that sent it. */
-export interface Sender extends Holder, Pick<SessionPort, 'noTouch' | 'origin'> {
+export interface Sender extends Holder, Pick<SessionPort, 'noTouch' | 'author'> {
   /** Whether the rules of the user apply to the commands in scripts. */
   readonly isRestricted?: boolean;
 }

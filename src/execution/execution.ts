@@ -120,7 +120,7 @@ export class Execution {
   readonly #watches: readonly WatchRegistry[];
   readonly #remoteSession: RemoteSession;
   readonly #waitingSession: RemoteSession;
-  /** One per partition. Each is queued while `serveWaiting` has to continue in the next turn. */
+  /** One per partition. Each is queued while `serveWaiters` has to continue in the next turn. */
   readonly #waiters: readonly Worker[];
   readonly #redlockDetector = new RedlockDetector();
 
@@ -185,7 +185,7 @@ export class Execution {
     const outcome =
       command.group === 'scripting'
         ? this.#holdWithMeta(context, reply, { isEarly })
-        : hold(context, reply, isEarly);
+        : withhold(context, reply, isEarly);
     outcome.micros = this.#options.turn.countStoring(changedBytes);
     return outcome;
   }
@@ -211,7 +211,7 @@ export class Execution {
     } catch (thrown) {
       reply = timeLimitReply(thrown);
     }
-    context.keyspace.origin = '';
+    context.keyspace.author = '';
     context.keyspace.client = undefined;
     if (reply.kind === 'error') {
       for (const { keyspace, point } of savepoints) keyspace.rollback(point);
@@ -231,7 +231,7 @@ export class Execution {
    * that a release and the next grant share a log entry. If this takes too long, it continues in
    * the next turn, after other commands.
    */
-  serveWaiting(): void {
+  serveWaiters(): void {
     for (const waiter of this.#waiters) if (!waiter.isQueued) waiter.work();
     for (const { queue } of this.#options.partitions.data) if (queue.size > 0) queue.noteChanges();
   }
@@ -337,10 +337,10 @@ export class Execution {
         if (this.takeWatches(context, { nodeId, watchId: work.watchId }, work)) {
           return this.#runForwardedQueue(context, work);
         }
-        return hold(context, NULL_ARRAY);
+        return withhold(context, NULL_ARRAY);
       case 'watch':
         if (watches?.add({ nodeId, watchId: work.watchId }, work.db, work.keys) === true) {
-          return hold(context, integer(context.partition.raft.lastIndex));
+          return withhold(context, integer(context.partition.raft.lastIndex));
         }
         return new Outcome(TOO_MANY_WATCHED);
       case 'unwatch':
@@ -362,7 +362,7 @@ export class Execution {
   ): Outcome {
     const reply = this.#executeAs(work.requestId, context, session, command, work.args);
     if (reply.kind !== 'null' && reply.kind !== 'null-array') {
-      return hold(context, reply, this.#repliesEarly(context, command));
+      return withhold(context, reply, this.#repliesEarly(context, command));
     }
     const { queue } = context;
     const outcome = new Outcome(reply, 1);
@@ -391,7 +391,7 @@ export class Execution {
       } catch (thrown) {
         outcome.settle(timeLimitReply(thrown));
       }
-      partition.hold(outcome);
+      partition.withhold(outcome);
       // With keys, the client has disconnected.
       if (keys.length === 0) keyspace.history.counts.timeoutCount += 1;
     }
@@ -400,7 +400,7 @@ export class Execution {
       const owner = lease && findOwnerOfRequest(lease, requestId);
       if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
     }
-    return hold(context, OK);
+    return withhold(context, OK);
   }
 
   /** Returns false if requests are left for the next turn. */
@@ -444,7 +444,7 @@ export class Execution {
       outcome.settle(this.#executeAs(work.requestId, context, session, command, work.args));
       this.#record(context, receipt, outcome, effectCount);
       outcome.isEarly = this.#repliesEarly(context, command);
-      partition.hold(outcome);
+      partition.withhold(outcome);
       const { nowMs, history } = context.keyspace;
       history.counts.waitMs.add(nowMs - ticket.sinceMs);
     }
@@ -469,11 +469,11 @@ export class Execution {
   ): Reply {
     const { keyspace } = context;
     keyspace.requestId = requestId;
-    keyspace.origin = session.origin;
+    keyspace.author = session.author;
     keyspace.client = session;
     const reply = this.#execute(context, session, command, args);
     keyspace.requestId = '';
-    keyspace.origin = '';
+    keyspace.author = '';
     keyspace.client = undefined;
     return reply;
   }
@@ -558,7 +558,7 @@ export class Execution {
       this.#server.timeLimit.step(stepsOf(queued.command));
       if (isRefused(keyspace, queued.command, queued.args)) return full;
       const session = sessionFor(queued);
-      keyspace.origin = session.origin;
+      keyspace.author = session.author;
       keyspace.client = session;
       const reply = run(session, queued, () => this.#executeQueued(context, session, queued));
       replies.push(reply);
@@ -612,14 +612,15 @@ export class Execution {
     { changesMeta = false, isEarly = false },
   ): Outcome {
     const meta = this.#meta;
-    if (context === meta || !meta.keyspace.hasUncommitted) return hold(context, reply, isEarly);
+    if (context === meta || !meta.keyspace.hasUncommitted) return withhold(context, reply, isEarly);
     const outcome = new Outcome(reply, 2);
     if (changesMeta) {
-      for (const { partition } of [context, meta]) partition.hold(reportDroppedAsUnknown(outcome));
+      for (const { partition } of [context, meta])
+        partition.withhold(reportDroppedAsUnknown(outcome));
     } else {
       const release = (): void => outcome.release();
-      context.partition.hold(outcome);
-      meta.partition.hold({ release, lose: release });
+      context.partition.withhold(outcome);
+      meta.partition.withhold({ release, lose: release });
     }
     return outcome;
   }
@@ -630,17 +631,17 @@ export class Execution {
  *
  * @param isEarly whether it needn't wait for the disks
  */
-export function hold({ partition }: PartitionContext, reply: Reply, isEarly = false): Outcome {
+export function withhold({ partition }: PartitionContext, reply: Reply, isEarly = false): Outcome {
   const outcome = new Outcome(reply, 1);
   outcome.isEarly = isEarly;
-  partition.hold(outcome);
+  partition.withhold(outcome);
   return outcome;
 }
 
 /** Returns the index of an entry that follows or contains everything that has run here so far. */
 function readIndex({ partition }: PartitionContext): Outcome {
   const outcome = new Outcome(integer(0), 1);
-  partition.hold({
+  partition.withhold({
     // Only now is the index of the current turn's entry known.
     release: () => outcome.replace(integer(partition.appliedIndex)),
     lose: (loss, reason) => outcome.lose(loss, reason),

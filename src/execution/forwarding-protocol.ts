@@ -241,18 +241,18 @@ function readTicket(reader: ByteReader): Ticket {
   return { term: reader.varint(), sequence: reader.varint(), sinceMs: reader.varint() };
 }
 
-const senderFlags = { noTouch: 1, hasOrigin: 2, isRestricted: 4 } as const;
+const senderFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4 } as const;
 
 function writeSender(sender: Sender): void {
-  const { name, account, noTouch, origin, isRestricted } = sender;
+  const { name, account, noTouch, author, isRestricted } = sender;
   writer.string(addressWithUser(sender));
   writer.string(name);
   writer.u8(
     (noTouch ? senderFlags.noTouch : 0) |
-      (origin === '' ? 0 : senderFlags.hasOrigin) |
+      (author === '' ? 0 : senderFlags.hasAuthor) |
       (isRestricted === true ? senderFlags.isRestricted : 0),
   );
-  if (origin !== '') writer.string(origin);
+  if (author !== '') writer.string(author);
   if (isRestricted === true) writer.string(account.name);
 }
 
@@ -313,10 +313,10 @@ function readSender(reader: ByteReader): Sender {
   const client = { ...splitAddress(reader.string()), name: reader.string() };
   const flags = reader.u8();
   const noTouch = (flags & senderFlags.noTouch) !== 0;
-  const origin = (flags & senderFlags.hasOrigin) === 0 ? '' : reader.string();
-  if ((flags & senderFlags.isRestricted) === 0) return { ...client, noTouch, origin };
+  const author = (flags & senderFlags.hasAuthor) === 0 ? '' : reader.string();
+  if ((flags & senderFlags.isRestricted) === 0) return { ...client, noTouch, author };
   const account = { name: reader.string() };
-  return { ...client, account, noTouch, origin, isRestricted: true };
+  return { ...client, account, noTouch, author, isRestricted: true };
 }
 
 function readCommand(reader: ByteReader): ForwardedCommand {

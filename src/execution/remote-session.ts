@@ -23,7 +23,7 @@ export class RemoteSession implements SessionPort {
   clientLibraryVersion: ByteString = '';
   noEvict = false;
   noTouch = false;
-  origin: ByteString = '';
+  author: ByteString = '';
   readonly tracking = undefined;
   replyMode: SessionPort['replyMode'] = 'on';
   transaction: SessionPort['transaction'] = undefined;
@@ -46,7 +46,7 @@ export class RemoteSession implements SessionPort {
     this.peerAddress = sender.peerAddress;
     this.name = sender.name;
     this.noTouch = sender.noTouch;
-    this.origin = sender.origin;
+    this.author = sender.author;
     this.account = this.#accountOf(sender);
     this.db = db;
     this.protocol = protocol;

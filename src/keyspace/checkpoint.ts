@@ -2,7 +2,6 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { type ByteString, bytesOf } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { checkVersion, keyspaceVersions } from '../base/versions.ts';
-import { type Base, databaseCountWithHidden, type StoredTokens } from './base.ts';
 import type { Changes } from './changes.ts';
 import {
   checkAllTaken,
@@ -12,18 +11,23 @@ import {
   restoreElement,
   takeElements,
 } from './collections/element-rows.ts';
+import {
+  type CommittedState,
+  databaseCountWithHidden,
+  type StoredTokens,
+} from './committed-state.ts';
 import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import { type Lease, type Token, tokenOf } from './lease.ts';
 
 /**
- * A checkpoint of a base: its metadata and the rows that changed since the last checkpoint. The row
- * key of a lease is `l`, the database and the key; that of a script is `s` and the SHA-1.
- * Elements that aren't packed have their own rows (`element-rows.ts`).
+ * A checkpoint of a committed state: its metadata and the rows that changed since the last
+ * checkpoint. The row key of a lease is `l`, the database and the key; that of a script is `s` and
+ * the SHA-1. Elements that aren't packed have their own rows (`element-rows.ts`).
  *
- * The rows can be encoded later and incrementally, but only once. They reflect the base at the time
- * of the checkpoint; see `Changes.freeze`.
+ * The rows can be encoded later and incrementally, but only once. They reflect the committed state
+ * at the time of the checkpoint; see `Changes.freeze`.
  */
-interface BaseCheckpoint {
+interface StateCheckpoint {
   readonly meta: Buffer;
   readonly changes: Iterable<readonly [Buffer, Buffer | undefined]>;
   /**
@@ -39,53 +43,60 @@ const LEASE_ROW = 'l'.charCodeAt(0);
 
 const SCRIPT_ROW = 's'.charCodeAt(0);
 
-/** Takes a checkpoint of the base. The next one contains only later changes. */
-export function takeCheckpoint(base: Base): BaseCheckpoint {
-  const { leases, scripts: changedScripts, flushedTokens, hasFlushedRows } = base.takeChanges();
-  const scripts = [...changedScripts].map((sha1) => [sha1, base.scripts.get(sha1)] as const);
+/** Takes a checkpoint of the committed state. The next one contains only later changes. */
+export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
+  const {
+    leases,
+    scripts: changedScripts,
+    flushedTokens,
+    hasFlushedRows,
+  } = committed.takeChanges();
+  const scripts = [...changedScripts].map((sha1) => [sha1, committed.scripts.get(sha1)] as const);
   return {
-    meta: encodeMeta(base, flushedTokens),
+    meta: encodeMeta(committed, flushedTokens),
     changes: rowsOf(leases, scripts),
     isObsolete: hasFlushedRows ? (row) => isFlushed(row, flushedTokens) : undefined,
   };
 }
 
-/** Prepares an empty base for the rows of the checkpoint with this metadata. */
-export function beginRestore(base: Base, meta: Buffer): void {
+/** Prepares an empty committed state for the rows of the checkpoint with this metadata. */
+export function beginRestore(committed: CommittedState, meta: Buffer): void {
   const decoded = decodeMeta(meta);
-  base.restoreTokens(decoded);
-  base.hasElementRows = decoded.version >= elementRowsVersion;
+  committed.restoreTokens(decoded);
+  committed.hasElementRows = decoded.version >= elementRowsVersion;
 }
 
 /** Restores one row of a checkpoint. Rows must come in the order of their keys. */
-export function restoreRow(base: Base, [rowKey, value]: Row): void {
+export function restoreRow(committed: CommittedState, [rowKey, value]: Row): void {
   const [kind, db = Number.NaN] = [rowKey[0], rowKey[1]];
-  if (kind !== SCRIPT_ROW && !(db < databaseCountWithHidden(base.databaseCount))) {
+  if (kind !== SCRIPT_ROW && !(db < databaseCountWithHidden(committed.databaseCount))) {
     throw new FencepostError('DATA_DAMAGED', `a checkpoint row has the database ${db}`);
   }
   if (kind === LEASE_ROW) {
-    base.restoreLease(leaseOfRow([rowKey, value], (...stored) => takeElements(base, ...stored)));
+    committed.restoreLease(
+      leaseOfRow([rowKey, value], (...stored) => takeElements(committed, ...stored)),
+    );
   } else if (kind === ELEMENT_ROW) {
-    restoreElement(base, rowKey, value);
+    restoreElement(committed, rowKey, value);
   } else if (kind === SCRIPT_ROW) {
-    base.restoreScript(rowKey.toString('latin1', 1), value.toString('latin1'));
+    committed.restoreScript(rowKey.toString('latin1', 1), value.toString('latin1'));
   } else {
     throw new FencepostError('DATA_DAMAGED', `unknown checkpoint row kind ${kind}`);
   }
 }
 
 /**
- * Verifies the base after all rows have been restored.
+ * Verifies the committed state after all rows have been restored.
  *
  * @throws FencepostError `DATA_DAMAGED` if the rows differ from those written to the checkpoint
  */
-export function endRestore(base: Base, meta: Buffer): void {
+export function endRestore(committed: CommittedState, meta: Buffer): void {
   const { digest } = decodeMeta(meta);
-  checkAllTaken(base);
-  if (digest !== base.stateDigest) {
+  checkAllTaken(committed);
+  if (digest !== committed.stateDigest) {
     throw new FencepostError(
       'DATA_DAMAGED',
-      `state hash mismatch: the checkpoint has ${digest}, its rows have ${base.stateDigest}`,
+      `state hash mismatch: the checkpoint has ${digest}, its rows have ${committed.stateDigest}`,
     );
   }
 }
@@ -102,15 +113,15 @@ const tokenCeilingVersion = 3;
 /** Adds no field, but makes older builds report a newer format instead of damaged rows. */
 const elementRowsVersion = 4;
 
-function encodeMeta(base: Base, flushedTokens: readonly Token[]): Buffer {
+function encodeMeta(committed: CommittedState, flushedTokens: readonly Token[]): Buffer {
   const writer = new ByteWriter(64);
-  const { tokenCeiling } = base;
+  const { tokenCeiling } = committed;
   const oldest = tokenCeiling === 0 ? flushedTokensVersion : tokenCeilingVersion;
-  const version = base.hasElementRows ? elementRowsVersion : oldest;
+  const version = committed.hasElementRows ? elementRowsVersion : oldest;
   writer.u8(version);
   if (version >= tokenCeilingVersion) writer.varint(tokenCeiling);
-  writer.varint(base.lastToken);
-  writer.string(base.stateDigest);
+  writer.varint(committed.lastToken);
+  writer.string(committed.stateDigest);
   for (const token of flushedTokens) writer.varint(token);
   return writer.take();
 }

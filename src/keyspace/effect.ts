@@ -37,7 +37,7 @@ export type AppliedEffect =
   | { readonly kind: 'flush'; readonly db: number }
   /** Skips all tokens up to this one, because lost grants may have used them. */
   | { readonly kind: 'raise-token'; readonly token: Token }
-  /** Allows early replies with tokens up to this one, see `Base.tokenCeiling`. */
+  /** Allows early replies with tokens up to this one, see `CommittedState.tokenCeiling`. */
   | { readonly kind: 'token-ceiling'; readonly token: Token }
   /** Publishes a message to the subscribers of `channel`. Changes no key. */
   | { readonly kind: 'publish'; readonly channel: ByteString; readonly message: ByteString }
@@ -45,9 +45,9 @@ export type AppliedEffect =
   | { readonly kind: 'spublish'; readonly channel: ByteString; readonly message: ByteString }
   /**
    * Names the client that caused the following changes of keys in this entry; '' if it needn't be
-   * known. Changes nothing itself. See `SessionPort.origin`.
+   * known. Changes nothing itself. See `SessionPort.author`.
    */
-  | { readonly kind: 'origin'; readonly origin: ByteString }
+  | { readonly kind: 'author'; readonly author: ByteString }
   /**
    * Names the client that forces the release of a lock with the next change, and its reason
    * (KFORCE). Changes nothing itself.
@@ -94,7 +94,7 @@ export function isKeyEffect(effect: Effect): effect is KeyEffect {
     case 'token-ceiling':
     case 'publish':
     case 'spublish':
-    case 'origin':
+    case 'author':
     case 'force':
     case 'actor':
     case 'script':
@@ -155,7 +155,7 @@ const kindCodes = {
   'replace-collection': 12,
   'set-collection-expiry': 13,
   spublish: 14,
-  origin: 15,
+  author: 15,
   force: 16,
   'token-ceiling': 17,
   /** Not an effect: a block that may precede the effects, and changes no state. */
@@ -271,9 +271,9 @@ function encodeEffect(effect: Effect): void {
       writer.u8(kindCodes[effect.kind]);
       writer.string(effect.channel);
       return writer.string(effect.message);
-    case 'origin':
-      writer.u8(kindCodes.origin);
-      return writer.string(effect.origin);
+    case 'author':
+      writer.u8(kindCodes.author);
+      return writer.string(effect.author);
     case 'force':
       writer.u8(kindCodes.force);
       writer.string(effect.peerAddress);
@@ -393,8 +393,8 @@ function decodeEffect(reader: ByteReader): Effect {
       return { kind: 'publish', channel: reader.string(), message: reader.string() };
     case kindCodes.spublish:
       return { kind: 'spublish', channel: reader.string(), message: reader.string() };
-    case kindCodes.origin:
-      return { kind: 'origin', origin: reader.string() };
+    case kindCodes.author:
+      return { kind: 'author', author: reader.string() };
     case kindCodes.force: {
       const [peerAddress, name] = [reader.string(), reader.string()];
       return { kind: 'force', peerAddress, name, reason: reader.string() };

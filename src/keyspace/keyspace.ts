@@ -2,7 +2,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
-import { type Base, secondsOf } from './base.ts';
 import { Draft } from './collections/collection.ts';
 import { bytesOfEdits } from './collections/edit.ts';
 import { collectionOf } from './collections/packed.ts';
@@ -12,6 +11,7 @@ import {
   type Update,
   type UpdateEffects,
 } from './collections/update.ts';
+import { type CommittedState, secondsOf } from './committed-state.ts';
 import {
   type AppliedEffect,
   type AppliedKeyEffect,
@@ -90,12 +90,12 @@ interface PendingEntry {
 
 /**
  * The keyspace as a leader's commands see it: uncommitted changes (`overlay`) on top of the
- * committed state (`base`). Every change becomes an effect of the current turn. `seal` assigns the
- * turn's effects to a log entry, `commit` moves them from overlay to base, and `drop` discards
- * everything uncommitted.
+ * committed state (`committed`). Every change becomes an effect of the current turn. `seal` assigns
+ * the turn's effects to a log entry, `commit` moves them from the overlay to the committed state,
+ * and `drop` discards everything uncommitted.
  */
 export class Keyspace {
-  readonly base: Base;
+  readonly committed: CommittedState;
   readonly counts: KeyCounts;
   readonly history: LockHistory;
   readonly #overlay: Overlay;
@@ -111,8 +111,8 @@ export class Keyspace {
   #growthLimit: GrowthLimit = { bytes: Infinity, lockBytes: Infinity };
   /** Bytes of effects since `#growthLimit` was set. */
   #grownBytes = 0;
-  /** The last `origin` effect of this turn; undefined if there is none. */
-  #recordedOrigin: ByteString | undefined;
+  /** The last `author` effect of this turn; undefined if there is none. */
+  #recordedAuthor: ByteString | undefined;
   #lastToken: Token;
   /** `#lastToken` at the last savepoint, which precedes each command, script and transaction. */
   #savedToken = 0;
@@ -130,8 +130,8 @@ export class Keyspace {
    */
   client: Holder | undefined;
 
-  /** The `SessionPort.origin` of the current command; '' outside commands. */
-  origin: ByteString = '';
+  /** The `SessionPort.author` of the current command; '' outside commands. */
+  author: ByteString = '';
 
   /** Whether the current command updates the last-use time of its keys (CLIENT NO-TOUCH). */
   marksUse = true;
@@ -139,12 +139,12 @@ export class Keyspace {
   /** Returns whether every member can apply `edit` effects. Until then, collections are packed. */
   mayEdit = (): boolean => true;
 
-  constructor(base: Base, options: KeyspaceOptions) {
-    this.base = base;
+  constructor(committed: CommittedState, options: KeyspaceOptions) {
+    this.committed = committed;
     this.counts = options.counts ?? new KeyCounts();
     this.history = options.history ?? new LockHistory();
-    this.#overlay = new Overlay(base);
-    this.#lastToken = base.lastToken;
+    this.#overlay = new Overlay(committed);
+    this.#lastToken = committed.lastToken;
     this.#options = options;
     this.#expiry = new ExpiryRules(options);
     this.#reportedUntilMs = options.reportedUntilMs ?? 0;
@@ -179,7 +179,7 @@ export class Keyspace {
 
   /** Estimated memory use of leases, scripts and uncommitted effects, in bytes. */
   get byteCount(): number {
-    return this.base.leaseBytes + this.scriptBytes + this.#pendingBytes + this.#effectBytes;
+    return this.committed.leaseBytes + this.scriptBytes + this.#pendingBytes + this.#effectBytes;
   }
 
   /** Limits how much the keyspace may grow from now on. */
@@ -199,7 +199,7 @@ export class Keyspace {
 
   /** Returns whether the effects since `savepoint` are allowed at the limit; see `reserve.ts`. */
   fitsReserve({ effectCount }: Pick<Savepoint, 'effectCount'>): boolean {
-    const layers = { base: this.base, overlay: this.#overlay, nowMs: this.#nowMs };
+    const layers = { committed: this.committed, overlay: this.#overlay, nowMs: this.#nowMs };
     const use = reserveUseOf(this.#effects.slice(effectCount), layers);
     return use === 'none' || (use === 'lock' && this.#grownBytes <= this.#growthLimit.lockBytes);
   }
@@ -232,11 +232,17 @@ export class Keyspace {
   }
 
   /**
-   * Returns a keyspace with the same options on top of another base, such as that of a snapshot.
+   * Returns a keyspace with the same options on top of another committed state, such as that of a
+   * snapshot.
    */
-  withBase(base: Base): Keyspace {
+  withCommitted(committed: CommittedState): Keyspace {
     const { counts, history } = this;
-    const keyspace = new Keyspace(base, { ...this.#options, counts, history, reportedUntilMs: 0 });
+    const keyspace = new Keyspace(committed, {
+      ...this.#options,
+      counts,
+      history,
+      reportedUntilMs: 0,
+    });
     keyspace.mayEdit = this.mayEdit;
     return keyspace;
   }
@@ -285,7 +291,7 @@ export class Keyspace {
    */
   idleSeconds(db: number, key: ByteString): number {
     if (this.#overlay.hasUncommitted(db, key)) return 0;
-    const usedAtSeconds = this.base.usedAtSeconds(db, key) || this.#startSeconds;
+    const usedAtSeconds = this.committed.usedAtSeconds(db, key) || this.#startSeconds;
     return Math.max(0, secondsOf(this.#nowMs) - usedAtSeconds);
   }
 
@@ -295,7 +301,7 @@ export class Keyspace {
    */
   put(db: number, key: ByteString, value: ByteString, expiresAtMs: number): Lease {
     // `max-ttl` is for forgotten locks. The tokens of KFENCE must not expire.
-    const isHidden = expiresAtMs === NEVER && this.base.isHidden(db);
+    const isHidden = expiresAtMs === NEVER && this.committed.isHidden(db);
     return this.#put(db, key, value, isHidden ? WITHOUT_EXPIRY : this.#expiryAt(expiresAtMs));
   }
 
@@ -428,7 +434,7 @@ export class Keyspace {
       if (this.find(db, key) === undefined) continue;
       this.#watches.touch(db, key, this.#effects.length);
     }
-    if (this.size(db) > 0 && !this.base.isHidden(db)) this.#noteActor(undefined);
+    if (this.size(db) > 0 && !this.committed.isHidden(db)) this.#noteActor(undefined);
     this.#push({ kind: 'flush', db }, 0);
     this.#overlay.flush(db);
   }
@@ -441,7 +447,7 @@ export class Keyspace {
     this.#lastToken = token;
   }
 
-  /** Raises `Base.tokenCeiling`. */
+  /** Raises `CommittedState.tokenCeiling`. */
   raiseTokenCeiling(token: Token): void {
     this.#push({ kind: 'token-ceiling', token }, 0);
     this.#overlay.pushUndo();
@@ -548,8 +554,8 @@ export class Keyspace {
       if (this.#effects[at]?.kind === 'expire') this.counts.expiredCount -= 1;
     }
     this.#effects.length = savepoint.effectCount;
-    if (this.#recordedOrigin !== undefined) {
-      this.#recordedOrigin = this.#effects.findLast(isOrigin)?.origin;
+    if (this.#recordedAuthor !== undefined) {
+      this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
     }
     this.#grownBytes = savepoint.grownBytes;
     this.#effectBytes = savepoint.effectBytes;
@@ -565,7 +571,7 @@ export class Keyspace {
   expireDue(countMax: number, bytesMax: number): number {
     let count = 0;
     while (count < countMax && this.#effectBytes <= bytesMax) {
-      const lease = this.base.takeDue(this.#horizonMs, this.#isFlushed);
+      const lease = this.committed.takeDue(this.#horizonMs, this.#isFlushed);
       if (lease === undefined) break;
       if (this.#overlay.hasUncommitted(lease.db, lease.key)) continue;
       this.#expireIfDue(lease);
@@ -585,13 +591,14 @@ export class Keyspace {
     this.#pendingBytes += this.#effectBytes;
     this.#effects = [];
     this.#effectBytes = 0;
-    this.#recordedOrigin = undefined;
+    this.#recordedAuthor = undefined;
     this.#overlay.seal();
     this.#watches.seal();
   }
 
   /**
-   * Moves the effects of the entry at `index` from overlay to base, and returns them.
+   * Moves the effects of the entry at `index` from the overlay to the committed state, and returns
+   * them.
    *
    * @param onEffect called after each effect
    */
@@ -626,8 +633,8 @@ export class Keyspace {
   }
 
   /**
-   * Discards all uncommitted changes and starts again from the current base. Called when leadership
-   * is lost, and when a new leader has applied all earlier entries.
+   * Discards all uncommitted changes and starts again from the current committed state. Called when
+   * leadership is lost, and when a new leader has applied all earlier entries.
    */
   drop(): void {
     this.#overlay.drop([...this.#pending.flatMap(({ effects }) => effects), ...this.#effects]);
@@ -635,9 +642,9 @@ export class Keyspace {
     this.#pendingBytes = 0;
     this.#effects = [];
     this.#effectBytes = 0;
-    this.#recordedOrigin = undefined;
+    this.#recordedAuthor = undefined;
     this.#nowMs = 0;
-    this.#lastToken = this.base.lastToken;
+    this.#lastToken = this.committed.lastToken;
     this.#watches.touchAll();
   }
 
@@ -652,13 +659,13 @@ export class Keyspace {
     onEffect: EffectListener | undefined,
     isOwn: boolean,
   ): void {
-    const { base, history } = this;
+    const { committed, history } = this;
     const effect =
       logged.kind === 'edit'
-        ? (this.#overlay.findResolved(logged) ?? base.resolve(logged))
+        ? (this.#overlay.findResolved(logged) ?? committed.resolve(logged))
         : logged;
     history.isReplaying = timeMs < this.#reportedUntilMs;
-    const previous = history.follow(effect, base, timeMs, isOwn);
+    const previous = history.follow(effect, committed, timeMs, isOwn);
     onEffect?.(effect, previous);
   }
 
@@ -670,7 +677,7 @@ export class Keyspace {
   #put(db: number, key: ByteString, value: ByteString, expiry: Expiry): Lease {
     const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
     const source = this.find(db, key);
-    if (source !== undefined && !this.base.isHidden(db)) this.#noteActor(source);
+    if (source !== undefined && !this.committed.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
       const grant = this.#newGrant();
@@ -766,11 +773,11 @@ export class Keyspace {
 
   /** Precedes the effect that changes a key. */
   #noteChange(db: number, key: ByteString): void {
-    const { origin } = this;
-    if (origin !== (this.#recordedOrigin ?? '')) {
-      this.#push({ kind: 'origin', origin }, origin.length);
+    const { author } = this;
+    if (author !== (this.#recordedAuthor ?? '')) {
+      this.#push({ kind: 'author', author }, author.length);
       this.#overlay.pushUndo();
-      this.#recordedOrigin = origin;
+      this.#recordedAuthor = author;
     }
     this.#watches.touch(db, key, this.#effects.length);
   }
@@ -793,8 +800,8 @@ export class Keyspace {
   }
 }
 
-function isOrigin(effect: Effect): effect is Extract<Effect, { kind: 'origin' }> {
-  return effect.kind === 'origin';
+function isAuthor(effect: Effect): effect is Extract<Effect, { kind: 'author' }> {
+  return effect.kind === 'author';
 }
 
 /** Estimated size of an effect in the log, excluding its strings. */

@@ -26,7 +26,7 @@ export type CollectionType = Exclude<ValueType, 'string' | 'holders'>;
 
 /**
  * A lease on a key at one point in time. The object is immutable: a later change creates a new one.
- * `base` creates the objects on demand, so compare leases by token, not by identity.
+ * `committed` creates the objects on demand, so compare leases by token, not by identity.
  */
 export interface Lease {
   readonly db: number;

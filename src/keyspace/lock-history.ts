@@ -2,7 +2,7 @@ import { type ByteString, bytesOf, writeByteString } from '../base/byte-string.t
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
-import type { Base } from './base.ts';
+import type { CommittedState } from './committed-state.ts';
 import {
   type AppliedEffect,
   type AppliedKeyEffect,
@@ -111,18 +111,23 @@ export class LockHistory {
   }
 
   /**
-   * Applies a committed effect to the base, and records its events.
+   * Applies a committed effect, and records its events.
    *
    * @param isOwn whether this replica ran the command, so that it counts the change
-   * @returns the result of `Base.apply`
+   * @returns the result of `CommittedState.apply`
    */
-  follow(effect: AppliedEffect, base: Base, atMs: number, isOwn: boolean): Lease | undefined {
-    if (effect.kind === 'flush' && !base.isHidden(effect.db)) {
-      this.#addFlush(effect.db, base.size(effect.db), atMs, isOwn);
+  follow(
+    effect: AppliedEffect,
+    committed: CommittedState,
+    atMs: number,
+    isOwn: boolean,
+  ): Lease | undefined {
+    if (effect.kind === 'flush' && !committed.isHidden(effect.db)) {
+      this.#addFlush(effect.db, committed.size(effect.db), atMs, isOwn);
     }
-    const previous = base.apply(effect, atMs);
+    const previous = committed.apply(effect, atMs);
     if (isKeyEffect(effect)) {
-      this.add(effect, previous, atMs, isOwn && !base.isHidden(keyOf(effect).db));
+      this.add(effect, previous, atMs, isOwn && !committed.isHidden(keyOf(effect).db));
     } else if (effect.kind === 'force' || effect.kind === 'actor') {
       // KFORCE is followed by the actor of its release.
       this.#cause ??= effect;

@@ -2,8 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
-import { type Base, databaseCountWithHidden } from './base.ts';
 import type { EditEffect, LeaseEffect } from './collections/edit.ts';
+import { type CommittedState, databaseCountWithHidden } from './committed-state.ts';
 import {
   type AppliedKeyEffect,
   type Effect,
@@ -39,7 +39,8 @@ interface Database {
   /** The last uncommitted effect on each key. */
   last: ChurnMap<ByteString, Last>;
   /**
-   * The number of uncommitted flushes. While there are any, the base is ignored for this database.
+   * The number of uncommitted flushes. While there are any, the committed state is ignored for this
+   * database.
    */
   flushCount: number;
   size: number;
@@ -58,23 +59,23 @@ type Undo =
   | { readonly kind: 'none' };
 
 /**
- * A leader's uncommitted effects: the last one on each key, layered on top of the base.
- * `removeCommitted` removes an effect when it is applied to the base, unless a later effect has
- * replaced it.
+ * A leader's uncommitted effects: the last one on each key, layered on top of the committed state.
+ * `removeCommitted` removes an effect when it is applied to the committed state, unless a later
+ * effect has replaced it.
  */
 export class Overlay {
-  readonly #base: Base;
+  readonly #committed: CommittedState;
   readonly #databases: Database[];
   #undos: Undo[] = [];
   #savepointCount = 0;
   #scripts: Map<ByteString, ByteString>;
   #scriptBytes: number;
 
-  constructor(base: Base) {
-    this.#base = base;
-    const count = databaseCountWithHidden(base.databaseCount);
-    this.#databases = Array.from({ length: count }, (_, db) => emptyDatabase(base, db));
-    this.#scripts = new Map(base.scripts);
+  constructor(committed: CommittedState) {
+    this.#committed = committed;
+    const count = databaseCountWithHidden(committed.databaseCount);
+    this.#databases = Array.from({ length: count }, (_, db) => emptyDatabase(committed, db));
+    this.#scripts = new Map(committed.scripts);
     this.#scriptBytes = bytesOfScripts(this.#scripts);
   }
 
@@ -93,7 +94,7 @@ export class Overlay {
       const effect = database.last.get(key);
       if (effect !== undefined) return leaseAfter(effect);
     }
-    return database.flushCount > 0 ? undefined : this.#base.find(db, key, useSeconds);
+    return database.flushCount > 0 ? undefined : this.#committed.find(db, key, useSeconds);
   }
 
   /** Returns whether the key has an uncommitted effect. */
@@ -116,7 +117,7 @@ export class Overlay {
   *leases(db: number, meter?: Meter): Iterable<Lease> {
     const database = this.#database(db);
     if (database.flushCount === 0) {
-      for (const lease of this.#base.list(db)) {
+      for (const lease of this.#committed.list(db)) {
         meter?.step(visitSteps);
         if (!database.last.has(lease.key)) yield lease;
       }
@@ -129,13 +130,13 @@ export class Overlay {
   }
 
   /**
-   * Returns the next part of a SCAN, which walks down the base's list (see `LeaseList`). The first
-   * call also returns all uncommitted leases. Later calls return the current lease of each listed
-   * key, because the first call didn't return keys that have changed since.
+   * Returns the next part of a SCAN, which walks down the committed state's list (see `LeaseList`).
+   * The first call also returns all uncommitted leases. Later calls return the current lease of
+   * each listed key, because the first call didn't return keys that have changed since.
    */
   scan(db: number, { position, count, meter }: ScanRequest): ScanStep {
     const database = this.#database(db);
-    const list = this.#base.list(db);
+    const list = this.#committed.list(db);
     const leases: Lease[] = [];
     if (position === 0) {
       meter?.step(visitSteps * database.last.size);
@@ -232,7 +233,7 @@ export class Overlay {
     this.#undos = [];
   }
 
-  /** Removes an effect that has been applied to the base. */
+  /** Removes an effect that has been applied to the committed state. */
   removeCommitted(effect: Effect): void {
     switch (effect.kind) {
       case 'edit':
@@ -248,7 +249,7 @@ export class Overlay {
       case 'token-ceiling':
       case 'publish':
       case 'spublish':
-      case 'origin':
+      case 'author':
       case 'force':
       case 'actor':
       case 'script':
@@ -261,17 +262,18 @@ export class Overlay {
 
   /**
    * Discards all uncommitted effects, passed as `effects`, reschedules the expiry of their leases,
-   * and starts again as an empty layer on top of the current base.
+   * and starts again as an empty layer on top of the current committed state.
    */
   drop(effects: readonly Effect[]): void {
     for (const effect of effects) {
       if (!isKeyEffect(effect)) continue;
       const { db, key } = keyOf(effect);
-      this.#base.scheduleExpiry(db, key);
+      this.#committed.scheduleExpiry(db, key);
     }
     this.#undos = [];
-    for (const db of this.#databases.keys()) this.#databases[db] = emptyDatabase(this.#base, db);
-    this.#scripts = new Map(this.#base.scripts);
+    for (const db of this.#databases.keys())
+      this.#databases[db] = emptyDatabase(this.#committed, db);
+    this.#scripts = new Map(this.#committed.scripts);
     this.#scriptBytes = bytesOfScripts(this.#scripts);
   }
 
@@ -324,8 +326,8 @@ export class Overlay {
   }
 }
 
-function emptyDatabase(base: Base, db: number): Database {
-  return { last: new ChurnMap(), flushCount: 0, size: base.size(db) };
+function emptyDatabase(committed: CommittedState, db: number): Database {
+  return { last: new ChurnMap(), flushCount: 0, size: committed.size(db) };
 }
 
 /**

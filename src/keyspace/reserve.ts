@@ -1,6 +1,6 @@
 import { limits } from '../base/limits.ts';
-import type { Base } from './base.ts';
 import { collectionOf } from './collections/packed.ts';
+import type { CommittedState } from './committed-state.ts';
 import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
 import { isCollection, type Lease, NEVER } from './lease.ts';
 import type { Overlay } from './overlay.ts';
@@ -22,7 +22,7 @@ export interface GrowthLimit {
 }
 
 interface Layers {
-  readonly base: Base;
+  readonly committed: CommittedState;
   readonly overlay: Overlay;
   readonly nowMs: number;
 }
@@ -30,7 +30,7 @@ interface Layers {
 /** Returns whether a turn's last effects need no memory, only that of locks, or other memory. */
 export function reserveUseOf(
   effects: readonly Effect[],
-  { base, overlay, nowMs }: Layers,
+  { committed, overlay, nowMs }: Layers,
 ): 'none' | 'lock' | 'other' {
   let use: 'none' | 'lock' = 'none';
   for (const effect of effects) {
@@ -39,7 +39,7 @@ export function reserveUseOf(
     // Check the final state, because a script may set the expiry after the value, or release the
     // lock again.
     const lease = overlay.find(db, key);
-    if (lease === undefined || hasNotGrown(lease, base.find(db, key))) continue;
+    if (lease === undefined || hasNotGrown(lease, committed.find(db, key))) continue;
     if (lease.expiresAtMs === NEVER) return 'other';
     if (isExtension(effect)) continue;
     if (lease.expiresAtMs > nowMs + limits.lockMsMax) return 'other';

@@ -104,10 +104,10 @@ export class Engine {
     this.#ticksWithoutWrite = this.writing ? this.#ticksWithoutWrite + 1 : 0;
     if (this.#tickCount % heartbeatTicks === 0) this.#sendDeferredReplies();
     // Check all partitions on the same tick, so that they share one disk write.
-    const look = this.#tickCount / timeEntryTicks;
+    const check = this.#tickCount / timeEntryTicks;
     for (const partition of this.#partitions) {
       partition.tick(this.isDiskStalled);
-      if (Number.isInteger(look)) partition.maybeProposeTime(look, timeEntryTicks * tickMs);
+      if (Number.isInteger(check)) partition.maybeProposeTime(check, timeEntryTicks * tickMs);
     }
   }
 

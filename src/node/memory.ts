@@ -95,7 +95,7 @@ export class Memory {
       dataBytes,
       connectionBytes,
       clusterBytesMax: smallest().bytesMax,
-      heapBytes: sum(partitions, ({ keyspace }) => keyspace.base.longLeaseBytes),
+      heapBytes: sum(partitions, ({ keyspace }) => keyspace.committed.longLeaseBytes),
       heapBytesMax: Math.floor(this.#options.heapBytesMax * heapShare),
     };
   }

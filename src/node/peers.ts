@@ -119,7 +119,7 @@ export class ClusterParts {
     this.cluster.tick();
     if (this.#tickCount % timing.maintenanceTicks === 0) {
       this.cluster.maintain();
-      this.#healthLog.look(this.#partitions, this.view.groups());
+      this.#healthLog.check(this.#partitions, this.view.groups());
     }
     this.#administration.tick();
   }
@@ -382,7 +382,7 @@ export function tokensRefusal(
   tokensAbove: number,
 ): string | undefined {
   const late = partitions.find(({ id, keyspace }) => {
-    return id > 0 && keyspace.base.lastToken < tokensAbove;
+    return id > 0 && keyspace.committed.lastToken < tokensAbove;
   });
   if (late === undefined) return undefined;
   return `the tokens of partition ${late.id} are not above ${tokensAbove}`;

@@ -110,20 +110,20 @@ export const emptyStatus = statusOf([], {
 
 function partitionStatus(partition: Partition): PartitionStatus {
   const { id, ready, raft, keyspace, appliedIndex, waitingCount, counts } = partition;
-  const { base } = keyspace;
+  const { committed } = keyspace;
   let leaseCount = 0;
   // Partition 0 contains only the cluster's own data.
-  const databaseCount = id === 0 ? 0 : base.databaseCount;
-  for (let db = 0; db < databaseCount; db += 1) leaseCount += base.size(db);
+  const databaseCount = id === 0 ? 0 : committed.databaseCount;
+  for (let db = 0; db < databaseCount; db += 1) leaseCount += committed.size(db);
   const { term, lastIndex, commitIndex, leader, self } = raft;
-  const { lastToken } = base;
+  const { lastToken } = committed;
   const served = ready || (leader !== NO_REPLICA && leader !== self);
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
   return { id, ready, served, ...log, leaseCount, waitingCount, counts };
 }
 
 function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseStatus[] {
-  const databaseCount = partitions[0]?.keyspace.base.databaseCount ?? 0;
+  const databaseCount = partitions[0]?.keyspace.committed.databaseCount ?? 0;
   const databases: DatabaseStatus[] = [];
   for (let db = 0; db < databaseCount; db += 1) {
     let keyCount = 0;
@@ -131,8 +131,8 @@ function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseSt
     for (const { id, keyspace } of partitions) {
       // Partition 0 contains only the cluster's own data.
       if (id === 0) continue;
-      keyCount += keyspace.base.size(db);
-      expiringCount += keyspace.base.expiringCount(db);
+      keyCount += keyspace.committed.size(db);
+      expiringCount += keyspace.committed.expiringCount(db);
     }
     if (keyCount > 0) databases.push({ db, keyCount, expiringCount });
   }

@@ -26,7 +26,7 @@ export interface TurnLoopOptions {
 export interface TurnParts {
   readonly partitions: readonly Pick<Partition, 'full'>[];
   readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing'>;
-  readonly router: Pick<Router, 'serveWaiting' | 'leadersChanged' | 'tick'>;
+  readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick'>;
   /** Undefined for a single node. */
   readonly cluster?: { tick(): void; flush(): void } | undefined;
   readonly checkpointer?: { maybeBegin(): void };
@@ -143,7 +143,7 @@ export class TurnLoop {
   end(): void {
     if (!this.#isHalted) {
       this.turn.runWaiting();
-      this.#parts?.router.serveWaiting();
+      this.#parts?.router.serveWaiters();
     }
     this.#hasBegun = false;
     if (!this.#isHalted) this.#propose();

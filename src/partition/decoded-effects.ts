@@ -72,7 +72,7 @@ function databaseOf(effect: Effect): number | undefined {
     case 'token-ceiling':
     case 'publish':
     case 'spublish':
-    case 'origin':
+    case 'author':
     case 'force':
     case 'actor':
     case 'script':

@@ -12,7 +12,7 @@
 export class LogClock {
   #timeMs: number;
   #monotonicMs: number;
-  #heldUntilMs = 0;
+  #pausedUntilMs = 0;
 
   constructor(lastTimeMs: number, monotonicMs: number) {
     this.#timeMs = lastTimeMs;
@@ -27,13 +27,13 @@ export class LogClock {
 
   /** Returns the log time for an entry that is proposed now. */
   now(monotonicMs: number): number {
-    const runsSinceMs = Math.max(this.#monotonicMs, this.#heldUntilMs);
+    const runsSinceMs = Math.max(this.#monotonicMs, this.#pausedUntilMs);
     return this.#timeMs + Math.max(0, monotonicMs - runsSinceMs);
   }
 
   /** Stops the clock until `start` or `release`. */
   stop(monotonicMs: number): void {
-    this.#hold(monotonicMs, Number.POSITIVE_INFINITY);
+    this.#pause(monotonicMs, Number.POSITIVE_INFINITY);
   }
 
   /**
@@ -42,18 +42,18 @@ export class LogClock {
    */
   start(monotonicMs: number, graceMs: number): void {
     if (graceMs === 0) this.release(monotonicMs);
-    else if (this.#heldUntilMs === Number.POSITIVE_INFINITY) this.#hold(monotonicMs, graceMs);
+    else if (this.#pausedUntilMs === Number.POSITIVE_INFINITY) this.#pause(monotonicMs, graceMs);
   }
 
   /** Restarts the clock immediately. */
   release(monotonicMs: number): void {
     this.anchor(this.now(monotonicMs), monotonicMs);
-    this.#heldUntilMs = 0;
+    this.#pausedUntilMs = 0;
   }
 
-  #hold(monotonicMs: number, graceMs: number): void {
+  #pause(monotonicMs: number, graceMs: number): void {
     this.anchor(this.now(monotonicMs), monotonicMs);
-    this.#heldUntilMs = monotonicMs + graceMs;
+    this.#pausedUntilMs = monotonicMs + graceMs;
   }
 }
 
@@ -82,13 +82,13 @@ export class WaitClock {
 const entriesPerLease = 16;
 
 /** The maximum number of checks between two time entries, however long the leases are. */
-const looksMax = 8;
+const checksMax = 8;
 
 interface TimePace {
   /** The number of this check. Partitions that propose equally often do so at the same checks. */
-  readonly look: number;
+  readonly check: number;
   /** Milliseconds between two checks. */
-  readonly lookMs: number;
+  readonly checkMs: number;
   /** Milliseconds until the first lease expires. */
   readonly leftMs: number;
   /** Milliseconds since the last entry. */
@@ -101,8 +101,8 @@ interface TimePace {
  * the more frequent the entries. This keeps the extension small compared with a lease's remaining
  * time, without frequent disk writes for long leases.
  */
-export function isTimeDue({ look, lookMs, leftMs, idleMs }: TimePace): boolean {
-  let looks = 1;
-  while (looks < looksMax && 2 * looks * lookMs * entriesPerLease <= leftMs) looks *= 2;
-  return look % looks === 0 && idleMs >= (looks * lookMs) / 2;
+export function isTimeDue({ check, checkMs, leftMs, idleMs }: TimePace): boolean {
+  let checks = 1;
+  while (checks < checksMax && 2 * checks * checkMs * entriesPerLease <= leftMs) checks *= 2;
+  return check % checks === 0 && idleMs >= (checks * checkMs) / 2;
 }

@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type Base, databaseCountWithHidden } from '../keyspace/base.ts';
+import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import {
   type AppliedEffect,
   encodeEffects,
@@ -23,18 +23,18 @@ import {
 } from '../raft/types.ts';
 import { Compaction } from './compaction.ts';
 import { DecodedEffects } from './decoded-effects.ts';
-import { HeldOutcomes } from './held-outcomes.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
 import { leaderLost, loseAll, type Waiter } from './outcome.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
+import { WithheldOutcomes } from './withheld-outcomes.ts';
 
 /** Receives the changes that clients must learn about if they cache keys (CLIENT TRACKING). */
 export interface Invalidations {
   /** False while no client tracks keys. The other functions then needn't be called. */
   readonly isActive: boolean;
-  /** @param origin the client that changed the key, see `SessionPort.origin`; '' if unknown */
-  keyChanged(key: ByteString, origin: ByteString): void;
+  /** @param author the client that changed the key, see `SessionPort.author`; '' if unknown */
+  keyChanged(key: ByteString, author: ByteString): void;
   allChanged(): void;
 }
 
@@ -64,7 +64,7 @@ export interface PartitionOptions {
   readonly keyEventFlags?: (() => string) | undefined;
   readonly invalidations?: Invalidations | undefined;
   /** Called when partition 0 is restored, and after each change to it. */
-  readonly onMetaChange?: ((base: Base) => void) | undefined;
+  readonly onMetaChange?: ((committed: CommittedState) => void) | undefined;
 }
 
 /** The value of `#ledTerm` while this replica isn't the leader. */
@@ -89,9 +89,9 @@ export class Partition {
     proposals: 0,
     installedSnapshots: 0,
   };
-  /** Receives each applied effect, and the `SessionPort.origin` of the client that caused it. */
+  /** Receives each applied effect, and the `SessionPort.author` of the client that caused it. */
   onEffect:
-    | ((effect: AppliedEffect, previous: Lease | undefined, origin: ByteString) => void)
+    | ((effect: AppliedEffect, previous: Lease | undefined, author: ByteString) => void)
     | undefined;
   /** The receipts for the entry of the current turn. */
   readonly receipts = new ReceiptWriter();
@@ -103,8 +103,8 @@ export class Partition {
   readonly #keyEventFlags: () => string;
   readonly #invalidations: Invalidations;
   readonly #onMetaChange: PartitionOptions['onMetaChange'];
-  /** The client that caused the effects that are being applied, see the effect `origin`. */
-  #origin: ByteString = '';
+  /** The client that caused the effects that are being applied, see the effect `author`. */
+  #author: ByteString = '';
   /**
    * The last entry whose key events aren't published, because this replica only replays it after a
    * start. Infinite until the first entry is appended. Derived from that entry's AppendEntries: if
@@ -139,7 +139,7 @@ export class Partition {
   readonly isOnlyReplica: boolean;
   readonly #foreign: DecodedEffects;
   #scriptsIndex: Index;
-  readonly #held = new HeldOutcomes();
+  readonly #held = new WithheldOutcomes();
 
   constructor(options: PartitionOptions) {
     this.id = options.id;
@@ -159,13 +159,13 @@ export class Partition {
     this.#appliedTerm = options.appliedTerm;
     this.#compaction = new Compaction(options.raft, options.appliedIndex);
     this.isOnlyReplica = options.isOnlyReplica ?? false;
-    const { databaseCount } = options.keyspace.base;
+    const { databaseCount } = options.keyspace.committed;
     this.#foreign = new DecodedEffects(databaseCountWithHidden(databaseCount));
     this.#appliedTimeMs = options.appliedTimeMs;
     this.#monotonicMs = options.monotonicMs;
     this.#lastProposalMs = options.monotonicMs;
     this.#waitClock.advance(options.monotonicMs);
-    this.#onMetaChange?.(options.keyspace.base);
+    this.#onMetaChange?.(options.keyspace.committed);
   }
 
   get keyspace(): Keyspace {
@@ -254,7 +254,7 @@ export class Partition {
   }
 
   /** Releases the waiter once everything that has run here so far is committed. */
-  hold(waiter: Waiter): void {
+  withhold(waiter: Waiter): void {
     this.#held.add(waiter);
   }
 
@@ -292,12 +292,12 @@ export class Partition {
   }
 
   /** Proposes a time entry if log time would otherwise not advance (see `isTimeDue`). */
-  maybeProposeTime(look: number, lookMs: number): void {
-    const { base, nowMs, effectCount } = this.#keyspace;
-    if (!this.#ready || !base.anyExpires || effectCount > 0) return;
+  maybeProposeTime(check: number, checkMs: number): void {
+    const { committed, nowMs, effectCount } = this.#keyspace;
+    if (!this.#ready || !committed.anyExpires || effectCount > 0) return;
     const idleMs = this.#monotonicMs - this.#lastProposalMs;
-    const leftMs = base.nextExpiryMs - nowMs;
-    if (isTimeDue({ look, lookMs, leftMs, idleMs })) this.#propose('time', NO_PAYLOAD);
+    const leftMs = committed.nextExpiryMs - nowMs;
+    if (isTimeDue({ check, checkMs, leftMs, idleMs })) this.#propose('time', NO_PAYLOAD);
   }
 
   /**
@@ -382,21 +382,24 @@ export class Partition {
    *
    * @param place the last entry that the snapshot covers
    */
-  replaceBase(base: Base, place: Pick<SnapshotMetadata, 'index' | 'term' | 'timeMs'>): void {
+  replaceCommitted(
+    committed: CommittedState,
+    place: Pick<SnapshotMetadata, 'index' | 'term' | 'timeMs'>,
+  ): void {
     assert(!this.raft.isLeader, 'a leader never installs a snapshot');
     assert(place.index >= this.#appliedIndex, 'a snapshot is never older than the applied state');
     if (this.#ledTerm !== NO_TERM) this.#stopLeading();
     // A snapshot doesn't show which entries it contains.
     this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
-    this.#keyspace = this.#keyspace.withBase(base);
+    this.#keyspace = this.#keyspace.withCommitted(committed);
     this.#appliedIndex = place.index;
     this.#scriptsIndex = place.index;
     this.#appliedTerm = place.term;
     this.#appliedTimeMs = place.timeMs;
     this.#compaction.restart(place.index);
     this.#clock.anchor(place.timeMs, this.#monotonicMs);
-    this.#onMetaChange?.(base);
+    this.#onMetaChange?.(committed);
     this.#invalidations.allChanged();
   }
 
@@ -462,7 +465,9 @@ export class Partition {
    * leader must not grant the same tokens again.
    */
   #repliesEarly(): boolean {
-    return this.#held.isTurnEarly && this.#keyspace.lastToken <= this.#keyspace.base.tokenCeiling;
+    return (
+      this.#held.isTurnEarly && this.#keyspace.lastToken <= this.#keyspace.committed.tokenCeiling
+    );
   }
 
   /** Raises the ceiling long before the tokens reach it, so that replies needn't wait for it. */
@@ -494,7 +499,7 @@ export class Partition {
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => this.#tell(effect, previous, entry.index);
-      this.#origin = '';
+      this.#author = '';
       if (own) this.#keyspace.commit(entry.index, entry.timeMs, tell);
       else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;
@@ -502,7 +507,7 @@ export class Partition {
     this.#appliedIndex = entry.index;
     this.#appliedTerm = entry.term;
     this.#appliedTimeMs = entry.timeMs;
-    if (entry.kind === 'effects') this.#onMetaChange?.(this.#keyspace.base);
+    if (entry.kind === 'effects') this.#onMetaChange?.(this.#keyspace.committed);
   }
 
   #applyForeign(entry: Entry, tell: EffectListener): void {
@@ -513,7 +518,7 @@ export class Partition {
 
   /** Passes on a committed effect after it is applied. */
   #tell(effect: AppliedEffect, previous: Lease | undefined, index: Index): void {
-    this.onEffect?.(effect, previous, this.#origin);
+    this.onEffect?.(effect, previous, this.#author);
     switch (effect.kind) {
       case 'publish':
       case 'spublish':
@@ -523,13 +528,13 @@ export class Partition {
       case 'set-expiry':
       case 'delete':
       case 'expire':
-        if (this.#keyspace.base.isHidden(keyOf(effect).db)) return;
+        if (this.#keyspace.committed.isHidden(keyOf(effect).db)) return;
         if (this.#invalidations.isActive) this.#invalidate(effect);
         return this.#maybePublishKeyEvents({ effect, previous }, index);
       case 'flush':
         return this.#invalidations.allChanged();
-      case 'origin':
-        this.#origin = effect.origin;
+      case 'author':
+        this.#author = effect.author;
         return;
       case 'force':
       case 'actor':
@@ -549,8 +554,8 @@ export class Partition {
    */
   #invalidate(effect: KeyEffect): void {
     // The client may not know about an expiry, even if its own command discovered it.
-    const origin = effect.kind === 'expire' ? '' : this.#origin;
-    this.#invalidations.keyChanged(keyOf(effect).key, origin);
+    const author = effect.kind === 'expire' ? '' : this.#author;
+    this.#invalidations.keyChanged(keyOf(effect).key, author);
   }
 
   /**
@@ -587,16 +592,16 @@ export class Partition {
     if (this.#appliedIndex < raft.lastIndex) return;
     // Clients can reach this leader from now on. The grace period gives them time to renew their
     // leases.
-    this.#clock.start(this.#monotonicMs, this.#keyspace.base.anyExpires ? this.#graceMs : 0);
+    this.#clock.start(this.#monotonicMs, this.#keyspace.committed.anyExpires ? this.#graceMs : 0);
     this.#keyspace.drop();
     this.#expiredCount = 0;
     this.#ready = true;
     // Don't expire leases yet: only at the start of a turn have all renewals certainly been read.
     this.#setKeyspaceTime(false);
-    const { lastToken, base } = this.#keyspace;
-    const lostToken = tokenOf(Math.max(this.#lostToken, base.tokenCeiling));
+    const { lastToken, committed } = this.#keyspace;
+    const lostToken = tokenOf(Math.max(this.#lostToken, committed.tokenCeiling));
     if (lastToken < lostToken) this.#keyspace.raiseToken(lostToken);
-    this.#tokenCeiling = base.tokenCeiling;
+    this.#tokenCeiling = committed.tokenCeiling;
   }
 
   #setKeyspaceTime(mayExpire: boolean): void {

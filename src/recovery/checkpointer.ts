@@ -88,7 +88,7 @@ export class Checkpointer {
 
   #findDue(): Partition | undefined {
     return this.#partitions.find((partition) => {
-      const { lastingChangeCount, changedKeyCount } = partition.keyspace.base;
+      const { lastingChangeCount, changedKeyCount } = partition.keyspace.committed;
       const isDue =
         lastingChangeCount >= limits.checkpointKeyCount ||
         changedKeyCount >= limits.checkpointKeyCountMax ||
@@ -103,7 +103,7 @@ export class Checkpointer {
    * That applies only to a single node, because a cluster keeps its log in memory.
    */
   #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
-    const keyCount = isOnlyReplica ? keyspace.base.changedKeyCount : 0;
+    const keyCount = isOnlyReplica ? keyspace.committed.changedKeyCount : 0;
     const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
     const factor = Math.min(1 + keyCount / limits.checkpointKeyCount, logFactorMax);
     const bytes = Math.min(
@@ -133,7 +133,7 @@ export class Checkpointer {
   async #write(partition: Partition): Promise<void> {
     try {
       const { id, raft, appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = partition;
-      const taken = takeCheckpoint(partition.keyspace.base);
+      const taken = takeCheckpoint(partition.keyspace.committed);
       const { changes, isObsolete } = taken;
       const configuration = raft.configurationAt(index);
       const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });

@@ -7,7 +7,7 @@ import { systemCode } from '../store/platform.ts';
 import { folders } from '../store/recover.ts';
 
 /** The time between checks. Each check makes three system calls in the thread pool. */
-const lookMsDefault = 1_000;
+const checkMsDefault = 1_000;
 
 export interface FolderWatchOptions {
   /** The data folder of an open store. Call `stop` before closing the store. */
@@ -35,7 +35,7 @@ export class FolderWatch {
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
 
-  constructor({ folder, everyMs = lookMsDefault, onLost }: FolderWatchOptions) {
+  constructor({ folder, everyMs = checkMsDefault, onLost }: FolderWatchOptions) {
     this.#folder = folder;
     this.#everyMs = everyMs;
     this.#onLost = onLost;
@@ -44,7 +44,7 @@ export class FolderWatch {
     this.#identity = stats && fileIdOf(stats);
     const log = folders.log(folder);
     this.#newestSegment = existsSync(log) ? newestOf(readdirSync(log)) : 0;
-    this.#lookLater();
+    this.#checkLater();
   }
 
   stop(): void {
@@ -52,17 +52,17 @@ export class FolderWatch {
     clearTimeout(this.#timer);
   }
 
-  #lookLater(): void {
-    // `look` never rejects; it reports failures to `onLost`.
-    this.#timer = setTimeout(() => void this.look(), this.#everyMs).unref();
+  #checkLater(): void {
+    // `check` never rejects; it reports failures to `onLost`.
+    this.#timer = setTimeout(() => void this.check(), this.#everyMs).unref();
   }
 
   /** Checks the folder now, without waiting for the timer. */
-  async look(): Promise<void> {
+  async check(): Promise<void> {
     clearTimeout(this.#timer);
     const lost = this.#stopped ? undefined : await this.#findLost();
     if (this.#stopped) return;
-    if (lost === undefined) return this.#lookLater();
+    if (lost === undefined) return this.#checkLater();
     this.#stopped = true;
     const what = `the data folder ${this.#folder} was deleted, moved or replaced: ${lost}`;
     this.#onLost(new FencepostError('DATA_FOLDER_UNUSABLE', what));

@@ -23,8 +23,8 @@ import {
   textOf,
 } from '../cluster/cluster-identity.ts';
 import { firstIncarnation } from '../cluster/member-record.ts';
-import { Base } from '../keyspace/base.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
+import { CommittedState } from '../keyspace/committed-state.ts';
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { tokenOf } from '../keyspace/lease.ts';
@@ -66,7 +66,7 @@ export interface OpenOptions {
   /**
    * Serves clients until the node belongs to a cluster. Returns a function that stops serving them.
    */
-  readonly serveWaiting?: (node: WaitingNode) => Promise<() => Promise<void>>;
+  readonly serveUntilJoined?: (node: WaitingNode) => Promise<() => Promise<void>>;
   /**
    * Rejects if the node can't listen for clients. Awaited before a single node creates its data
    * folder, so that a failed start leaves nothing behind.
@@ -236,14 +236,14 @@ async function enter(
   cluster: ClusterOptions,
   entrance: Entrance,
 ): Promise<OpenData> {
-  const { dataFolder: folder, log, serveWaiting } = options;
+  const { dataFolder: folder, log, serveUntilJoined } = options;
   const { nodeId, peers, listen } = entrance;
   const secret = cluster.secret ?? (await storedSecret(folder));
   const entry = await enterCluster({
     ...{ ...entrance, folder, secret, tls: cluster.tls, onlyJoins: cluster.onlyJoins === true },
     log: (level, message, details) => log(message, details, level),
     serveClients: async (node) => {
-      const stopServing = await serveWaiting?.(node);
+      const stopServing = await serveUntilJoined?.(node);
       const stopReminding = startReminders(node, log);
       return async () => {
         stopReminding();
@@ -473,7 +473,7 @@ export async function recoverPartitions(
     const recovered = store.recovered.get(id);
     const meta = metaOf(recovered);
     if (alone) checkAlone(nodeId, meta?.configuration, recovered);
-    const base = await recoverBase(recovered);
+    const committed = await recoverCommitted(recovered);
     const { checkpoint } = recovered ?? {};
     const snapshot = {
       index: checkpoint?.index ?? indexOf(0),
@@ -499,7 +499,7 @@ export async function recoverPartitions(
       isOnlyReplica: alone,
       // The keys of partition 0 are internal.
       keyspace: new Keyspace(
-        base,
+        committed,
         id === 0 ? { leaseGuardPercent } : { ...options, history, reportedUntilMs },
       ),
       appliedIndex: snapshot.index,
@@ -543,16 +543,16 @@ function metaOf(recovered: Pick<RecoveredPartition, 'checkpoint'> | undefined) {
 }
 
 /** Loads the state of a partition from its checkpoint, without the log entries after it. */
-export async function recoverBase(
+export async function recoverCommitted(
   recovered: Pick<RecoveredPartition, 'checkpoint' | 'state'> | undefined,
-): Promise<Base> {
-  const base = new Base(limits.databaseCount, randomInt(hashSeedMax));
-  if (recovered?.checkpoint === undefined) return base;
+): Promise<CommittedState> {
+  const committed = new CommittedState(limits.databaseCount, randomInt(hashSeedMax));
+  if (recovered?.checkpoint === undefined) return committed;
   const meta = metaOf(recovered)?.keyspace;
-  if (meta !== undefined) beginRestore(base, meta);
-  for await (const rows of recovered.state()) for (const row of rows) restoreRow(base, row);
-  if (meta !== undefined) endRestore(base, meta);
-  return base;
+  if (meta !== undefined) beginRestore(committed, meta);
+  for await (const rows of recovered.state()) for (const row of rows) restoreRow(committed, row);
+  if (meta !== undefined) endRestore(committed, meta);
+  return committed;
 }
 
 /** More tokens than a partition ever grants (design/locks.md). */

@@ -8,10 +8,10 @@ import { limits } from '../base/limits.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { describesMembers, firstIncarnation } from '../cluster/member-record.ts';
 import { fenceFloorKey } from '../commands/locks/fence.ts';
-import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
 import { Draft } from '../keyspace/collections/collection.ts';
 import { isPackable, pack } from '../keyspace/collections/packed.ts';
+import { CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import {
   decodeGrant,
@@ -32,7 +32,7 @@ import { folders } from '../store/recover.ts';
 import { type RecoveredPartition, Store } from '../store/store.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
-import { recoverBase, tokenLeap } from './open-data.ts';
+import { recoverCommitted, tokenLeap } from './open-data.ts';
 import { firstRestoredToken } from './restored-tokens.ts';
 import { readRows } from './snapshot-transfer.ts';
 
@@ -48,7 +48,7 @@ export interface Backup {
 }
 
 export interface SavedPartition {
-  readonly base: Base;
+  readonly committed: CommittedState;
   /** The log time at which the copy was made. */
   readonly timeMs: number;
 }
@@ -159,12 +159,12 @@ async function loadPartition(
   recovered: Pick<RecoveredPartition, 'checkpoint' | 'entries' | 'state'>,
 ): Promise<SavedPartition> {
   const { checkpoint, entries } = recovered;
-  const base = await recoverBase(recovered);
+  const committed = await recoverCommitted(recovered);
   for (const { kind, payload, timeMs } of entries) {
     if (kind !== 'effects') continue;
-    for (const effect of decodeEffects(payload)) base.apply(effect, timeMs);
+    for (const effect of decodeEffects(payload)) committed.apply(effect, timeMs);
   }
-  return { base, timeMs: entries.at(-1)?.timeMs ?? checkpoint?.timeMs ?? 0 };
+  return { committed, timeMs: entries.at(-1)?.timeMs ?? checkpoint?.timeMs ?? 0 };
 }
 
 export interface RestoreOptions {
@@ -198,7 +198,7 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
     const what = `${folder} is not empty: delete its content, or choose another folder with --data`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
   }
-  const lastToken = Math.max(...backup.partitions.map(({ base }) => base.lastToken));
+  const lastToken = Math.max(...backup.partitions.map(({ committed }) => committed.lastToken));
   const { savedAtMs } = backup;
   const firstToken = firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs: Date.now() });
   const lossCount = firstToken / tokenLeap;
@@ -251,37 +251,37 @@ async function writePartitions(
   for (let id = 0; id <= count; id += 1) {
     created.push(await NewPartition.create(store, { id, timeMs, firstToken }));
   }
-  for (const [id, { base, timeMs: savedAtMs }] of backup.partitions.entries()) {
-    for (const lease of leasesOf(base)) {
+  for (const [id, { committed, timeMs: savedAtMs }] of backup.partitions.entries()) {
+    for (const lease of leasesOf(committed)) {
       if (id === 0 && describesMembers(lease)) continue;
-      if (base.isHidden(lease.db) && lease.key === fenceFloorKey) continue;
-      const target = id === 0 ? 0 : partitionOfSlot(slotOf(routingKeyOf(base, lease)), count);
+      if (committed.isHidden(lease.db) && lease.key === fenceFloorKey) continue;
+      const target = id === 0 ? 0 : partitionOfSlot(slotOf(routingKeyOf(committed, lease)), count);
       const partition = created[target];
       assert(partition !== undefined, 'every slot belongs to a partition');
       await partition.grant(lease, timeMs - savedAtMs);
     }
     // Only partition 0 has scripts.
-    for (const [sha1, source] of base.scripts) {
-      created[0]?.base.apply({ kind: 'script', sha1, source }, timeMs);
+    for (const [sha1, source] of committed.scripts) {
+      created[0]?.committed.apply({ kind: 'script', sha1, source }, timeMs);
     }
   }
   for (const partition of created.slice(1)) await partition.fence(firstToken);
   for (const partition of created) await partition.save();
 }
 
-function* leasesOf(base: Base): Iterable<Lease> {
-  const count = databaseCountWithHidden(base.databaseCount);
-  for (let db = 0; db < count; db += 1) yield* base.list(db);
+function* leasesOf(committed: CommittedState): Iterable<Lease> {
+  const count = databaseCountWithHidden(committed.databaseCount);
+  for (let db = 0; db < count; db += 1) yield* committed.list(db);
 }
 
 /** Returns the key whose slot determines the partition of a lease; see `hiddenDatabaseOf`. */
-function routingKeyOf(base: Base, { db, key }: Lease): string {
-  return base.isHidden(db) ? key.slice(key.indexOf(':') + 1) : key;
+function routingKeyOf(committed: CommittedState, { db, key }: Lease): string {
+  return committed.isHidden(db) ? key.slice(key.indexOf(':') + 1) : key;
 }
 
 /** A partition of the new folder. Its log starts after a checkpoint with all data. */
 class NewPartition {
-  readonly base = new Base(limits.databaseCount, randomInt(hashSeedMax));
+  readonly committed = new CommittedState(limits.databaseCount, randomInt(hashSeedMax));
   readonly #store: Store;
   readonly #id: number;
   readonly #timeMs: number;
@@ -311,7 +311,7 @@ class NewPartition {
   /** Grants a lease of the backup again. @param shiftMs the difference between the log times */
   async grant(lease: Lease, shiftMs: number): Promise<void> {
     const { db, key } = lease;
-    const firstToken = this.base.lastToken + 1;
+    const firstToken = this.committed.lastToken + 1;
     let granted: Lease;
     if (lease.type === 'holders') {
       const [mode, holds, holders] = [modeOf(lease), holdersOf(lease), new Draft('holders')];
@@ -334,8 +334,8 @@ class NewPartition {
         ...renewedHold(lease, tokenOf(firstToken), shiftMs),
       });
     }
-    this.base.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
-    const { changedKeyCount, lastingChangeCount } = this.base;
+    this.committed.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
+    const { changedKeyCount, lastingChangeCount } = this.committed;
     if (changedKeyCount + lastingChangeCount >= 2 * limits.checkpointKeyCount) await this.save();
   }
 
@@ -343,14 +343,17 @@ class NewPartition {
   async fence(lastOldToken: number): Promise<void> {
     const fields = { key: fenceFloorKey, type: 'string', value: `${lastOldToken + 1}` } as const;
     const hold = { token: tokenOf(0), expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
-    for (let db = 0; db < this.base.databaseCount; db += 1) {
-      await this.grant({ db: this.base.hiddenDatabaseOf(db), ...fields, ...hold, grant: '' }, 0);
+    for (let db = 0; db < this.committed.databaseCount; db += 1) {
+      await this.grant(
+        { db: this.committed.hiddenDatabaseOf(db), ...fields, ...hold, grant: '' },
+        0,
+      );
     }
   }
 
   /** Writes everything that has changed since the last call. */
   async save(): Promise<void> {
-    const { meta: keyspace, changes } = takeCheckpoint(this.base);
+    const { meta: keyspace, changes } = takeCheckpoint(this.committed);
     const voters = [replicaOf(this.#store.identity.nodeId, firstIncarnation)];
     const meta = encodeCheckpointMeta({ configuration: { ...noMembers, voters }, keyspace });
     const place = { partition: this.#id, index: indexOf(1), term: termOf(1) };
@@ -358,7 +361,7 @@ class NewPartition {
   }
 
   #raiseToken(token: number): void {
-    this.base.apply({ kind: 'raise-token', token: tokenOf(token) }, this.#timeMs);
+    this.committed.apply({ kind: 'raise-token', token: tokenOf(token) }, this.#timeMs);
   }
 }
 

@@ -3,9 +3,9 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { formatReplica } from '../cluster/leadership.ts';
-import { Base, databaseCountWithHidden } from '../keyspace/base.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
 import { ELEMENT_ROW } from '../keyspace/collections/element-rows.ts';
+import { CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { SnapshotRequest } from '../raft/replica.ts';
@@ -353,7 +353,7 @@ interface IncomingTransfer {
   readonly nodeId: number;
   readonly begin: Begin;
   /** The state in memory, restored from the same rows that are staged on disk. */
-  readonly base: Base;
+  readonly committed: CommittedState;
   stage: SnapshotStage | undefined;
   /** Resolves when all parts received so far are processed; parts are processed in order. */
   work: Promise<void>;
@@ -362,9 +362,10 @@ interface IncomingTransfer {
 }
 
 /**
- * Receives snapshots from leaders. Stages the rows on disk and restores them into a new `Base`.
- * Once all rows have arrived and the state hash matches, the partition decides whether it still
- * needs the snapshot. Only then are the replica's log, state and keyspace replaced.
+ * Receives snapshots from leaders. Stages the rows on disk and restores them into a new
+ * `CommittedState`. Once all rows have arrived and the state hash matches, the partition decides
+ * whether it still needs the snapshot. Only then are the replica's log, state and keyspace
+ * replaced.
  */
 export class SnapshotReceiver {
   readonly #options: SnapshotReceiverOptions;
@@ -410,7 +411,7 @@ export class SnapshotReceiver {
     const transfer: IncomingTransfer = {
       nodeId,
       begin,
-      base: new Base(limits.databaseCount, randomInt(hashSeedMax)),
+      committed: new CommittedState(limits.databaseCount, randomInt(hashSeedMax)),
       stage: undefined,
       work: before?.work ?? Promise.resolve(),
       state: 'staging',
@@ -418,7 +419,7 @@ export class SnapshotReceiver {
     this.#transfers.set(begin.partition, transfer);
     this.#enqueue(transfer, async () => {
       const { keyspace } = decodeCheckpointMeta(begin.checkpoint.meta);
-      if (keyspace !== undefined) beginRestore(transfer.base, keyspace);
+      if (keyspace !== undefined) beginRestore(transfer.committed, keyspace);
       transfer.stage = await this.#options.stageSnapshot(begin.partition);
       this.#answer(transfer, 'taken');
     });
@@ -448,13 +449,13 @@ export class SnapshotReceiver {
   }
 
   async #take(transfer: IncomingTransfer, part: SnapshotPart): Promise<void> {
-    const { stage, base } = transfer;
+    const { stage, committed } = transfer;
     if (stage === undefined) return;
     if (part.kind === 'rows') {
       for (const row of part.rows) checkRow(row);
       // The stage rejects duplicate rows, so add them there first.
       await stage.add(part.rows);
-      for (const row of part.rows) restoreRow(base, row);
+      for (const row of part.rows) restoreRow(committed, row);
       this.#answer(transfer, 'taken');
     } else if (part.kind === 'end') {
       await this.#finish(transfer, stage);
@@ -462,12 +463,12 @@ export class SnapshotReceiver {
   }
 
   async #finish(transfer: IncomingTransfer, stage: SnapshotStage): Promise<void> {
-    const { begin, base } = transfer;
+    const { begin, committed } = transfer;
     const { checkpoint, from, term, session } = begin;
     const partition = this.#options.partitions[begin.partition];
     assert(partition !== undefined, 'the partition of a snapshot transfer exists');
     const { configuration, keyspace } = decodeCheckpointMeta(checkpoint.meta);
-    if (keyspace !== undefined) endRestore(base, keyspace);
+    if (keyspace !== undefined) endRestore(committed, keyspace);
     const { index, term: snapshotTerm, timeMs } = checkpoint;
     const snapshot = { index, term: snapshotTerm, timeMs, configuration };
     this.#options.beginTurn();
@@ -479,7 +480,7 @@ export class SnapshotReceiver {
     await stage.install(checkpoint);
     transfer.stage = undefined;
     this.#options.beginTurn();
-    partition.replaceBase(base, snapshot);
+    partition.replaceCommitted(committed, snapshot);
     partition.raft.snapshotInstalled(index, snapshotTerm);
     this.#options.onProgress();
     this.#options.log('installed a snapshot', { partition: partition.id, index });
@@ -513,7 +514,7 @@ export class SnapshotReceiver {
 
 const leaseRow = 'l'.charCodeAt(0);
 
-/** Checks that the key of a lease row names an existing database; see `BaseCheckpoint`. */
+/** Checks that the key of a lease row names an existing database; see `StateCheckpoint`. */
 function checkRow([key]: KeyAndValue): void {
   const db = key[1];
   const count = databaseCountWithHidden(limits.databaseCount);

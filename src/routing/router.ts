@@ -298,8 +298,8 @@ export class Router implements RouterPort {
   }
 
   /** Runs the waiting commands whose keys have changed. Called before a turn ends. */
-  serveWaiting(): void {
-    this.#execution.serveWaiting();
+  serveWaiters(): void {
+    this.#execution.serveWaiters();
   }
 
   /** Replies to the commands whose deadline has passed. Called about every 50 ms. */
@@ -493,7 +493,7 @@ export class Router implements RouterPort {
       peerAddress,
       name: name.slice(0, limits.forwardedNameBytesMax),
       noTouch,
-      origin: session.origin,
+      author: session.author,
       account,
       isRestricted: account.permissions !== undefined,
     };

@@ -122,7 +122,7 @@ export class SessionLocks {
     const reserved = mayWait(work) ? 0 : added;
     this.#rate += reserved;
     // From now on, the log shows which changes this connection has made.
-    session.origin ||= work.requestId;
+    session.author ||= work.requestId;
     const ttlMs = ttlMsOf({ context, work });
     const lock: SessionLock = {
       ...{ session, context, work, state: 'requested', isInFlight: false, sendToken: undefined },
@@ -275,7 +275,7 @@ export class SessionLocks {
     locks: ReadonlyMap<ByteString, SessionLock>,
     effect: AppliedEffect,
     previous: Lease | undefined,
-    origin: ByteString,
+    author: ByteString,
   ): void {
     if (effect.kind === 'flush') {
       for (const lock of locks.values()) {
@@ -294,7 +294,7 @@ export class SessionLocks {
       const isTakenOver = kept?.token === token;
       // The connection has repeated its request. The old deadline applies until the reply arrives.
       if (isTakenOver && locks.get(requestIdOf(kept))?.session === lock.session) continue;
-      const isOwn = effect.kind !== 'expire' && origin !== '' && origin === lock.session.origin;
+      const isOwn = effect.kind !== 'expire' && author !== '' && author === lock.session.author;
       // Otherwise the lease would end with another connection, or sooner than the holder expects.
       const isHandedOver =
         isTakenOver &&

@@ -10,7 +10,7 @@ import {
   timeLimitReply,
   type WatchedKey,
 } from '../commands/context.ts';
-import { type Execution, hold, replyTooLong } from '../execution/execution.ts';
+import { type Execution, replyTooLong, withhold } from '../execution/execution.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import type { ForwardedCommand, Work } from '../execution/work.ts';
 import type { Outcome } from '../partition/outcome.ts';
@@ -66,7 +66,7 @@ export class Transaction {
     if (context.queue.size > 0) execution.serveFirst(context, this.#partitionCommands());
     const watched = { watchedCount: this.#watchedCount, watched: this.#watched };
     if (!execution.takeWatches(context, { nodeId, watchId: this.#watchId }, watched)) {
-      return hold(context, NULL_ARRAY);
+      return withhold(context, NULL_ARRAY);
     }
     this.#show();
     const outcome = execution.runTransaction(context, queue, () => session);

@@ -36,8 +36,8 @@ export interface Clients {
   readonly wallMs: () => number;
 }
 
-/** The interval between calls of `Discovery.look`. */
-export const lookMs = 100;
+/** The interval between calls of `Discovery.check`. */
+export const checkMs = 100;
 
 /**
  * The delay of `+switch-master`. ioredis closes for good if the message arrives while it asks a
@@ -70,7 +70,7 @@ export class Discovery implements DiscoveryPort {
   #strandedShare: 'none' | 'some' | 'all' = 'none';
   /** The ID of the master. It stays during an election; 0 before the first one. */
   #masterId = 0;
-  /** The master at the last call of `look`. */
+  /** The master at the last call of `check`. */
   #lastMaster: ClusterNode | undefined;
   #switch: MasterSwitch | undefined;
 
@@ -120,16 +120,16 @@ export class Discovery implements DiscoveryPort {
   }
 
   /** Announces a new master, and closes the connections that this node can't serve. */
-  look(ports: readonly Clients[]): void {
+  check(ports: readonly Clients[]): void {
     const view = this.#options.view();
     if (!view.enabled) return;
     const [nodes, groups] = [view.nodes(), view.groups()];
-    this.#lookForLeaders(nodes, groups);
+    this.#checkLeaders(nodes, groups);
     if (this.#strandedShare === 'all') for (const clients of ports) closeStranded(clients);
-    this.#lookForSwitch(this.#followMaster(nodes, groups), ports);
+    this.#checkSwitch(this.#followMaster(nodes, groups), ports);
   }
 
-  #lookForSwitch(master: ClusterNode | undefined, ports: readonly Clients[]): void {
+  #checkSwitch(master: ClusterNode | undefined, ports: readonly Clients[]): void {
     if (master === undefined) return;
     const nowMs = this.#options.monotonicMs();
     const previous = this.#lastMaster ?? master;
@@ -149,7 +149,7 @@ export class Discovery implements DiscoveryPort {
     }
   }
 
-  #lookForLeaders(nodes: readonly ClusterNode[], groups: readonly ClusterGroup[]): void {
+  #checkLeaders(nodes: readonly ClusterNode[], groups: readonly ClusterGroup[]): void {
     const nowMs = this.#options.monotonicMs();
     const alive = aliveIdsOf(nodes);
     let strandedCount = 0;

@@ -150,16 +150,16 @@ export class Listener {
     const { services } = this.#options;
     if (!this.#admit(stream, socket)) return;
     const isInternal = stream !== socket;
-    new Session({ stream, services, isInternal, ...this.#originOf(socket) });
+    new Session({ stream, services, isInternal, ...this.#addressesOf(socket) });
   }
 
   #accept(socket: Socket): void {
     const { services } = this.#options;
     if (!this.#admit(socket, socket)) return;
     this.#keepAlive(socket);
-    const origin = this.#originOf(socket);
+    const addresses = this.#addressesOf(socket);
     const stream = adoptSocket(socket, (buffer, length) => session.read(buffer, length));
-    const session = new Session({ stream, services, ...origin });
+    const session = new Session({ stream, services, ...addresses });
   }
 
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
@@ -175,7 +175,7 @@ export class Listener {
     socket.destroy();
   }
 
-  #originOf(socket: Socket) {
+  #addressesOf(socket: Socket) {
     const usesTls = socket instanceof TLSSocket;
     const { services, settings } = this.#options;
     // As in Redis, a client without such a user can still log in with a password.

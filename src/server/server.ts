@@ -38,7 +38,7 @@ import { type InfoSources, infoText, Statistics, sampleMs } from '../telemetry/i
 import { levelOfRedis } from '../telemetry/logging.ts';
 import { ProcessObserver } from '../telemetry/process-observer.ts';
 import { Slowlog } from '../telemetry/slowlog.ts';
-import { type Clients, Discovery, lookMs } from './discovery.ts';
+import { type Clients, checkMs, Discovery } from './discovery.ts';
 import { Dispatcher } from './dispatch.ts';
 import { HttpPort, readinessOf } from './http-port.ts';
 import {
@@ -301,12 +301,12 @@ async function start(options: Opened): Promise<RunningServer> {
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
     tokensAbove: config.number('tokens-above'),
     checkAddresses: () => checkPorts(config, certificates),
-    serveWaiting: (waiting) => serveWaiting(waiting, options),
+    serveUntilJoined: (waiting) => serveUntilJoined(waiting, options),
     log: (message, details, level = 'info') => log[level](details, message),
     onPublish: (channel, message, scope) => subscriptions.deliver(channel, message, scope),
     keyEventFlags: keyEventFlagsOf(config),
     invalidations: server.tracking,
-    onMetaChange: (base) => server.users.follow(base),
+    onMetaChange: (committed) => server.users.follow(committed),
     onLockEvent: audit && ((key, event) => audit.add(key, event)),
     onFailure: options.onFailure,
   });
@@ -387,7 +387,7 @@ function noClusterReply(waiting: WaitingNode): Reply {
  * @returns a function that closes the port and all connections
  * @throws FencepostError if an address can't be used
  */
-async function serveWaiting(
+async function serveUntilJoined(
   waiting: WaitingNode,
   { config, log, http, certificates, onShutdown, createsCluster }: Opened,
 ): Promise<() => Promise<void>> {
@@ -520,7 +520,7 @@ async function listen(
   config.resolve('partitions', node.partitions.length - 1);
   const listeners: Listener[] = [];
   const clients: Clients[] = [services];
-  const timer = setInterval(() => services.server.discovery.look(clients), lookMs).unref();
+  const timer = setInterval(() => services.server.discovery.check(clients), checkMs).unref();
   const stop = (): Promise<unknown> => {
     clearInterval(timer);
     return Promise.all(listeners.map((each) => each.stop(stopGraceMs)));

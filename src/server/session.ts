@@ -73,7 +73,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   noEvict = false;
   noTouch = false;
   tracking: TrackingMode | undefined;
-  origin: ByteString = '';
+  author: ByteString = '';
   replyMode: SessionPort['replyMode'] = 'on';
   transaction: Transaction | undefined;
   readonly watchedKeys: WatchedKey[] = [];

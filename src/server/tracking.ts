@@ -94,8 +94,8 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     for (const prefix of session.tracking?.prefixes ?? []) this.#removePrefix(prefix, id);
     for (const prefix of mode?.prefixes ?? []) this.#addPrefix(prefix, id);
     session.tracking = mode;
-    // The origin stays after NOLOOP has ended, because locks with SESSION also rely on it.
-    if (mode?.noLoop === true) session.origin = `${this.#options.processId}:${id}`;
+    // The author stays after NOLOOP has ended, because locks with SESSION also rely on it.
+    if (mode?.noLoop === true) session.author = `${this.#options.processId}:${id}`;
     if (mode !== undefined) this.#clients.add(id);
     else this.#clients.delete(id);
     if (!this.isActive) this.#forgetReaders();
@@ -116,15 +116,15 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     if (this.#keyBytes > limits.trackedKeyBytesMax) this.#forgetOldest();
   }
 
-  keyChanged(key: ByteString, origin: ByteString): void {
+  keyChanged(key: ByteString, author: ByteString): void {
     const readers = this.#readers.get(key);
     if (readers === undefined && this.#byPrefix.size === 0) return;
-    const author = this.#findAuthor(origin);
+    const authorId = this.#findAuthorId(author);
     if (readers !== undefined) this.#removeKey(key, readers);
     // The author isn't notified, so it may keep its copy.
-    if (readers?.delete(author) === true) this.#addReader(key, author);
+    if (readers?.delete(authorId) === true) this.#addReader(key, authorId);
     if (readers !== undefined) this.#noteOutdated(key, readers);
-    if (this.#byPrefix.size > 0) this.#noteBroadcast(key, author);
+    if (this.#byPrefix.size > 0) this.#noteBroadcast(key, authorId);
   }
 
   allChanged(): void {
@@ -172,11 +172,11 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
       this.#broadcastBytes = 0;
       const keysByClient = new Map<number, Reply[]>();
       let lookupCount = 0;
-      for (const [key, author] of changes) {
+      for (const [key, authorId] of changes) {
         for (const id of this.#broadcastClientsOf(key)) {
           lookupCount += 1;
           if (lookupCount % lookupsPerStep === 0) yield false;
-          if (id === 0 || id === author || !this.#mayKnow(id, key)) continue;
+          if (id === 0 || id === authorId || !this.#mayKnow(id, key)) continue;
           const keys = keysByClient.get(id) ?? [];
           keysByClient.set(id, keys);
           if (keys.push(bulk(key)) < keysPerPush) continue;
@@ -240,11 +240,11 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     }
   }
 
-  /** Returns the id of the session with this origin, if it uses NOLOOP; otherwise 0. */
-  #findAuthor(origin: ByteString): number {
+  /** Returns the id of the session with this author, if it uses NOLOOP; otherwise 0. */
+  #findAuthorId(author: ByteString): number {
     const start = `${this.#options.processId}:`;
-    if (!origin.startsWith(start)) return 0;
-    const session = this.#options.sessions.find(Number(origin.slice(start.length)));
+    if (!author.startsWith(start)) return 0;
+    const session = this.#options.sessions.find(Number(author.slice(start.length)));
     return session?.tracking?.noLoop === true ? session.id : 0;
   }
 
@@ -259,9 +259,9 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     this.#notePending(itemBytes * (earlier.size - size));
   }
 
-  #noteBroadcast(key: ByteString, author: number): void {
+  #noteBroadcast(key: ByteString, authorId: number): void {
     const earlier = this.#broadcasts.get(key);
-    this.#broadcasts.set(key, earlier === undefined || earlier === author ? author : 0);
+    this.#broadcasts.set(key, earlier === undefined || earlier === authorId ? authorId : 0);
     const bytes = earlier === undefined ? bytesOfChange(key, 0) : 0;
     this.#broadcastBytes += bytes;
     this.#notePending(bytes);

@@ -11,7 +11,7 @@ import {
   newClaim,
   recordFounders,
 } from '../../src/cluster/member-record.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
@@ -45,8 +45,8 @@ interface Circumstances {
 
 /** The state of a node that handles introductions, including its meta group. */
 class SeenNode {
-  readonly base = new Base(limits.databaseCount);
-  readonly keyspace = new Keyspace(this.base, { leaseGuardPercent: 1 });
+  readonly committed = new CommittedState(limits.databaseCount);
+  readonly keyspace = new Keyspace(this.committed, { leaseGuardPercent: 1 });
   readonly sent: { readonly nodeId: number; readonly message: ControlMessage }[] = [];
   readonly heardAtMs = new Map<number, number>();
   readonly cluster: Cluster;
@@ -134,7 +134,7 @@ describe('an incarnation', () => {
     for (const { message } of behind.sent) leader.cluster.control(message);
     leader.commit();
     expect(leader.check(hello)).toBe('USED_INCARNATION');
-    expect(findGrant(leader.base, 3)?.incarnation).toBe(2);
+    expect(findGrant(leader.committed, 3)?.incarnation).toBe(2);
   });
 
   test('is not granted while its node is reachable', () => {
@@ -167,7 +167,7 @@ describe('an incarnation', () => {
     const leader = new SeenNode({ nodeId: 1, leads: true });
     leader.cluster.control({ kind: 'claim', nodeId: 3, incarnation: 1, claim: newClaim() });
     leader.commit();
-    expect(findGrant(leader.base, 3)).toBeUndefined();
+    expect(findGrant(leader.committed, 3)).toBeUndefined();
   });
 
   test('is granted to a limited number of nodes that are not members', () => {
@@ -177,9 +177,9 @@ describe('an incarnation', () => {
       grantClaim(leader.keyspace, { nodeId, incarnation: 1, claim: newClaim() });
       leader.commit();
     }
-    expect(findGrant(leader.base, grantCountMax)).toBeDefined();
-    expect(findGrant(leader.base, grantCountMax + 1)).toBeUndefined();
-    expect(membersOf(leader.base)).toHaveLength(3);
+    expect(findGrant(leader.committed, grantCountMax)).toBeDefined();
+    expect(findGrant(leader.committed, grantCountMax + 1)).toBeUndefined();
+    expect(membersOf(leader.committed)).toHaveLength(3);
   });
 });
 
@@ -190,7 +190,7 @@ test('incarnation 1 is reserved for every founder, reachable or not', () => {
   leader.cluster.linkUp(newcomer(3, 1, newClaim()));
   leader.cluster.maintain();
   leader.commit();
-  expect(membersOf(leader.base).map(({ incarnation }) => incarnation)).toEqual([1, 1, 0]);
+  expect(membersOf(leader.committed).map(({ incarnation }) => incarnation)).toEqual([1, 1, 0]);
   expect([1, 2, 3].map((nodeId) => leader.check(newcomer(nodeId, 1, newClaim())))).toEqual([
     'SAME_NODE',
     'USED_INCARNATION',

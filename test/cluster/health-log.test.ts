@@ -19,7 +19,7 @@ test('logs partitions with a local leader or no leader once, and ignores brief c
     lines.push([level, message, Object.values(details).join()]);
   });
   const looks = ['????', '-+++', '-+++', '-+?+', '-+-+', '????', '????', '????', '+--+', '+--+'];
-  for (const signs of looks) log.look(partitionsOf(signs), []);
+  for (const signs of looks) log.check(partitionsOf(signs), []);
   expect(lines).toEqual([
     ['info', 'this node leads partitions', '1-3'],
     ['info', 'this node leads partitions', '1,3'],
@@ -35,7 +35,7 @@ test('a node that was not added logs how to add it', () => {
   const log = new HealthLog((message) => lines.push(message));
   const raft = { leader: NO_REPLICA, self: replicaOf(3, 1) };
   const partitions = [{ id: 0, ready: false, raft }] as unknown as readonly Partition[];
-  for (let count = 0; count < 3; count += 1) log.look(partitions, groupsOf([0], { voters: [] }));
+  for (let count = 0; count < 3; count += 1) log.check(partitions, groupsOf([0], { voters: [] }));
   expect(lines).toHaveLength(1);
   expect(lines[0]).toContain('run "fencepost cluster add 3 host:port"');
 });
@@ -47,7 +47,7 @@ test('warns while a voter is unreachable, but not when a node only restarts', ()
   });
   const look = (times: number, ...unreachable: readonly number[]): void => {
     const groups = groupsOf([1, 1, 1], { unreachable });
-    for (let count = 0; count < times; count += 1) log.look([], groups);
+    for (let count = 0; count < times; count += 1) log.check([], groups);
   };
   look(1);
   look(4, 2);

@@ -11,7 +11,7 @@ import {
   memberValue,
   recordProtocolVersion,
 } from '../../src/cluster/member-record.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
 import type { Partition } from '../../src/partition/partition.ts';
@@ -20,8 +20,8 @@ import { OK, type Reply } from '../../src/resp/reply.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
 
 function recordOf(nodeIds: readonly number[]) {
-  const base = new Base(limits.databaseCount);
-  const keyspace = new Keyspace(base, { leaseGuardPercent: 1 });
+  const committed = new CommittedState(limits.databaseCount);
+  const keyspace = new Keyspace(committed, { leaseGuardPercent: 1 });
   let index = 0;
   const commit = (): void => {
     index += 1;
@@ -33,7 +33,7 @@ function recordOf(nodeIds: readonly number[]) {
     keyspace.put(memberDb, memberKey(nodeId), value, NEVER);
   }
   commit();
-  return { base, keyspace, commit };
+  return { committed, keyspace, commit };
 }
 
 interface Clock {
@@ -74,7 +74,7 @@ function hello(nodeId: number, incarnation: number): PeerHello {
 /** The leader of the meta group, with the state that membership requests use. */
 function leaderOfMeta(memberCount: number) {
   const ids = Array.from({ length: memberCount }, (_, at) => at + 1);
-  const { base, keyspace, commit } = recordOf(ids);
+  const { committed, keyspace, commit } = recordOf(ids);
   const configuration = { voters: [], outgoing: [], learners: [] };
   // Membership requests use only these properties of a group.
   const raft = { self: replicaOf(1, 1), configuration, lastIndex: 1, progress: () => [] };
@@ -83,9 +83,10 @@ function leaderOfMeta(memberCount: number) {
   const partitions = [meta as unknown as Partition];
   const cluster = clusterOf(partitions);
   const administration = new Administration({ cluster, partitions, monotonicMs: () => 0 });
-  const roleOf = (nodeId: number) => membersOf(base).find((one) => one.nodeId === nodeId)?.role;
+  const roleOf = (nodeId: number) =>
+    membersOf(committed).find((one) => one.nodeId === nodeId)?.role;
   const addressOf = (nodeId: number) =>
-    membersOf(base).find((one) => one.nodeId === nodeId)?.address;
+    membersOf(committed).find((one) => one.nodeId === nodeId)?.address;
   return { cluster, administration, commit, roleOf, addressOf };
 }
 
@@ -182,7 +183,7 @@ test('the last voter cannot be removed, even if two removals arrive together', (
 });
 
 test('adding a node succeeds only once the node is recorded with the requested address', () => {
-  const { base, keyspace, commit } = recordOf([1, 2, 3]);
+  const { committed, keyspace, commit } = recordOf([1, 2, 3]);
   const voters = [1, 2, 3].map((nodeId) => replicaOf(nodeId, 1));
   const configuration = { voters, outgoing: [], learners: [] };
   // Checking whether a change is complete uses only these properties of a group.
@@ -202,11 +203,15 @@ test('adding a node succeeds only once the node is recorded with the requested a
   commit();
   administration.tick();
   expect(replies).toEqual([OK, OK]);
-  expect(membersOf(base).map(({ address }) => address)).toEqual(['host1:1', 'host2:9', 'host3:1']);
+  expect(membersOf(committed).map(({ address }) => address)).toEqual([
+    'host1:1',
+    'host2:9',
+    'host3:1',
+  ]);
 });
 
 test('a removal that an operator has cancelled is not requested again', () => {
-  const { base, keyspace, commit } = recordOf([1, 2, 3]);
+  const { committed, keyspace, commit } = recordOf([1, 2, 3]);
   const voters = [1, 2, 3].map((nodeId) => replicaOf(nodeId, 1));
   const configuration = { voters, outgoing: [], learners: [] };
   // Checking whether a change is complete uses only these properties of a group.
@@ -242,7 +247,7 @@ test('a removal that an operator has cancelled is not requested again', () => {
     'add: OK',
     'promote: OK',
   ]);
-  expect(membersOf(base)[1]).toMatchObject({ nodeId: 2, role: 'voter' });
+  expect(membersOf(committed)[1]).toMatchObject({ nodeId: 2, role: 'voter' });
 });
 
 /**
@@ -343,7 +348,7 @@ test('the number of members is limited to what an introduction can list', () => 
 });
 
 test('a replica becomes a member only after its incarnation is recorded', () => {
-  const { base, keyspace, commit } = recordOf([1, 2, 3]);
+  const { committed, keyspace, commit } = recordOf([1, 2, 3]);
   const proposed: unknown[] = [];
   const voters = [1, 2, 3].map((nodeId) => replicaOf(nodeId, 1));
   const configuration = { voters, outgoing: [], learners: [] };
@@ -370,7 +375,7 @@ test('a replica becomes a member only after its incarnation is recorded', () => 
   const value = memberValue({ role: 'voter', incarnation: 2, address: 'host3:1' });
   keyspace.put(memberDb, memberKey(3), value, NEVER);
   commit();
-  expect(membersOf(base)[2]?.incarnation).toBe(2);
+  expect(membersOf(committed)[2]?.incarnation).toBe(2);
   cluster.maintain();
   expect(proposed).toEqual([{ voters, learners: [replicaOf(3, 2)] }]);
 });

@@ -28,7 +28,7 @@ function seen(partition: ReturnType<typeof partitionOf>): Partition {
 }
 
 function look(count = 1): void {
-  for (let second = 0; second < count; second += 1) check.look([seen(meta), seen(led)]);
+  for (let second = 0; second < count; second += 1) check.check([seen(meta), seen(led)]);
 }
 
 const isCurrent = (): boolean => check.isCurrent(seen(led));

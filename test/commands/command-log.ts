@@ -28,9 +28,9 @@ export class CommandLog implements CommandObserver {
     _micros: number,
     reply: Reply,
   ): void {
-    const { peerAddress, name: clientName, noTouch, origin } = sender;
+    const { peerAddress, name: clientName, noTouch, author } = sender;
     const account = { name: sender.account.name };
-    this.senders.push({ peerAddress, name: clientName, account, noTouch, origin });
+    this.senders.push({ peerAddress, name: clientName, account, noTouch, author });
     const failure = reply.kind === 'error' && reply.isCounted !== true ? `: ${reply.text}` : '';
     this.lines.push(`${name}${failure}`);
   }

@@ -16,7 +16,7 @@ import {
 } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { error, NONE, OK, type Reply } from '../../src/resp/reply.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
@@ -48,8 +48,8 @@ export class OnePartition {
   #index = 0;
 
   constructor({ leaseGuardPercent = 0, owns = () => true }: OnePartitionOptions = {}) {
-    this.keyspace = new Keyspace(new Base(16), { leaseGuardPercent });
-    this.meta = new Keyspace(new Base(16), { leaseGuardPercent });
+    this.keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent });
+    this.meta = new Keyspace(new CommittedState(16), { leaseGuardPercent });
     this.#owns = owns;
   }
 
@@ -194,7 +194,7 @@ function stubSession(): SessionPort {
     noEvict: false,
     noTouch: false,
     tracking: undefined,
-    origin: '',
+    author: '',
     replyMode: 'on',
     transaction: undefined,
     watchedKeys: [],

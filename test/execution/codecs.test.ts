@@ -33,10 +33,10 @@ const sender = fc.record(
     name: text,
     account: fc.record({ name: text }),
     noTouch: fc.boolean(),
-    origin: text,
+    author: text,
     isRestricted: fc.constant(true),
   },
-  { requiredKeys: ['peerAddress', 'name', 'account', 'noTouch', 'origin'] },
+  { requiredKeys: ['peerAddress', 'name', 'account', 'noTouch', 'author'] },
 );
 
 const work: fc.Arbitrary<Work> = fc.oneof(

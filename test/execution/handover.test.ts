@@ -139,7 +139,7 @@ describe('KMLOCK with WAIT', () => {
     const node = locks.cluster.node(1);
     node.clock.nextMicros = () => 10_000;
     node.open().say('KUNLOCK a me');
-    node.router.serveWaiting();
+    node.router.serveWaiters();
     node.clock.nextMicros = () => 0;
     locks.send(['KUNLOCK b me']);
     expect(servedOf(outcomes)).toEqual([0]);
@@ -168,7 +168,9 @@ test('after random requests, no client waits although its locks are free or its 
     }
     waiting = waiting.filter(({ outcome }) => outcome?.ready === false);
     const stuck = waiting.filter((each) =>
-      each.keys.every((key) => (keyspace.base.find(0, key)?.value ?? each.owner) === each.owner),
+      each.keys.every(
+        (key) => (keyspace.committed.find(0, key)?.value ?? each.owner) === each.owner,
+      ),
     );
     expect(stuck, `step ${step}`).toEqual([]);
   }

@@ -18,7 +18,7 @@ function say(cluster: SmallCluster, ...lines: readonly string[]): readonly Outco
 
 function ownersOf(cluster: SmallCluster, key = 'a'): readonly ByteString[] {
   const leader = cluster.nodes.find((node) => node.alive && node.leads(1));
-  const lease = leader?.partition(1).keyspace.base.find(0, key);
+  const lease = leader?.partition(1).keyspace.committed.find(0, key);
   return lease === undefined ? [] : holdersOf(lease).map(({ owner }) => owner);
 }
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { allCommands } from '../../src/commands/table.ts';
 import { WaitQueue } from '../../src/execution/wait-queue.ts';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import type { Partition } from '../../src/partition/partition.ts';
@@ -25,7 +25,7 @@ test('after a failover, a long queue for a semaphore is restored quickly in any 
 function msToQueue(sequences: readonly number[]): number {
   const klock = allCommands.find(({ name }) => name === 'klock');
   if (klock === undefined) throw new Error('KLOCK exists');
-  const keyspace = new Keyspace(new Base(1), { leaseGuardPercent: 1 });
+  const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 1 });
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   keyspace.join(0, 'pool', 'holder', 60_000, 'limit');
   // The queue uses only these properties.

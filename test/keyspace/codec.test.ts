@@ -1,13 +1,13 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { effectVersions, leaseVersions } from '../../src/base/versions.ts';
-import { Base } from '../../src/keyspace/base.ts';
 import {
   beginRestore,
   endRestore,
   restoreRow,
   takeCheckpoint,
 } from '../../src/keyspace/checkpoint.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import {
   decodeEffects,
   decodeLease,
@@ -66,7 +66,7 @@ const effect: fc.Arbitrary<Effect> = fc.oneof(
     message: byteString,
   }),
   fc.record({ kind: fc.constant('script'), sha1: byteString, source: byteString }),
-  fc.record({ kind: fc.constant('origin'), origin: byteString }),
+  fc.record({ kind: fc.constant('author'), author: byteString }),
   fc.record({
     kind: fc.constant('force'),
     peerAddress: byteString,
@@ -142,8 +142,8 @@ test('a message to a shard channel is encoded with its own code', () => {
   expect(encodeEffects(effects).toString('hex')).toBe('010e0163016d');
 });
 
-test('the origin of changes is encoded with its own code', () => {
-  expect(encodeEffects([{ kind: 'origin', origin: 'o' }]).toString('hex')).toBe('010f016f');
+test('the author of changes is encoded with its own code', () => {
+  expect(encodeEffects([{ kind: 'author', author: 'o' }]).toString('hex')).toBe('010f016f');
 });
 
 test('a token ceiling is encoded with its own code', () => {
@@ -168,8 +168,8 @@ test('effects and leases from a newer version are rejected', () => {
 
 /** Runs turns on a keyspace, commits each immediately, and stores the rows of its checkpoints. */
 class CheckpointedKeyspace {
-  readonly base = new Base(16);
-  readonly keyspace = new Keyspace(this.base, { leaseGuardPercent: 0 });
+  readonly committed = new CommittedState(16);
+  readonly keyspace = new Keyspace(this.committed, { leaseGuardPercent: 0 });
   readonly rows = new Map<string, Buffer>();
   #index = 0;
 
@@ -192,8 +192,8 @@ class CheckpointedKeyspace {
     return count;
   }
 
-  restore(meta: Buffer, rows: Iterable<readonly [string, Buffer]> = this.rows): Base {
-    const restored = new Base(16);
+  restore(meta: Buffer, rows: Iterable<readonly [string, Buffer]> = this.rows): CommittedState {
+    const restored = new CommittedState(16);
     beginRestore(restored, meta);
     for (const [key, value] of rows) restoreRow(restored, [Buffer.from(key, 'latin1'), value]);
     endRestore(restored, meta);
@@ -201,15 +201,15 @@ class CheckpointedKeyspace {
   }
 }
 
-test('consecutive checkpoints restore the same base, and contain only changed rows', () => {
+test('consecutive checkpoints restore the same state, and contain only changed rows', () => {
   const store = new CheckpointedKeyspace();
-  const { base, keyspace } = store;
+  const { committed, keyspace } = store;
   store.turn(() => {
     for (let at = 0; at < 99; at += 1) keyspace.put(at % 16, `k${at}`, 'o', 1_000 + at);
     putElements(keyspace, [3, 'hash'], 'hash', 'f');
     keyspace.addScript('a'.repeat(40), 'return 1');
   });
-  expect(store.write(takeCheckpoint(base).changes[Symbol.iterator]())).toBe(101);
+  expect(store.write(takeCheckpoint(committed).changes[Symbol.iterator]())).toBe(101);
   store.turn(() => {
     for (let at = 0; at < 1_000; at += 1) keyspace.put(0, `short${at}`, 'o', 5_000);
   });
@@ -218,15 +218,15 @@ test('consecutive checkpoints restore the same base, and contain only changed ro
     keyspace.delete(1, 'k1');
     keyspace.put(2, 'k2', 'another', NEVER);
   });
-  const { meta, changes } = takeCheckpoint(base);
+  const { meta, changes } = takeCheckpoint(committed);
   expect(store.write(changes[Symbol.iterator]())).toBe(2);
 
   const restored = store.restore(meta);
-  expect(restored.stateDigest).toBe(base.stateDigest);
-  expect(restored.lastToken).toBe(base.lastToken);
+  expect(restored.stateDigest).toBe(committed.stateDigest);
+  expect(restored.lastToken).toBe(committed.lastToken);
   expect(restored.find(2, 'k2')?.value).toBe('another');
   expect(restored.find(1, 'k1')).toBeUndefined();
-  expect(restored.find(3, 'hash')).toEqual(base.find(3, 'hash'));
+  expect(restored.find(3, 'hash')).toEqual(committed.find(3, 'hash'));
   expect(restored.scripts.get('a'.repeat(40))).toBe('return 1');
 
   expect(() => store.restore(meta, [...store.rows].slice(1))).toThrow(
@@ -236,19 +236,19 @@ test('consecutive checkpoints restore the same base, and contain only changed ro
 
 test('a checkpoint contains the token ceiling, and only then needs a newer format', () => {
   const store = new CheckpointedKeyspace();
-  const { base, keyspace } = store;
+  const { committed, keyspace } = store;
   store.turn(() => keyspace.put(0, 'k', 'me', NEVER));
-  const first = takeCheckpoint(base);
+  const first = takeCheckpoint(committed);
   store.write(first.changes[Symbol.iterator]());
   expect([first.meta[0], store.restore(first.meta).tokenCeiling]).toEqual([2, 0]);
   store.turn(() => keyspace.raiseTokenCeiling(tokenOf(500)));
-  const { meta } = takeCheckpoint(base);
+  const { meta } = takeCheckpoint(committed);
   expect([meta[0], store.restore(meta).tokenCeiling]).toEqual([3, 500]);
 });
 
-test('a checkpoint contains the base as it was when taken, even if it is read later', () => {
+test('a checkpoint contains the state as it was when taken, even if it is read later', () => {
   const store = new CheckpointedKeyspace();
-  const { base, keyspace } = store;
+  const { committed, keyspace } = store;
   const everyKind = (owner: string): void => {
     for (let at = 0; at < 40; at += 1) {
       const db = at % 3;
@@ -260,8 +260,8 @@ test('a checkpoint contains the base as it was when taken, even if it is read la
     }
   };
   store.turn(() => everyKind('first'));
-  const first = takeCheckpoint(base);
-  const digest = base.stateDigest;
+  const first = takeCheckpoint(committed);
+  const digest = committed.stateDigest;
   const changes = first.changes[Symbol.iterator]();
   store.write(changes, 7);
   store.turn(() => everyKind('second'));
@@ -270,8 +270,8 @@ test('a checkpoint contains the base as it was when taken, even if it is read la
   store.turn(() => everyKind('third'));
   store.turn(() => keyspace.flush(2));
   // Take another checkpoint before the first one has been read completely.
-  const second = takeCheckpoint(base);
-  const secondDigest = base.stateDigest;
+  const second = takeCheckpoint(committed);
+  const secondDigest = committed.stateDigest;
   store.turn(() => keyspace.flush(0));
   store.turn(() => everyKind('fourth'));
   store.write(changes);
@@ -282,18 +282,18 @@ test('a checkpoint contains the base as it was when taken, even if it is read la
 
 test('rows of flushed leases are obsolete, and a restore skips them', () => {
   const store = new CheckpointedKeyspace();
-  const { base, keyspace, rows } = store;
+  const { committed, keyspace, rows } = store;
   store.turn(() => {
     for (let at = 0; at < 60; at += 1) keyspace.put(at % 3, `k${at}`, 'before', 1_000 + at);
   });
-  store.write(takeCheckpoint(base).changes[Symbol.iterator]());
+  store.write(takeCheckpoint(committed).changes[Symbol.iterator]());
   store.turn(() => keyspace.flush(1));
   store.turn(() => {
     for (let at = 0; at < 30; at += 1) keyspace.put(at % 3, `k${at}`, 'after', NEVER);
     keyspace.delete(1, 'k1');
   });
-  expect(base.changedKeyCount).toBe(20 + 29);
-  const { meta, changes, isObsolete } = takeCheckpoint(base);
+  expect(committed.changedKeyCount).toBe(20 + 29);
+  const { meta, changes, isObsolete } = takeCheckpoint(committed);
   store.write(changes[Symbol.iterator]());
   const obsolete = [...rows].filter(([key, value]) =>
     isObsolete?.([Buffer.from(key, 'latin1'), value]),
@@ -306,7 +306,7 @@ test('rows of flushed leases are obsolete, and a restore skips them', () => {
   // A crash can interrupt the deletion of obsolete rows. A restore ignores the remaining ones.
   rows.delete(obsolete[0]?.[0] ?? '');
   const restored = store.restore(meta);
-  expect(restored.stateDigest).toBe(base.stateDigest);
+  expect(restored.stateDigest).toBe(committed.stateDigest);
   expect([0, 1, 2].map((db) => restored.size(db))).toEqual([20, 9, 20]);
   expect(takeCheckpoint(restored).isObsolete).toBeDefined();
   for (const [key] of obsolete) rows.delete(key);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { ExpiryHeap } from '../../src/keyspace/base.ts';
+import { ExpiryHeap } from '../../src/keyspace/committed-state.ts';
 import { type Lease, leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
 import { seedOf } from '../seed.ts';

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 
 function keyspaceWith(...keys: readonly string[]): Keyspace {
-  const keyspace = new Keyspace(new Base(16), { leaseGuardPercent: 0 });
+  const keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
   for (const key of keys) keyspace.put(0, key, 'me', 10);
   keyspace.seal(1);
   keyspace.commit(1, 0);
@@ -39,7 +39,7 @@ test('a rollback also restores the count of expired keys, and a snapshot keeps a
   expect(keyspace.counts.expiredCount).toBe(0);
   keyspace.find(0, 'a');
   expect(keyspace.counts.expiredCount).toBe(1);
-  const another = keyspace.withBase(new Base(16));
+  const another = keyspace.withCommitted(new CommittedState(16));
   another.read(0, 'a');
   expect(another.counts).toEqual({ hitCount: 0, missCount: 2, expiredCount: 1 });
 });

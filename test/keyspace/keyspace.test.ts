@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
@@ -57,10 +57,10 @@ type Step = StepOf<typeof step>;
 
 /** A keyspace, its model, and a follower that applies every committed entry. */
 class Trio {
-  readonly base = new Base(databaseCount);
-  readonly keyspace = new Keyspace(this.base, { leaseGuardPercent: guardPercent });
+  readonly committed = new CommittedState(databaseCount);
+  readonly keyspace = new Keyspace(this.committed, { leaseGuardPercent: guardPercent });
   readonly model = new KeyspaceModel(databaseCount, guardPercent);
-  readonly follower = new Base(databaseCount);
+  readonly follower = new CommittedState(databaseCount);
   #index = 0;
   readonly #sealed: { readonly index: number; readonly timeMs: number }[] = [];
   #logTimeMs = 0;
@@ -179,16 +179,16 @@ class Trio {
   }
 
   check(): void {
-    const { keyspace, model, base, follower } = this;
+    const { keyspace, model, committed, follower } = this;
     expect(keyspace.lastToken).toBe(model.lastToken);
     for (let number = 0; number < databaseCount; number += 1) {
       expect(keyspace.size(number)).toBe(model.size(number));
       expect(modelLeasesOf(keyspace.leases(number))).toEqual(model.leases(number));
-      expect(modelLeasesOf(base.list(number))).toEqual(model.committedLeases(number));
-      expect(base.size(number)).toBe(base.list(number).size);
+      expect(modelLeasesOf(committed.list(number))).toEqual(model.committedLeases(number));
+      expect(committed.size(number)).toBe(committed.list(number).size);
     }
-    expect(follower.stateDigest).toBe(base.stateDigest);
-    expect(follower.lastToken).toBe(base.lastToken);
+    expect(follower.stateDigest).toBe(committed.stateDigest);
+    expect(follower.lastToken).toBe(committed.lastToken);
   }
 }
 
@@ -204,7 +204,7 @@ describe('the idle time of a key', () => {
   }
 
   test('is reset by each write and each read, except with CLIENT NO-TOUCH', () => {
-    const keyspace = new Keyspace(new Base(16), { leaseGuardPercent: 0 });
+    const keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
     at(keyspace, 1_000);
     keyspace.put(0, 'k', 'v', NEVER);
     expect(at(keyspace, 1_001)).toBe(0);
@@ -218,12 +218,12 @@ describe('the idle time of a key', () => {
   });
 
   test('starts at 0 for a lease restored from a checkpoint', () => {
-    const base = new Base(16);
+    const committed = new CommittedState(16);
     const token = tokenOf(1);
-    base.restoreTokens({ lastToken: token, tokenCeiling: tokenOf(0), flushedTokens: [] });
+    committed.restoreTokens({ lastToken: token, tokenCeiling: tokenOf(0), flushedTokens: [] });
     const fields = { db: 0, key: 'k', type: 'string', value: 'v', grant: '', token } as const;
-    base.restoreLease({ ...fields, expiresAtMs: NEVER, serverExpiresAtMs: NEVER });
-    const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
+    committed.restoreLease({ ...fields, expiresAtMs: NEVER, serverExpiresAtMs: NEVER });
+    const keyspace = new Keyspace(committed, { leaseGuardPercent: 0 });
     expect(at(keyspace, 5_000)).toBe(0);
     expect(at(keyspace, 5_007)).toBe(7);
   });
@@ -382,16 +382,16 @@ function modelLeasesOf(leases: Iterable<Lease>): readonly ModelLease[] {
 test('a flush takes less than 2 ms, however many leases it deletes', () => {
   const cpuMicros = (): number => process.cpuUsage().user;
   const times = Array.from({ length: 5 }, () => {
-    const base = new Base(databaseCount);
+    const committed = new CommittedState(databaseCount);
     for (let token = 1; token <= 50_000; token += 1) {
       const text = { key: `lock:${token}`, value: 'me', grant: '' } as const;
       const end = { expiresAtMs: token, serverExpiresAtMs: token };
       const lease = leaseOf({ db: 0, type: 'string', ...text, ...end, token: tokenOf(token) });
-      base.apply({ kind: 'put', lease, minted: true }, 0);
+      committed.apply({ kind: 'put', lease, minted: true }, 0);
     }
     const startMicros = cpuMicros();
-    base.apply({ kind: 'flush', db: 0 }, 0);
-    expect(base.size(0)).toBe(0);
+    committed.apply({ kind: 'flush', db: 0 }, 0);
+    expect(committed.size(0)).toBe(0);
     return cpuMicros() - startMicros;
   });
   expectRealTimeBelow(Math.min(...times), 2_000);
@@ -401,7 +401,9 @@ describe('the longest time to live', () => {
   let ttlMsMax = 0;
   const start = (): Keyspace => {
     const options = { leaseGuardPercent: 10, ttlMsMax: () => ttlMsMax };
-    const keyspace = new Keyspace(new Base(1), options).withBase(new Base(1));
+    const keyspace = new Keyspace(new CommittedState(1), options).withCommitted(
+      new CommittedState(1),
+    );
     keyspace.setTime({ nowMs: 50, horizonMs: 50 });
     ttlMsMax = 100;
     return keyspace;
@@ -426,7 +428,7 @@ describe('the longest time to live', () => {
 
   test('does not apply to hidden data, such as the tokens of KFENCE', () => {
     const keyspace = start();
-    const hiddenDb = keyspace.base.hiddenDatabaseOf(0);
+    const hiddenDb = keyspace.committed.hiddenDatabaseOf(0);
     expect(keyspace.put(hiddenDb, 'fence:a', '7', NEVER).expiresAtMs).toBe(NEVER);
   });
 

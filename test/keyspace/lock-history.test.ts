@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { LockCounts, LockHistory } from '../../src/keyspace/lock-history.ts';
 
 /** Takes and releases the lock `key` in each call. */
 function userOf(history: LockHistory): (key: string) => void {
-  const keyspace = new Keyspace(new Base(1), { leaseGuardPercent: 0, history });
+  const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 0, history });
   keyspace.client = { peerAddress: '10.0.0.1:1', name: '', account: { name: 'default' } };
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   let index = 0;
@@ -35,7 +35,9 @@ test('the history of all locks is limited, and keeps the latest ones', () => {
 });
 
 test('only the leader that ran a command counts it', () => {
-  const [leader, follower] = [0, 1].map(() => new Keyspace(new Base(1), { leaseGuardPercent: 0 }));
+  const [leader, follower] = [0, 1].map(
+    () => new Keyspace(new CommittedState(1), { leaseGuardPercent: 0 }),
+  );
   leader?.setTime({ nowMs: 1, horizonMs: 1 });
   leader?.put(0, 'key', 'me', 100);
   leader?.delete(0, 'key');
@@ -49,8 +51,12 @@ test('only the leader that ran a command counts it', () => {
 test('changes from before a restart are not reported again', () => {
   const reported: string[] = [];
   const history = new LockHistory(undefined, (key) => reported.push(key));
-  const replica = new Keyspace(new Base(1), { leaseGuardPercent: 0, history, reportedUntilMs: 5 });
-  const leader = new Keyspace(new Base(1), { leaseGuardPercent: 0 });
+  const replica = new Keyspace(new CommittedState(1), {
+    leaseGuardPercent: 0,
+    history,
+    reportedUntilMs: 5,
+  });
+  const leader = new Keyspace(new CommittedState(1), { leaseGuardPercent: 0 });
   for (const [index, key] of ['old', 'new'].entries()) {
     const atMs = 4 + index;
     leader.setTime({ nowMs: atMs, horizonMs: atMs });

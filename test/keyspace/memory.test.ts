@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import { bytesOfLease } from '../../src/keyspace/lease-rows.ts';
@@ -11,8 +11,8 @@ import { putElements } from './collections/put-elements.ts';
 
 const seed = seedOf();
 
-function keyspaceOf(base = new Base(2)): { keyspace: Keyspace; commit: () => void } {
-  const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
+function keyspaceOf(committed = new CommittedState(2)): { keyspace: Keyspace; commit: () => void } {
+  const keyspace = new Keyspace(committed, { leaseGuardPercent: 0 });
   let index = 0;
   const commit = (): void => {
     index += 1;
@@ -51,13 +51,13 @@ describe('the memory use of a keyspace', () => {
           else if (lease !== undefined) keyspace.rename(lease, 'a');
           commit();
         }
-        const { base } = keyspace;
-        const leases = [...base.list(0), ...base.list(1)];
+        const { committed } = keyspace;
+        const leases = [...committed.list(0), ...committed.list(1)];
         const long = leases.filter(({ key, value }) => key.length + value.length > 512);
         const total = (some: readonly Lease[]) =>
           some.reduce((sum, lease) => sum + bytesOf(lease), 0);
-        expect(base.leaseBytes).toBe(total(leases));
-        expect(base.longLeaseBytes).toBe(total(long));
+        expect(committed.leaseBytes).toBe(total(leases));
+        expect(committed.longLeaseBytes).toBe(total(long));
         expect(keyspace.byteCount).toBe(total(leases));
       }),
       { seed },

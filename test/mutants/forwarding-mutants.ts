@@ -72,8 +72,8 @@ export const forwardingMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/execution/execution.ts',
-        from: 'partition.hold({\n        // Only now',
-        to: 'const { appliedIndex } = partition;\n    partition.hold({\n        // Only now',
+        from: 'partition.withhold({\n        // Only now',
+        to: 'const { appliedIndex } = partition;\n    partition.withhold({\n        // Only now',
       },
       {
         file: 'src/execution/execution.ts',
@@ -112,7 +112,7 @@ export const forwardingMutants: readonly Mutant[] = [
     catcher: 'routing',
     edits: [
       {
-        file: 'src/partition/held-outcomes.ts',
+        file: 'src/partition/withheld-outcomes.ts',
         from: 'neededIndex > lastIndex',
         to: 'neededIndex >= 0 * lastIndex',
       },

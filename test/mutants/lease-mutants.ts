@@ -55,7 +55,7 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/held-outcomes.ts',
+        file: 'src/partition/withheld-outcomes.ts',
         from: 'neededIndex > lastIndex',
         to: 'neededIndex < 0 * lastIndex',
       },
@@ -71,11 +71,11 @@ export const leaseMutants: readonly Mutant[] = [
         file: 'src/partition/partition.ts',
         from: 'if (!this.#ready)\n            return false;\n        const countMax',
         to:
-          'const { base } = this.#keyspace;\n' +
+          'const { committed } = this.#keyspace;\n' +
           '        const timeMs = this.#clock.now(this.#monotonicMs);\n' +
-          '        const due = this.#ready ? undefined : base.takeDue(timeMs);\n' +
+          '        const due = this.#ready ? undefined : committed.takeDue(timeMs);\n' +
           '        if (due !== undefined)\n' +
-          "            base.apply({ kind: 'expire', ...due }, timeMs);\n" +
+          "            committed.apply({ kind: 'expire', ...due }, timeMs);\n" +
           '        if (!this.#ready)\n            return false;\n        const countMax',
       },
     ],
@@ -87,7 +87,7 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/held-outcomes.ts',
+        file: 'src/partition/withheld-outcomes.ts',
         from: 'held.index > appliedIndex',
         to: 'held.index < 0 * appliedIndex',
       },
@@ -129,7 +129,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'a valid effect, shortening a lease, throws on every replica',
     edits: [
       {
-        file: 'src/keyspace/base.ts',
+        file: 'src/keyspace/committed-state.ts',
         from: 'assert(previous.token === lease.token,',
         to:
           'assert(lease.serverExpiresAtMs >= previous.serverExpiresAtMs, ' +
@@ -228,7 +228,7 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/partition/held-outcomes.ts',
+        file: 'src/partition/withheld-outcomes.ts',
         from: 'held.index > appliedIndex',
         to: 'held.index > appliedIndex + 1',
       },
@@ -255,7 +255,7 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: 'Math.max(this.#lostToken, base.tokenCeiling)',
+        from: 'Math.max(this.#lostToken, committed.tokenCeiling)',
         to: 'this.#lostToken',
       },
     ],

@@ -74,7 +74,7 @@ export const nodeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/recovery/open-data.ts',
-        from: 'restoreRow(base, row);',
+        from: 'restoreRow(committed, row);',
         to: '',
       },
     ],

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
@@ -167,7 +167,7 @@ function partitionOf(nodeId: number, id: number): Partition {
   return new Partition({
     id,
     raft,
-    keyspace: new Keyspace(new Base(16), { leaseGuardPercent: 0 }),
+    keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 }),
     appliedIndex: indexOf(0),
     appliedTerm: termOf(0),
     appliedTimeMs: 0,
@@ -242,7 +242,7 @@ class MachineGroup {
     partition.keyspace.put(0, key, 'owner', NEVER);
     const outcome = new Outcome(integer(1), 1);
     outcome.isEarly = isEarly;
-    partition.hold(outcome);
+    partition.withhold(outcome);
     this.settle();
     return outcome;
   }
@@ -290,7 +290,7 @@ test('a leader whose disk stalls for 2 s transfers leadership to a node that can
   group.machine(1).isStalled = false;
   group.run(longTicks);
   expect(group.term).toBe(term);
-  expect(group.machine(1).partition.keyspace.base.size(0)).toBe(2);
+  expect(group.machine(1).partition.keyspace.committed.size(0)).toBe(2);
   expect([outcome.ready, outcome.reply.kind === 'error']).toEqual([true, false]);
 });
 

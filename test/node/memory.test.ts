@@ -3,7 +3,7 @@ import type { ControlMessage } from '../../src/cluster/administration.ts';
 import { MemberMemories } from '../../src/cluster/member-memory.ts';
 import { type Member, recordMember } from '../../src/cluster/member-record.ts';
 import { outOfMemory } from '../../src/commands/context.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
 import { effectiveBytesMax, Memory } from '../../src/node/memory.ts';
@@ -13,7 +13,7 @@ const megabyte = 1024 * 1024;
 
 /** The measurement uses only these properties of a partition. */
 function partitionOf(id: number, logBytes = 0): Partition {
-  const keyspace = new Keyspace(new Base(1), { leaseGuardPercent: 0 });
+  const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 0 });
   return { id, ready: true, keyspace, raft: { logBytes } } as unknown as Partition;
 }
 
@@ -93,7 +93,7 @@ describe('the memory of a node', () => {
     const { keyspace } = partition;
     fill(partition, megabyte);
     memoryOf([partition], 100 * megabyte, { heapBytesMax: megabyte });
-    const heldBytes = keyspace.base.longLeaseBytes;
+    const heldBytes = keyspace.committed.longLeaseBytes;
     let grantedBytes = 0;
     for (let bytes = 64; bytes <= 1_024; bytes += 64) {
       const savepoint = keyspace.savepoint();
@@ -104,7 +104,7 @@ describe('the memory of a node', () => {
     }
     commit(partition);
     expect(grantedBytes).toBeGreaterThanOrEqual(384);
-    expect(keyspace.base.longLeaseBytes).toBe(heldBytes);
+    expect(keyspace.committed.longLeaseBytes).toBe(heldBytes);
   });
 
   test("is also full once long values take up too much of V8's heap", () => {
@@ -170,7 +170,7 @@ describe('the smallest maxmemory of all members', () => {
     }
     const look = (of = members) => {
       for (let round = 0; round < 2; round += 1) {
-        for (const node of nodes) node.look(of);
+        for (const node of nodes) node.check(of);
         if (meta.keyspace.effectCount > 0) commit(meta);
       }
       return nodes.map(({ smallest }) => smallest.bytesMax);

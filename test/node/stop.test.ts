@@ -16,7 +16,7 @@ import { timeLimitOf } from '../time-limit.ts';
 const commands = createCommandTable([set]);
 /** These commands use only the database, so the server and session can be stubs. */
 const session = {
-  ...{ db: 0, origin: '', peerAddress: '', name: '' },
+  ...{ db: 0, author: '', peerAddress: '', name: '' },
   account: UNLIMITED,
   watchedKeys: [] as SessionPort['watchedKeys'],
 } as SessionPort;
@@ -66,7 +66,7 @@ async function startThree(): Promise<readonly Node[]> {
         secret: undefined,
         clientAddress: () => '',
       },
-      serveWaiting: async (node) => {
+      serveUntilJoined: async (node) => {
         node.requestCluster(0);
         return () => Promise.resolve();
       },

@@ -41,7 +41,7 @@ class Bench {
         writing: false,
       },
       router: {
-        serveWaiting: record('serve waiting'),
+        serveWaiters: record('serve waiting'),
         leadersChanged: record('forward'),
         tick: record('tick router'),
       },

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { HeldOutcomes } from '../../src/partition/held-outcomes.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
+import { WithheldOutcomes } from '../../src/partition/withheld-outcomes.ts';
 import { integer } from '../../src/resp/reply.ts';
 
 /** Adds a turn with one read, which saw the log up to index 5. */
-function readIn(held: HeldOutcomes, readId: number, sinceMs = 0): Outcome {
+function readIn(held: WithheldOutcomes, readId: number, sinceMs = 0): Outcome {
   const outcome = new Outcome(integer(readId), 1);
   held.add(outcome);
   held.seal({ index: 5, readId, sinceMs, isEarly: false });
@@ -12,7 +12,7 @@ function readIn(held: HeldOutcomes, readId: number, sinceMs = 0): Outcome {
 }
 
 test('a read round releases all turns that share it, but none from later rounds', () => {
-  const held = new HeldOutcomes();
+  const held = new WithheldOutcomes();
   const outcomes = [readIn(held, 1), readIn(held, 1), readIn(held, 2), readIn(held, 3)];
   held.confirmRead(1);
   held.confirmRead(2);
@@ -23,7 +23,7 @@ test('a read round releases all turns that share it, but none from later rounds'
 });
 
 test('a round that is confirmed after its reads were lost releases nothing else', () => {
-  const held = new HeldOutcomes();
+  const held = new WithheldOutcomes();
   const late = readIn(held, 1, 0);
   const waiting = readIn(held, 2, 100);
   held.loseOld(50, 'nobody answered in time');
@@ -37,7 +37,7 @@ test('a round that is confirmed after its reads were lost releases nothing else'
 });
 
 test('outcomes of a turn that a busy disk keeps open are lost after their own deadline', () => {
-  const held = new HeldOutcomes();
+  const held = new WithheldOutcomes();
   const [early, late] = [0, 100].map((sinceMs) => {
     const outcome = new Outcome(integer(1), 1);
     held.add(outcome);
@@ -53,8 +53,8 @@ test('outcomes of a turn that a busy disk keeps open are lost after their own de
 
 describe('after the term has ended', () => {
   /** Holds a read after entry 5, entry 6, a read, entry 7 and a read. Returns their fates. */
-  function fatesAfter(end: (held: HeldOutcomes) => void, confirmedReadId = 0): string {
-    const held = new HeldOutcomes();
+  function fatesAfter(end: (held: WithheldOutcomes) => void, confirmedReadId = 0): string {
+    const held = new WithheldOutcomes();
     const turns = [[5, 1], [6], [6, 2], [7], [7, 3]];
     const fates = turns.map(() => 'waits');
     for (const [at, [index = 0, readId]] of turns.entries()) {

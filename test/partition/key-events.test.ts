@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
@@ -40,7 +40,7 @@ class Bench {
     this.partition = new Partition({
       id,
       raft: this.#raft,
-      keyspace: new Keyspace(new Base(16), { leaseGuardPercent: 0 }),
+      keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 }),
       appliedIndex: start.index,
       appliedTerm: start.term,
       appliedTimeMs: start.timeMs,
@@ -51,7 +51,7 @@ class Bench {
       keyEventFlags: () => expandFlags(this.flags),
       invalidations: {
         isActive: true,
-        keyChanged: (key, origin) => this.invalidations.push(`${key} by ${origin || 'others'}`),
+        keyChanged: (key, author) => this.invalidations.push(`${key} by ${author || 'others'}`),
         allChanged: () => this.invalidations.push('all'),
       },
     });
@@ -112,16 +112,16 @@ class Bench {
 
   /** Replaces the log and the state with a snapshot of the leader's state at `index`. */
   install({ disk }: Bench, index: number): void {
-    const base = new Base(16);
+    const committed = new CommittedState(16);
     for (const entry of disk.slice(0, index)) {
       if (entry.kind !== 'effects') continue;
-      for (const effect of decodeEffects(entry.payload)) base.apply(effect, entry.timeMs);
+      for (const effect of decodeEffects(entry.payload)) committed.apply(effect, entry.timeMs);
     }
     const { configuration } = this.#raft;
     const snapshot = { index: indexOf(index), term: termOf(1), timeMs: 1, configuration };
     const isNeeded = this.#raft.offerSnapshot(leaderId, { term: termOf(1), session: 1, snapshot });
     expect(isNeeded).toBe(true);
-    this.partition.replaceBase(base, snapshot);
+    this.partition.replaceCommitted(committed, snapshot);
     this.#raft.snapshotInstalled(snapshot.index, snapshot.term);
   }
 }
@@ -238,7 +238,7 @@ describe('the events of entries', () => {
 
   test("aren't published again when a leader restarts", () => {
     const after = new Bench(leaderId, leaderWith(4).disk).lead();
-    expect(after.partition.keyspace.base.find(0, 'k')?.value).toBe('owner 4');
+    expect(after.partition.keyspace.committed.find(0, 'k')?.value).toBe('owner 4');
     expect(after.takeEvents()).toEqual([]);
     expect(after.events((keyspace) => keyspace.put(0, 'k', 'new', NEVER))).toEqual(set);
   });
@@ -291,10 +291,10 @@ describe('the events of entries', () => {
 });
 
 describe('the invalidations of entries', () => {
-  const put = (keyspace: Keyspace, value: string, origin = ''): void => {
-    keyspace.origin = origin;
+  const put = (keyspace: Keyspace, value: string, author = ''): void => {
+    keyspace.author = author;
     keyspace.put(0, 'k', value, 100);
-    keyspace.origin = '';
+    keyspace.author = '';
   };
 
   test('include the client that made each change, except for an expiry', () => {
@@ -312,16 +312,16 @@ describe('the invalidations of entries', () => {
     const made = ['k by one', 'k by one', 'k by two', 'k by others', 'k by others'];
     expect(bench.invalidations).toEqual(made);
     bench.events((keyspace) => {
-      keyspace.origin = 'one';
+      keyspace.author = 'one';
       expect(keyspace.find(0, 'k')).toBeUndefined();
-      keyspace.origin = '';
+      keyspace.author = '';
     }, 100);
     expect(bench.invalidations).toEqual([...made, 'k by others']);
   });
 
   test('are the same on a follower, even for entries that it replays after a start', () => {
     const leader = new Bench().lead();
-    for (const origin of ['one', 'two', '']) leader.events((k) => put(k, `by ${origin}`, origin));
+    for (const author of ['one', 'two', '']) leader.events((k) => put(k, `by ${author}`, author));
     leader.events((keyspace) => keyspace.flush(0));
     const expected = ['k by one', 'k by two', 'k by others', 'all'];
     expect(leader.invalidations).toEqual(expected);

@@ -1,7 +1,7 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
@@ -41,7 +41,7 @@ class Bench {
     this.partition = new Partition({
       id: 1,
       raft,
-      keyspace: new Keyspace(new Base(16), { leaseGuardPercent: 0 }),
+      keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 }),
       appliedIndex: checkpoint.index,
       appliedTerm: checkpoint.term,
       appliedTimeMs: checkpoint.timeMs,
@@ -121,7 +121,7 @@ class Bench {
     run(this.partition.keyspace);
     const outcome = new Outcome(integer(1), 1);
     outcome.isEarly = isEarly;
-    this.partition.hold(outcome);
+    this.partition.withhold(outcome);
     this.partition.endTurn();
     this.write();
     return outcome;
@@ -226,7 +226,7 @@ describe('held outcomes', () => {
     const { partition } = bench;
     const hold = (): Outcome => {
       const outcome = new Outcome(integer(1), 1);
-      partition.hold(outcome);
+      partition.withhold(outcome);
       partition.endTurn(false);
       bench.write();
       return outcome;
@@ -264,7 +264,7 @@ describe('time', () => {
     ]);
     bench.partition.endTurn();
     bench.settle();
-    expect(bench.partition.keyspace.base.size(0)).toBe(0);
+    expect(bench.partition.keyspace.committed.size(0)).toBe(0);
   });
 
   test('two large values end a turn, because every replica applies an entry in one step', () => {
@@ -302,7 +302,7 @@ describe('time', () => {
     // While the disk is slow, many ticks fall into one turn.
     for (let tick = 0; tick < 17; tick += 1) leader.expireDue();
     cluster.run(20_000);
-    const counts = cluster.nodes.map((node) => node.partition(1).keyspace.base.size(0));
+    const counts = cluster.nodes.map((node) => node.partition(1).keyspace.committed.size(0));
     expect(counts).toEqual([0, 0, 0]);
   });
 
@@ -476,7 +476,7 @@ test('after a repair, new tokens exceed all that removed entries may have grante
   const after = new Bench(before.disk, 0, 2 ** 40).lead();
   after.turn(10_000, (keyspace) => keyspace.put(0, 'other', 'me', keyspace.nowMs + 1));
   after.settle();
-  expect(after.partition.keyspace.base.find(0, 'other')?.token).toBe(2 ** 40 + 1);
+  expect(after.partition.keyspace.committed.find(0, 'other')?.token).toBe(2 ** 40 + 1);
   const again = new Bench(after.disk, 0, 2 ** 40).lead();
   expect(again.partition.keyspace.lastToken).toBe(2 ** 40 + 1);
 });
@@ -499,18 +499,21 @@ describe('a replica in a cluster', () => {
     const partition = cluster.node(1).partition(1);
     const [before, after] = [new Outcome(integer(1), 1), new Outcome(integer(2), 1)];
     partition.keyspace.put(0, 'before', 'me', 0);
-    partition.hold(before);
+    partition.withhold(before);
     cluster.node(1).endTurn();
     partition.raft.transferLeadership(cluster.node(2).raft(1).self);
     partition.keyspace.put(0, 'after', 'me', 0);
-    partition.hold(after);
+    partition.withhold(after);
     const losses: string[] = [];
     after.onLoss((loss) => losses.push(loss));
     cluster.settle();
     expect(before).toMatchObject({ ready: true, reply: integer(1) });
     expect(losses).toEqual(['dropped']);
-    const { base } = cluster.node(2).partition(1).keyspace;
-    expect([base.find(0, 'before')?.value, base.find(0, 'after')]).toEqual(['me', undefined]);
+    const { committed } = cluster.node(2).partition(1).keyspace;
+    expect([committed.find(0, 'before')?.value, committed.find(0, 'after')]).toEqual([
+      'me',
+      undefined,
+    ]);
   });
 
   test('stops serving at the tick that ends its leadership, not when the time is set', () => {
@@ -530,11 +533,11 @@ describe('a replica in a cluster', () => {
 
   test('continues from an installed snapshot', () => {
     const { partition } = new Bench();
-    const base = new Base(16);
-    base.restoreTokens({ lastToken: tokenOf(7), tokenCeiling: tokenOf(0), flushedTokens: [] });
+    const committed = new CommittedState(16);
+    committed.restoreTokens({ lastToken: tokenOf(7), tokenCeiling: tokenOf(0), flushedTokens: [] });
     partition.setTime(500, true);
-    partition.replaceBase(base, { index: indexOf(9), term: termOf(3), timeMs: 4_000 });
-    expect(partition.keyspace.base).toBe(base);
+    partition.replaceCommitted(committed, { index: indexOf(9), term: termOf(3), timeMs: 4_000 });
+    expect(partition.keyspace.committed).toBe(committed);
     expect(partition.keyspace.lastToken).toBe(7);
     expect([partition.appliedIndex, partition.appliedTerm, partition.appliedTimeMs]).toEqual([
       9, 3, 4_000,
@@ -544,7 +547,7 @@ describe('a replica in a cluster', () => {
   test('reports scripts from a checkpoint or snapshot, so that lagging nodes wait for them', () => {
     const place = { index: indexOf(9), term: termOf(3), timeMs: 4_000 };
     const { partition } = new Bench();
-    partition.replaceBase(new Base(16), place);
+    partition.replaceCommitted(new CommittedState(16), place);
     expect(partition.scriptsIndex).toBe(9);
     expect(new Bench([], 0, 0, place).partition.scriptsIndex).toBe(9);
   });
@@ -559,6 +562,6 @@ describe('a replica in a cluster', () => {
     partition.compactUpTo(lacking);
     cluster.heal();
     cluster.run(1_000);
-    expect(cluster.node(3).partition(1).keyspace.base.find(0, 'k')?.value).toBe('me');
+    expect(cluster.node(3).partition(1).keyspace.committed.find(0, 'k')?.value).toBe('me');
   });
 });

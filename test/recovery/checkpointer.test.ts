@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Partition } from '../../src/partition/partition.ts';
@@ -132,8 +132,8 @@ function changedPartition(
   ttlMs = 600_000,
   isOnlyReplica = false,
 ): Partition {
-  const base = new Base(limits.databaseCount);
-  const keyspace = new Keyspace(base, { leaseGuardPercent: 0 });
+  const committed = new CommittedState(limits.databaseCount);
+  const keyspace = new Keyspace(committed, { leaseGuardPercent: 0 });
   for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', ttlMs);
   keyspace.seal(1);
   keyspace.commit(1, 0);

@@ -53,8 +53,8 @@ describe('the data folder of a running store', () => {
     ['loses its newest segment', () => rmSync(segment(7)), /log segment 7 is missing$/],
   ])('%s: the watch reports it once', async (_, lose, what) => {
     lose();
-    await watch.look();
-    await watch.look();
+    await watch.check();
+    await watch.check();
     expect(found.length).toBe(1);
     expect(found[0]).toMatchObject({ code: 'DATA_FOLDER_UNUSABLE' });
     expect(found[0]?.message).toMatch(/^the data folder .* was deleted, moved or replaced: /);
@@ -63,33 +63,33 @@ describe('the data folder of a running store', () => {
 
   test('is also reported if it was removed before the first check', async () => {
     rmSync(folder, { recursive: true });
-    await watch.look();
+    await watch.check();
     expect(found.length).toBe(1);
   });
 
   test('may get new segments, lose old ones, and have its files rewritten', async () => {
-    await watch.look();
+    await watch.check();
     writeFileSync(segment(8), 'more');
-    await watch.look();
+    await watch.check();
     rmSync(segment(7));
     writeFileSync(join(folder, 'identity'), 'another slot');
     writeFileSync(join(folder, 'state', 'new'), '');
     renameSync(join(folder, 'state', 'new'), join(folder, 'state', 'CURRENT'));
-    await watch.look();
+    await watch.check();
     expect(found).toEqual([]);
   });
 
   test('is not checked after the watch has stopped', async () => {
     watch.stop();
     rmSync(folder, { recursive: true });
-    await watch.look();
+    await watch.check();
     expect(found).toEqual([]);
   });
 
   test('is checked periodically', async () => {
     const told = new Promise<FencepostError>((resolve) => {
       const timed = new FolderWatch({ folder, everyMs: 1, onLost: resolve });
-      void timed.look().then(() => rmSync(folder, { recursive: true }));
+      void timed.check().then(() => rmSync(folder, { recursive: true }));
     });
     expect((await told).code).toBe('DATA_FOLDER_UNUSABLE');
   });

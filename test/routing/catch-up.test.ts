@@ -19,7 +19,7 @@ function catchUp(nodeId: number): () => string {
 
 /** Whether the node's replica contains the lock `k`. */
 function hasLock(nodeId: number): boolean {
-  return cluster.node(nodeId).partition(1).keyspace.base.find(0, 'k') !== undefined;
+  return cluster.node(nodeId).partition(1).keyspace.committed.find(0, 'k') !== undefined;
 }
 
 /** Delivers everything except Raft messages from the leader to node 3. */

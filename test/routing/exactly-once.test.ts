@@ -294,7 +294,7 @@ test('after a snapshot, writes are uncertain, and no read runs again after one o
   runUnheard(cluster);
   const partition = cluster.node(2).partition(1);
   const { appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = partition;
-  partition.replaceBase(partition.keyspace.base, { index, term, timeMs });
+  partition.replaceCommitted(partition.keyspace.committed, { index, term, timeMs });
   cluster.kill(1);
   cluster.run(2_000);
   expect(outcomes.map(plainReply)).toEqual([down, uncertain, null]);

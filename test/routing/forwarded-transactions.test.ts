@@ -20,8 +20,8 @@ describe('transactions', () => {
     expect(client.session.db).toBe(2);
     cluster.settle();
     expect(plainReply(outcome)).toEqual(['OK', 'OK', 'PONG', 'OK', '2']);
-    const { base } = cluster.node(1).partition(1).keyspace;
-    expect([0, 2].map((db) => base.find(db, 'k')?.value)).toEqual(['1', '2']);
+    const { committed } = cluster.node(1).partition(1).keyspace;
+    expect([0, 2].map((db) => committed.find(db, 'k')?.value)).toEqual(['1', '2']);
   });
 
   test('do nothing if a watched key was changed through another node', () => {
@@ -77,7 +77,7 @@ describe('transactions', () => {
     const outcome = client.transaction('SET k 1', ...longReplies(), 'SELECT 5');
     expect(plainReply(outcome)).toBe(`${tooLong}; nothing was written`);
     cluster.settle();
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')).toBe(undefined);
+    expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')).toBe(undefined);
     expect(client.session.db).toBe(0);
   });
 
@@ -100,7 +100,7 @@ describe('transactions', () => {
     const outcome = client.transaction('SET k 1', ...longReplies());
     cluster.settle();
     expect(plainReply(outcome)).toBe(`${tooLong}; its writes were applied`);
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')?.value).toBe('1');
+    expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')?.value).toBe('1');
   });
 
   test('do nothing after a change of leaders if a WATCH is not confirmed yet', () => {
@@ -220,7 +220,7 @@ describe('scripts', () => {
       cluster.run(4 * tickMs);
       expect(others.map(plainReply).sort(), `node ${node}`).toEqual([3, 4, 5]);
       for (const each of cluster.nodes) {
-        expect(each.partition(0).keyspace.base.scripts.get(sha1)).toBe(source);
+        expect(each.partition(0).keyspace.committed.scripts.get(sha1)).toBe(source);
       }
     }
   });
@@ -252,7 +252,7 @@ describe('scripts', () => {
     cluster.run(4 * tickMs);
     const restored = cluster.node(3).partition(0);
     const { appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = restored;
-    restored.replaceBase(restored.keyspace.base, { index, term, timeMs });
+    restored.replaceCommitted(restored.keyspace.committed, { index, term, timeMs });
     cluster.leadOne(3, 0);
     const outcome = cluster.node(3).open().run('EVALSHA', sha1, '1', 'n');
     cluster.run(4 * tickMs);

@@ -25,7 +25,7 @@ describe('a command', () => {
     const client = cluster.node(2).open();
     client.session.name = 'n'.repeat(100);
     client.session.noTouch = true;
-    client.session.origin = 'o';
+    client.session.author = 'o';
     client.session.account = { ...UNLIMITED, name: 'ann' };
     for (const line of ['SET k v', 'INCR k', 'SCAN 0']) client.say(line);
     client.transaction('SET k 1', 'PING', 'GET k');
@@ -37,7 +37,7 @@ describe('a command', () => {
     ]);
     const { peerAddress } = client.session;
     const account = { name: 'ann' };
-    const sender = { peerAddress, name: 'n'.repeat(64), account, noTouch: true, origin: 'o' };
+    const sender = { peerAddress, name: 'n'.repeat(64), account, noTouch: true, author: 'o' };
     expect(one?.senders).toEqual(one?.lines.map(() => sender));
     expect(two?.lines).toEqual(['ping']);
   });
@@ -127,7 +127,7 @@ describe('a node that does not lead', () => {
     client.session.db = 3;
     client.say('SET k me');
     cluster.settle();
-    expect(cluster.node(1).partition(1).keyspace.base.find(3, 'k')?.value).toBe('me');
+    expect(cluster.node(1).partition(1).keyspace.committed.find(3, 'k')?.value).toBe('me');
     expect(cluster.node(3).open().say('GET k').ready).toBe(false);
   });
 
@@ -254,13 +254,13 @@ describe('when the leader dies', () => {
       // Node 3 stores the entry, but the reply is lost with the leader.
       while (cluster.deliver(1, 3));
       cluster.deliver(3, 1);
-      expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')?.token).toBe(2);
+      expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')?.token).toBe(2);
       cluster.kill(1);
       cluster.run(2_000);
       const expected = { KLOCK: 2, SETNX: 1 }[line.split(' ')[0] ?? ''];
       expect(plainReply(outcome), line).toBe(expected ?? (line.includes('GET') ? null : 'OK'));
       const leader = cluster.nodes.find((node) => node.alive && node.leads(1));
-      expect(leader?.partition(1).keyspace.base.find(0, 'k')?.token).toBe(2);
+      expect(leader?.partition(1).keyspace.committed.find(0, 'k')?.token).toBe(2);
       expect(plainReply(client.say('SET k other NX'))).not.toBe('OK');
     }
   });
@@ -293,7 +293,7 @@ describe('when the leader dies', () => {
     cluster.run(1_500);
     expect(outcomes.map(plainReply)).toEqual(['OK', 1, 'me']);
     // The lease names its client, even though another node granted it.
-    const lease = cluster.node(2).partition(1).keyspace.base.find(0, 'k');
+    const lease = cluster.node(2).partition(1).keyspace.committed.find(0, 'k');
     expect(lease && holderOf(lease)?.peerAddress).toBe(client.session.peerAddress);
   });
 });
@@ -426,7 +426,7 @@ describe('when a link breaks', () => {
     cluster.settle();
     cluster.run(4 * tickMs);
     expect([taken, released].map(plainReply)).toEqual(['OK', 1]);
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')).toBeUndefined();
+    expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')).toBeUndefined();
   });
 
   test('an old request does not run after a request from a newer link', () => {
@@ -444,7 +444,7 @@ describe('when a link breaks', () => {
     expect(plainReply(released)).toBe(1);
     cluster.link(2, 1).packets.push(...stale);
     cluster.settle();
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')).toBeUndefined();
+    expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')).toBeUndefined();
   });
 
   test('a request for an earlier term is rejected, and then runs on the current leader', () => {
@@ -478,7 +478,7 @@ describe('when a former leader is elected again', () => {
     cluster.leadOne(1, 1);
     cluster.link(2, 1).packets.push(...stale);
     cluster.settle();
-    expect(cluster.node(1).partition(1).keyspace.base.find(0, 'k')).toBeUndefined();
+    expect(cluster.node(1).partition(1).keyspace.committed.find(0, 'k')).toBeUndefined();
   });
 
   test('a new leader first runs the commands that it had sent to the former leader', () => {

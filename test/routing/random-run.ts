@@ -295,11 +295,12 @@ export function runRandomly({ seed, protocolVersion, recovers }: RunOptions): Ru
   }
   run.end();
   const [bases = [], ...others] = run.cluster.nodes.map((node) =>
-    [1, 2].map((id) => node.partition(id).keyspace.base),
+    [1, 2].map((id) => node.partition(id).keyspace.committed),
   );
-  const digestOf = (all: typeof bases): string => all.map((base) => base.stateDigest).join();
+  const digestOf = (all: typeof bases): string =>
+    all.map((committed) => committed.stateDigest).join();
   const heldBy = (key: string): string | undefined =>
-    bases.map((base) => base.find(0, key)?.value).find((value) => value !== undefined);
+    bases.map((committed) => committed.find(0, key)?.value).find((value) => value !== undefined);
   const faults = run.writers.map((writer) => findFault(writer, heldBy));
   faults.push(...run.lists.map(findListFault));
   if (protocolVersion !== 10) faults.push(run.earlyErrors.map((text) => `too early: ${text}`)[0]);

@@ -6,7 +6,7 @@ import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/
 import { allCommands } from '../../src/commands/table.ts';
 import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
@@ -44,7 +44,7 @@ export function openSession(): SessionPort {
     id: lastSessionId,
     peerAddress: '',
     name: '',
-    origin: '',
+    author: '',
     db: 0,
     protocol: 2,
     account: UNLIMITED,
@@ -152,7 +152,7 @@ function leaderless(id: number): Partition {
   return new Partition({
     id,
     raft,
-    keyspace: new Keyspace(new Base(16), { leaseGuardPercent: 0 }),
+    keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 }),
     appliedIndex: start.index,
     appliedTerm: start.term,
     appliedTimeMs: start.timeMs,

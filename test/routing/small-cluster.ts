@@ -10,7 +10,7 @@ import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/
 import { allCommands } from '../../src/commands/table.ts';
 import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
@@ -321,7 +321,7 @@ export class SmallNode {
       peerAddress: `${host}:${id}`,
       name: '',
       noTouch: false,
-      origin: '',
+      author: '',
       db: 0,
       protocol: 2,
       account: UNLIMITED,
@@ -381,7 +381,7 @@ export class SmallNode {
     return new Partition({
       id: number,
       raft,
-      keyspace: new Keyspace(new Base(16), {
+      keyspace: new Keyspace(new CommittedState(16), {
         leaseGuardPercent: 0,
         ttlMsMax: () => this.#cluster.ttlMsMax,
       }),

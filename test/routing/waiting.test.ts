@@ -30,7 +30,7 @@ function holder(cluster: SmallCluster): Client {
 
 function ownerOf(cluster: SmallCluster): string | undefined {
   const leader = cluster.nodes.find((node) => node.alive && node.leads(1));
-  return leader?.partition(1).keyspace.base.find(0, 'a')?.value;
+  return leader?.partition(1).keyspace.committed.find(0, 'a')?.value;
 }
 
 test('a client can wait for 1,000 keys, but not for more', () => {
@@ -336,7 +336,7 @@ describe('KLOCK with WAIT', () => {
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     me.say('FLUSHALL');
     expect(node.router.waitingIn(1).length).toBe(100);
-    node.router.serveWaiting();
+    node.router.serveWaiters();
     const leftCount = node.router.waitingIn(1).length;
     expect(leftCount).toBeGreaterThan(70);
     expect(leftCount).toBeLessThan(100);
@@ -369,7 +369,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     for (let at = 0; at < 49; at += 1) me.say(`KUNLOCK lock:${at} me`);
-    node.router.serveWaiting();
+    node.router.serveWaiters();
     node.turn.begin();
     node.clock.micros += 2 * limits.turnMicrosMax;
     me.say('KUNLOCK lock:49 me');
@@ -388,7 +388,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     me.say('KUNLOCK b me');
-    node.router.serveWaiting();
+    node.router.serveWaiters();
     expect(node.router.waitingIn(1)).toHaveLength(3_000);
     me.say('KUNLOCK a me');
     cluster.settle();
@@ -407,7 +407,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK b me');
     // The time is over after the last client.
     node.clock.nextMicros = () => limits.turnMicrosMax;
-    node.router.serveWaiting();
+    node.router.serveWaiters();
     node.clock.nextMicros = () => 0;
     me.say('KUNLOCK a me');
     // Checks the clients that wait for `a` before the rest of those that wait for `b`.

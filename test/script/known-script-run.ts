@@ -5,7 +5,7 @@ import type { ReadyScript } from '../../src/commands/scripting/script-sources.ts
 import { runOverKeyspace } from '../../src/commands/scripting/scripts.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Users } from '../../src/commands/users/users.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import type { Effect } from '../../src/keyspace/effect.ts';
 import type { KeyCounts } from '../../src/keyspace/key-counts.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -126,7 +126,7 @@ export function contextOf(keyspace: Keyspace, db: number, owns: KeyContext['owns
 
 function keyspaceOf(state: State): Keyspace {
   const { leaseGuardPercent, lagMs } = state;
-  const keyspace = new Keyspace(new Base(16), { leaseGuardPercent });
+  const keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent });
   keyspace.setTime({ nowMs: 1000, horizonMs: 1000 });
   keyspace.requestId = 'first';
   putAll(keyspace, state.committed);

@@ -46,7 +46,7 @@ class Observed {
     const wallMs = () => (this.#clients[0]?.session.connectedAtMs ?? 0) + this.#nowMs;
     for (const stepMs of [0, ms]) {
       this.#nowMs += stepMs;
-      this.discovery.look([{ registry, commands, wallMs }]);
+      this.discovery.check([{ registry, commands, wallMs }]);
     }
   }
 }

@@ -7,7 +7,7 @@ import type {
   SessionPort,
   WatchedKey,
 } from '../../src/commands/context.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import type { PublishEffect } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
@@ -24,7 +24,7 @@ export interface TestRouterOptions {
  * immediately, but their outcomes become ready only on `commit`.
  */
 export class TestRouter implements RouterPort {
-  readonly keyspace = new Keyspace(new Base(16), { leaseGuardPercent: 0 });
+  readonly keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
   readonly #options: TestRouterOptions;
   #server: ServerPort | undefined;
   #commands: CommandTable | undefined;

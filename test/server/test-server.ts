@@ -143,7 +143,7 @@ export class TestServer {
     return {
       partitions: [partition],
       engine: { setTime: ignore, tick: ignore, expire: () => false, endTurn, writing: false },
-      router: { serveWaiting: ignore, leadersChanged: ignore, tick: ignore },
+      router: { serveWaiters: ignore, leadersChanged: ignore, tick: ignore },
     };
   }
 

@@ -150,7 +150,7 @@ function countOutdated(seed: number, tracksLate: boolean): number {
     cluster.run(1_000);
     for (const each of clients) each.receive();
   }
-  const value = cluster.node(1).partition(1).keyspace.base.find(0, 'k')?.value;
+  const value = cluster.node(1).partition(1).keyspace.committed.find(0, 'k')?.value;
   const current = encodeReply(value === undefined ? { kind: 'null' } : { kind: 'bulk', value }, 3);
   return clients.filter(({ cached }) => cached !== undefined && cached !== current).length;
 }

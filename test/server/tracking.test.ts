@@ -57,7 +57,7 @@ describe('an invalidation', () => {
     const [client, other] = [await connect(server, 'NOLOOP'), await connect(server, 'NOLOOP')];
     for (const key of 'abcd') await client.ask(`GET ${key}`);
     const { tracking } = server;
-    const [own, foreign] = [client.session.origin, other.session.origin];
+    const [own, foreign] = [client.session.author, other.session.author];
     expect(new Set([own, foreign, '']).size).toBe(3);
     tracking.keyChanged('a', own);
     tracking.keyChanged('b', foreign);

@@ -75,8 +75,8 @@ describe('GroupChecker', () => {
       ...{ self: replicaOf(1, 1), term: 1, role: 'leader', commitIndex: 1, hasOutput: false },
       ...{ configuration, configurationAt: () => configuration },
     };
-    const base = { stateDigest: '', lastToken: 0 };
-    checker.observe(1, { appliedIndex: 0, raft, keyspace: { base } });
+    const committed = { stateDigest: '', lastToken: 0 };
+    checker.observe(1, { appliedIndex: 0, raft, keyspace: { committed } });
   }
 
   test('counts the acknowledgement of a replica whose disk was lost later', () => {
@@ -298,7 +298,7 @@ describe('CollectionChecker', () => {
 
 test('checkLeases detects a replica that lost a lease', () => {
   const book = bookOf();
-  const seen = { partition: 1, where: 'node 4', applied: 2, base: { find: () => undefined } };
+  const seen = { partition: 1, where: 'node 4', applied: 2, committed: { find: () => undefined } };
   expect(() => checkLeases(book, seen)).toThrow('no lease is lost');
 });
 

@@ -35,8 +35,8 @@ interface OpenedStore {
 export const dataFolder = '/data';
 
 /**
- * Opens the data folder on a simulated disk, as `recovery/open-data.ts` and `node/node.ts` do on a real
- * one. Handles first starts, later starts, and starts with damaged data.
+ * Opens the data folder on a simulated disk, as `recovery/open-data.ts` and `node/node.ts` do on a
+ * real one. Handles first starts, later starts, and starts with damaged data.
  */
 export class DataOpening {
   readonly #options: DataOpeningOptions;

@@ -53,7 +53,7 @@ export interface ObservedReplica {
     configurationAt(index: Index): Configuration;
   };
   readonly keyspace: {
-    readonly base: { readonly stateDigest: string; readonly lastToken: number };
+    readonly committed: { readonly stateDigest: string; readonly lastToken: number };
   };
 }
 
@@ -308,8 +308,8 @@ export class GroupChecker {
     check(committed !== undefined, 'state machine safety', () => {
       return `node ${nodeId} has applied ${index} of ${this.#name}, which is uncommitted`;
     });
-    const { base } = partition.keyspace;
-    const digest = `${base.stateDigest}/${base.lastToken}`;
+    const { committed: state } = partition.keyspace;
+    const digest = `${state.stateDigest}/${state.lastToken}`;
     if (committed.digest === '') committed.digest = digest;
     check(committed.digest === digest, 'equal state at the same applied index', () => {
       return `node ${nodeId} has ${digest} at ${index} of ${this.#name}, not ${committed.digest}`;

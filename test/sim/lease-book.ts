@@ -38,7 +38,7 @@ interface GroupBook {
   /** False for partition 0. Instead of locks, it contains records that can be overwritten. */
   readonly keepsLocks: boolean;
   lastToken: number;
-  /** See `Base.tokenCeiling`. */
+  /** See `CommittedState.tokenCeiling`. */
   tokenCeiling: number;
   /** The log time of the last committed entry with effects. */
   timeMs: number;
@@ -170,7 +170,7 @@ export class LeaseBook {
         return;
       case 'publish':
       case 'spublish':
-      case 'origin':
+      case 'author':
       case 'force':
       case 'actor':
       case 'script':

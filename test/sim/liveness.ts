@@ -1,4 +1,4 @@
-import type { Base } from '../../src/keyspace/base.ts';
+import type { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { nodeOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { sha1Hex } from '../harness/request.ts';
@@ -58,7 +58,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
         return `${where} has applied ${applied} of ${committedIndex}`;
       });
       if (replica === undefined) continue;
-      checkLeases(world.book, { partition, where, applied, base: replica.keyspace.base });
+      checkLeases(world.book, { partition, where, applied, committed: replica.keyspace.committed });
     }
   }
   world.collections.finish();
@@ -87,10 +87,10 @@ function checkMembers(partition: number, nodes: readonly SimNode[]): void {
  * snapshot.
  */
 export function checkLeases(book: LeaseBook, seen: SeenLeases): void {
-  const { partition, where, applied, base } = seen;
+  const { partition, where, applied, committed } = seen;
   for (const { db, key } of book.keysOf(partition)) {
     const wanted = book.leaseAt(db, key, applied);
-    const found = base.find(db, key);
+    const found = committed.find(db, key);
     const same =
       (found && packedValueOf(found)) === wanted?.value &&
       found?.token === wanted?.token &&
@@ -105,7 +105,7 @@ export interface SeenLeases {
   readonly partition: number;
   readonly where: string;
   readonly applied: number;
-  readonly base: Pick<Base, 'find'>;
+  readonly committed: Pick<CommittedState, 'find'>;
 }
 
 /** The number of time entries that may be in flight at any moment. */

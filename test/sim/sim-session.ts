@@ -50,7 +50,7 @@ export class SimSession implements DispatchSession {
   noEvict = false;
   noTouch = false;
   readonly tracking = undefined;
-  readonly origin = '';
+  readonly author = '';
   replyMode: DispatchSession['replyMode'] = 'on';
   transaction: Transaction | undefined = undefined;
   readonly watchedKeys: WatchedKey[] = [];

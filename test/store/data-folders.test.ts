@@ -197,7 +197,7 @@ const commands = createCommandTable(allCommands);
 
 /** The casts are safe: these commands use no other parts of the session and the server. */
 const session = {
-  ...{ db: 0, origin: '', peerAddress: '', name: '' },
+  ...{ db: 0, author: '', peerAddress: '', name: '' },
   account: UNLIMITED,
   watchedKeys: [] as SessionPort['watchedKeys'],
 } as SessionPort;

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { Base } from '../../src/keyspace/base.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { LockHistory } from '../../src/keyspace/lock-history.ts';
@@ -36,7 +36,10 @@ const client = {
 /** Returns a function that changes a keyspace whose events `audit` receives. */
 function auditedBy(audit: AuditLog) {
   const history = new LockHistory(undefined, (key, event) => audit.add(key, event));
-  const keyspace = new Keyspace(new Base(limits.databaseCount), { leaseGuardPercent: 0, history });
+  const keyspace = new Keyspace(new CommittedState(limits.databaseCount), {
+    leaseGuardPercent: 0,
+    history,
+  });
   keyspace.client = client;
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   let index = 0;

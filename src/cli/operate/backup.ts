@@ -80,16 +80,16 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
 /** `fencepost backup --check FILE`: verifies a backup and shows what it contains. */
 export async function checkBackup(file: string, output: Output): Promise<void> {
   const { clusterId, createdAtMs, partitions } = await readBackup(file);
-  const rows = partitions.slice(1).map(({ base }, at) => {
-    const databases = Array.from({ length: base.databaseCount }, (_, db) => db);
-    const sizeOf = (total: number, db: number): number => total + base.size(db);
+  const rows = partitions.slice(1).map(({ committed }, at) => {
+    const databases = Array.from({ length: committed.databaseCount }, (_, db) => db);
+    const sizeOf = (total: number, db: number): number => total + committed.size(db);
     const keys = databases.reduce(sizeOf, 0);
-    const hidden = databases.map((db) => base.hiddenDatabaseOf(db));
-    const floors = hidden.filter((db) => base.find(db, fenceFloorKey) !== undefined);
+    const hidden = databases.map((db) => committed.hiddenDatabaseOf(db));
+    const floors = hidden.filter((db) => committed.find(db, fenceFloorKey) !== undefined);
     const values = hidden.reduce(sizeOf, 0) - floors.length;
-    return { partition: at + 1, lastToken: base.lastToken, keys, values };
+    return { partition: at + 1, lastToken: committed.lastToken, keys, values };
   });
-  const scripts = partitions[0]?.base.scripts.size ?? 0;
+  const scripts = partitions[0]?.committed.scripts.size ?? 0;
   const time = createdAtMs === undefined ? undefined : new Date(createdAtMs).toISOString();
   const table = formatTable(
     ['PARTITION', 'LAST TOKEN', 'KEYS', 'KFENCE AND KWRITE'],

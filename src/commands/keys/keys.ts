@@ -432,7 +432,7 @@ const flushall: Command = {
   arguments: [FLUSH_MODE],
   runs: 'every',
   execute(context, args) {
-    const { databaseCount } = context.keyspace.base;
+    const { databaseCount } = context.keyspace.committed;
     return flush(
       context,
       args,
@@ -466,7 +466,7 @@ function flush(
 ): Reply {
   if (more.length > 0 || !['ASYNC', 'SYNC'].includes(asciiUpper(mode))) return SYNTAX_ERROR;
   for (const each of databases) {
-    for (const db of [each, keyspace.base.hiddenDatabaseOf(each)]) {
+    for (const db of [each, keyspace.committed.hiddenDatabaseOf(each)]) {
       if (keyspace.size(db) > 0) keyspace.flush(db, meter);
     }
   }

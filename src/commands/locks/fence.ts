@@ -34,7 +34,7 @@ export const kfence: Command = {
     context.isEphemeral = false;
     const token = parseInteger(text);
     if (token === undefined) return NOT_AN_INTEGER;
-    const hiddenDb = keyspace.base.hiddenDatabaseOf(db);
+    const hiddenDb = keyspace.committed.hiddenDatabaseOf(db);
     const key = `fence:${resource}`;
     const tokenIn = (name: string) =>
       parseInteger(keyspace.find(hiddenDb, name)?.value ?? '0') ?? 0;

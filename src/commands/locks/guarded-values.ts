@@ -33,7 +33,7 @@ const kwrite: Command = {
     if (lease === undefined && owner !== undefined) return NOT_HELD;
     const isOwner = !isCollection(lease) && lease?.value === owner;
     if (!isOwner) return NOT_THE_OWNER;
-    const hiddenDb = keyspace.base.hiddenDatabaseOf(db);
+    const hiddenDb = keyspace.committed.hiddenDatabaseOf(db);
     if (value === '') keyspace.delete(hiddenDb, nameOf(key));
     else keyspace.put(hiddenDb, nameOf(key), value, NEVER);
     return OK;
@@ -53,7 +53,7 @@ const kread: Command = {
   arguments: [KEY],
   runs: 'keys',
   execute({ keyspace, db }, [, key = '']) {
-    return bulkOrNull(keyspace.read(keyspace.base.hiddenDatabaseOf(db), nameOf(key))?.value);
+    return bulkOrNull(keyspace.read(keyspace.committed.hiddenDatabaseOf(db), nameOf(key))?.value);
   },
 };
 

@@ -240,7 +240,7 @@ const kstats: Command = {
   runs: 'every',
   execute({ keyspace, waiting, lags, term }) {
     let held = 0;
-    for (let db = 0; db < keyspace.base.databaseCount; db += 1) held += keyspace.size(db);
+    for (let db = 0; db < keyspace.committed.databaseCount; db += 1) held += keyspace.size(db);
     return map({
       held: integer(held),
       waiters: integer(waiting.count),
@@ -279,7 +279,12 @@ const khistory: Command = {
   runs: 'keys',
   execute(context, [, key = '']) {
     const { keyspace, db } = context;
-    const events = keyspace.history.eventsOf(db, key, keyspace.base.find(db, key), context.meter);
+    const events = keyspace.history.eventsOf(
+      db,
+      key,
+      keyspace.committed.find(db, key),
+      context.meter,
+    );
     return array(events.map((event) => describeEvent(context, event)));
   },
 };

@@ -1,7 +1,7 @@
 import { type ByteString, copyPrefix } from '../../base/byte-string.ts';
 import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import type { Base } from '../../keyspace/base.ts';
+import type { CommittedState } from '../../keyspace/committed-state.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { defaultUserName, NEVER } from '../../keyspace/lease.ts';
 import type { SessionPort } from '../context.ts';
@@ -185,9 +185,9 @@ export class Users {
   }
 
   /** Follows the replica of partition 0. */
-  follow(base: Pick<Base, 'list'>): void {
+  follow(committed: Pick<CommittedState, 'list'>): void {
     const stored = new Map<ByteString, ByteString>();
-    for (const { key, value } of base.list(userDb)) stored.set(key, value);
+    for (const { key, value } of committed.list(userDb)) stored.set(key, value);
     const isSame =
       stored.size === this.#stored.size &&
       [...stored].every(([name, text]) => this.#stored.get(name) === text);

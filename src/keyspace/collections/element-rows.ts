@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/byte-codec.ts';
 import { FencepostError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import type { Base } from '../base.ts';
+import type { CommittedState } from '../committed-state.ts';
 import { type Lease, valueTypes } from '../lease.ts';
 import { type Collection, Draft } from './collection.ts';
 import { readScore } from './edit.ts';
@@ -59,13 +59,13 @@ export function ownerOfRow(key: Buffer): { readonly db: number; readonly token: 
  *
  * @throws FencepostError `DATA_DAMAGED`
  */
-export function restoreElement(base: Base, key: Buffer, value: Buffer): void {
+export function restoreElement(committed: CommittedState, key: Buffer, value: Buffer): void {
   const { db, token } = ownerOfRow(key);
-  if (base.skipsRow(db, token)) return;
+  if (committed.skipsRow(db, token)) return;
   const type = valueTypes[key[2] ?? 0] ?? 'string';
   if (type === 'string') throw damaged(`an element has the type ${key[2]}`);
-  const drafts = untaken.get(base) ?? new Map<number, Draft>();
-  untaken.set(base, drafts);
+  const drafts = untaken.get(committed) ?? new Map<number, Draft>();
+  untaken.set(committed, drafts);
   const draft = drafts.get(token) ?? new Draft(type);
   drafts.set(token, draft);
   const reader = new ByteReader(value);
@@ -79,26 +79,28 @@ export function restoreElement(base: Base, key: Buffer, value: Buffer): void {
  * @throws FencepostError `DATA_DAMAGED`
  */
 export function takeElements(
-  base: Base,
+  committed: CommittedState,
   { db, type, token }: Lease,
   id: number,
   nextId: number,
 ): Collection | undefined {
-  if (base.skipsRow(db, token)) return undefined;
-  const draft = untaken.get(base)?.get(id);
+  if (committed.skipsRow(db, token)) return undefined;
+  const draft = untaken.get(committed)?.get(id);
   if (draft?.type !== type) throw damaged(`the lease with token ${token} has no elements`);
-  untaken.get(base)?.delete(id);
+  untaken.get(committed)?.delete(id);
   return draft.finish(id, nextId);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` if restored elements belong to no lease */
-export function checkAllTaken(base: Base): void {
-  const [id] = untaken.get(base)?.keys() ?? [];
+export function checkAllTaken(committed: CommittedState): void {
+  const [id] = untaken.get(committed)?.keys() ?? [];
   if (id !== undefined) throw damaged(`the elements of collection ${id} have no lease`);
 }
 
-/** For each base that is being restored, the collections whose leases are still missing. */
-const untaken = new WeakMap<Base, Map<number, Draft>>();
+/**
+ * For each committed state that is being restored, the collections whose leases are still missing.
+ */
+const untaken = new WeakMap<CommittedState, Map<number, Draft>>();
 
 function* inSteps(collection: Collection): Iterable<Element> {
   for (let start = 0; start < collection.size; start += limits.checkpointKeysPerTurn) {

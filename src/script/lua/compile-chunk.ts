@@ -27,9 +27,9 @@ import type { Globals } from './machine.ts';
 import { coerceToNumber, READONLY_TABLE, resolveCallable, setIndex } from './operations.ts';
 import {
   type Assignable,
-  describeOrigin,
   type Expression,
   type FunctionBody,
+  findValueName,
   hasManyValues,
   type LocalVariable,
   type Statement,
@@ -333,7 +333,7 @@ function compileSingleAssignment(
   }
   const object = compileExpression(context, target.object);
   const key = compileExpression(context, target.key);
-  const name = describeOrigin(target.object);
+  const name = findValueName(target.object);
   const site = siteOf(context, line);
   return (frame) => {
     frame.statementBytes = frame.machine.allocatedBytes;
@@ -413,7 +413,7 @@ function compileTarget(
   }
   const object = compileExpression(context, target.object);
   const key = compileExpression(context, target.key);
-  const name = describeOrigin(target.object);
+  const name = findValueName(target.object);
   const site = siteOf(context, line);
   return (frame) => {
     const objectValue = object(frame);

@@ -28,9 +28,9 @@ import {
 import {
   type CallExpression,
   type Capture,
-  describeOrigin,
   type Expression,
   type FunctionBody,
+  findValueName,
   hasManyValues,
   type TableField,
 } from './syntax-tree.ts';
@@ -205,7 +205,7 @@ function compileIndex(
   }
   const evaluateObject = compileExpression(context, object);
   const site = siteOf(context, line);
-  const name = describeOrigin(object);
+  const name = findValueName(object);
   if (text !== undefined) {
     return (frame) => {
       const table = evaluateObject(frame);
@@ -318,8 +318,8 @@ function compileOrder({ left, right, site }: Operands, compare: typeof lessThan)
 function compileArithmetic({ left, right, site }: Operands, expression: Binary): Evaluate {
   const operation: Arithmetic = {
     ...arithmeticOf(expression.operator),
-    leftName: describeOrigin(expression.left),
-    rightName: describeOrigin(expression.right),
+    leftName: findValueName(expression.left),
+    rightName: findValueName(expression.right),
   };
   const { compute } = operation;
   return (frame) => {
@@ -358,7 +358,7 @@ function compileConcat(
 ): Evaluate {
   const { operands } = expression;
   const parts = operands.map((operand) => compileExpression(context, operand));
-  const names = operands.map(describeOrigin);
+  const names = operands.map(findValueName);
   const site = siteOf(context, expression.line);
   return (frame) => {
     const values: LuaValue[] = [];
@@ -374,7 +374,7 @@ function compileUnary(
 ): Evaluate {
   const evaluate = compileExpression(context, operand);
   const site = siteOf(context, line);
-  const name = describeOrigin(operand);
+  const name = findValueName(operand);
   switch (operator) {
     case 'not':
       return (frame) => !isTruthy(evaluate(frame));
@@ -601,7 +601,7 @@ function findKnownFunction(context: CompileContext, callee: Expression): LuaFunc
 }
 
 function describeCallee(call: CallExpression): Site['callee'] {
-  return call.kind === 'method' ? { kind: 'method', name: call.name } : describeOrigin(call.callee);
+  return call.kind === 'method' ? { kind: 'method', name: call.name } : findValueName(call.callee);
 }
 
 function compileMethodCall(
@@ -631,7 +631,7 @@ function evaluateMethodCall(
   const args = compileExpressionList(context, call.args);
   const { name } = call;
   const site = siteOf(context, call.line);
-  const objectName = describeOrigin(call.object);
+  const objectName = findValueName(call.object);
   return (frame) => {
     const self = object(frame);
     frame.site = site;

@@ -160,7 +160,7 @@ export type Statement = Node &
   );
 
 /** Returns the name that error messages use for an expression's value (ldebug.c, `getobjname`). */
-export function describeOrigin(expression: Expression): ValueName | undefined {
+export function findValueName(expression: Expression): ValueName | undefined {
   switch (expression.kind) {
     case 'local':
       return { kind: 'local', name: expression.variable.name };
@@ -173,13 +173,11 @@ export function describeOrigin(expression: Expression): ValueName | undefined {
       return { kind: 'field', name: isText ? `${key.value}` : '?' };
     }
     case 'single':
-      return describeOrigin(expression.inner);
+      return findValueName(expression.inner);
     case 'and':
-      return constantTruth(expression.left) === true ? describeOrigin(expression.right) : undefined;
+      return constantTruth(expression.left) === true ? findValueName(expression.right) : undefined;
     case 'or':
-      return constantTruth(expression.left) === false
-        ? describeOrigin(expression.right)
-        : undefined;
+      return constantTruth(expression.left) === false ? findValueName(expression.right) : undefined;
     default:
       return undefined;
   }

@@ -95,9 +95,9 @@ describe('database-wide commands', () => {
 
   test('flushing an empty database has no effect', () => {
     const partition = new OnePartition();
-    const before = partition.keyspace.base.stateDigest;
+    const before = partition.keyspace.committed.stateDigest;
     partition.runLine('FLUSHALL');
-    expect(partition.keyspace.base.stateDigest).toBe(before);
+    expect(partition.keyspace.committed.stateDigest).toBe(before);
     expect(partition.keyspace.oldestPendingIndex).toBe(0);
   });
 

@@ -59,7 +59,7 @@ describe('KWRITE', () => {
     ask(partition, 'KWRITE a 1');
     expect(encodeReply(partition.run('KWRITE', 'a', ''), 2)).toBe('+OK\r\n');
     expect(ask(partition, 'KREAD a')).toBe('$-1');
-    expect(partition.keyspace.base.leaseBytes).toBe(0);
+    expect(partition.keyspace.committed.leaseBytes).toBe(0);
   });
 
   test.each(['KWRITE a 1 OWNER', 'KWRITE a 1 NX me'])('rejects %s', (line) => {

@@ -136,7 +136,7 @@ describe.each(['SHARED', 'LIMIT 9'])('a lock with several holders (%s)', (mode) 
     partition.advanceClock(1000);
     expect(owners()).toEqual([]);
     keyspace.commit(100, keyspace.nowMs);
-    expect(keyspace.base.size(0)).toBe(0);
+    expect(keyspace.committed.size(0)).toBe(0);
   });
 
   test('returns the same token to an owner that repeats KLOCK, and keeps the later expiry', () => {

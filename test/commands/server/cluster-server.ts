@@ -92,14 +92,14 @@ export class ClusterServer {
   readonly asked: Administration[] = [];
   /** If set, all FENCEPOST requests get this reply automatically. */
   answer: Reply | undefined;
-  readonly #base: TestServer;
+  readonly #committed: TestServer;
   readonly #services: TestServer['services'];
 
   /** Without a view, the server runs as a single node. */
   constructor(cluster?: ClusterView) {
-    this.#base = new TestServer();
+    this.#committed = new TestServer();
     const commands = createCommandTable(allCommands);
-    const { registry, subscriptions, router, services } = this.#base;
+    const { registry, subscriptions, router, services } = this.#committed;
     this.server = new Server({
       config: new Config(new Map()),
       log: pino({ level: 'silent' }),

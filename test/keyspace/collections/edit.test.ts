@@ -1,7 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { Prng } from '../../../src/base/prng.ts';
-import { Base } from '../../../src/keyspace/base.ts';
 import {
   beginRestore,
   endRestore,
@@ -10,6 +9,7 @@ import {
 } from '../../../src/keyspace/checkpoint.ts';
 import { Draft } from '../../../src/keyspace/collections/collection.ts';
 import { collectionOf } from '../../../src/keyspace/collections/packed.ts';
+import { CommittedState } from '../../../src/keyspace/committed-state.ts';
 import { decodeEffects, encodeEffects } from '../../../src/keyspace/effect.ts';
 import { findHold, findOwnerOfRequest, holdersOf } from '../../../src/keyspace/holders.ts';
 import { Keyspace } from '../../../src/keyspace/keyspace.ts';
@@ -18,8 +18,8 @@ import { seedOf } from '../../seed.ts';
 
 /** A leader, a follower that applies its encoded log, and the leader's rows on disk. */
 class Replicas {
-  readonly leader = new Keyspace(new Base(1), { leaseGuardPercent: 1 });
-  readonly follower = new Keyspace(new Base(1), { leaseGuardPercent: 1 });
+  readonly leader = new Keyspace(new CommittedState(1), { leaseGuardPercent: 1 });
+  readonly follower = new Keyspace(new CommittedState(1), { leaseGuardPercent: 1 });
   readonly rows = new Map<string, Buffer>();
   readonly sealed: Buffer[] = [];
   #index = 0;
@@ -48,8 +48,11 @@ class Replicas {
   }
 
   /** Writes a checkpoint, while `meanwhile` continues. Returns the rows written, and its state. */
-  checkpoint(meanwhile = () => {}): { readonly count: number; readonly restore: () => Base } {
-    const { meta, changes, isObsolete } = takeCheckpoint(this.leader.base);
+  checkpoint(meanwhile = () => {}): {
+    readonly count: number;
+    readonly restore: () => CommittedState;
+  } {
+    const { meta, changes, isObsolete } = takeCheckpoint(this.leader.committed);
     const written = new Set<string>();
     for (const [key, value] of changes) {
       const name = key.toString('latin1');
@@ -67,20 +70,20 @@ class Replicas {
     return { count: written.size, restore: () => this.#restore(meta) };
   }
 
-  #restore(meta: Buffer): Base {
-    const base = new Base(1);
-    beginRestore(base, meta);
+  #restore(meta: Buffer): CommittedState {
+    const committed = new CommittedState(1);
+    beginRestore(committed, meta);
     for (const [name, value] of [...this.rows].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      restoreRow(base, [Buffer.from(name, 'latin1'), value]);
+      restoreRow(committed, [Buffer.from(name, 'latin1'), value]);
     }
-    endRestore(base, meta);
-    return base;
+    endRestore(committed, meta);
+    return committed;
   }
 }
 
 const types = ['hash', 'list', 'set', 'zset'] as const;
 
-function contentOf(source: Pick<Base, 'find'>): string {
+function contentOf(source: Pick<CommittedState, 'find'>): string {
   const keys = [...types.flatMap((type) => [`${type}0`, `${type}1`]), 'lock'];
   return JSON.stringify(
     keys.map((key) => {
@@ -149,10 +152,10 @@ test.each([1, 2, 3, 4, 5, 6].map((offset) => seedOf() + offset))(
         replicas.sealed.length = 0;
         leader.drop();
       }
-      expect(follower.base.stateDigest).toBe(leader.base.stateDigest);
+      expect(follower.committed.stateDigest).toBe(leader.committed.stateDigest);
       if (!prng.oneIn(10)) continue;
-      const [content, bytes] = [contentOf(leader.base), leader.base.leaseBytes];
-      expect(contentOf(follower.base)).toBe(content);
+      const [content, bytes] = [contentOf(leader.committed), leader.committed.leaseBytes];
+      expect(contentOf(follower.committed)).toBe(content);
       const restored = replicas.checkpoint(runTurn).restore();
       expect([contentOf(restored), restored.leaseBytes]).toEqual([content, bytes]);
     }
@@ -160,7 +163,10 @@ test.each([1, 2, 3, 4, 5, 6].map((offset) => seedOf() + offset))(
     leader.flush(0);
     replicas.seal();
     replicas.commit();
-    expect([leader.base.leaseBytes, leader.base.stateDigest]).toEqual([0, '0'.repeat(16)]);
+    expect([leader.committed.leaseBytes, leader.committed.stateDigest]).toEqual([
+      0,
+      '0'.repeat(16),
+    ]);
   },
 );
 
@@ -199,7 +205,7 @@ describe('with 5,000 elements', () => {
     replicas.commit();
     const { count, restore } = replicas.checkpoint();
     expect(count).toBe(rowCount);
-    expect(restore().stateDigest).toBe(replicas.follower.base.stateDigest);
+    expect(restore().stateDigest).toBe(replicas.follower.committed.stateDigest);
   });
 
   test('a hold is found by its request, and only due holds expire', () => {
@@ -229,7 +235,7 @@ describe('with 5,000 elements', () => {
     for (const key of ['z', 'lock']) replicas.leader.delete(0, key);
     replicas.seal();
     replicas.commit();
-    expect(replicas.leader.base.lastingChangeCount).toBe(10_000);
+    expect(replicas.leader.committed.lastingChangeCount).toBe(10_000);
     replicas.checkpoint();
     expect(replicas.rows.size).toBe(0);
   });
@@ -252,7 +258,7 @@ test('until every member supports edits, values stay packed, within the earlier 
   expect(add(-1, 0)).toBe(true);
   replicas.seal();
   replicas.commit();
-  const stored = replicas.follower.base.find(0, 's');
+  const stored = replicas.follower.committed.find(0, 's');
   expect(stored?.elements?.size).toBe(limits.olderElementCountMax + 1);
-  expect(replicas.follower.base.stateDigest).toBe(leader.base.stateDigest);
+  expect(replicas.follower.committed.stateDigest).toBe(leader.committed.stateDigest);
 });

@@ -36,9 +36,9 @@ export interface StoredTokens {
  * The committed state: the lower of a keyspace's two layers.
  *
  * Only `apply` changes it, in log order, so all replicas that applied the same entries have the
- * same base. Checkpoints, snapshots and notifications read only this layer.
+ * same committed state. Checkpoints, snapshots and notifications read only this layer.
  */
-export class Base {
+export class CommittedState {
   readonly #databases: Database[];
   /**
    * For each database, the last token granted before its last flush. To run in constant time, a
@@ -220,7 +220,7 @@ export class Base {
         return undefined;
       case 'publish':
       case 'spublish':
-      case 'origin':
+      case 'author':
       case 'force':
       case 'actor':
         return undefined;
@@ -389,7 +389,9 @@ export class Base {
   }
 }
 
-/** Returns the number of databases including the hidden ones; see `Base.hiddenDatabaseOf`. */
+/**
+ * Returns the number of databases including the hidden ones; see `CommittedState.hiddenDatabaseOf`.
+ */
 export function databaseCountWithHidden(databaseCount: number): number {
   return 2 * databaseCount;
 }
@@ -422,7 +424,9 @@ export class Database {
     this.#changes = new Changes(this.#rows);
   }
 
-  /** The changes since the last checkpoint. Flushed leases aren't among them; see `Base`. */
+  /**
+   * The changes since the last checkpoint. Flushed leases aren't among them; see `CommittedState`.
+   */
   get changes(): Changes {
     return this.#changes;
   }
@@ -457,7 +461,7 @@ export class Database {
     return row === NO_ROW ? NEVER : this.#rows.serverExpiresAtMs(row);
   }
 
-  /** See `Base.takeDue`. */
+  /** See `CommittedState.takeDue`. */
   takeDue(timeMs: number): Lease | undefined {
     const row = this.#expiry.peek();
     if (row === NO_ROW || this.#rows.serverExpiresAtMs(row) > timeMs) return undefined;

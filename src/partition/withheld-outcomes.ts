@@ -18,7 +18,7 @@ interface Held extends Waiting {
  * The waiting outcomes of one partition: those of the current turn, and those of earlier turns that
  * wait for a commit or a read round. They are released or lost in the order of their commands.
  */
-export class HeldOutcomes {
+export class WithheldOutcomes {
   #turn: Waiter[] = [];
   /**
    * Earlier outcomes of the current turn, which stays open until the disk can write its effects.
