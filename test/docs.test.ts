@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { layers } from './tidy/layer-rules.ts';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const folders = [
@@ -57,6 +58,71 @@ function withoutCode(text: string): string {
   return text.replaceAll(/^ *```.*?^ *```$/gms, '');
 }
 
+/** Returns the paths of all files and folders in a folder, without compiled tests. */
+function pathsIn(folder: string): readonly string[] {
+  return readdirSync(`${root}/${folder}`, { withFileTypes: true })
+    .filter(({ name }) => name !== 'dist' && name !== 'node_modules' && !name.startsWith('.'))
+    .flatMap((entry) => {
+      const path = `${folder}/${entry.name}`;
+      return entry.isDirectory() ? [`${path}/`, ...pathsIn(path)] : [path];
+    });
+}
+
+const paths = [...pathsIn('src'), ...pathsIn('test'), ...readdirSync(root)];
+
+function foldersIn(parent: string): readonly string[] {
+  return paths
+    .filter((path) => path.startsWith(`${parent}/`) && path.endsWith('/'))
+    .map((path) => path.slice(parent.length + 1, -1));
+}
+
+/**
+ * Returns the paths in backticks that don't exist, as `page: path`. A path starts at the root of the
+ * repository, or is the end of a TypeScript file's path. `*` matches any part of a name.
+ */
+function missingPaths(texts: ReadonlyMap<string, string>): readonly string[] {
+  return [...texts].flatMap(([page, text]) =>
+    [...withoutCode(text).matchAll(/`([^`]+)`/g)]
+      .flatMap(([, code = '']) => code.split(/\s+/))
+      .filter((word) => /^[\w.*/-]+$/.test(word) && isMissing(word))
+      .map((word) => `${page}: ${word}`),
+  );
+}
+
+function isMissing(word: string): boolean {
+  const isFromRoot = /^(src|test|compat|docs|deploy|dashboard|bin|\.ci)\//.test(word);
+  if (!isFromRoot && !word.endsWith('.ts')) return false;
+  const name = word.replaceAll('.', '\\.').replaceAll('*', '[^/]*');
+  const pattern = new RegExp(`${isFromRoot ? '^' : '(^|/)'}${name}$`);
+  return !isFile(word) && !paths.some((path) => pattern.test(path));
+}
+
+/** Returns the imports that the rules allow, but that the diagram of the folders rules out. */
+function importsAgainst(diagram: string): readonly string[] {
+  const places = new Map(
+    diagram.split('\n').flatMap((text, line) => {
+      const boxes = text.split('│').slice(1, -1);
+      return boxes.flatMap((names, box) => {
+        const place = { line, box: boxes.length > 1 ? box : undefined };
+        return (names.match(/\w+/g) ?? []).map((name) => [name, place] as const);
+      });
+    }),
+  );
+  return Object.entries(layers).flatMap(([folder, { mayImport }]) =>
+    mayImport
+      .filter((target) => {
+        const [from, to] = [places.get(folder), places.get(target.replace(/\/.*/, ''))];
+        if (from === undefined || to === undefined) return true;
+        const isSideways = from.box !== undefined && to.box !== undefined && from.box !== to.box;
+        return isSideways || to.line <= from.line;
+      })
+      .map((target) => `${folder} imports ${target}`),
+  );
+}
+
+const design = pages.get('DESIGN.md') ?? '';
+const [diagram = ''] = /┌.*┘/s.exec(design) ?? [];
+
 test('every link between pages leads to an existing file and heading', () => {
   expect(pages.size).toBeGreaterThan(20);
   expect(brokenLinks(pages)).toEqual([]);
@@ -65,6 +131,52 @@ test('every link between pages leads to an existing file and heading', () => {
 test('links to missing files or headings are detected', () => {
   const text = '[a](README.md) [b](lost.md) [c](#here) [d](#lost)\n\n## Here\n';
   expect(brokenLinks(new Map([['a.md', text]]))).toEqual(['a.md: lost.md', 'a.md: #lost']);
+});
+
+test('every path in backticks exists', () => {
+  expect(missingPaths(pages)).toEqual([]);
+});
+
+test('paths that do not exist are detected', () => {
+  const found = [
+    'src/raft',
+    'test/mutants/*-mutants.ts',
+    'raft/log.ts',
+    'log.ts',
+    'a/b',
+    '.ci/run',
+  ];
+  const lost = ['src/lost', 'test/lost/*.ts', 'test/log.ts', 'store/raft.ts', 'lost.ts', 'og.ts'];
+  const text = [...found, ...lost, 'npx vitest run test/lost.test.ts'].map((code) => `\`${code}\``);
+  expect(missingPaths(new Map([['a.md', text.join(' ')]]))).toEqual(
+    [...lost, 'test/lost.test.ts'].map((path) => `a.md: ${path}`),
+  );
+});
+
+test('DESIGN.md gives every folder of src one job and a file to start with', () => {
+  const rows = [...design.matchAll(/^\| `([\w/-]+)` \| (.+) \| `(.+)` \|$/gm)];
+  expect(rows.map(([, folder]) => folder).sort()).toEqual([...foldersIn('src')].sort());
+  for (const [, folder, job, file] of rows) {
+    expect(job).not.toMatch(/\band\b|[.;] /);
+    expect(paths).toContain(`src/${folder}/${file}`);
+  }
+});
+
+test('the diagram in DESIGN.md agrees with the rules for imports', () => {
+  expect(importsAgainst(diagram)).toEqual([]);
+});
+
+test('a diagram with a folder in the wrong line or box is detected', () => {
+  const swap = (one: string, other: string): string =>
+    diagram.replace(/\w+/g, (name) => ({ [one]: other, [other]: one })[name] ?? name);
+  expect(importsAgainst(swap('cli', 'server'))).toContain('cli imports server');
+  expect(importsAgainst(swap('routing', 'http'))).toContain('http imports client');
+});
+
+test('test/README.md lists every folder of test that mirrors none of src', () => {
+  const listed = pages.get('test/README.md')?.match(/^\| `test\/[^|]+/gm) ?? [];
+  const own = foldersIn('test').filter((name) => !name.includes('/') && !isFile(`src/${name}`));
+  expect(own.filter((name) => !listed.join().includes(`\`test/${name}\``))).toEqual([]);
 });
 
 test('every page of docs can be reached from the README', () => {
