@@ -77,8 +77,8 @@ function foldersIn(parent: string): readonly string[] {
 }
 
 /**
- * Returns the paths in backticks that don't exist, as `page: path`. A path starts at the root of the
- * repository, or is the end of a TypeScript file's path. `*` matches any part of a name.
+ * Returns the paths in backticks that don't exist, as `page: path`. A path starts at the root of
+ * the repository, or is the end of a TypeScript file's path. `*` matches any part of a name.
  */
 function missingPaths(texts: ReadonlyMap<string, string>): readonly string[] {
   return [...texts].flatMap(([page, text]) =>

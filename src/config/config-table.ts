@@ -390,8 +390,7 @@ const configurable = [
     choices: ['auto', 'on-loop', 'asynchronous'],
     initial: 'auto',
     changes: 'start',
-    summary:
-      'How to sync the log before replying: `asynchronous`, `on-loop` or `auto` (see DESIGN.md)',
+    summary: 'How to sync the log before replying: `asynchronous`, `on-loop` or `auto`',
   },
   {
     name: 'durability',
@@ -403,7 +402,7 @@ const configurable = [
     changes: 'live',
     summary:
       'When to reply to changes of keys: `durable` waits for the disks; `ephemeral` does not, ' +
-      'so a power failure can undo them (see DESIGN.md)',
+      'so a power failure can undo them',
   },
   {
     name: 'redis-version',
