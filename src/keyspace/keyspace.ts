@@ -3,23 +3,11 @@ import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { Draft } from './collections/collection.ts';
-import { bytesOfEdits } from './collections/edit.ts';
 import { collectionOf } from './collections/packed.ts';
-import {
-  effectsOfDraft,
-  effectsOfLease,
-  type Update,
-  type UpdateEffects,
-} from './collections/update.ts';
+import { effectsOfDraft, effectsOfLease, type Update } from './collections/update.ts';
 import { type CommittedState, secondsOf } from './committed-state.ts';
-import {
-  type AppliedEffect,
-  type AppliedKeyEffect,
-  type Effect,
-  keyOf,
-  leaseAfter,
-  type PublishEffect,
-} from './effect.ts';
+import type { PublishEffect } from './effect.ts';
+import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-recorder.ts';
 import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
   encodeClientGrant,
@@ -45,7 +33,6 @@ import {
   unexpiredPart,
   withoutExpired,
 } from './holders.ts';
-import { KeyCounts } from './key-counts.ts';
 import {
   addressWithUser,
   type Holder,
@@ -56,66 +43,20 @@ import {
   type Token,
   tokenOf,
 } from './lease.ts';
-import { LockHistory } from './lock-history.ts';
-import { Overlay, type ScanRequest, type ScanStep } from './overlay.ts';
-import { type GrowthLimit, reserveUseOf } from './reserve.ts';
-import { Watches } from './watches.ts';
+import type { ScanRequest, ScanStep } from './overlay.ts';
+import { reserveUseOf } from './reserve.ts';
 
-export interface KeyspaceOptions extends ExpiryOptions {
-  /** Statistics to carry over; by default, they start at 0. */
-  readonly counts?: KeyCounts;
-  /** Shared by the partitions of a node, because its size is limited. */
-  readonly history?: LockHistory | undefined;
-  /** `history` doesn't report earlier changes, because it did so before a restart. */
-  readonly reportedUntilMs?: number;
-}
-
-/**
- * Receives a committed effect.
- *
- * @param previous the lease of its key before the effect, if there was one
- */
-export type EffectListener = (effect: AppliedEffect, previous: Lease | undefined) => void;
-
-/** A point in the current turn to which `rollback` returns. */
-export type Savepoint = Pick<Keyspace, 'effectCount' | 'effectBytes' | 'lastToken'> & {
-  readonly grownBytes: number;
-};
-
-interface PendingEntry {
-  readonly index: number;
-  readonly effects: readonly Effect[];
-  readonly effectBytes: number;
-}
+export type KeyspaceOptions = ExpiryOptions & RecorderOptions;
 
 /**
  * The keyspace as a leader's commands see it: uncommitted changes (`overlay`) on top of the
- * committed state (`committed`). Every change becomes an effect of the current turn. `seal` assigns
- * the turn's effects to a log entry, `commit` moves them from the overlay to the committed state,
- * and `drop` discards everything uncommitted.
+ * committed state (`committed`). Its methods apply the rules for leases, tokens and expiry, and
+ * record each change as an effect of the current turn.
  */
-export class Keyspace {
-  readonly committed: CommittedState;
-  readonly counts: KeyCounts;
-  readonly history: LockHistory;
-  readonly #overlay: Overlay;
-  readonly #isFlushed = (db: number): boolean => this.#overlay.isFlushed(db);
-  readonly #watches = new Watches();
+export class Keyspace extends EffectRecorder {
+  readonly #isFlushed = (db: number): boolean => this.overlay.isFlushed(db);
   readonly #options: KeyspaceOptions;
   readonly #expiry: ExpiryRules;
-  readonly #reportedUntilMs: number;
-  #effects: Effect[] = [];
-  #pending: PendingEntry[] = [];
-  #effectBytes = 0;
-  #pendingBytes = 0;
-  #growthLimit: GrowthLimit = { bytes: Infinity, lockBytes: Infinity };
-  /** Bytes of effects since `#growthLimit` was set. */
-  #grownBytes = 0;
-  /** The last `author` effect of this turn; undefined if there is none. */
-  #recordedAuthor: ByteString | undefined;
-  #lastToken: Token;
-  /** `#lastToken` at the last savepoint, which precedes each command, script and transaction. */
-  #savedToken = 0;
   #nowMs = 0;
   #horizonMs = 0;
   /** Log time, in seconds, at which this replica first ran commands. */
@@ -130,9 +71,6 @@ export class Keyspace {
    */
   client: Holder | undefined;
 
-  /** The `SessionPort.author` of the current command; '' outside commands. */
-  author: ByteString = '';
-
   /** Whether the current command updates the last-use time of its keys (CLIENT NO-TOUCH). */
   marksUse = true;
 
@@ -140,14 +78,9 @@ export class Keyspace {
   mayEdit = (): boolean => true;
 
   constructor(committed: CommittedState, options: KeyspaceOptions) {
-    this.committed = committed;
-    this.counts = options.counts ?? new KeyCounts();
-    this.history = options.history ?? new LockHistory();
-    this.#overlay = new Overlay(committed);
-    this.#lastToken = committed.lastToken;
+    super(committed, options);
     this.#options = options;
     this.#expiry = new ExpiryRules(options);
-    this.#reportedUntilMs = options.reportedUntilMs ?? 0;
   }
 
   /** The leader's log time in ms during this turn. */
@@ -163,55 +96,11 @@ export class Keyspace {
     return this.#expiry.ttlMsMax;
   }
 
-  /** The token of the last grant, committed or not. */
-  get lastToken(): Token {
-    return this.#lastToken;
-  }
-
-  get effectCount(): number {
-    return this.#effects.length;
-  }
-
-  /** Estimated size of this turn's effects in the log, in bytes. */
-  get effectBytes(): number {
-    return this.#effectBytes;
-  }
-
-  /** Estimated memory use of leases, scripts and uncommitted effects, in bytes. */
-  get byteCount(): number {
-    return this.committed.leaseBytes + this.scriptBytes + this.#pendingBytes + this.#effectBytes;
-  }
-
-  /** Limits how much the keyspace may grow from now on. */
-  setGrowthLimit(room: GrowthLimit): void {
-    this.#growthLimit = room;
-    this.#grownBytes = 0;
-  }
-
-  get isLimitedByHeap(): boolean {
-    return this.#growthLimit.isOfHeap === true;
-  }
-
-  /** Whether memory is full. Only changes that pass `fitsReserve` are then allowed. */
-  get isFull(): boolean {
-    return this.#grownBytes > this.#growthLimit.bytes;
-  }
-
   /** Returns whether the effects since `savepoint` are allowed at the limit; see `reserve.ts`. */
   fitsReserve({ effectCount }: Pick<Savepoint, 'effectCount'>): boolean {
-    const layers = { committed: this.committed, overlay: this.#overlay, nowMs: this.#nowMs };
-    const use = reserveUseOf(this.#effects.slice(effectCount), layers);
-    return use === 'none' || (use === 'lock' && this.#grownBytes <= this.#growthLimit.lockBytes);
-  }
-
-  /** Whether there are uncommitted effects. */
-  get hasUncommitted(): boolean {
-    return this.#effects.length > 0 || this.#pending.length > 0;
-  }
-
-  /** The index of the oldest uncommitted entry that this replica executed; 0 if there is none. */
-  get oldestPendingIndex(): number {
-    return this.#pending[0]?.index ?? 0;
+    const layers = { committed: this.committed, overlay: this.overlay, nowMs: this.#nowMs };
+    const use = reserveUseOf(this.effects.slice(effectCount), layers);
+    return use === 'none' || (use === 'lock' && this.hasRoomForLocks);
   }
 
   /**
@@ -277,7 +166,7 @@ export class Keyspace {
 
   /** Returns whether the key holds a collection, which may have expired. Has no side effects. */
   holdsCollection(db: number, key: ByteString): boolean {
-    return isCollection(this.#overlay.find(db, key));
+    return isCollection(this.overlay.find(db, key));
   }
 
   /** Like `read`, but doesn't count as a use (TTL, EXISTS, TYPE, OBJECT). */
@@ -290,7 +179,7 @@ export class Keyspace {
    * leader change or a restart, reads before the last write are forgotten.
    */
   idleSeconds(db: number, key: ByteString): number {
-    if (this.#overlay.hasUncommitted(db, key)) return 0;
+    if (this.overlay.hasUncommitted(db, key)) return 0;
     const usedAtSeconds = this.committed.usedAtSeconds(db, key) || this.#startSeconds;
     return Math.max(0, secondsOf(this.#nowMs) - usedAtSeconds);
   }
@@ -332,9 +221,9 @@ export class Keyspace {
     const replaced = source === undefined ? this.find(db, key) : undefined;
     const held = source !== undefined || replaced !== undefined;
     // The additions of the script or transaction that got the token are one acquisition.
-    const isJoined = draft.addsOwner && source !== undefined && source.token <= this.#savedToken;
+    const isJoined = draft.addsOwner && source !== undefined && source.token <= this.savedToken;
     const minted = source === undefined || draft.removesOwner || isJoined;
-    const token = minted ? tokenOf(this.#lastToken + 1) : source.token;
+    const token = minted ? tokenOf(this.lastToken + 1) : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
     const grant = markImpliedExpiry(source?.grant ?? this.#newGrant(), expiry.isImplied);
     const { expiresAtMs, serverExpiresAtMs } = expiry;
@@ -369,7 +258,7 @@ export class Keyspace {
   ): Token | undefined {
     const source = this.find(db, key);
     const isReader = source !== undefined && mode === 'shared';
-    const token = isReader ? source.token : tokenOf(this.#lastToken + 1);
+    const token = isReader ? source.token : tokenOf(this.lastToken + 1);
     const holders = source === undefined ? new Draft('holders') : collectionOf(source).draft();
     setHold(holders, owner, { token, ...this.#expiryAt(expiresAtMs), grant: this.#newGrant() });
     const lease = leaseOfHolders({ db, key, token }, mode, holders);
@@ -396,7 +285,7 @@ export class Keyspace {
     const hold = lease && findHold(lease, owner);
     if (lease === undefined || hold === undefined) return;
     this.#noteActor(hold);
-    if (holderCountOf(lease) === 1) return this.#add({ kind: 'delete', db, key }, true);
+    if (holderCountOf(lease) === 1) return this.add({ kind: 'delete', db, key }, true);
     const holders = collectionOf(lease).draft();
     holders.delete(owner);
     this.#putHolders(lease, holders, false);
@@ -413,7 +302,7 @@ export class Keyspace {
     const replaced = this.find(db, key);
     if (replaced !== undefined) this.#noteActor(replaced);
     const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
-    const lease = leaseOf({ ...source, key, token: tokenOf(this.#lastToken + 1), grant });
+    const lease = leaseOf({ ...source, key, token: tokenOf(this.lastToken + 1), grant });
     this.#putLease({ lease, source, minted: true, isExtension: false }, replaced !== undefined);
     if (source.elements !== undefined) this.delete(db, source.key);
   }
@@ -423,39 +312,36 @@ export class Keyspace {
     const lease = this.find(db, key);
     if (lease === undefined) return false;
     this.#noteActor(lease);
-    this.#add({ kind: 'delete', db, key }, true);
+    this.add({ kind: 'delete', db, key }, true);
     return true;
   }
 
   /** Deletes all keys in the database. */
   flush(db: number, meter?: Meter): void {
-    for (const key of this.#watches.keysOf(db)) {
+    for (const key of this.watches.keysOf(db)) {
       meter?.step();
       if (this.find(db, key) === undefined) continue;
-      this.#watches.touch(db, key, this.#effects.length);
+      this.watches.touch(db, key, this.effectCount);
     }
     if (this.size(db) > 0 && !this.committed.isHidden(db)) this.#noteActor(undefined);
-    this.#push({ kind: 'flush', db }, 0);
-    this.#overlay.flush(db);
+    this.push({ kind: 'flush', db }, 0);
+    this.overlay.flush(db);
   }
 
   /** Skips all tokens up to `token`, because lost grants may have used them. */
   raiseToken(token: Token): void {
-    assert(token > this.#lastToken, 'tokens never decrease');
-    this.#push({ kind: 'raise-token', token }, 0);
-    this.#overlay.pushUndo();
-    this.#lastToken = token;
+    assert(token > this.lastToken, 'tokens never decrease');
+    this.addWithoutChange({ kind: 'raise-token', token }, 0);
+    this.lastToken = token;
   }
 
   /** Raises `CommittedState.tokenCeiling`. */
   raiseTokenCeiling(token: Token): void {
-    this.#push({ kind: 'token-ceiling', token }, 0);
-    this.#overlay.pushUndo();
+    this.addWithoutChange({ kind: 'token-ceiling', token }, 0);
   }
 
   publish(channel: ByteString, message: ByteString, kind: PublishEffect['kind'] = 'publish'): void {
-    this.#push({ kind, channel, message }, channel.length + message.length);
-    this.#overlay.pushUndo();
+    this.addWithoutChange({ kind, channel, message }, channel.length + message.length);
   }
 
   /**
@@ -466,51 +352,53 @@ export class Keyspace {
     assert(this.client !== undefined, 'only a command forces a release');
     const { name } = this.client;
     const peerAddress = addressWithUser(this.client);
-    this.#push({ kind: 'force', peerAddress, name, reason }, name.length + reason.length);
-    this.#overlay.pushUndo();
+    this.addWithoutChange(
+      { kind: 'force', peerAddress, name, reason },
+      name.length + reason.length,
+    );
   }
 
   /** Returns the source of a cached script. */
   findScript(sha1: ByteString): ByteString | undefined {
-    return this.#overlay.scripts.get(sha1);
+    return this.overlay.scripts.get(sha1);
   }
 
   get scriptBytes(): number {
-    return this.#overlay.scriptBytes;
+    return this.overlay.scriptBytes;
   }
 
   get scriptCount(): number {
-    return this.#overlay.scripts.size;
+    return this.overlay.scripts.size;
   }
 
   addScript(sha1: ByteString, source: ByteString): void {
-    if (this.#overlay.scripts.has(sha1)) return;
-    this.#push({ kind: 'script', sha1, source }, source.length);
-    this.#overlay.addScript(sha1, source);
+    if (this.overlay.scripts.has(sha1)) return;
+    this.push({ kind: 'script', sha1, source }, source.length);
+    this.overlay.addScript(sha1, source);
   }
 
   flushScripts(): void {
-    this.#push({ kind: 'flush-scripts' }, 0);
-    this.#overlay.flushScripts();
+    this.push({ kind: 'flush-scripts' }, 0);
+    this.overlay.flushScripts();
   }
 
   /**
    * Returns the number of keys, including expired ones that haven't been deleted yet (as in Redis).
    */
   size(db: number): number {
-    return this.#overlay.size(db);
+    return this.overlay.size(db);
   }
 
   /** Iterates over the unexpired leases of the database, in no particular order. */
   *leases(db: number, meter?: Meter): Iterable<Lease> {
-    for (const lease of this.#overlay.leases(db, meter)) {
+    for (const lease of this.overlay.leases(db, meter)) {
       const unexpired = unexpiredPart(lease, this.#horizonMs);
       if (unexpired !== undefined) yield unexpired;
     }
   }
 
   scan(db: number, request: ScanRequest): ScanStep {
-    const step = this.#overlay.scan(db, request);
+    const step = this.overlay.scan(db, request);
     return {
       position: step.position,
       leases: step.leases.flatMap((lease) => unexpiredPart(lease, this.#horizonMs) ?? []),
@@ -521,45 +409,17 @@ export class Keyspace {
    * Starts tracking a key for WATCH and returns its version. Each call needs a matching `unwatch`.
    */
   watch(db: number, key: ByteString): number {
-    return this.#watches.add(db, key, this.peek(db, key) !== undefined);
+    return this.watches.add(db, key, this.peek(db, key) !== undefined);
   }
 
   /** Returns the version of a watched key. Every change gives the key a new version. */
   watchedVersion(db: number, key: ByteString): number {
     this.peek(db, key);
-    return this.#watches.version(db, key);
+    return this.watches.version(db, key);
   }
 
   unwatch(db: number, key: ByteString): void {
-    this.#watches.remove(db, key);
-  }
-
-  savepoint(): Savepoint {
-    this.#overlay.markSavepoint();
-    this.#savedToken = this.#lastToken;
-    return {
-      effectCount: this.#effects.length,
-      effectBytes: this.#effectBytes,
-      grownBytes: this.#grownBytes,
-      lastToken: this.#lastToken,
-    };
-  }
-
-  /** Undoes all changes since the savepoint. */
-  rollback(savepoint: Savepoint): void {
-    assert(savepoint.effectCount <= this.#effects.length, 'a savepoint is from the current turn');
-    this.#overlay.undo(this.#effects, savepoint.effectCount);
-    this.#watches.rollback(savepoint.effectCount);
-    for (let at = savepoint.effectCount; at < this.#effects.length; at += 1) {
-      if (this.#effects[at]?.kind === 'expire') this.counts.expiredCount -= 1;
-    }
-    this.#effects.length = savepoint.effectCount;
-    if (this.#recordedAuthor !== undefined) {
-      this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
-    }
-    this.#grownBytes = savepoint.grownBytes;
-    this.#effectBytes = savepoint.effectBytes;
-    this.#lastToken = savepoint.lastToken;
+    this.watches.remove(db, key);
   }
 
   /**
@@ -570,107 +430,23 @@ export class Keyspace {
    */
   expireDue(countMax: number, bytesMax: number): number {
     let count = 0;
-    while (count < countMax && this.#effectBytes <= bytesMax) {
+    while (count < countMax && this.effectBytes <= bytesMax) {
       const lease = this.committed.takeDue(this.#horizonMs, this.#isFlushed);
       if (lease === undefined) break;
-      if (this.#overlay.hasUncommitted(lease.db, lease.key)) continue;
+      if (this.overlay.hasUncommitted(lease.db, lease.key)) continue;
       this.#expireIfDue(lease);
       count += 1;
     }
     return count;
   }
 
-  /** The effects of this turn so far, which become one log entry. */
-  get effects(): readonly Effect[] {
-    return this.#effects;
-  }
-
-  /** Assigns the effects of this turn to the log entry at `index` and starts the next turn. */
-  seal(index: number): void {
-    this.#pending.push({ index, effects: this.#effects, effectBytes: this.#effectBytes });
-    this.#pendingBytes += this.#effectBytes;
-    this.#effects = [];
-    this.#effectBytes = 0;
-    this.#recordedAuthor = undefined;
-    this.#overlay.seal();
-    this.#watches.seal();
-  }
-
-  /**
-   * Moves the effects of the entry at `index` from the overlay to the committed state, and returns
-   * them.
-   *
-   * @param onEffect called after each effect
-   */
-  commit(index: number, timeMs: number, onEffect?: EffectListener): readonly Effect[] {
-    const entry = this.#pending.shift();
-    assert(entry !== undefined && entry.index === index, 'entries are committed in log order');
-    this.#pendingBytes -= entry.effectBytes;
-    for (const effect of entry.effects) {
-      this.#apply(effect, timeMs, onEffect, true);
-      this.#overlay.removeCommitted(effect);
-    }
-    return entry.effects;
-  }
-
-  /**
-   * Applies the effects of an entry from another leader. Its scripts are visible immediately. Call
-   * `drop` before running commands.
-   *
-   * @param onEffect as in `commit`
-   */
-  apply(effects: readonly Effect[], timeMs: number, onEffect?: EffectListener): void {
-    assert(
-      this.#pending.length === 0 && this.#effects.length === 0,
-      'a follower has no uncommitted effects',
-    );
-    for (const effect of effects) {
-      this.#apply(effect, timeMs, onEffect, false);
-      if (effect.kind === 'script') this.#overlay.addScript(effect.sha1, effect.source);
-      else if (effect.kind === 'flush-scripts') this.#overlay.flushScripts();
-    }
-    this.#overlay.seal();
-  }
-
-  /**
-   * Discards all uncommitted changes and starts again from the current committed state. Called when
-   * leadership is lost, and when a new leader has applied all earlier entries.
-   */
-  drop(): void {
-    this.#overlay.drop([...this.#pending.flatMap(({ effects }) => effects), ...this.#effects]);
-    this.#pending = [];
-    this.#pendingBytes = 0;
-    this.#effects = [];
-    this.#effectBytes = 0;
-    this.#recordedAuthor = undefined;
+  override drop(): void {
+    super.drop();
     this.#nowMs = 0;
-    this.#lastToken = this.committed.lastToken;
-    this.#watches.touchAll();
-  }
-
-  /**
-   * Applies a committed effect, and passes it on to everything that follows the changes.
-   *
-   * @param isOwn whether this replica ran the command, so that it counts the change
-   */
-  #apply(
-    logged: Effect,
-    timeMs: number,
-    onEffect: EffectListener | undefined,
-    isOwn: boolean,
-  ): void {
-    const { committed, history } = this;
-    const effect =
-      logged.kind === 'edit'
-        ? (this.#overlay.findResolved(logged) ?? committed.resolve(logged))
-        : logged;
-    history.isReplaying = timeMs < this.#reportedUntilMs;
-    const previous = history.follow(effect, committed, timeMs, isOwn);
-    onEffect?.(effect, previous);
   }
 
   #find(db: number, key: ByteString, useSeconds: number): Lease | undefined {
-    const lease = this.#overlay.find(db, key, useSeconds);
+    const lease = this.overlay.find(db, key, useSeconds);
     return lease === undefined ? undefined : this.#expireIfDue(lease);
   }
 
@@ -685,7 +461,7 @@ export class Keyspace {
     }
     const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
     const lease = leaseOf({ ...source, expiresAtMs, serverExpiresAtMs, grant });
-    this.#add({ kind: 'set-expiry', lease }, true);
+    this.add({ kind: 'set-expiry', lease }, true);
     return lease;
   }
 
@@ -699,10 +475,10 @@ export class Keyspace {
     replaced: Lease | undefined,
     grant: PackedGrant,
   ): Lease {
-    const token = tokenOf(this.#lastToken + 1);
+    const token = tokenOf(this.lastToken + 1);
     const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
-    this.#lastToken = token;
-    this.#add({ kind: 'put', lease, minted: true }, replaced !== undefined);
+    this.lastToken = token;
+    this.add({ kind: 'put', lease, minted: true }, replaced !== undefined);
     return lease;
   }
 
@@ -715,22 +491,12 @@ export class Keyspace {
     const effects = effectsOfDraft(draft, update, this.mayEdit);
     if (effects === undefined) return false;
     if (replaced !== undefined) this.#noteActor(replaced);
-    this.#addUpdate(effects, held);
+    this.addUpdate(effects, held);
     return true;
   }
 
   #putLease(update: Update, held: boolean): void {
-    this.#addUpdate(effectsOfLease(update, this.mayEdit), held);
-  }
-
-  #addUpdate({ resolved, edit, grownBytes }: UpdateEffects, held: boolean): void {
-    const { db, key, token } = resolved.lease;
-    if (resolved.kind === 'put' && resolved.minted) this.#lastToken = token;
-    if (edit === undefined) return this.#add(resolved, held);
-    this.#noteChange(db, key);
-    this.#push(edit, key.length + bytesOfEdits(edit.edits));
-    this.#grownBytes += grownBytes;
-    this.#overlay.setEdit(edit, resolved, held);
+    this.addUpdate(effectsOfLease(update, this.mayEdit), held);
   }
 
   /** Returns the `grant` of a lease that the current request acquires. */
@@ -746,19 +512,11 @@ export class Keyspace {
     const { db, key, token } = lease;
     if (hasExpired(lease, this.#horizonMs)) {
       this.counts.expiredCount += 1;
-      this.#add({ kind: 'expire', db, key, token }, true);
+      this.add({ kind: 'expire', db, key, token }, true);
       return undefined;
     }
     this.#putHolders(lease, withoutExpired(lease, this.#horizonMs), false);
-    return this.#overlay.find(db, key);
-  }
-
-  /** @param held whether the key has a lease before the effect */
-  #add(effect: AppliedKeyEffect, held: boolean): void {
-    const { db, key } = keyOf(effect);
-    this.#noteChange(db, key);
-    this.#push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
-    this.#overlay.set(db, key, effect, held);
+    return this.overlay.find(db, key);
   }
 
   /** Precedes a change of a hold, so that its history can name another client that makes it. */
@@ -767,25 +525,10 @@ export class Keyspace {
     if (client === undefined || client.peerAddress === '') return;
     if ((hold !== undefined && isGrantTo(hold, client)) || !this.mayEdit()) return;
     const name = client.name.slice(0, limits.forwardedNameBytesMax);
-    this.#push({ kind: 'actor', peerAddress: addressWithUser(client), name }, name.length);
-    this.#overlay.pushUndo();
-  }
-
-  /** Precedes the effect that changes a key. */
-  #noteChange(db: number, key: ByteString): void {
-    const { author } = this;
-    if (author !== (this.#recordedAuthor ?? '')) {
-      this.#push({ kind: 'author', author }, author.length);
-      this.#overlay.pushUndo();
-      this.#recordedAuthor = author;
-    }
-    this.#watches.touch(db, key, this.#effects.length);
-  }
-
-  #push(effect: Effect, textBytes: number): void {
-    this.#effects.push(effect);
-    this.#effectBytes += textBytes + effectOverheadBytes;
-    this.#grownBytes += textBytes + effectOverheadBytes;
+    this.addWithoutChange(
+      { kind: 'actor', peerAddress: addressWithUser(client), name },
+      name.length,
+    );
   }
 
   /** Returns the new expiry of a lease or hold that its owner has just used; see `setExpiry`. */
@@ -799,10 +542,3 @@ export class Keyspace {
     return this.#expiry.at(requestedMs, this.#nowMs);
   }
 }
-
-function isAuthor(effect: Effect): effect is Extract<Effect, { kind: 'author' }> {
-  return effect.kind === 'author';
-}
-
-/** Estimated size of an effect in the log, excluding its strings. */
-const effectOverheadBytes = 24;

@@ -9,7 +9,8 @@ import {
   keyOf,
   type PublishEffect,
 } from '../keyspace/effect.ts';
-import type { EffectListener, Keyspace } from '../keyspace/keyspace.ts';
+import type { EffectListener } from '../keyspace/effect-recorder.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, type Token, tokenOf } from '../keyspace/lease.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { Output } from '../raft/replica.ts';

@@ -145,8 +145,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/keyspace/keyspace.ts',
-        from: "this.#lastToken = token;\n        this.#add({ kind: 'put'",
-        to: "this.#add({ kind: 'put'",
+        from: "this.lastToken = token;\n        this.add({ kind: 'put'",
+        to: "this.add({ kind: 'put'",
       },
     ],
   },

@@ -2,7 +2,8 @@ import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { assertNever } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { Meter } from '../../base/meter.ts';
-import type { Keyspace, Savepoint } from '../../keyspace/keyspace.ts';
+import type { Savepoint } from '../../keyspace/effect-recorder.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
 import {
   array,
   bulk,

@@ -1,0 +1,305 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { assert } from '../base/errors.ts';
+import { bytesOfEdits } from './collections/edit.ts';
+import type { UpdateEffects } from './collections/update.ts';
+import type { CommittedState } from './committed-state.ts';
+import {
+  type AppliedEffect,
+  type AppliedKeyEffect,
+  type Effect,
+  keyOf,
+  leaseAfter,
+} from './effect.ts';
+import { KeyCounts } from './key-counts.ts';
+import type { Lease, Token } from './lease.ts';
+import { LockHistory } from './lock-history.ts';
+import { Overlay } from './overlay.ts';
+import type { GrowthLimit } from './reserve.ts';
+import { Watches } from './watches.ts';
+
+export interface RecorderOptions {
+  /** Statistics to carry over; by default, they start at 0. */
+  readonly counts?: KeyCounts;
+  /** Shared by the partitions of a node, because its size is limited. */
+  readonly history?: LockHistory | undefined;
+  /** `history` doesn't report earlier changes, because it did so before a restart. */
+  readonly reportedUntilMs?: number;
+}
+
+/**
+ * Receives a committed effect.
+ *
+ * @param previous the lease of its key before the effect, if there was one
+ */
+export type EffectListener = (effect: AppliedEffect, previous: Lease | undefined) => void;
+
+/** A point in the current turn to which `rollback` returns. */
+export type Savepoint = Pick<EffectRecorder, 'effectCount' | 'effectBytes' | 'lastToken'> & {
+  readonly grownBytes: number;
+};
+
+interface PendingEntry {
+  readonly index: number;
+  readonly effects: readonly Effect[];
+  readonly effectBytes: number;
+}
+
+/**
+ * Keeps a leader's effects until they are committed. `rollback` undoes effects of the current turn,
+ * `seal` assigns the turn's effects to a log entry, `commit` moves them from the overlay to the
+ * committed state, and `drop` discards everything uncommitted.
+ *
+ * `Keyspace` decides which effects a command has. It extends this class instead of holding an
+ * instance, because every command passes through both.
+ */
+export abstract class EffectRecorder {
+  readonly committed: CommittedState;
+  readonly counts: KeyCounts;
+  readonly history: LockHistory;
+  protected readonly overlay: Overlay;
+  protected readonly watches = new Watches();
+  /** `lastToken` at the last savepoint, which precedes each command, script and transaction. */
+  protected savedToken = 0;
+  readonly #reportedUntilMs: number;
+  #effects: Effect[] = [];
+  #pending: PendingEntry[] = [];
+  #effectBytes = 0;
+  #pendingBytes = 0;
+  #growthLimit: GrowthLimit = { bytes: Infinity, lockBytes: Infinity };
+  /** Bytes of effects since `#growthLimit` was set. */
+  #grownBytes = 0;
+  /** The last `author` effect of this turn; undefined if there is none. */
+  #recordedAuthor: ByteString | undefined;
+  #lastToken: Token;
+
+  /** The `SessionPort.author` of the current command; '' outside commands. */
+  author: ByteString = '';
+
+  constructor(committed: CommittedState, options: RecorderOptions) {
+    this.committed = committed;
+    this.counts = options.counts ?? new KeyCounts();
+    this.history = options.history ?? new LockHistory();
+    this.overlay = new Overlay(committed);
+    this.#lastToken = committed.lastToken;
+    this.#reportedUntilMs = options.reportedUntilMs ?? 0;
+  }
+
+  /** The token of the last grant, committed or not. */
+  get lastToken(): Token {
+    return this.#lastToken;
+  }
+
+  protected set lastToken(token: Token) {
+    this.#lastToken = token;
+  }
+
+  /** The effects of this turn so far, which become one log entry. */
+  get effects(): readonly Effect[] {
+    return this.#effects;
+  }
+
+  get effectCount(): number {
+    return this.#effects.length;
+  }
+
+  /** Estimated size of this turn's effects in the log, in bytes. */
+  get effectBytes(): number {
+    return this.#effectBytes;
+  }
+
+  /** Estimated memory use of leases, scripts and uncommitted effects, in bytes. */
+  get byteCount(): number {
+    return (
+      this.committed.leaseBytes + this.overlay.scriptBytes + this.#pendingBytes + this.#effectBytes
+    );
+  }
+
+  /** Limits how much the keyspace may grow from now on. */
+  setGrowthLimit(room: GrowthLimit): void {
+    this.#growthLimit = room;
+    this.#grownBytes = 0;
+  }
+
+  get isLimitedByHeap(): boolean {
+    return this.#growthLimit.isOfHeap === true;
+  }
+
+  /** Whether memory is full. Only changes that pass `fitsReserve` are then allowed. */
+  get isFull(): boolean {
+    return this.#grownBytes > this.#growthLimit.bytes;
+  }
+
+  /** Whether the reserve for locks has room left. */
+  protected get hasRoomForLocks(): boolean {
+    return this.#grownBytes <= this.#growthLimit.lockBytes;
+  }
+
+  /** Whether there are uncommitted effects. */
+  get hasUncommitted(): boolean {
+    return this.#effects.length > 0 || this.#pending.length > 0;
+  }
+
+  /** The index of the oldest uncommitted entry that this replica executed; 0 if there is none. */
+  get oldestPendingIndex(): number {
+    return this.#pending[0]?.index ?? 0;
+  }
+
+  savepoint(): Savepoint {
+    this.overlay.markSavepoint();
+    this.savedToken = this.#lastToken;
+    return {
+      effectCount: this.#effects.length,
+      effectBytes: this.#effectBytes,
+      grownBytes: this.#grownBytes,
+      lastToken: this.#lastToken,
+    };
+  }
+
+  /** Undoes all changes since the savepoint. */
+  rollback(savepoint: Savepoint): void {
+    assert(savepoint.effectCount <= this.#effects.length, 'a savepoint is from the current turn');
+    this.overlay.undo(this.#effects, savepoint.effectCount);
+    this.watches.rollback(savepoint.effectCount);
+    for (let at = savepoint.effectCount; at < this.#effects.length; at += 1) {
+      if (this.#effects[at]?.kind === 'expire') this.counts.expiredCount -= 1;
+    }
+    this.#effects.length = savepoint.effectCount;
+    if (this.#recordedAuthor !== undefined) {
+      this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
+    }
+    this.#grownBytes = savepoint.grownBytes;
+    this.#effectBytes = savepoint.effectBytes;
+    this.#lastToken = savepoint.lastToken;
+  }
+
+  /** Assigns the effects of this turn to the log entry at `index` and starts the next turn. */
+  seal(index: number): void {
+    this.#pending.push({ index, effects: this.#effects, effectBytes: this.#effectBytes });
+    this.#pendingBytes += this.#effectBytes;
+    this.#effects = [];
+    this.#effectBytes = 0;
+    this.#recordedAuthor = undefined;
+    this.overlay.seal();
+    this.watches.seal();
+  }
+
+  /**
+   * Moves the effects of the entry at `index` from the overlay to the committed state, and returns
+   * them.
+   *
+   * @param onEffect called after each effect
+   */
+  commit(index: number, timeMs: number, onEffect?: EffectListener): readonly Effect[] {
+    const entry = this.#pending.shift();
+    assert(entry !== undefined && entry.index === index, 'entries are committed in log order');
+    this.#pendingBytes -= entry.effectBytes;
+    for (const effect of entry.effects) {
+      this.#apply(effect, timeMs, onEffect, true);
+      this.overlay.removeCommitted(effect);
+    }
+    return entry.effects;
+  }
+
+  /**
+   * Applies the effects of an entry from another leader. Its scripts are visible immediately. Call
+   * `drop` before running commands.
+   *
+   * @param onEffect as in `commit`
+   */
+  apply(effects: readonly Effect[], timeMs: number, onEffect?: EffectListener): void {
+    assert(
+      this.#pending.length === 0 && this.#effects.length === 0,
+      'a follower has no uncommitted effects',
+    );
+    for (const effect of effects) {
+      this.#apply(effect, timeMs, onEffect, false);
+      if (effect.kind === 'script') this.overlay.addScript(effect.sha1, effect.source);
+      else if (effect.kind === 'flush-scripts') this.overlay.flushScripts();
+    }
+    this.overlay.seal();
+  }
+
+  /**
+   * Discards all uncommitted changes and starts again from the current committed state. Called when
+   * leadership is lost, and when a new leader has applied all earlier entries.
+   */
+  drop(): void {
+    this.overlay.drop([...this.#pending.flatMap(({ effects }) => effects), ...this.#effects]);
+    this.#pending = [];
+    this.#pendingBytes = 0;
+    this.#effects = [];
+    this.#effectBytes = 0;
+    this.#recordedAuthor = undefined;
+    this.#lastToken = this.committed.lastToken;
+    this.watches.touchAll();
+  }
+
+  /** @param held whether the key has a lease before the effect */
+  protected add(effect: AppliedKeyEffect, held: boolean): void {
+    const { db, key } = keyOf(effect);
+    this.#noteChange(db, key);
+    this.push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
+    this.overlay.set(db, key, effect, held);
+  }
+
+  protected addUpdate({ resolved, edit, grownBytes }: UpdateEffects, held: boolean): void {
+    const { db, key, token } = resolved.lease;
+    if (resolved.kind === 'put' && resolved.minted) this.#lastToken = token;
+    if (edit === undefined) return this.add(resolved, held);
+    this.#noteChange(db, key);
+    this.push(edit, key.length + bytesOfEdits(edit.edits));
+    this.#grownBytes += grownBytes;
+    this.overlay.setEdit(edit, resolved, held);
+  }
+
+  /** Records an effect that changes nothing in the overlay. */
+  protected addWithoutChange(effect: Effect, textBytes: number): void {
+    this.push(effect, textBytes);
+    this.overlay.pushUndo();
+  }
+
+  /** Appends an effect to the turn. The caller changes the overlay, which records the undo. */
+  protected push(effect: Effect, textBytes: number): void {
+    this.#effects.push(effect);
+    this.#effectBytes += textBytes + effectOverheadBytes;
+    this.#grownBytes += textBytes + effectOverheadBytes;
+  }
+
+  /** Precedes the effect that changes a key. */
+  #noteChange(db: number, key: ByteString): void {
+    const { author } = this;
+    if (author !== (this.#recordedAuthor ?? '')) {
+      this.addWithoutChange({ kind: 'author', author }, author.length);
+      this.#recordedAuthor = author;
+    }
+    this.watches.touch(db, key, this.#effects.length);
+  }
+
+  /**
+   * Applies a committed effect, and passes it on to everything that follows the changes.
+   *
+   * @param isOwn whether this replica ran the command, so that it counts the change
+   */
+  #apply(
+    logged: Effect,
+    timeMs: number,
+    onEffect: EffectListener | undefined,
+    isOwn: boolean,
+  ): void {
+    const { committed, history } = this;
+    const effect =
+      logged.kind === 'edit'
+        ? (this.overlay.findResolved(logged) ?? committed.resolve(logged))
+        : logged;
+    history.isReplaying = timeMs < this.#reportedUntilMs;
+    const previous = history.follow(effect, committed, timeMs, isOwn);
+    onEffect?.(effect, previous);
+  }
+}
+
+function isAuthor(effect: Effect): effect is Extract<Effect, { kind: 'author' }> {
+  return effect.kind === 'author';
+}
+
+/** Estimated size of an effect in the log, excluding its strings. */
+const effectOverheadBytes = 24;
