@@ -1,6 +1,11 @@
 import { FencepostError } from '../base/errors.ts';
-import { type PeerAddress, type PeerHello, refusalCodes } from '../transport/handshake.ts';
-import type { ReceivedRefusal, Refusal } from '../transport/transport.ts';
+import {
+  type PeerAddress,
+  type PeerHello,
+  type ReceivedRefusal,
+  type Refusal,
+  refusalCodes,
+} from '../transport/handshake.ts';
 import { findClaim, type Grant, type Member, usedIncarnation } from './member-record.ts';
 
 /** The state that a node checks a peer's hello against. */

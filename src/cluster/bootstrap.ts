@@ -7,13 +7,9 @@ import { limits } from '../base/limits.ts';
 import { protocolVersions } from '../base/versions.ts';
 import { type Disk, diskError, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
 import { replaceFileOn } from '../store/replace-file.ts';
-import type { PeerHello } from '../transport/handshake.ts';
-import {
-  type ReceivedRefusal,
-  type Refusal,
-  Transport,
-  type TransportOptions,
-} from '../transport/transport.ts';
+import type { PeerHello, ReceivedRefusal, Refusal } from '../transport/handshake.ts';
+import { Transport } from '../transport/transport.ts';
+import type { TransportOptions } from '../transport/types.ts';
 import {
   differenceOf,
   haveSameSettings,

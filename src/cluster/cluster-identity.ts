@@ -5,7 +5,7 @@ import { FencepostError } from '../base/errors.ts';
 import { isComment } from '../base/saved-text.ts';
 import { systemCode } from '../store/platform.ts';
 import { replaceFile } from '../store/replace-file.ts';
-import type { PeerTls } from '../transport/transport.ts';
+import type { PeerTls } from '../transport/types.ts';
 
 /** The cluster settings from the command line, environment or configuration file. */
 export interface ClusterOptions {

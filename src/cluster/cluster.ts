@@ -4,11 +4,11 @@ import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
-import type { ErrorReply } from '../resp/reply.ts';
-import type { PeerHello } from '../transport/handshake.ts';
-import type { LinkDirection, Refusal, TransportOptions } from '../transport/transport.ts';
-import { type ControlMessage, encodeControl } from './administration.ts';
+import type { PeerHello, Refusal } from '../transport/handshake.ts';
+import type { LinkDirection, TransportOptions } from '../transport/types.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
+import { Claims } from './claims.ts';
+import { type ControlMessage, encodeControl } from './control-message.ts';
 import {
   formatReplica,
   groupOf,
@@ -19,7 +19,6 @@ import {
 } from './leadership.ts';
 import { MemberMemories, type MemberMemory } from './member-memory.ts';
 import {
-  Claims,
   findGrant,
   findMember,
   findProtocolVersion,
@@ -31,6 +30,7 @@ import {
   recordProtocolVersion,
 } from './member-record.ts';
 import {
+  type CatchUp,
   isInAnyConfiguration,
   type MembershipStep,
   nextMembership,
@@ -497,8 +497,7 @@ export interface ClusterDependencies {
   /** The monotonic time of the last message from a node; undefined if there was none. */
   readonly lastHeardMs: (nodeId: number) => number | undefined;
   readonly sendControl: (nodeId: number, body: Buffer) => void;
-  /** Waits until this node's replica of partition 0 is up to date; see `Forwarder.catchUp`. */
-  readonly catchUpWithMeta: (done: (failure?: ErrorReply) => void) => void;
+  readonly catchUpWithMeta: CatchUp;
   /** Called when the peers or their addresses have changed. */
   readonly onPeers: (peers: ReadonlyMap<number, string>) => void;
   /** Called after a proposal. */

@@ -2,7 +2,7 @@ import type { CommittedState } from '../keyspace/committed-state.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { ControlMessage } from './administration.ts';
+import type { ControlMessage } from './control-message.ts';
 import { findMember, type Member, memberDb } from './member-record.ts';
 
 /** The `maxmemory` of one member. */

@@ -4,11 +4,7 @@ import { limits } from '../base/limits.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
-import type { Partition } from '../partition/partition.ts';
 import type { PeerAddress, PeerHello } from '../transport/handshake.ts';
-import type { Refusal } from '../transport/transport.ts';
-import type { ControlMessage } from './administration.ts';
-import { refusalCode } from './admission.ts';
 
 /**
  * A member of the cluster, as recorded at an operator's request. The partition leaders change their
@@ -211,55 +207,6 @@ function grantCount(committed: CommittedState): number {
   let count = 0;
   for (const { key } of committed.list(memberDb)) if (key.startsWith(keyPrefix)) count += 1;
   return count;
-}
-
-interface ClaimsOptions {
-  readonly meta: Partition;
-  readonly isAlive: (nodeId: number) => boolean;
-  /** Sends a request to the leader of partition 0. */
-  readonly pass: (request: ControlMessage) => void;
-  /** Called after a proposal. */
-  readonly onProgress: () => void;
-}
-
-/**
- * Forwards claims from nodes without data to the leader of partition 0. Claims arrive in a hello
- * and are processed in the next turn. A lost claim is repeated with the next hello.
- */
-export class Claims {
-  readonly #options: ClaimsOptions;
-  readonly #waiting = new Map<number, Claim>();
-
-  constructor(options: ClaimsOptions) {
-    this.#options = options;
-  }
-
-  /** Queues the claim of a node that was refused because its incarnation isn't granted yet. */
-  enqueue(hello: PeerHello, refusal: Refusal): void {
-    const claim = findClaim(hello);
-    if (claim === undefined || refusal.code !== refusalCode.notGranted) return;
-    const { nodeId, incarnation } = hello;
-    if (!this.#waiting.has(nodeId) && this.#waiting.size >= limits.peerCountMax) return;
-    this.#waiting.set(nodeId, { nodeId, incarnation, claim });
-  }
-
-  /** Called every tick, during a turn. */
-  tick(): void {
-    for (const claim of this.#waiting.values()) {
-      if (this.#options.meta.ready) this.grant(claim);
-      else this.#options.pass({ kind: 'claim', ...claim });
-    }
-    this.#waiting.clear();
-  }
-
-  /** Grants a claim once the founders are recorded, unless a node with this id is still alive. */
-  grant(claim: Claim): void {
-    const { meta, isAlive, onProgress } = this.#options;
-    if (!meta.ready || membersOf(meta.keyspace.committed).length === 0) return;
-    if (isAlive(claim.nodeId)) return;
-    grantClaim(meta.keyspace, claim);
-    onProgress();
-  }
 }
 
 interface RecordState {

@@ -7,7 +7,7 @@ import {
   replicaOf,
   type Term,
 } from '../raft/types.ts';
-import type { ClusterDependencies } from './cluster.ts';
+import type { ErrorReply } from '../resp/reply.ts';
 import type { Member } from './member-record.ts';
 
 /** The target voters and learners of a partition. */
@@ -177,6 +177,9 @@ interface Attempt {
   isDone: boolean;
 }
 
+/** Waits until this node's replica of partition 0 is up to date; see `Forwarder.catchUp`. */
+export type CatchUp = (done: (failure?: ErrorReply) => void) => void;
+
 /**
  * Checks whether the local member record is recent enough to act on.
  *
@@ -186,13 +189,13 @@ interface Attempt {
  */
 export class RecordCheck {
   readonly #meta: Partition;
-  readonly #catchUp: ClusterDependencies['catchUpWithMeta'];
+  readonly #catchUp: CatchUp;
   readonly #attempts = new Map<number, Attempt>();
   #isCatchingUp = false;
   /** For how many calls of `check` partition 0 has had no leader. */
   #leaderlessCount = 0;
 
-  constructor(meta: Partition, catchUp: ClusterDependencies['catchUpWithMeta']) {
+  constructor(meta: Partition, catchUp: CatchUp) {
     this.#meta = meta;
     this.#catchUp = catchUp;
   }

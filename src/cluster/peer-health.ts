@@ -8,7 +8,7 @@ import {
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
-import type { LinkDirection, LogLevel } from '../transport/transport.ts';
+import type { LinkDirection, LogLevel } from '../transport/types.ts';
 
 interface ContactsOptions {
   /** The monotonic time in whole milliseconds. */

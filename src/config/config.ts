@@ -8,7 +8,7 @@ import type { ClusterOptions } from '../cluster/cluster-identity.ts';
 import type { ServerPort } from '../commands/context.ts';
 import { type ErrorReply, error } from '../resp/reply.ts';
 import { isLoopback } from '../transport/handshake.ts';
-import type { PeerTls } from '../transport/transport.ts';
+import type { PeerTls } from '../transport/types.ts';
 import { readConfigFile, rewriteConfigFile } from './config-file.ts';
 import {
   type ChosenSetting,

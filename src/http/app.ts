@@ -1,37 +1,19 @@
-import type { Socket } from 'node:net';
-import type { Duplex } from 'node:stream';
-import type { HttpBindings } from '@hono/node-server';
 import { OpenAPIHono } from '@hono/zod-openapi';
 import type { Context, MiddlewareHandler } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import { limits } from '../base/limits.ts';
-import { decodeText, isBinary } from '../base/lossless-text.ts';
 import { Admission } from './admission.ts';
 import { refuseOtherHosts, refuseOtherSites } from './browser-guard.ts';
-import { Connection } from './connection.ts';
+import type { Connection } from './connection.ts';
 import { addDashboardRoutes } from './dashboard.ts';
 import { addEventRoute } from './events.ts';
 import { addClusterRoutes, addInspectionRoutes } from './inspection.ts';
 import { addKahunaRoutes } from './kahuna.ts';
 import { addLockRoutes } from './locks.ts';
+import { connect } from './login.ts';
 import { pathOf } from './names.ts';
 import { findProblem, Problem, respondWith } from './problem.ts';
-
-/** What the HTTP port needs from the server. */
-export interface Backend {
-  /**
-   * Accepts a client connection in this process.
-   *
-   * @param socket the connection of the HTTP client, whose address it gets
-   */
-  readonly connect: (stream: Duplex, socket: Socket) => void;
-  /** Returns whether clients need no password. */
-  readonly isOpen: () => boolean;
-  /** Returns why the node isn't ready, by check; '' if the check passed. */
-  readonly checks: () => Readonly<Record<string, string>>;
-  /** Returns the metrics in the text format of Prometheus. */
-  readonly metrics: () => Promise<string>;
-}
+import type { App, Backend, Env } from './types.ts';
 
 export interface AppOptions {
   readonly version: string;
@@ -40,19 +22,6 @@ export interface AppOptions {
   /** Called when a request fails because of a bug. */
   readonly onBug: (failure: Error) => void;
 }
-
-/** The types of a request's context (`c`) in all routes. */
-export interface Env {
-  Bindings: HttpBindings;
-  Variables: {
-    /** Runs a command with the credentials of the request; see `Connection.call`. */
-    readonly call: Connection['call'];
-    /** Logs in, and returns whether there is room for another request that waits for a lock. */
-    readonly admitWaiter: () => Promise<boolean>;
-  };
-}
-
-export type App = OpenAPIHono<Env>;
 
 /** Creates the routes of the HTTP port. */
 export function createApp({ version, backend, onBug }: AppOptions): App {
@@ -160,49 +129,6 @@ function addDocument(app: App, version: string): void {
     document ??= app.getOpenAPI31Document({ openapi: '3.1.0', info, security });
     return c.json(document);
   });
-}
-
-/**
- * Opens a connection with the credentials and the database of the request. It closes if the client
- * disconnects.
- */
-export function connect(
-  { env, req }: Context<Env>,
-  backend: Backend,
-  onMessage?: (message: unknown) => void,
-): Connection {
-  const credentials = credentialsOf(req.header('authorization'));
-  const db = req.query('db');
-  const connection = new Connection({
-    accept: (stream) => backend.connect(stream, env.incoming.socket),
-    setup: [
-      ...(credentials === undefined ? [] : [['AUTH', ...credentials]]),
-      ...(db === undefined ? [] : [['SELECT', db]]),
-    ],
-    onMessage,
-  });
-  const { signal } = req.raw;
-  signal.addEventListener('abort', () => connection.close());
-  if (signal.aborted) connection.close();
-  return connection;
-}
-
-/**
- * Returns the user and the password in an `Authorization` header. A bearer token is a password of
- * the user `default`, or `user:password`.
- */
-function credentialsOf(header: string | undefined): readonly [string, string] | undefined {
-  if (header === undefined) return undefined;
-  const [, scheme = '', value = ''] = /^(\S+) +(\S.*)$/.exec(header) ?? [];
-  const isBasic = scheme.toLowerCase() === 'basic';
-  if (!isBasic && scheme.toLowerCase() !== 'bearer') {
-    throw new Problem(401, 'the authorization must be Basic or Bearer');
-  }
-  const decoded = decodeText(Buffer.from(value, isBasic ? 'base64' : 'latin1'));
-  // curl sends a header as UTF-8, `fetch` and Python as Latin-1.
-  const text = !isBasic && isBinary(decoded) ? value : decoded;
-  const colon = text.indexOf(':');
-  return [text.slice(0, Math.max(0, colon)) || 'default', text.slice(colon + 1)];
 }
 
 /** Reports health checks in the format of etcd and Kubernetes. */

@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
-import type { Env } from './app.ts';
 import { Problem } from './problem.ts';
+import type { Env } from './types.ts';
 
 /*
  * A web site can make the browsers of its visitors send requests to this port, which the site

@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url';
 import { serveStatic } from '@hono/node-server/serve-static';
-import type { App } from './app.ts';
 import { findProblem } from './problem.ts';
+import type { App } from './types.ts';
 
 /** The modules of the page, which browsers load as they are. */
 const root = fileURLToPath(new URL('../../dashboard', import.meta.url));

@@ -6,12 +6,13 @@ import { limits } from '../base/limits.ts';
 import { encodeText } from '../base/lossless-text.ts';
 import { changeChannel, EventReader, trackingCommand } from '../client/lock-events.ts';
 import type { Admission } from './admission.ts';
-import { type App, type Backend, connect } from './app.ts';
 import type { Connection } from './connection.ts';
 import { checkFields } from './fields.ts';
 import { query } from './locks.ts';
+import { connect } from './login.ts';
 import { findQuery } from './names.ts';
 import { findProblem, Problem, problemOf } from './problem.ts';
+import type { App, Backend } from './types.ts';
 
 /** How often to send a comment, so that proxies keep an idle stream open. */
 const heartbeatMs = 15_000;

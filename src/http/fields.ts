@@ -2,9 +2,9 @@ import { type RouteConfig, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
 import { lossyText } from '../base/json-text.ts';
 import { decodeText } from '../base/lossless-text.ts';
-import type { App, Env } from './app.ts';
 import { nameOf, shown } from './names.ts';
 import { Problem } from './problem.ts';
+import type { App, Env } from './types.ts';
 
 /*
  * A request with `wait_ms`, or with `db` in its body, would succeed and do something else than its

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import { getRequestListener } from '@hono/node-server';
 import { limits } from '../base/limits.ts';
 import { isAdmitted } from './admission.ts';
-import type { App } from './app.ts';
+import type { App } from './types.ts';
 
 /**
  * An HTTP server that accepts a new connection even if it has too many, so that health checks

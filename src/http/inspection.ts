@@ -1,7 +1,6 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { clusterStatusOf } from '../client/cluster-status.ts';
 import { decodeMap, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
-import type { App } from './app.ts';
 import { checkFields } from './fields.ts';
 import {
   changeLease,
@@ -16,6 +15,7 @@ import {
 } from './locks.ts';
 import { findOwner, findQuery, nameOf, shown } from './names.ts';
 import { Problem, problemOf, respond } from './problem.ts';
+import type { App } from './types.ts';
 
 /* Routes for operators: locks, waiting clients, and the state of the cluster. */
 

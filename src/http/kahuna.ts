@@ -1,10 +1,10 @@
 import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import { lockInfoOf } from '../client/lock-info.ts';
-import type { App, Env } from './app.ts';
 import { checkFields } from './fields.ts';
 import { json, query } from './locks.ts';
 import { findProblem, Problem, problemOf, respond } from './problem.ts';
+import type { App, Env } from './types.ts';
 
 /*
  * The lock API of Kahuna (github.com/kahunakv/kahuna), for clients that were written for it. Every

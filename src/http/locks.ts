@@ -5,10 +5,10 @@ import { messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { replyErrorOf } from '../client/errors.ts';
 import { type HolderInfo, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
-import type { App, Env } from './app.ts';
 import { checkFields } from './fields.ts';
 import { base64, findQuery, getOwner, nameOf, shown } from './names.ts';
 import { Problem, problemOf, respond } from './problem.ts';
+import type { App, Env } from './types.ts';
 
 /*
  * Locks as HTTP resources: PUT acquires a lock, PATCH extends it, DELETE releases it, and the

@@ -4,8 +4,8 @@ import type { Context } from 'hono';
 import { getPath } from 'hono/utils/url';
 import { lossyText } from '../base/json-text.ts';
 import { decodeText, displayText, encodeText } from '../base/lossless-text.ts';
-import type { Env } from './app.ts';
 import { Problem } from './problem.ts';
+import type { Env } from './types.ts';
 
 /*
  * Names, owners and patterns are bytes, which the routes handle as lossless text. Hono and `URL`

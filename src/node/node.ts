@@ -23,7 +23,8 @@ import {
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import { RunTimes, type Turn } from '../scheduler/turn.ts';
-import type { Store, StoreOptions } from '../store/store.ts';
+import type { Store } from '../store/store.ts';
+import type { StoreOptions } from '../store/types.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
 import { Memory } from './memory.ts';

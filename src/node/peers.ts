@@ -3,9 +3,10 @@ import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
-import { Administration, decodeControl } from '../cluster/administration.ts';
+import { Administration } from '../cluster/administration.ts';
 import { RefusalWatch, sortedPeers } from '../cluster/admission.ts';
 import { Cluster, type ClusterDependencies, type ClusterStart } from '../cluster/cluster.ts';
+import { decodeControl } from '../cluster/control-message.ts';
 import { HealthLog } from '../cluster/peer-health.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
@@ -24,12 +25,8 @@ import type { Store } from '../store/store.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import type { Packet, RaftPacket } from '../transport/packet.ts';
 import type { PeerCounts } from '../transport/peer-connection.ts';
-import {
-  type LinkDirection,
-  type LogLevel,
-  Transport,
-  type TransportOptions,
-} from '../transport/transport.ts';
+import { Transport } from '../transport/transport.ts';
+import type { LinkDirection, LogLevel, TransportOptions } from '../transport/types.ts';
 import type { Engine } from './engine.ts';
 import { clusterView } from './status.ts';
 

@@ -8,7 +8,8 @@ import type { ServerPort } from '../commands/context.ts';
 import type { AdminRequest } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import { bulk, type ErrorReply, error, NULL, type Reply } from '../resp/reply.ts';
-import type { RecoveredCheckpoint, SnapshotReader, Store } from '../store/store.ts';
+import type { Store } from '../store/store.ts';
+import type { RecoveredCheckpoint, SnapshotReader } from '../store/types.ts';
 import { readCheckpoint, writeCheckpoint, writeRows } from './snapshot-transfer.ts';
 
 /*

@@ -40,12 +40,8 @@ import {
   replicaOf,
   termOf,
 } from '../raft/types.ts';
-import {
-  type Identity,
-  type RecoveredPartition,
-  Store,
-  type StoreOptions,
-} from '../store/store.ts';
+import { Store } from '../store/store.ts';
+import type { Identity, RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
 
 /** The settings that a node needs to open or create its data folder. */

@@ -19,7 +19,7 @@ import {
   termOf,
 } from '../raft/types.ts';
 import type { KeyAndValue } from '../store/platform.ts';
-import type { RecoveredCheckpoint, SnapshotReader, SnapshotStage } from '../store/store.ts';
+import type { RecoveredCheckpoint, SnapshotReader, SnapshotStage } from '../store/types.ts';
 import { decodeCheckpointMeta } from './checkpointer.ts';
 
 /**

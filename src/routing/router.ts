@@ -2,7 +2,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { editsVersion } from '../base/versions.ts';
-import { isLongKey } from '../commands/arguments.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import type {
   QueuedCommand,
@@ -13,6 +12,7 @@ import type {
 } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock } from '../commands/locks/locks.ts';
+import { isLongKey } from '../commands/size-limits.ts';
 import { Execution } from '../execution/execution.ts';
 import { decodeRequest, NO_PEERS, type PeerPort } from '../execution/forwarding-protocol.ts';
 import {

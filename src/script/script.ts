@@ -5,6 +5,7 @@ import { environment, sharedGlobals } from './libraries/globals.ts';
 import { replaceLineEnds, toReply } from './libraries/reply-conversion.ts';
 import { type Code, createChunk } from './lua/code.ts';
 import { compileChunk } from './lua/compile-chunk.ts';
+import type { ScriptHost, ScriptLimits } from './lua/host.ts';
 import { Machine } from './lua/machine.ts';
 import { formatNumber } from './lua/number-text.ts';
 import { coerceToString } from './lua/operations.ts';
@@ -41,41 +42,6 @@ export function compileScript(source: ByteString, meter: Meter): CompiledScript 
     return error(`ERR Error compiling script (new function): ${code.replace(/[\r\n]/g, ' ')}`);
   }
   return { kind: 'script', code, flags: shebang.flags, hasShebang: shebang.isPresent };
-}
-
-/**
- * The parts of the server that a running script can access. It can't access anything else, such as
- * the file system.
- */
-export interface ScriptHost {
-  /**
-   * Runs a command for `redis.call`. The name and the arguments are in `args`, which is not empty.
-   * Returns an error reply if the command fails, and never throws.
-   */
-  call(args: readonly ByteString[]): Reply;
-  /**
-   * Returns whether the user may run a command (`redis.acl_check_cmd`); undefined if it doesn't
-   * exist.
-   */
-  mayRun(args: readonly ByteString[]): boolean | undefined;
-  /** Returns the SHA-1 of `bytes` as 40 lower-case hexadecimal digits (`redis.sha1hex`). */
-  sha1Hex(bytes: ByteString): ByteString;
-  /** Returns a random integer below 2^48 to seed `math.random`. */
-  randomSeed(): number;
-  /** Writes a log line for `redis.log`. Levels: 0 debug, 1 verbose, 2 notice, 3 warning. */
-  log(level: number, message: ByteString): void;
-  /**
-   * Called by `redis.setresp` to set the RESP version that determines the types of later replies.
-   */
-  setProtocol(protocol: 2 | 3): void;
-  /** The value of `redis.REDIS_VERSION`. */
-  readonly redisVersion: ByteString;
-}
-
-/** Limits for one run; see `limits.script…Max`. */
-export interface ScriptLimits {
-  readonly bytesMax: number;
-  readonly depthMax: number;
 }
 
 /**

@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/arguments.ts';
 import {
   type Command,
   type CommandTable,
@@ -24,6 +23,7 @@ import {
 import { findMissingName } from '../commands/redis-names.ts';
 import { isLockScript } from '../commands/scripting/script-sources.ts';
 import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
+import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Outcome } from '../partition/outcome.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';

@@ -15,7 +15,7 @@ import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-f
 import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
-import type { PeerTls } from '../transport/transport.ts';
+import type { PeerTls } from '../transport/types.ts';
 
 /** How often to check whether the certificate files have changed. */
 const checkMs = 2_000;

@@ -1,6 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { isLongKey } from '../commands/arguments.ts';
 import { type Command, keysOf } from '../commands/command.ts';
 import { invalidationChannel } from '../commands/connection/client-tracking.ts';
 import {
@@ -10,6 +9,7 @@ import {
   subscriptionCount,
   type TrackingMode,
 } from '../commands/context.ts';
+import { isLongKey } from '../commands/size-limits.ts';
 import type { Invalidations } from '../partition/partition.ts';
 import { array, bulk, integer, NULL, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Worker } from '../scheduler/turn.ts';

@@ -6,7 +6,7 @@ import { type Index, indexOf } from '../raft/types.ts';
 import { emptyLog, type LogEnd } from './log-format.ts';
 import { type Disk, type StoreTimers, writeAll, writeAllSync } from './platform.ts';
 import { replaceFileOn } from './replace-file.ts';
-import type { CreateIdentity, Identity } from './store.ts';
+import type { CreateIdentity, Identity } from './types.ts';
 
 /*
  * The identity file has two slots that are written alternately, so that a torn write leaves the

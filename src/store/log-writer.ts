@@ -17,7 +17,7 @@ import {
   writeAllSync,
 } from './platform.ts';
 import type { OpenSegment, SegmentSupply } from './segment-supply.ts';
-import type { StoreMode } from './store.ts';
+import type { StoreMode } from './types.ts';
 
 interface LogWriterOptions {
   readonly disk: Disk;

@@ -36,7 +36,7 @@ import {
 import { removeSpare } from './segment-supply.ts';
 import { State } from './state.ts';
 import type { StoredCheckpoint } from './state-rows.ts';
-import type { RecoveredPartition, StoreLog, StoreOptions } from './store.ts';
+import type { RecoveredPartition, StoreLog, StoreOptions } from './types.ts';
 
 /** A data folder that is locked, verified, and ready for writing. */
 export interface Recovery {

@@ -30,7 +30,7 @@ import { type LogScan, listSegments, scanLog } from './log-scan.ts';
 import { diskError, syncFolder, writeFileSync } from './platform.ts';
 import { type Damage, type DataFolder, type Examination, examine, folders } from './recover.ts';
 import type { State } from './state.ts';
-import type { SetAside } from './store.ts';
+import type { SetAside } from './types.ts';
 
 /** How cutting the log affects one partition. */
 export interface PartitionLoss {

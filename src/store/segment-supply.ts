@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { segmentFileName } from './log-format.ts';
 import { type Disk, isDiskFull, systemCode, writeAll, writeAllSync } from './platform.ts';
-import type { StoreLog } from './store.ts';
+import type { StoreLog } from './types.ts';
 
 export interface OpenSegment {
   readonly sequence: number;

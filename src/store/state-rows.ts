@@ -3,7 +3,7 @@ import { crc32c } from '../base/crc32c.ts';
 import { assert, FencepostError, messageOf } from '../base/errors.ts';
 import { indexOf, termOf } from '../raft/types.ts';
 import type { KeyAndValue, RowRange, StateBackend, StateIterator } from './platform.ts';
-import type { RecoveredCheckpoint, SnapshotReader, SnapshotStage } from './store.ts';
+import type { RecoveredCheckpoint, SnapshotReader, SnapshotStage } from './types.ts';
 
 /**
  * Reads a partition's checkpoint for a follower. Later checkpoints can be written in the meantime.

@@ -30,7 +30,7 @@ import {
   StoredStage,
   unreadable,
 } from './state-rows.ts';
-import type { Checkpoint, RecoveredCheckpoint, SnapshotStage } from './store.ts';
+import type { Checkpoint, RecoveredCheckpoint, SnapshotStage } from './types.ts';
 
 const metasPerRead = 1000;
 

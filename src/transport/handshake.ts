@@ -3,7 +3,6 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { describeVersions, type VersionRange } from '../base/versions.ts';
-import type { ReceivedRefusal, Refusal } from './transport.ts';
 
 /*
  * The handshake at the start of a link between the dialler D and the acceptor A:
@@ -511,4 +510,23 @@ function readText(reader: ByteReader): string {
 
 function violation(text: string): FencepostError {
   return new FencepostError('PEER_PROTOCOL', text);
+}
+
+/** Why a node refuses a link. `code` is for programs, `text` for people. */
+export interface Refusal {
+  readonly code: string;
+  readonly text: string;
+  /** Set if the peer's incarnation was already used: the highest incarnation used so far. */
+  readonly usedIncarnation?: number;
+  /** Whether the peer's next attempts are expected to succeed. Not sent to the peer. */
+  readonly isTemporary?: boolean;
+}
+
+/**
+ * Why a link to a peer failed. `proven` is true if the peer authenticated the refusal. An attacker
+ * can forge an unproven refusal, so log it but don't act on it. Refusals by this node are never
+ * proven.
+ */
+export interface ReceivedRefusal extends Refusal {
+  readonly proven: boolean;
 }

@@ -19,6 +19,8 @@ import {
   type PeerAddress,
   type PeerHost,
   parsePeerAddress,
+  type ReceivedRefusal,
+  type Refusal,
   refusalCodes,
 } from './handshake.ts';
 import { LineLimiter } from './line-limiter.ts';
@@ -33,14 +35,7 @@ import {
 } from './packet.ts';
 import { PacketPieces, PeerConnection, PeerCounts } from './peer-connection.ts';
 import { SendQueue } from './send-queue.ts';
-import type {
-  LinkTimings,
-  LogLevel,
-  ReceivedRefusal,
-  Refusal,
-  TransportEvents,
-  TransportOptions,
-} from './transport.ts';
+import type { LinkTimings, LogLevel, TransportEvents, TransportOptions } from './types.ts';
 
 /** An established connection, with the packets that wait to be sent on it. */
 interface Established {

@@ -5,14 +5,14 @@ import { limits } from '../base/limits.ts';
 import {
   isLoopbackAddress,
   type PeerAddress,
-  type PeerHello,
   type PeerHost,
   parsePeerAddress,
 } from './handshake.ts';
 import { DialledLink, IncomingLinks, LinkContext } from './links.ts';
 import type { Packet } from './packet.ts';
 import type { PeerCounts } from './peer-connection.ts';
-import { type Certificates, TlsAcceptor } from './tls-acceptor.ts';
+import { TlsAcceptor } from './tls-acceptor.ts';
+import type { PeerTls, TransportEvents, TransportOptions, TransportPort } from './types.ts';
 
 /**
  * Manages the links between this node and its peers. Each node dials every peer. It sends packets
@@ -213,110 +213,6 @@ function addressOf(server: Server): PeerHost {
   const address = server.address();
   if (address === null || typeof address === 'string') return { host: '', port: 0 };
   return { host: address.address, port: address.port };
-}
-
-/** Why a node refuses a link. `code` is for programs, `text` for people. */
-export interface Refusal {
-  readonly code: string;
-  readonly text: string;
-  /** Set if the peer's incarnation was already used: the highest incarnation used so far. */
-  readonly usedIncarnation?: number;
-  /** Whether the peer's next attempts are expected to succeed. Not sent to the peer. */
-  readonly isTemporary?: boolean;
-}
-
-/**
- * Why a link to a peer failed. `proven` is true if the peer authenticated the refusal. An attacker
- * can forge an unproven refusal, so log it but don't act on it. Refusals by this node are never
- * proven.
- */
-export interface ReceivedRefusal extends Refusal {
-  readonly proven: boolean;
-}
-
-/** `dialled`: this node opened the connection and sends packets on it. `incoming`: the peer did. */
-export type LinkDirection = 'dialled' | 'incoming';
-
-export type LogLevel = 'debug' | 'info' | 'warn';
-
-/** Callbacks for transport events. None is called after the transport is closed. */
-export interface TransportEvents {
-  /**
-   * Called for each received packet. The callee owns its bytes, and closes the link by throwing a
-   * FencepostError if they are invalid.
-   */
-  onPacket(from: PeerHello, packet: Packet): void;
-  /** Called after the last packet of each frame. */
-  onFrameEnd(from: PeerHello): void;
-  /**
-   * Reports the link on which this node sends packets. When it goes down, queued packets are lost,
-   * and packets in flight may be lost.
-   */
-  onLink(nodeId: number, state: 'up' | 'down', hello?: PeerHello): void;
-  /** Reports the link on which the peer sends packets. When it goes down, replies may be lost. */
-  onIncoming?(from: PeerHello, state: 'up' | 'down'): void;
-  /** Called when the process of a peer seems to have ended; see `CrashDetector`. */
-  onCrashed?(nodeId: number): void;
-  /** Called when a queue has room again, after `send` returned false because it was full. */
-  onWritable?(nodeId: number): void;
-  /** Called when this node dialled a peer and either side refused the link. */
-  onRefused(nodeId: number, refusal: ReceivedRefusal): void;
-}
-
-/** The settings for TLS between nodes. */
-export interface PeerTls {
-  readonly certificates: Certificates;
-  /**
-   * Whether to accept connections without TLS too, and to dial without TLS if a peer doesn't
-   * support it. Lets a running cluster change to TLS node by node.
-   */
-  readonly allowsPlain: boolean;
-}
-
-export interface TransportOptions extends TransportEvents {
-  /** Returns this node's hello, which can change between handshakes. */
-  hello(): PeerHello;
-  readonly listen: { readonly host: string; readonly port: number };
-  /**
-   * One secret, or two on separate lines while the secret is being replaced. Without one, the
-   * transport listens on and dials only loopback addresses.
-   */
-  readonly secret: Buffer | undefined;
-  readonly tls?: PeerTls | undefined;
-  /**
-   * Decides whether to accept a link with a peer that knows the secret. Both ends call it. The
-   * transport logs a refusal, and sends it to the peer if the peer dialled.
-   */
-  accept(hello: PeerHello, direction: LinkDirection): Refusal | undefined;
-  log(level: LogLevel, message: string, details: Readonly<Record<string, unknown>>): void;
-  /** Replaces the process clock in tests. */
-  readonly monotonicMs?: () => number;
-  readonly timings?: Partial<LinkTimings>;
-}
-
-/** Timeouts and intervals of a link. The defaults are in `src/base/limits.ts`. */
-export interface LinkTimings {
-  readonly handshakeMs: number;
-  readonly silenceMs: number;
-  readonly pingMs: number;
-  readonly backoffMsMin: number;
-  readonly backoffMsMax: number;
-}
-
-/** The part of `Transport` that the simulator also implements. */
-export interface TransportPort {
-  /**
-   * Queues a packet for a peer. The next `flush` sends it, if the send window allows.
-   *
-   * @returns false if the packet was dropped, because the link is down or the queue is full
-   */
-  send(nodeId: number, packet: Packet): boolean;
-  /** Sends the queued packets, usually in one frame per peer. */
-  flush(): void;
-  /** Whether the link is up. While it is, `send` returns false only if the queue is full. */
-  isUp(nodeId: number): boolean;
-  /** Returns the monotonic time, in ms, at which data was last received from a peer. */
-  lastHeardMs(nodeId: number): number | undefined;
 }
 
 /**

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
-import { type ControlMessage, decodeControl } from '../../src/cluster/administration.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
+import { type ControlMessage, decodeControl } from '../../src/cluster/control-message.ts';
 import {
   findGrant,
   grantClaim,

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
-import { decodeControl, encodeControl } from '../../src/cluster/administration.ts';
+import { decodeControl, encodeControl } from '../../src/cluster/control-message.ts';
 import { indexOf, replicaOf, termOf } from '../../src/raft/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from '../../src/recovery/checkpointer.ts';
 import { decodeSnapshotPart, encodeSnapshotPart } from '../../src/recovery/snapshot-transfer.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { RefusalWatch, refusalPatienceMs } from '../../src/cluster/admission.ts';
-import type { ReceivedRefusal } from '../../src/transport/transport.ts';
+import type { ReceivedRefusal } from '../../src/transport/handshake.ts';
 
 function refusal(code: string, proven = true): ReceivedRefusal {
   return { code, text: `because of ${code}`, proven };

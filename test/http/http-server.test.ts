@@ -2,8 +2,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { type Backend, createApp } from '../../src/http/app.ts';
+import { createApp } from '../../src/http/app.ts';
 import { HttpServer } from '../../src/http/http-server.ts';
+import type { Backend } from '../../src/http/types.ts';
 
 vi.mock('../../src/base/limits.ts', async (load) => {
   const { limits } = await load<typeof import('../../src/base/limits.ts')>();

@@ -1,7 +1,8 @@
 import { once } from 'node:events';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { type Backend, createApp } from '../../src/http/app.ts';
+import { createApp } from '../../src/http/app.ts';
 import { HttpServer as Server } from '../../src/http/http-server.ts';
+import type { Backend } from '../../src/http/types.ts';
 import { addressOf } from '../../src/server/listener.ts';
 import { Connection } from '../harness/connection.ts';
 import { HttpServer } from './http-client.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { ControlMessage } from '../../src/cluster/administration.ts';
+import type { ControlMessage } from '../../src/cluster/control-message.ts';
 import { MemberMemories } from '../../src/cluster/member-memory.ts';
 import { type Member, recordMember } from '../../src/cluster/member-record.ts';
 import { outOfMemory } from '../../src/commands/context.ts';

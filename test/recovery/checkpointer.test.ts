@@ -9,7 +9,7 @@ import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, type ReplicaId, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { Checkpointer, type CheckpointStore } from '../../src/recovery/checkpointer.ts';
-import type { Checkpoint } from '../../src/store/store.ts';
+import type { Checkpoint } from '../../src/store/types.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 

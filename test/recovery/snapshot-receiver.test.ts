@@ -10,7 +10,7 @@ import {
   type SnapshotPart,
   SnapshotReceiver,
 } from '../../src/recovery/snapshot-transfer.ts';
-import type { SnapshotStage } from '../../src/store/store.ts';
+import type { SnapshotStage } from '../../src/store/types.ts';
 import { collectGarbage } from '../harness/garbage.ts';
 
 const turnOfLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));

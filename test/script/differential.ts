@@ -1,4 +1,4 @@
-import type { ScriptLimits } from '../../src/script/script.ts';
+import type { ScriptLimits } from '../../src/script/lua/host.ts';
 import { compileScript, runScript } from '../../src/script/script.ts';
 import type { RawConnection } from '../harness/raw-connection.ts';
 import { sha1Hex } from '../harness/request.ts';

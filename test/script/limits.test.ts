@@ -1,6 +1,6 @@
 import { describe, expect, it, test } from 'vitest';
-import type { ScriptLimits, ScriptOutcome } from '../../src/script/script.ts';
-import { compileScript, runScript } from '../../src/script/script.ts';
+import type { ScriptLimits } from '../../src/script/lua/host.ts';
+import { compileScript, runScript, type ScriptOutcome } from '../../src/script/script.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { MemoryHost } from './memory-host.ts';
 

@@ -1,5 +1,5 @@
 import { bulk, error, integer, NULL, OK, type Reply, simple } from '../../src/resp/reply.ts';
-import type { ScriptHost } from '../../src/script/script.ts';
+import type { ScriptHost } from '../../src/script/lua/host.ts';
 import { sha1Hex } from '../harness/request.ts';
 
 /**

@@ -1,11 +1,5 @@
 import type { Disk, DiskCallback } from '../../src/store/platform.ts';
-import {
-  type Content,
-  type DiskUser,
-  type SimDisk,
-  systemError,
-  type Unsynced,
-} from './sim-disk.ts';
+import type { Content, DiskUser, SimDisk, Unsynced } from './sim-disk.ts';
 
 /** The disk as seen by one process. Its open files are closed when the process ends. */
 export class ProcessDisk implements Disk {
@@ -191,4 +185,8 @@ function attempt(act: () => number): Attempt {
   } catch (error) {
     return { error: error instanceof Error ? error : new Error(String(error)), count: 0 };
   }
+}
+
+export function systemError(code: string, what: string): Error {
+  return Object.assign(new Error(`${code}: ${what}`), { code });
 }

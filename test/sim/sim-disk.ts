@@ -1,7 +1,7 @@
 import path from 'node:path';
 import type { Prng } from '../../src/base/prng.ts';
 import type { Disk } from '../../src/store/platform.ts';
-import { ProcessDisk } from './process-disk.ts';
+import { ProcessDisk, systemError } from './process-disk.ts';
 import type { DiskProfile } from './profile.ts';
 
 /** A write that may not be on the disk yet. */
@@ -303,8 +303,4 @@ function overlaps(left: Unsynced, right: Unsynced): boolean {
   return (
     left.position < right.position + right.length && right.position < left.position + left.length
   );
-}
-
-export function systemError(code: string, what: string): Error {
-  return Object.assign(new Error(`${code}: ${what}`), { code });
 }

@@ -1,5 +1,5 @@
 import { CrashDetector } from '../../src/transport/crash-detector.ts';
-import type { PeerAddress, PeerHello } from '../../src/transport/handshake.ts';
+import type { PeerAddress, PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import {
   decodeMessage,
   encodeMessage,
@@ -7,12 +7,8 @@ import {
   type Packet,
   type RaftPacket,
 } from '../../src/transport/packet.ts';
-import {
-  type Refusal,
-  Transport,
-  type TransportOptions,
-  type TransportPort,
-} from '../../src/transport/transport.ts';
+import { Transport } from '../../src/transport/transport.ts';
+import type { TransportOptions, TransportPort } from '../../src/transport/types.ts';
 import type { Network } from './network.ts';
 import { legacyProtocol } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';

@@ -1,7 +1,8 @@
 import path from 'node:path';
 import { type Entry, indexOf, type Term, termOf } from '../../src/raft/types.ts';
 import { type Append, segmentFileName } from '../../src/store/log-format.ts';
-import { type RecoveredPartition, Store, type StoreOptions } from '../../src/store/store.ts';
+import { Store } from '../../src/store/store.ts';
+import type { RecoveredPartition, StoreOptions } from '../../src/store/types.ts';
 
 export interface EntryParts {
   readonly index: number;

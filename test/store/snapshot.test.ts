@@ -6,12 +6,8 @@ import { indexOf, termOf } from '../../src/raft/types.ts';
 import { type KeyAndValue, nodeDisk } from '../../src/store/platform.ts';
 import { cutLog, planRepair } from '../../src/store/repair.ts';
 import { State } from '../../src/store/state.ts';
-import type {
-  Checkpoint,
-  RecoveredCheckpoint,
-  SnapshotReader,
-  Store,
-} from '../../src/store/store.ts';
+import type { Store } from '../../src/store/store.ts';
+import type { Checkpoint, RecoveredCheckpoint, SnapshotReader } from '../../src/store/types.ts';
 import { append, appended, openStore, rowsOf, segmentPath, summarize } from './sample-log.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { type KeyAndValue, nodeDisk } from '../../src/store/platform.ts';
-import type { Checkpoint, StoreMode } from '../../src/store/store.ts';
+import type { Checkpoint, StoreMode } from '../../src/store/types.ts';
 import {
   append,
   appended,

@@ -3,7 +3,7 @@ import { connect, createServer as createTlsServer } from 'node:tls';
 import { pino } from 'pino';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { CertificateFiles } from '../../src/server/tls.ts';
-import type { PeerTls, TransportOptions } from '../../src/transport/transport.ts';
+import type { PeerTls, TransportOptions } from '../../src/transport/types.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { secret, TransportNode } from './transport-node.ts';
 

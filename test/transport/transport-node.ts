@@ -1,13 +1,10 @@
 import { protocolVersions } from '../../src/base/versions.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { indexOf, replicaOf, termOf } from '../../src/raft/types.ts';
-import type { PeerHello } from '../../src/transport/handshake.ts';
+import type { PeerHello, ReceivedRefusal } from '../../src/transport/handshake.ts';
 import type { OpaqueKind, Packet } from '../../src/transport/packet.ts';
-import {
-  type ReceivedRefusal,
-  Transport,
-  type TransportOptions,
-} from '../../src/transport/transport.ts';
+import { Transport } from '../../src/transport/transport.ts';
+import type { TransportOptions } from '../../src/transport/types.ts';
 
 export const secret = Buffer.from('a secret that all nodes of the cluster know');
 

@@ -16,7 +16,7 @@ import {
   WRONG_TYPE,
   ZERO,
 } from '../../resp/reply.ts';
-import { addIntegers, NOT_AN_INTEGER, parseInteger, VALUE_TOO_LONG } from '../arguments.ts';
+import { addIntegers, NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import {
   ALL_KEYS,
   type Command,
@@ -31,6 +31,7 @@ import {
   wrongArity,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
+import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {

@@ -15,9 +15,10 @@ import {
   ZERO,
 } from '../../resp/reply.ts';
 import { findKnownScript, type KnownScript, replacedCommands } from '../../script/known-scripts.ts';
+import type { ScriptHost, ScriptLimits } from '../../script/lua/host.ts';
 import { ScriptLimitExceeded } from '../../script/lua/value.ts';
-import { runScript, type ScriptHost, type ScriptLimits } from '../../script/script.ts';
-import { NOT_AN_INTEGER, parseInteger, refuseLongArguments } from '../arguments.ts';
+import { runScript } from '../../script/script.ts';
+import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import {
   type ArgumentDoc,
   type Command,
@@ -45,6 +46,7 @@ import {
   type WaitingCommand,
 } from '../context.ts';
 import { findMissingName } from '../redis-names.ts';
+import { refuseLongArguments } from '../size-limits.ts';
 import { findDenial } from '../users/acl.ts';
 import {
   findCachedScript,

@@ -1,5 +1,6 @@
 import { createChunk } from '../lua/code.ts';
 import { compileChunk } from '../lua/compile-chunk.ts';
+import { IPAIRS, NEXT, PAIRS } from '../lua/iterators.ts';
 import type { Environment, Globals, Machine } from '../lua/machine.ts';
 import {
   anyArgument,
@@ -41,7 +42,7 @@ import { MESSAGE_PACK_LIBRARY } from './message-pack.ts';
 import { REDIS_LIBRARY, redisTable } from './redis.ts';
 import { STRING_LIBRARY, STRING_METATABLE } from './string.ts';
 import { STRUCT_LIBRARY } from './struct.ts';
-import { IPAIRS, NEXT, PAIRS, TABLE_LIBRARY } from './table.ts';
+import { TABLE_LIBRARY } from './table.ts';
 
 /** The globals that the compiler resolves. */
 export const sharedGlobals: Globals = {

@@ -1,7 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { assertNever } from '../../base/errors.ts';
 import type { Meter } from '../../base/meter.ts';
-import { IPAIRS_STEP, NEXT } from '../libraries/table.ts';
 import {
   BREAK,
   type Chunk,
@@ -22,6 +21,7 @@ import {
   siteOf,
 } from './compile-expression.ts';
 import { parseChunk } from './grammar.ts';
+import { IPAIRS_STEP, NEXT } from './iterators.ts';
 import { LuaSyntaxError } from './lexer.ts';
 import type { Globals } from './machine.ts';
 import { coerceToNumber, READONLY_TABLE, resolveCallable, setIndex } from './operations.ts';

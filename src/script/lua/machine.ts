@@ -1,8 +1,8 @@
 import { type ByteString, bytesOf } from '../../base/byte-string.ts';
 import type { Meter } from '../../base/meter.ts';
-import type { RandomGenerator } from '../libraries/math.ts';
-import type { ScriptHost, ScriptLimits } from '../script.ts';
 import { type Code, createChunk, Frame, type Site, TAIL_CALL } from './code.ts';
+import type { ScriptHost, ScriptLimits } from './host.ts';
+import type { RandomGenerator } from './random-generator.ts';
 import { arraySlotBytes, LuaTable, tableBytes } from './table.ts';
 import {
   Cell,

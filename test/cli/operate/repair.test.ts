@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { repair } from '../../../src/cli/operate/repair.ts';
 import { indexOf, replicaIdOf, termOf } from '../../../src/raft/types.ts';
 import { slotBytes } from '../../../src/store/identity.ts';
-import type { StoreOptions } from '../../../src/store/store.ts';
+import type { StoreOptions } from '../../../src/store/types.ts';
 import {
   append,
   appended,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { refuseLongArguments } from '../../../src/commands/arguments.ts';
+import { refuseLongArguments } from '../../../src/commands/size-limits.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { Watches } from '../../../src/keyspace/watches.ts';
 

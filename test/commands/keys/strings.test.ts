@@ -1,9 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { limits } from '../../../src/base/limits.ts';
-import { addIntegers, parseInteger, refuseLongArguments } from '../../../src/commands/arguments.ts';
+import { addIntegers, parseInteger } from '../../../src/commands/arguments.ts';
 import { digestOf } from '../../../src/commands/keys/set-options.ts';
 import { mget, set } from '../../../src/commands/keys/strings.ts';
+import { refuseLongArguments } from '../../../src/commands/size-limits.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
 import { OnePartition } from '../one-partition.ts';
 

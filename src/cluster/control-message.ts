@@ -1,0 +1,79 @@
+import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
+import { assertNever, FencepostError } from '../base/errors.ts';
+import type { MemberMemory } from './member-memory.ts';
+import { type Claim, isClaim } from './member-record.ts';
+
+/**
+ * The messages that nodes send to change the cluster. All are idempotent, so they may be repeated.
+ */
+export type ControlMessage =
+  /** To the leader of partition 0: add a member or change its record. */
+  | {
+      readonly kind: 'member';
+      readonly nodeId: number;
+      readonly role: 'learner' | 'voter' | 'removed';
+      /** Empty to keep the recorded address. */
+      readonly address: string;
+    }
+  /** To the leader of partition 0: grant an incarnation to a node without data. */
+  | ({ readonly kind: 'claim' } & Claim)
+  /** To the leader of partition 0: record the `maxmemory` of a member. */
+  | ({ readonly kind: 'maxmemory' } & MemberMemory)
+  /** To every node: transfer leadership of the partition to node `nodeId`, and keep it there. */
+  | { readonly kind: 'transfer'; readonly partition: number; readonly nodeId: number };
+
+const kindCodes = {
+  member: 1,
+  transfer: 2,
+  claim: 3,
+  maxmemory: 4,
+} as const;
+
+const roles = ['learner', 'voter', 'removed'] as const;
+
+export function encodeControl(message: ControlMessage): Buffer {
+  const writer = new ByteWriter(64);
+  writer.u8(kindCodes[message.kind]);
+  writer.varint(message.nodeId);
+  switch (message.kind) {
+    case 'transfer':
+      writer.varint(message.partition);
+      break;
+    case 'claim':
+      writer.varint(message.incarnation);
+      writer.string(message.claim);
+      break;
+    case 'maxmemory':
+      writer.varint(message.bytesMax);
+      break;
+    case 'member':
+      writer.u8(roles.indexOf(message.role));
+      writer.string(message.address);
+      break;
+    default:
+      assertNever(message);
+  }
+  return writer.take();
+}
+
+/** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
+export function decodeControl(body: Buffer): ControlMessage {
+  const reader = new ByteReader(body);
+  const code = reader.u8();
+  const nodeId = reader.varint();
+  if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
+  if (code === kindCodes.claim) {
+    const incarnation = reader.varint();
+    const claim = reader.string();
+    if (!isClaim(claim)) throw new FencepostError('DATA_FORMAT', 'malformed claim');
+    return { kind: 'claim', nodeId, incarnation, claim };
+  }
+  if (code === kindCodes.maxmemory) {
+    return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };
+  }
+  const role = roles[reader.u8()];
+  if (code !== kindCodes.member || role === undefined) {
+    throw new FencepostError('DATA_FORMAT', `unknown control message type ${code}`);
+  }
+  return { kind: 'member', nodeId, role, address: reader.string() };
+}

@@ -1,0 +1,48 @@
+import type { Context } from 'hono';
+import { decodeText, isBinary } from '../base/lossless-text.ts';
+import { Connection } from './connection.ts';
+import { Problem } from './problem.ts';
+import type { Backend, Env } from './types.ts';
+
+/**
+ * Opens a connection with the credentials and the database of the request. It closes if the client
+ * disconnects.
+ */
+export function connect(
+  { env, req }: Context<Env>,
+  backend: Backend,
+  onMessage?: (message: unknown) => void,
+): Connection {
+  const credentials = credentialsOf(req.header('authorization'));
+  const db = req.query('db');
+  const connection = new Connection({
+    accept: (stream) => backend.connect(stream, env.incoming.socket),
+    setup: [
+      ...(credentials === undefined ? [] : [['AUTH', ...credentials]]),
+      ...(db === undefined ? [] : [['SELECT', db]]),
+    ],
+    onMessage,
+  });
+  const { signal } = req.raw;
+  signal.addEventListener('abort', () => connection.close());
+  if (signal.aborted) connection.close();
+  return connection;
+}
+
+/**
+ * Returns the user and the password in an `Authorization` header. A bearer token is a password of
+ * the user `default`, or `user:password`.
+ */
+function credentialsOf(header: string | undefined): readonly [string, string] | undefined {
+  if (header === undefined) return undefined;
+  const [, scheme = '', value = ''] = /^(\S+) +(\S.*)$/.exec(header) ?? [];
+  const isBasic = scheme.toLowerCase() === 'basic';
+  if (!isBasic && scheme.toLowerCase() !== 'bearer') {
+    throw new Problem(401, 'the authorization must be Basic or Bearer');
+  }
+  const decoded = decodeText(Buffer.from(value, isBasic ? 'base64' : 'latin1'));
+  // curl sends a header as UTF-8, `fetch` and Python as Latin-1.
+  const text = !isBasic && isBinary(decoded) ? value : decoded;
+  const colon = text.indexOf(':');
+  return [text.slice(0, Math.max(0, colon)) || 'default', text.slice(colon + 1)];
+}

@@ -1,0 +1,34 @@
+import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import type { HttpBindings } from '@hono/node-server';
+import type { OpenAPIHono } from '@hono/zod-openapi';
+import type { Connection } from './connection.ts';
+
+/** What the HTTP port needs from the server. */
+export interface Backend {
+  /**
+   * Accepts a client connection in this process.
+   *
+   * @param socket the connection of the HTTP client, whose address it gets
+   */
+  readonly connect: (stream: Duplex, socket: Socket) => void;
+  /** Returns whether clients need no password. */
+  readonly isOpen: () => boolean;
+  /** Returns why the node isn't ready, by check; '' if the check passed. */
+  readonly checks: () => Readonly<Record<string, string>>;
+  /** Returns the metrics in the text format of Prometheus. */
+  readonly metrics: () => Promise<string>;
+}
+
+/** The types of a request's context (`c`) in all routes. */
+export interface Env {
+  Bindings: HttpBindings;
+  Variables: {
+    /** Runs a command with the credentials of the request; see `Connection.call`. */
+    readonly call: Connection['call'];
+    /** Logs in, and returns whether there is room for another request that waits for a lock. */
+    readonly admitWaiter: () => Promise<boolean>;
+  };
+}
+
+export type App = OpenAPIHono<Env>;
