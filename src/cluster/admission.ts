@@ -113,7 +113,8 @@ function notReady({ nodeId }: PeerHello): Refusal {
  * and creates a new one with 1 partition.
  */
 function partitionCountsDiffer(hello: PeerHello, self: PeerHello): boolean {
-  const [there, here] = [hello.partitionCount, self.partitionCount];
+  const there = hello.partitionCount;
+  const here = self.partitionCount;
   const areFounding = hello.waiting !== undefined && self.waiting !== undefined;
   if (areFounding) return Math.max(1, there) !== Math.max(1, here);
   return there !== 0 && here !== 0 && there !== here;
@@ -137,7 +138,8 @@ export function differenceOf(hello: PeerHello, self: PeerHello): string {
   const addressesThere = new Map(hello.peers.map(({ nodeId, address }) => [nodeId, address]));
   const addressesHere = new Map(self.peers.map(({ nodeId, address }) => [nodeId, address]));
   for (const nodeId of new Set([...addressesThere.keys(), ...addressesHere.keys()])) {
-    const [left, right] = [addressesThere.get(nodeId), addressesHere.get(nodeId)];
+    const left = addressesThere.get(nodeId);
+    const right = addressesHere.get(nodeId);
     if (left === right) continue;
     differences.push(`node ${nodeId} is ${left ?? 'missing'} there, ${right ?? 'missing'} here`);
   }

@@ -92,11 +92,9 @@ function encodeFounding({ clusterId, partitionCount, tokensAbove, peers }: Found
 function decodeFounding(bytes: Buffer): Founding | undefined {
   if (bytes.length < 4 || crc32c(bytes, 4) !== bytes.readUInt32LE(0)) return undefined;
   const reader = new ByteReader(bytes.subarray(4));
-  const [clusterId, partitionCount, tokensAbove] = [
-    reader.string(),
-    reader.varint(),
-    reader.varint(),
-  ];
+  const clusterId = reader.string();
+  const partitionCount = reader.varint();
+  const tokensAbove = reader.varint();
   const peers = new Map<number, string>();
   for (let count = reader.varint(); count > 0; count -= 1) {
     const nodeId = reader.varint();

@@ -11,8 +11,11 @@ export interface ForwardedCommand {
 
 /** The sender of commands that the node itself runs. INFO and the slow log omit them. */
 export const NOT_REPORTED: Sender = {
-  ...{ peerAddress: '', name: '', account: { name: defaultUserName } },
-  ...{ noTouch: false, author: '' },
+  peerAddress: '',
+  name: '',
+  account: { name: defaultUserName },
+  noTouch: false,
+  author: '',
 };
 
 export type { Ticket };

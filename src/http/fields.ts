@@ -122,7 +122,8 @@ function isTypo(word: string, right: string): boolean {
   let at = 0;
   while (at < right.length && word[at] === right[at]) at += 1;
   if (at === 0 || right.length < typoLengthMin) return false;
-  const [rest, rightRest] = [word.slice(at), right.slice(at)];
+  const rest = word.slice(at);
+  const rightRest = right.slice(at);
   const swapped = `${rest[1]}${rest[0]}${rest.slice(2)}`;
   return (
     [rest.slice(1), swapped].includes(rightRest) ||

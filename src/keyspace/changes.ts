@@ -133,7 +133,8 @@ export class Changes {
 
   /** Iterates over the leases with marks of this checkpoint, and clears these. */
   *#takeMarked(): Iterable<Lease> {
-    const [rows, mask] = [this.#rows, CHANGED << this.#shift];
+    const rows = this.#rows;
+    const mask = CHANGED << this.#shift;
     // Once the next checkpoint has frozen its changes, the marks belong to the one after it.
     for (let row = 0; this.#count > 0; row += 1) {
       row = rows.findMarked(row, mask);

@@ -68,7 +68,8 @@ export function beginRestore(committed: CommittedState, meta: Buffer): void {
 
 /** Restores one row of a checkpoint. Rows must come in the order of their keys. */
 export function restoreRow(committed: CommittedState, [rowKey, value]: Row): void {
-  const [kind, db = Number.NaN] = [rowKey[0], rowKey[1]];
+  const kind = rowKey[0];
+  const db = rowKey[1] ?? Number.NaN;
   if (kind !== SCRIPT_ROW && !(db < databaseCountWithHidden(committed.databaseCount))) {
     throw new FencepostError('DATA_DAMAGED', `a checkpoint row has the database ${db}`);
   }

@@ -337,7 +337,10 @@ function encodeEditEffect(effect: EditEffect): void {
 }
 
 function decodeEditEffect(reader: ByteReader): EditEffect {
-  const [flags, type, db, key] = [reader.u8(), readType(reader), reader.u8(), reader.string()];
+  const flags = reader.u8();
+  const type = readType(reader);
+  const db = reader.u8();
+  const key = reader.string();
   const earlierKey = flags & editFlags.renamed ? reader.string() : key;
   const grant = flags & editFlags.grant ? packedGrantOf(reader.string()) : undefined;
   const token = tokenOf(reader.varint());
@@ -396,7 +399,8 @@ function decodeEffect(reader: ByteReader): Effect {
     case kindCodes.author:
       return { kind: 'author', author: reader.string() };
     case kindCodes.force: {
-      const [peerAddress, name] = [reader.string(), reader.string()];
+      const peerAddress = reader.string();
+      const name = reader.string();
       return { kind: 'force', peerAddress, name, reason: reader.string() };
     }
     case kindCodes.actor:

@@ -54,7 +54,8 @@ export function changedHolders(
   if (previous?.type !== 'holders' || next?.type !== 'holders') {
     return [previous ? holdersOf(previous) : [], next ? holdersOf(next) : []];
   }
-  const [old, current] = [collectionOf(previous), collectionOf(next)];
+  const old = collectionOf(previous);
+  const current = collectionOf(next);
   const [before, after] = old.changesUntil(current);
   return [holdsOf(missingIn(current, before)), holdsOf(missingIn(old, after))];
 }
@@ -128,8 +129,16 @@ export function leaseOfHolders(
 ): Lease {
   assert(mode !== 'exclusive', 'the lock can have several holders');
   const { expiresAtMs, serverExpiresAtMs } = firstExpiryOf(holders);
-  const [type, value, grant] = ['holders', headers[mode], ''] as const;
-  return leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
+  return leaseOf({
+    db,
+    key,
+    type: 'holders',
+    value: headers[mode],
+    token,
+    expiresAtMs,
+    serverExpiresAtMs,
+    grant: '',
+  });
 }
 
 function firstExpiryOf(holders: Collection): Pick<Hold, 'expiresAtMs' | 'serverExpiresAtMs'> {

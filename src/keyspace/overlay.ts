@@ -177,7 +177,8 @@ export class Overlay {
   /** Like `set`. @param resolved the effect that `edit` stands for */
   setEdit(edit: EditEffect, resolved: LeaseEffect, held: boolean): void {
     const { lease } = resolved;
-    const [minted, savepointCount] = [edit.minted, this.#savepointCount];
+    const minted = edit.minted;
+    const savepointCount = this.#savepointCount;
     this.set(edit.db, edit.key, { kind: resolved.kind, lease, minted, edit, savepointCount }, held);
   }
 

@@ -65,6 +65,7 @@ function hasNotGrown(lease: Lease, previous: Lease | undefined): boolean {
   if (previous?.type !== lease.type || !isCollection(lease)) return false;
   if (lease.expiresAtMs === NEVER && previous.expiresAtMs !== NEVER) return false;
   // The value may no longer be packed, so its length says little.
-  const [now, before] = [collectionOf(lease), collectionOf(previous)];
+  const now = collectionOf(lease);
+  const before = collectionOf(previous);
   return now.size <= before.size && now.textBytes <= before.textBytes;
 }

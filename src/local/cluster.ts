@@ -95,7 +95,9 @@ async function startMembers(
       const flags = {
         'log-level': 'error',
         ...chosen,
-        ...{ host, port: String(port), 'http-port': String(httpPort) },
+        host,
+        port: String(port),
+        'http-port': String(httpPort),
         ...(nodeCount > 1 && { 'node-id': String(id), peers }),
       };
       const httpUrl = `http://${host}:${httpPort}`;

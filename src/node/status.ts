@@ -140,7 +140,9 @@ function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseSt
 }
 
 function keyCountStatus(partitions: readonly Partition[]): KeyCountStatus {
-  let [hitCount, missCount, expiredCount] = [0, 0, 0];
+  let hitCount = 0;
+  let missCount = 0;
+  let expiredCount = 0;
   for (const { id, keyspace } of partitions) {
     if (id === 0) continue;
     hitCount += keyspace.counts.hitCount;

@@ -45,7 +45,8 @@ function encodeHeader({ clusterId, createdAtMs, checkpoints }: BackupHeader): Bu
 export function decodeHeader(record: Buffer): BackupHeader {
   const reader = new ByteReader(record);
   checkVersion('the backup', reader.u8(), backupVersions);
-  const [clusterId, createdAtMs] = [reader.string(), reader.varint()];
+  const clusterId = reader.string();
+  const createdAtMs = reader.varint();
   const count = reader.varint(record.length);
   const checkpoints = Array.from({ length: count }, () => readCheckpoint(reader));
   return { clusterId, createdAtMs, checkpoints };

@@ -236,7 +236,11 @@ async function enter(
   const { nodeId, peers, listen } = entrance;
   const secret = cluster.secret ?? (await storedSecret(folder));
   const entry = await enterCluster({
-    ...{ ...entrance, folder, secret, tls: cluster.tls, onlyJoins: cluster.onlyJoins === true },
+    ...entrance,
+    folder,
+    secret,
+    tls: cluster.tls,
+    onlyJoins: cluster.onlyJoins === true,
     log: (level, message, details) => log(message, details, level),
     serveClients: async (node) => {
       const stopServing = await serveUntilJoined?.(node);

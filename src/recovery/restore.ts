@@ -298,7 +298,8 @@ class NewPartition {
     { id, timeMs, firstToken }: { id: number; timeMs: number; firstToken: number },
   ): Promise<NewPartition> {
     // The checkpoint covers this entry. A node with an empty log lacks it, so it needs a snapshot.
-    const [index, term] = [indexOf(1), termOf(1)];
+    const index = indexOf(1);
+    const term = termOf(1);
     const entry = { index, term, timeMs, kind: 'noop', payload: Buffer.alloc(0) } as const;
     const hardState = { term, votedFor: NO_REPLICA };
     await new Promise<void>((resolve) => {
@@ -315,7 +316,9 @@ class NewPartition {
     const firstToken = this.committed.lastToken + 1;
     let granted: Lease;
     if (lease.type === 'holders') {
-      const [mode, holds, holders] = [modeOf(lease), holdersOf(lease), new Draft('holders')];
+      const mode = modeOf(lease);
+      const holds = holdersOf(lease);
+      const holders = new Draft('holders');
       // All readers have the same token, and each permit its own.
       const tokenAt = (at: number) => tokenOf(mode === 'shared' ? firstToken : firstToken + at);
       const token = tokenAt(holds.length - 1);

@@ -125,7 +125,12 @@ export class SessionLocks {
     session.author ||= work.requestId;
     const ttlMs = ttlMsOf({ context, work });
     const lock: SessionLock = {
-      ...{ session, context, work, state: 'requested', isInFlight: false, sendToken: undefined },
+      session,
+      context,
+      work,
+      state: 'requested',
+      isInFlight: false,
+      sendToken: undefined,
       ...timesOf(this.#nowMs, ttlMs),
     };
     this.#follow(lock);
@@ -229,7 +234,11 @@ export class SessionLocks {
     lock.closeMs = Math.min(lock.closeMs, sentMs + ttlMs * trustedShare);
     lock.isInFlight = true;
     const extension: CommandWork = {
-      ...{ kind: 'command', sender: NOT_REPORTED, protocol: 2, db, requestId },
+      kind: 'command',
+      sender: NOT_REPORTED,
+      protocol: 2,
+      db,
+      requestId,
       args: ['KEXTEND', key, owner, `${ttlMs}`],
     };
     const complete = (reply: Reply): void => {

@@ -57,7 +57,8 @@ const timeDigitsMax = 15;
 
 /** KEYS: lock. ARGV: owner. Releases the lock if the owner holds it. */
 export const compareAndDelete: NativeScript = (keyspace, db, keys, argv, calls) => {
-  const [key, owner] = [keys[0], argv[0]];
+  const key = keys[0];
+  const owner = argv[0];
   if (key === undefined || owner === undefined || keys.length !== 1 || argv.length !== 1) {
     return undefined;
   }
@@ -71,7 +72,9 @@ export const compareAndDelete: NativeScript = (keyspace, db, keys, argv, calls) 
 
 /** KEYS: lock. ARGV: owner, ms. Sets the lock's expiry if the owner holds it. */
 const compareAndPexpire: NativeScript = (keyspace, db, keys, argv, calls) => {
-  const [key, owner, time] = [keys[0], argv[0], argv[1]];
+  const key = keys[0];
+  const owner = argv[0];
+  const time = argv[1];
   if (key === undefined || owner === undefined || time === undefined) return undefined;
   if (keys.length !== 1 || argv.length !== 2 || !areShort(keys)) return undefined;
   const ms = findTtlMs(keyspace, time);

@@ -397,7 +397,10 @@ function decodeFrame(body: Buffer): Frame {
       return {
         kind: 'hello',
         hello: clientTlsPort === undefined ? hello : { ...hello, clientTlsPort },
-        ...{ instance, to, bytes, proof },
+        instance,
+        to,
+        bytes,
+        proof,
       };
     }
     case frameCodes.refusal: {

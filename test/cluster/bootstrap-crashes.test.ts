@@ -109,8 +109,12 @@ class Machines {
       return;
     }
     const bootstrap = new Bootstrap({
-      ...{ folder: path.join(this.#folder, `${nodeId}`), nodeId, clusterId: '', incarnation: 1 },
-      ...{ partitionCount: 1, peers },
+      folder: path.join(this.#folder, `${nodeId}`),
+      nodeId,
+      clusterId: '',
+      incarnation: 1,
+      partitionCount: 1,
+      peers,
       log: () => undefined,
       randomId: () => {
         this.#idCount += 1;

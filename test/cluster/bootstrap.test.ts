@@ -35,8 +35,13 @@ class Hosts {
 
   start(nodeId: number, more: Partial<BootstrapOptions> = {}): Bootstrap {
     const node = new Bootstrap({
-      ...{ folder: this.folderOf(nodeId), nodeId, clusterId: '', incarnation: 1 },
-      ...{ partitionCount: 0, peers: allPeers, log: () => undefined },
+      folder: this.folderOf(nodeId),
+      nodeId,
+      clusterId: '',
+      incarnation: 1,
+      partitionCount: 0,
+      peers: allPeers,
+      log: () => undefined,
       ...more,
     });
     this.#running.set(nodeId, node);
@@ -345,7 +350,9 @@ test('a node that has lost its data is reported as such, not as unreachable', as
 
 describe('the founding record', () => {
   const founding: Founding = {
-    ...{ clusterId: 'f0'.repeat(16), partitionCount: 4, tokensAbove: 2 ** 50 },
+    clusterId: 'f0'.repeat(16),
+    partitionCount: 4,
+    tokensAbove: 2 ** 50,
     peers: new Map([[1, 'höst:1']]),
   };
   const seeds = Array.from({ length: 30 }, (_, seed) => seed);

@@ -59,7 +59,11 @@ class SeenNode {
     const [lastIndex, self] = [hasEntries ? 1 : 0, replicaOf(nodeId, 1)];
     const seen = this;
     const raft = {
-      ...{ self, configuration, lastIndex, transferring: false, progress: () => [] },
+      self,
+      configuration,
+      lastIndex,
+      transferring: false,
+      progress: () => [],
       get leader() {
         return seen.leader;
       },
@@ -68,7 +72,11 @@ class SeenNode {
     // Introductions and claims use only these properties of a group.
     const meta = { id: 0, ready: leads, keyspace, raft } as unknown as Partition;
     this.cluster = new Cluster({
-      ...{ clusterId, nodeId, incarnation: 1, partitions: [meta], peers },
+      clusterId,
+      nodeId,
+      incarnation: 1,
+      partitions: [meta],
+      peers,
       memoryBytesMax: () => 2 ** 30,
       clientAddress: () => '',
       monotonicMs: () => this.nowMs,

@@ -264,7 +264,10 @@ function leaderOfOne(id: number) {
   });
   const targets: number[] = [];
   const raft = {
-    ...{ self: voters[0], leader: voters[0], configuration, progress: () => progress },
+    self: voters[0],
+    leader: voters[0],
+    configuration,
+    progress: () => progress,
     transferLeadership: (to: ReplicaId) => targets.push(nodeOf(to)),
   };
   // A leadership transfer uses only these properties of a group.
@@ -363,7 +366,10 @@ test('a replica becomes a member only after its incarnation is recorded', () => 
   };
   const meta = { id: 0, ready: false, keyspace, raft };
   const group = {
-    ...{ id: 1, ready: true, keyspace, raft },
+    id: 1,
+    ready: true,
+    keyspace,
+    raft,
     proposeConfiguration: (next: unknown) => void proposed.push(next),
   };
   // `maintain()` uses only these properties of a group.
@@ -387,7 +393,9 @@ test('a node is not removed if one of the other two has just lost its data', () 
   // The leader learned less than an election timeout ago that node 2 lost its replica.
   const progress = voters.slice(1).map((id) => ({ id, isActive: true, isCaughtUp: true }));
   const raft = {
-    ...{ self: voters[0], isLeader: true, progress: () => progress },
+    self: voters[0],
+    isLeader: true,
+    progress: () => progress,
     configuration: { voters, outgoing: [], learners: [] },
   };
   const proposeConfiguration = (next: unknown) => void proposed.push(next);

@@ -6,7 +6,8 @@ import { type ErrorReply, error } from '../../src/resp/reply.ts';
 
 /** The replica of partition 0, which another node leads, and a partition that this node leads. */
 const partitionOf = (id: number) => ({
-  ...{ id, ready: id > 0 },
+  id,
+  ready: id > 0,
   raft: { term: termOf(3), leader: replicaOf(1, 1) },
 });
 

@@ -19,7 +19,10 @@ import { timeLimitOf } from '../time-limit.ts';
 const commands = createCommandTable([get, kget, publish, set, spublish]);
 /** These commands use only the database, so the server and session can be stubs. */
 const session = {
-  ...{ db: 0, author: '', peerAddress: '', name: '' },
+  db: 0,
+  author: '',
+  peerAddress: '',
+  name: '',
   account: UNLIMITED,
   watchedKeys: [] as SessionPort['watchedKeys'],
 } as SessionPort;

@@ -12,8 +12,13 @@ test('a backup ends if its client is idle, but not while the server prepares a p
   const checkpoint = { index: indexOf(1), term: termOf(1), timeMs: 0, meta: Buffer.alloc(0) };
   const reader = { checkpoint, read: async () => [], close: async () => undefined };
   const identity = {
-    ...{ clusterId: '0'.repeat(32), nodeId: 1, incarnation: 0, lossCount: 0 },
-    ...{ floors: new Map(), peers: new Map(), peerAddress: '' },
+    clusterId: '0'.repeat(32),
+    nodeId: 1,
+    incarnation: 0,
+    lossCount: 0,
+    floors: new Map(),
+    peers: new Map(),
+    peerAddress: '',
   };
   let finishCheckpoint = (): void => undefined;
   const backups = new Backups({

@@ -13,7 +13,12 @@ test('a cancelled wait leaves the queue while an earlier one stays', () => {
     const args = ['KLOCK', 'a', `${sequence}`, '1000', 'WAIT', '1000'];
     const sender = NOT_REPORTED;
     const work: Work = {
-      ...{ kind: 'command', sender, db: 0, protocol: 2, requestId: `${sequence}`, args },
+      kind: 'command',
+      sender,
+      db: 0,
+      protocol: 2,
+      requestId: `${sequence}`,
+      args,
       ticket: NEW_TICKET,
     };
     const arrival = { sequence, deadlineMs: 0 };

@@ -72,8 +72,13 @@ describe('GroupChecker', () => {
     }
     for (const nodeId of lostBy) checker.forget(nodeId);
     const raft = {
-      ...{ self: replicaOf(1, 1), term: 1, role: 'leader', commitIndex: 1, hasOutput: false },
-      ...{ configuration, configurationAt: () => configuration },
+      self: replicaOf(1, 1),
+      term: 1,
+      role: 'leader',
+      commitIndex: 1,
+      hasOutput: false,
+      configuration,
+      configurationAt: () => configuration,
     };
     const committed = { stateDigest: '', lastToken: 0 };
     checker.observe(1, { appliedIndex: 0, raft, keyspace: { committed } });

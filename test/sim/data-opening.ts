@@ -87,8 +87,16 @@ export class DataOpening {
     const { nodeId, profile, disk, randomId, clock, after } = this.#options;
     const { partitionCount } = profile;
     const entry = await enterCluster({
-      ...{ folder: dataFolder, nodeId, clusterId, incarnation, partitionCount, peers },
-      ...{ disk, randomId, listen: { host: hostOf(nodeId), port: 1 }, secret: undefined },
+      folder: dataFolder,
+      nodeId,
+      clusterId,
+      incarnation,
+      partitionCount,
+      peers,
+      disk,
+      randomId,
+      listen: { host: hostOf(nodeId), port: 1 },
+      secret: undefined,
       log: () => undefined,
       after,
       monotonicMs: () => clock.monotonicMs,

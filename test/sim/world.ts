@@ -160,7 +160,14 @@ export class World {
     });
     const { operator } = this;
     this.nemesis = new Nemesis({
-      ...{ prng: nemesisPrng, profile, scheduler, network, roster, operator, trace, died },
+      prng: nemesisPrng,
+      profile,
+      scheduler,
+      network,
+      roster,
+      operator,
+      trace,
+      died,
     });
   }
 

@@ -197,7 +197,10 @@ const commands = createCommandTable(allCommands);
 
 /** The casts are safe: these commands use no other parts of the session and the server. */
 const session = {
-  ...{ db: 0, author: '', peerAddress: '', name: '' },
+  db: 0,
+  author: '',
+  peerAddress: '',
+  name: '',
   account: UNLIMITED,
   watchedKeys: [] as SessionPort['watchedKeys'],
 } as SessionPort;

@@ -40,7 +40,9 @@ describe.skipIf(!canCutLinks)('ioredis, configured for Sentinel', () => {
     const login = { name: 'any-name', username: 'orders', password: 'secret' };
     const detecting = open({
       ...login,
-      ...{ sentinelUsername: 'orders', sentinelPassword: 'secret', failoverDetector: true },
+      sentinelUsername: 'orders',
+      sentinelPassword: 'secret',
+      failoverDetector: true,
       sentinels: group.ids.map((id) => ({ host, port: group.portOf(id) })),
     });
     await once(detecting, 'failoverSubscribed');

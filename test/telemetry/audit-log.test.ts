@@ -29,7 +29,8 @@ function linesOf(file: string): readonly Record<string, unknown>[] {
 }
 
 const client = {
-  ...{ peerAddress: '10.0.0.1:50000', name: 'billing' },
+  peerAddress: '10.0.0.1:50000',
+  name: 'billing',
   account: { name: 'ann@example' },
 };
 

@@ -256,7 +256,8 @@ const kstats: Command = {
     for (const reply of replies) {
       for (const [name, value] of reply.kind === 'map' ? reply.entries : []) {
         if (name.kind !== 'bulk' || value.kind !== 'integer') continue;
-        const [total, count] = [merged.get(name.value) ?? 0, Number(value.value)];
+        const total = merged.get(name.value) ?? 0;
+        const count = Number(value.value);
         const isLongest = name.value === 'longest-wait-ms';
         merged.set(name.value, isLongest ? Math.max(total, count) : total + count);
       }

@@ -142,7 +142,8 @@ export class Users {
 
   /** The users whose stored rules differ from those in `aclfile`, or that only one of them has. */
   get differingNames(): readonly ByteString[] {
-    const [ofFile, current] = [this.#withPassword(this.#first), this.all];
+    const ofFile = this.#withPassword(this.#first);
+    const current = this.all;
     const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
       const user = users.get(name);
       return user && describeUser({ ...user, passwords: user.passwords.toSorted() });

@@ -231,7 +231,8 @@ export class Draft extends Collection {
   /** Inserts an item into a list, before the one that has this rank. */
   insert(rank: number, value: ByteString): void {
     this.#record({ kind: 'insert', rank, value }, value.length);
-    const [before, after] = [this.at(rank - 1), this.at(rank)];
+    const before = this.at(rank - 1);
+    const after = this.at(rank);
     // An owner that pushes its own value again acquires its lock reentrantly.
     if (before?.value !== value && after?.value !== value) this.#addsOwner = true;
     let score = positionBetween(before, after);
@@ -360,7 +361,8 @@ export class Draft extends Collection {
   /** Removes a long range of elements, much faster than one by one. */
   #rebuildWithout(range: readonly Element[]): void {
     const { content } = this;
-    const [first, last] = [range[0], range.at(-1)];
+    const first = range[0];
+    const last = range.at(-1);
     assert(first !== undefined && last !== undefined, 'the range has an element');
     const isKept = (element: Element): boolean =>
       compareScores(element, first) < 0 || compareScores(element, last) > 0;
@@ -384,7 +386,8 @@ export class Draft extends Collection {
    */
   #spreadAround(rank: number): void {
     for (let radius = 2; ; radius *= 2) {
-      const [start, end] = [Math.max(0, rank - radius), Math.min(this.size, rank + radius)];
+      const start = Math.max(0, rank - radius);
+      const end = Math.min(this.size, rank + radius);
       const items = this.slice(start, end);
       this.#meter?.step(items.length);
       const low = this.at(start - 1)?.score ?? (items[0]?.score ?? 0) - items.length;

@@ -126,7 +126,8 @@ export function readEdit(reader: ByteReader): Edit {
     case editCodes.set:
       return { kind: 'set', name: reader.string(), value: reader.string() };
     case editCodes['set-score']: {
-      const [name, value] = [reader.string(), reader.string()];
+      const name = reader.string();
+      const value = reader.string();
       return { kind: 'set-score', name, value, score: readScore(reader) };
     }
     case editCodes.delete:

@@ -101,8 +101,10 @@ function readElement({ type, nextId: id }: Draft, next: () => ByteString): Eleme
     case 'zset':
       return elementOf(next(), '', Number(next()), id);
     case 'holders': {
-      const [owner, token] = [next(), tokenOf(Number(next()))];
-      const [expiresAtMs, serverExpiresAtMs] = [Number(next()), Number(next())];
+      const owner = next();
+      const token = tokenOf(Number(next()));
+      const expiresAtMs = Number(next());
+      const serverExpiresAtMs = Number(next());
       const value = valueOfHold({ token, expiresAtMs, grant: packedGrantOf(next()) });
       return elementOf(owner, value, serverExpiresAtMs, id);
     }

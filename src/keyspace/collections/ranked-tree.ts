@@ -123,7 +123,8 @@ function rootOf<Item>(tree: Tree<Item>): TreeNode<Item> {
 }
 
 function countPassing<Item>(items: readonly Item[], test: (item: Item) => boolean): number {
-  let [low, high] = [0, items.length];
+  let low = 0;
+  let high = items.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
     const item = items[middle];

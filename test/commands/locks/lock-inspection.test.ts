@@ -7,7 +7,8 @@ import { OnePartition } from '../one-partition.ts';
 function onePartition(): OnePartition {
   const partition = new OnePartition();
   partition.keyspace.client = {
-    ...{ peerAddress: '10.0.0.1:5000', name: 'worker' },
+    peerAddress: '10.0.0.1:5000',
+    name: 'worker',
     account: { name: 'default' },
   };
   partition.advanceClock(1);
@@ -243,7 +244,8 @@ describe('KFORCE', () => {
     const partition = onePartition();
     partition.runLine('KLOCK a me 1000');
     partition.keyspace.client = {
-      ...{ peerAddress: '10.0.0.9:9', name: 'operator' },
+      peerAddress: '10.0.0.9:9',
+      name: 'operator',
       account: { name: 'ann@example' },
     };
     expect(plain(partition.run('KFORCE', 'a', 'worker is stuck'))).toBe(1);
