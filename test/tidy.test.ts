@@ -1,25 +1,17 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { limits } from '../src/base/limits.ts';
 import * as layerRules from './tidy/layer-rules.ts';
 import * as layoutRules from './tidy/layout-rules.ts';
-import {
-  type PackageManifest,
-  undeclaredImports,
-  unreadLimits,
-  unusedDependencies,
-} from './tidy/package-rules.ts';
+import { type PackageManifest, unreadLimits, unusedDependencies } from './tidy/package-rules.ts';
 import { type Finding, type Rule, readSourceFiles, sourceFileOf } from './tidy/source-file.ts';
-import * as syntaxRules from './tidy/syntax-rules.ts';
 import { noSleeps, seededRandomness, testsWithoutSource } from './tidy/test-rules.ts';
 
-/** Checks all rules in CONTRIBUTING.md and DESIGN.md that can be checked automatically. */
+/** Checks the rules in CONTRIBUTING.md and DESIGN.md that Biome can't check. */
 const root = fileURLToPath(new URL('..', import.meta.url));
 const folders = ['src', 'test', 'compat'];
 const files = readSourceFiles(root, folders);
-/** This file contains snippets that violate the rules, as negative controls. */
-const tidyTest = 'test/tidy.test.ts';
 
 interface CheckedRule {
   readonly sentence: string;
@@ -52,6 +44,31 @@ const checkedRules: readonly CheckedRule[] = [
     ],
   },
   {
+    sentence: 'the Lua language imports neither its libraries nor script.ts',
+    rule: layerRules.luaStandsAlone,
+    flagged: [
+      ['src/script/lua/a.ts', "import { x } from '../libraries/table.ts';"],
+      ['src/script/lua/a.ts', "import type { X } from '../script.ts';"],
+    ],
+    passed: [
+      ['src/script/lua/a.ts', "import { x } from './table.ts';"],
+      ['src/script/libraries/a.ts', "import { x } from '../lua/table.ts';"],
+    ],
+  },
+  {
+    sentence: 'only the command table loads the families of commands',
+    rule: layerRules.onlyTheTableLoadsFamilies,
+    flagged: [
+      ['src/commands/context.ts', "import { x } from './users/users.ts';"],
+      ['src/commands/context.ts', "import { type X } from './users/users.ts';"],
+    ],
+    passed: [
+      ['src/commands/context.ts', "import type { X } from './users/users.ts';"],
+      ['src/commands/command.ts', "import { x } from './arguments.ts';"],
+      ['src/commands/table.ts', "import { x } from './users/acl.ts';"],
+    ],
+  },
+  {
     sentence: 'pure folders import no packages and no Node.js modules',
     rule: layerRules.pureFoldersImportNothingImpure,
     flagged: [
@@ -81,70 +98,28 @@ const checkedRules: readonly CheckedRule[] = [
     ],
   },
   {
-    sentence: 'a file has at most 800 lines',
-    rule: layoutRules.shortFiles,
-    flagged: [['src/base/a.ts', manyLines(801)]],
-    passed: [['src/base/a.ts', manyLines(800)]],
-  },
-  {
     sentence: 'a line has at most 100 columns',
     rule: layoutRules.shortLines,
     flagged: [['src/base/a.ts', `// ${'x'.repeat(98)}\n`]],
     passed: [['src/base/a.ts', `// ${'x'.repeat(97)}\n`]],
   },
   {
-    sentence: 'a function has at most 70 lines',
-    rule: syntaxRules.shortFunctions,
+    sentence: 'a function in a test file has at most 70 lines',
+    rule: layoutRules.shortTests,
     flagged: [
-      ['src/base/a.ts', `function f() {\n${manyLines(69)}}`],
-      ['src/base/a.ts', `const f = () => {\n${manyLines(69)}};`],
-      ['src/base/a.ts', `class A { f() {\n${manyLines(69)}} }`],
+      ['test/a.test.ts', `function f() {\n${manyLines(69)}}`],
+      ['test/a.test.ts', `describe('a', () => test('b', () => {\n${manyLines(69)}}));`],
     ],
     passed: [
-      ['src/base/a.ts', `function f() {\n${manyLines(68)}}`],
-      ['test/base/a.test.ts', `describe('a', () => {\n${manyLines(99)}});`],
-      ['test/base/a.test.ts', `describe.each(x)('a', () => {\n${manyLines(99)}});`],
+      ['test/a.test.ts', `function f() {\n${manyLines(68)}}`],
+      ['test/a.test.ts', `describe.each(x)('a', () => {\n${manyLines(99)}});`],
     ],
   },
   {
-    sentence: "`any` isn't used",
-    rule: syntaxRules.noAny,
-    flagged: [
-      ['src/base/a.ts', 'let x: any;'],
-      ['test/base/a.ts', 'const y = x as any;'],
-    ],
-    passed: [['src/base/a.ts', "const any = 'any'; // any"]],
-  },
-  {
-    sentence: "the non-null operator isn't used",
-    rule: syntaxRules.noNonNull,
-    flagged: [
-      ['src/base/a.ts', 'f(x!);'],
-      ['src/base/a.ts', 'class A { x!: number }'],
-    ],
-    passed: [['src/base/a.ts', 'const y = !x; if (x !== y) f();']],
-  },
-  {
-    sentence: 'types are erasable',
-    rule: syntaxRules.onlyErasableTypes,
-    flagged: [
-      ['src/base/a.ts', 'enum Kind { A }'],
-      ['src/base/a.ts', 'namespace N { export const x = 1; }'],
-      ['src/base/a.ts', 'class A { constructor(private readonly x: number) {} }'],
-    ],
-    passed: [['src/cli/redis-parser.d.ts', "declare module 'redis-parser' { const x: number; }"]],
-  },
-  {
-    sentence: 'exports are named, and only src/index.ts re-exports',
-    rule: syntaxRules.namedExports,
-    flagged: [
-      ['src/base/a.ts', 'export default 1;'],
-      ['src/base/a.ts', "export * from './b.ts';"],
-    ],
-    passed: [
-      ['src/index.ts', "export * from './client/client.ts';"],
-      ['vitest.config.ts', 'export default {};'],
-    ],
+    sentence: "declarations don't use `!`",
+    rule: layoutRules.noDefiniteAssignments,
+    flagged: [['src/base/a.ts', 'class A { x\u0021: number }']],
+    passed: [['src/base/a.ts', 'class A { x?: number }']],
   },
   {
     sentence: 'no file contains notes about unfinished work',
@@ -153,26 +128,21 @@ const checkedRules: readonly CheckedRule[] = [
     passed: [['src/base/a.ts', '// what needs no note']],
   },
   {
-    sentence: 'file names are descriptive and in kebab-case',
+    sentence: 'file names are descriptive',
     rule: layoutRules.descriptiveNames,
     flagged: [
       ['src/base/utils.ts', ''],
       ['src/common/list.ts', ''],
       ['test/base/helpers.ts', ''],
-      ['src/base/byteString.ts', ''],
-      ['src/base/byte_string.ts', ''],
     ],
-    passed: [
-      ['src/base/byte-string.ts', ''],
-      ['test/base/crc32c.test.ts', ''],
-    ],
+    passed: [['src/base/shared-lock.ts', '']],
   },
   {
     sentence: 'no test is skipped or exclusive',
     rule: layoutRules.everyTestRuns,
     flagged: [
-      ['test/a.test.ts', ['test', "only('x', () => {});"].join('.')],
-      ['test/a.test.ts', ['describe', "skip('x', () => {});"].join('.')],
+      ['test/a.test.ts', ['describe', "concurrent.only('x', () => {});"].join('.')],
+      ['test/a.test.ts', ['test', "skip.each(x)('x', () => {});"].join('.')],
       ['test/a.test.ts', ['it', "todo('x');"].join('.')],
     ],
     passed: [['test/a.test.ts', "test.skipIf(missing)('x', () => {});"]],
@@ -203,8 +173,7 @@ const checkedRules: readonly CheckedRule[] = [
 
 describe.each(checkedRules)('$sentence', ({ rule, flagged, passed }) => {
   test('in all files', () => {
-    const checked = files.filter(({ path }) => path !== tidyTest || !quotesSnippets(rule));
-    expect(listOf(checked.flatMap(rule))).toEqual([]);
+    expect(listOf(files.flatMap(rule))).toEqual([]);
   });
 
   test.each(flagged)('negative control: a violation in %s is found: %j', (path, text) => {
@@ -231,15 +200,6 @@ describe('the package', () => {
     expect(unusedDependencies(unused, [file])).toEqual(['left-over']);
   });
 
-  test('declares all packages that src imports', () => {
-    expect(listOf(undeclaredImports(manifest, files))).toEqual([]);
-  });
-
-  test('negative control: an undeclared package is found', () => {
-    const file = sourceFileOf('src/cli/a.ts', "import { x } from 'fast-check';");
-    expect(undeclaredImports({ devDependencies: { 'fast-check': '1' } }, [file])).toHaveLength(1);
-  });
-
   test('uses all limits in base/limits.ts', () => {
     expect(unreadLimits(Object.keys(limits), files)).toEqual([]);
   });
@@ -250,19 +210,18 @@ describe('the package', () => {
   });
 
   test('has tests only in folders with a counterpart in src', () => {
-    const testPaths = files.map(({ path }) => path).filter((path) => path.startsWith('test/'));
-    const sourceFolders = readdirSync(`${root}/src`);
     const programs = ['bench', 'chaos', 'checker', 'fuzz', 'harness', 'mutants', 'release', 'sim'];
     const own = ['tidy', 'faults', 'system', ...programs];
-    expect(listOf(testsWithoutSource(testPaths, sourceFolders, own))).toEqual([]);
-    expect(testsWithoutSource(['test/lost/a.test.ts'], sourceFolders, own)).toHaveLength(1);
+    const paths = files.map(({ path }) => path);
+    expect(testsWithoutSource(paths, own)).toEqual([]);
+  });
+
+  test('negative control: tests in a folder or subfolder without a counterpart are found', () => {
+    const lost = ['test/lost/a.test.ts', 'test/base/lost/a.test.ts'];
+    const paths = ['src/base/a.ts', 'test/base/a.test.ts', ...lost];
+    expect(testsWithoutSource(paths, [])).toEqual(lost);
   });
 });
-
-/** Returns whether the rule searches plain text, and so would find the snippets in this file. */
-function quotesSnippets(rule: Rule): boolean {
-  return rule === layoutRules.everyTestRuns || rule === layoutRules.noTodoComments;
-}
 
 function listOf(findings: readonly Finding[]): readonly string[] {
   return findings.map(({ path, line, detail }) => `${path}:${line} ${detail}`);

@@ -54,7 +54,9 @@ const compatPackage = join(repositoryFolder(), 'compat', 'package.json');
 function findPackages(): RedlockPackages | undefined {
   const require = createRequire(compatPackage);
   try {
+    // biome-ignore lint/correctness/noUndeclaredDependencies: compat/package.json declares it
     const { Redis } = require('ioredis5');
+    // biome-ignore lint/correctness/noUndeclaredDependencies: compat/package.json declares it
     const { default: Redlock } = require('redlock5');
     return { Redis, Redlock };
   } catch {

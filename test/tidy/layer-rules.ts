@@ -2,6 +2,7 @@ import { posix } from 'node:path';
 import {
   type Finding,
   findingAt,
+  type Import,
   importsOf,
   nameOf,
   type Rule,
@@ -74,16 +75,26 @@ export const importsGoDown: Rule = (file) => {
   if (layer === undefined) {
     return [findingAt(file, file.tree, `src/${from} is not in the table of layers`)];
   }
-  const findings: Finding[] = [];
-  for (const { node, specifier } of importsOf(file)) {
-    if (!specifier.startsWith('.')) continue;
-    const target = posix.join(posix.dirname(file.path), specifier);
-    const to = folderOf(target);
-    const inside = to === from;
-    const allowed = layer.mayImport.some((name) => isWithin(target, `src/${name}`));
-    if (!inside && !allowed) findings.push(findingAt(file, node, `${from} imports ${target}`));
-  }
-  return findings;
+  const allowed = [from, ...layer.mayImport];
+  return localImportsOf(file)
+    .filter(({ target }) => !allowed.some((name) => isWithin(target, `src/${name}`)))
+    .map(({ node, target }) => findingAt(file, node, `${from} imports ${target}`));
+};
+
+/** The Lua language imports nothing else from `script`, not even types. */
+export const luaStandsAlone: Rule = (file) => {
+  if (!isWithin(file.path, 'src/script/lua')) return [];
+  return localImportsOf(file)
+    .filter(({ target }) => isWithin(target, 'src/script') && !isWithin(target, 'src/script/lua'))
+    .map(({ node, target }) => findingAt(file, node, `the language imports ${target}`));
+};
+
+/** Of the files directly in `commands`, only the table loads the families in the subfolders. */
+export const onlyTheTableLoadsFamilies: Rule = (file) => {
+  if (posix.dirname(file.path) !== 'src/commands' || file.path.endsWith('/table.ts')) return [];
+  return localImportsOf(file)
+    .filter(({ target, isType }) => !isType && posix.dirname(target).startsWith('src/commands/'))
+    .map(({ node, target }) => findingAt(file, node, `loads ${target}`));
 };
 
 /** Pure folders import no packages and no Node.js modules (DESIGN.md). */
@@ -144,6 +155,12 @@ function impurityOf(node: SyntaxNode, parent: SyntaxNode | undefined): string | 
 function isOnlyAName(node: SyntaxNode, parent: SyntaxNode | undefined): boolean {
   if (parent === undefined || parent.computed === true) return false;
   return parent.property === node || (parent.key === node && parent.shorthand !== true);
+}
+
+function localImportsOf(file: SourceFile): readonly (Import & { readonly target: string })[] {
+  return importsOf(file)
+    .filter(({ specifier }) => specifier.startsWith('.'))
+    .map((each) => ({ ...each, target: posix.join(posix.dirname(file.path), each.specifier) }));
 }
 
 function isPure({ path }: SourceFile): boolean {

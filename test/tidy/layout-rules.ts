@@ -1,55 +1,57 @@
-import type { Finding, Rule } from './source-file.ts';
+import {
+  type Finding,
+  findingAt,
+  isNode,
+  lineOf,
+  nameOf,
+  type Rule,
+  type SyntaxNode,
+  walk,
+} from './source-file.ts';
 
-const fileLinesMax = 800;
-const lineColumnsMax = 100;
+const functionLinesMax = 70;
 
-/** A file has at most 800 lines (CONTRIBUTING.md, Files and functions). */
-export const shortFiles: Rule = (file) => {
-  const count = file.text.endsWith('\n') ? file.lines.length - 1 : file.lines.length;
-  if (count <= fileLinesMax) return [];
-  return [{ path: file.path, line: count, detail: `a file of ${count} lines` }];
-};
+/** A line has at most 100 columns. Biome's formatter doesn't wrap comments and strings. */
+export const shortLines = forbidText(/^.{101}/, 'more than 100 columns');
 
-/** A line has at most 100 columns. */
-export const shortLines: Rule = (file) =>
-  findLines(file.path, file.lines, (text) =>
-    text.length > lineColumnsMax ? `a line of ${text.length} columns` : undefined,
-  );
+export const noTodoComments = forbidText(/\b(TO[D]O|FIX[M]E|X[X]X|HA[C]K)\b/, 'unfinished work');
 
-const notes = /\b(TO\u0044O|FIX\u004dE|X\u0058X|HA\u0043K)\b/;
+/** Forbids `!` in declarations. Biome only finds it in expressions. */
+export const noDefiniteAssignments = forbidText(/\w[!]: /, 'a definite assignment');
 
-/** Forbids notes about unfinished work. */
-export const noTodoComments: Rule = (file) =>
-  findLines(file.path, file.lines, (text) => notes.exec(text)?.[0]);
+/** Forbids the ways to skip or single out tests that Biome doesn't know. */
+export const everyTestRuns = forbidText(
+  /\b(test|it|describe)(\.\w+)*\.(todo|fails|skip\.\w+|\w+\.only)\b/,
+  'a skipped or exclusive test',
+);
 
-/** Forbids skipped and exclusive tests, except `skipIf`. */
-export const everyTestRuns: Rule = (file) =>
-  findLines(file.path, file.lines, (text) => singledOut.exec(text)?.[0]);
+const vagueName = /\/(utils?|helpers?|common|misc|shared)[./]/;
 
-const singledOut = /\b(test|it|describe)(\.\w+)*\.(only|skip|todo|fails)\b(?!If)/;
+export const descriptiveNames: Rule = ({ path }) =>
+  vagueName.test(path) ? [{ path, line: 1, detail: 'a vague name' }] : [];
 
-const kebabCase = /^[a-z0-9]+(-[a-z0-9]+)*(\.[a-z]+(-[a-z]+)*){0,2}\.ts$/;
-const emptyNames = new Set(['utils', 'util', 'helpers', 'helper', 'common', 'misc', 'shared']);
-
-/** Requires descriptive file names in kebab-case (CONTRIBUTING.md, Names). */
-export const descriptiveNames: Rule = (file) => {
-  const parts = file.path.split('/');
-  const name = parts.pop() ?? '';
-  const words = [...parts, name.replace(/\..*$/, '')];
-  const empty = words.find((word) => emptyNames.has(word));
-  if (empty !== undefined) return [{ path: file.path, line: 1, detail: `named "${empty}"` }];
-  const isConfiguration = file.path.endsWith('.config.ts');
-  if (isConfiguration || kebabCase.test(name)) return [];
-  return [{ path: file.path, line: 1, detail: 'a file name that is not in kebab-case' }];
-};
-
-function findLines(
-  path: string,
-  lines: readonly string[],
-  detailOf: (text: string) => string | undefined,
-): readonly Finding[] {
-  return lines.flatMap((text, at) => {
-    const detail = detailOf(text);
-    return detail === undefined ? [] : [{ path, line: at + 1, detail }];
+/**
+ * Limits the length of functions in test files. Biome checks all other files, but can't exempt the
+ * callback of `describe`.
+ */
+export const shortTests: Rule = (file) => {
+  if (!file.path.endsWith('.test.ts')) return [];
+  const findings: Finding[] = [];
+  walk(file.tree, (node, parent) => {
+    if (!/Function(Declaration|Expression)$/.test(node.type) || isDescribe(parent)) return;
+    const count = lineOf(file, node.end) - lineOf(file, node.start) + 1;
+    if (count > functionLinesMax) findings.push(findingAt(file, node, `${count} lines`));
   });
+  return findings;
+};
+
+/** Also recognizes chains such as `describe.each(table)('…', () => …)`. */
+function isDescribe(node: SyntaxNode | undefined): boolean {
+  const inner = node?.callee ?? node?.object;
+  return nameOf(node) === 'describe' || (isNode(inner) && isDescribe(inner));
+}
+
+function forbidText(pattern: RegExp, detail: string): Rule {
+  return ({ path, lines }) =>
+    lines.flatMap((text, at) => (pattern.test(text) ? [{ path, line: at + 1, detail }] : []));
 }

@@ -1,4 +1,4 @@
-import { type Finding, importsOf, type SourceFile } from './source-file.ts';
+import { importsOf, type SourceFile } from './source-file.ts';
 
 /** The parts of `package.json` that the rules use. */
 export interface PackageManifest {
@@ -14,31 +14,10 @@ export function unusedDependencies(
   manifest: PackageManifest,
   files: readonly SourceFile[],
 ): readonly string[] {
-  const imported = new Set(importedPackages(files).map(({ name }) => name));
+  const imported = new Set(files.flatMap(importsOf).map(({ specifier }) => packageOf(specifier)));
   return Object.keys({ ...manifest.dependencies, ...manifest.devDependencies })
     .filter((name) => !toolPackages.has(name) && !name.startsWith('@types/'))
     .filter((name) => !imported.has(name));
-}
-
-/** Finds packages that `src` imports although they aren't in `dependencies`. */
-export function undeclaredImports(
-  manifest: PackageManifest,
-  files: readonly SourceFile[],
-): readonly Finding[] {
-  const declared = new Set(Object.keys(manifest.dependencies ?? {}));
-  return importedPackages(files)
-    .filter(({ path, name }) => path.startsWith('src/') && !declared.has(name))
-    .map(({ path, name }) => ({ path, line: 1, detail: `undeclared dependency ${name}` }));
-}
-
-function importedPackages(
-  files: readonly SourceFile[],
-): readonly { readonly path: string; readonly name: string }[] {
-  return files.flatMap((file) =>
-    importsOf(file)
-      .filter(({ specifier }) => !specifier.startsWith('.') && !specifier.startsWith('node:'))
-      .map(({ specifier }) => ({ path: file.path, name: packageOf(specifier) })),
-  );
 }
 
 function packageOf(specifier: string): string {

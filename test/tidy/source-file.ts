@@ -19,6 +19,13 @@ export interface SourceFile {
   readonly tree: SyntaxNode;
 }
 
+export interface Import {
+  readonly node: SyntaxNode;
+  readonly specifier: string;
+  /** Whether the compiler removes the import. */
+  readonly isType: boolean;
+}
+
 /** A violation of a rule. */
 export interface Finding {
   readonly path: string;
@@ -92,10 +99,8 @@ export function findingAt(file: SourceFile, node: SyntaxNode, detail: string): F
 /**
  * Returns the modules that a file refers to in imports, re-exports, `import()` and import types.
  */
-export function importsOf(
-  file: SourceFile,
-): readonly { readonly node: SyntaxNode; readonly specifier: string; readonly isType: boolean }[] {
-  const found: { node: SyntaxNode; specifier: string; isType: boolean }[] = [];
+export function importsOf(file: SourceFile): readonly Import[] {
+  const found: Import[] = [];
   walk(file.tree, (node) => {
     const source = importSourceOf(node);
     if (source === undefined) return;

@@ -26,17 +26,16 @@ export const noSleeps: Rule = (file) => {
   return findings;
 };
 
-/** Finds tests in a folder of `test` that has no counterpart in `src`. */
+/** Finds tests in a folder or subfolder of `test` that has no counterpart in `src`. */
 export function testsWithoutSource(
-  testPaths: readonly string[],
-  sourceFolders: readonly string[],
+  paths: readonly string[],
   ownFolders: readonly string[],
-): readonly Finding[] {
-  const known = new Set([...sourceFolders, ...ownFolders]);
-  return testPaths
-    .filter((path) => path.endsWith('.test.ts') && posix.dirname(path) !== 'test')
-    .filter((path) => !known.has(path.split('/')[1] ?? ''))
-    .map((path) => ({ path, line: 1, detail: 'has no matching folder in src' }));
+): readonly string[] {
+  const folders = new Set(paths.map((path) => posix.dirname(path)));
+  return paths
+    .filter((path) => path.startsWith('test/') && path.endsWith('.test.ts'))
+    .filter((path) => !ownFolders.some((folder) => path.startsWith(`test/${folder}/`)))
+    .filter((path) => !folders.has(posix.dirname(path).replace('test', 'src')));
 }
 
 /** Randomized tests take their seed from `test/seed.ts`, so that results repeat. */
