@@ -57,7 +57,7 @@ export const limits = {
    * turn.
    */
   unauthenticatedTotalBytesMax: 16 * 1024 * 1024,
-  unauthenticatedTurnMicrosMax: 2_000,
+  unauthenticatedMicrosMax: 2_000,
   /**
    * Time that a client has to authenticate. After that, its connection can be closed to make room.
    */
@@ -127,7 +127,7 @@ export const limits = {
   httpHeadersMs: 10_000,
   httpRequestMs: 30_000,
   /** Once HTTP requests have taken this long in a turn, further ones wait for the next turn. */
-  httpTurnMs: 5,
+  httpMicrosMax: 5_000,
   /** Maximum size of the body of an HTTP request. */
   httpBodyBytesMax: 64 * 1024,
   /** Maximum number of HTTP clients that receive lock events. */
@@ -161,10 +161,8 @@ export const limits = {
    * Maximum size of the messages waiting for delivery to subscribers. Further messages are dropped.
    */
   deliveryBytesMax: 64 * 1024 * 1024,
-  /**
-   * Maximum number of steps per turn for delivering messages. One push takes at least ten steps.
-   */
-  deliveryStepsPerTurn: 10_000,
+  /** Time per turn for delivering messages, invalidations and the lines of MONITOR. */
+  deliveryMicrosMax: 10_000,
   /**
    * Maximum memory for the keys that clients track (CLIENT TRACKING), enough for about 250,000.
    * Above it, the keys that have been tracked the longest are invalidated and forgotten.
@@ -186,8 +184,6 @@ export const limits = {
   monitorCountMax: 16,
   /** Maximum number of bytes that one line of MONITOR shows of a command. Redis has no limit. */
   monitorLineBytesMax: 16 * 1024,
-  /** Number of bytes after which further lines of MONITOR wait for the next turn. */
-  monitorBytesPerTurn: 256 * 1024,
   /** How long a starting node waits for the current users before it accepts clients. */
   usersWaitMs: 3_000,
   /** Maximum number of users, and length of a user's rules as JSON. */
@@ -374,12 +370,15 @@ export const limits = {
   forwardedBytesMax: 16 * 1024 * 1024,
   /** Maximum length of the client name that is stored with a lease or a forwarded command. */
   forwardedNameBytesMax: 64,
-  /** Maximum number of requests in flight from one node to one partition. */
-  forwardsInFlightMax: 1_024,
+  /**
+   * Maximum number of requests in flight from one node to one partition. It is several times what
+   * one connection can have in flight, so that the others' requests still reach the leader.
+   */
+  forwardsInFlightMax: 4_096,
   /** Maximum size of a reply in a receipt. The receipt for a larger one has no reply. */
   receiptBytesMax: 4 * 1024,
   /** Maximum number of replies without a receipt that a leader keeps per node and partition. */
-  unloggedReplyCountMax: 2_048,
+  unloggedReplyCountMax: 8_192,
   /** Time after which a node repeats a fence that got no answer. */
   fenceMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */

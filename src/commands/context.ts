@@ -6,7 +6,6 @@ import type { Holder } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
-import type { Monitors } from './connection/monitor.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { DiscoveryPort } from './server/discovery.ts';
 import type { Account, Users } from './users/users.ts';
@@ -246,9 +245,29 @@ export interface Sender extends Holder, Pick<SessionPort, 'noTouch' | 'author'> 
   readonly isRestricted?: boolean;
 }
 
+/** The clients that called MONITOR. */
+export interface MonitorsPort {
+  /** Whether there are any. Callers check this before they call `show`. */
+  readonly isActive: boolean;
+  readonly count: number;
+  has(session: SessionPort): boolean;
+  add(session: SessionPort): void;
+  remove(session: SessionPort): void;
+  /**
+   * Sends a line about the command, unless it is administrative.
+   *
+   * @param source for a command that a script runs, the address is `lua`
+   */
+  show(
+    source: Pick<SessionPort, 'db' | 'peerAddress'>,
+    command: Command,
+    args: readonly ByteString[],
+  ): void;
+}
+
 /** Collects command statistics for INFO, the slow log and the server log. */
 export interface CommandObserver {
-  readonly monitors: Monitors;
+  readonly monitors: MonitorsPort;
   /** Reads a monotonic clock. */
   micros(): number;
   /**

@@ -33,7 +33,8 @@ import {
   type Reply,
   replyBytes,
 } from '../resp/reply.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,

@@ -4,7 +4,7 @@ import { type Loss, NO_LEADER, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { error } from '../resp/reply.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
+import type { Turn } from '../scheduler/turn.ts';
 import type { Execution } from './execution.ts';
 import {
   encodeResponse,
@@ -12,9 +12,10 @@ import {
   type PeerRequest,
   type ResponseBody,
 } from './forwarding-protocol.ts';
+import { Lane } from './lane.ts';
 import type { PartitionMap } from './partition-map.ts';
 import type { ScriptGate } from './script-gate.ts';
-import { hasDeadline, mayWait } from './work.ts';
+import { commandsOf, hasDeadline, mayWait } from './work.ts';
 
 export interface RequestReceiverOptions {
   readonly cluster: PeerPort;
@@ -25,15 +26,9 @@ export interface RequestReceiverOptions {
   readonly clock: WaitClock;
 }
 
-interface DelayedRequest {
-  readonly request: PeerRequest;
-  readonly sinceMs: number;
-}
-
 /** The requests from one node for one partition. */
-interface Lane extends Worker {
-  /** The requests that can't run yet, in order. */
-  readonly waiting: DelayedRequest[];
+interface Stream {
+  readonly lane: Lane;
   readonly unlogged: UnloggedReplies;
   /** The latest `RequestSequence.oldestId`, and the id of the latest fence. */
   oldestId: number;
@@ -47,7 +42,7 @@ interface Origin {
   /** The highest request id so far. Requests that arrive later with a lower id are ignored. */
   lastId: number;
   /** By partition. */
-  readonly lanes: Map<number, Lane>;
+  readonly streams: Map<number, Stream>;
   /**
    * Responses up to this request id may be lost, and the node hasn't been notified yet; 0 if none
    * are.
@@ -58,15 +53,14 @@ interface Origin {
 }
 
 /**
- * Runs requests from other nodes in the partitions that this node leads. Requests from one node for
- * one partition run in order: while the first one waits, so do the others.
+ * Runs requests from other nodes in the partitions that this node leads. The requests of each
+ * connection run in order; see `Lane`.
  *
  * A broken link leaves no gap: the requests that have arrived still run, until a fence ends them.
  */
 export class RequestReceiver {
   readonly #options: RequestReceiverOptions;
   readonly #origins = new Map<number, Origin>();
-  #waitingCount = 0;
 
   constructor(options: RequestReceiverOptions) {
     this.#options = options;
@@ -80,32 +74,28 @@ export class RequestReceiver {
     if (context === undefined) {
       return this.#answer(origin, request, { kind: 'refused', term: 0, leader: 0 });
     }
-    const lane = this.#laneOf(origin, request);
+    const stream = this.#streamOf(origin, request);
     if (request.sequence !== undefined) {
-      lane.oldestId = request.sequence.oldestId;
-      lane.unlogged.forgetBelow(lane.oldestId);
+      stream.oldestId = request.sequence.oldestId;
+      stream.unlogged.forgetBelow(stream.oldestId);
       if (request.sequence.isFence) {
-        lane.fenceId = request.id;
+        stream.fenceId = request.id;
         context.queue.dropNode(nodeId);
       }
     }
-    if (request.isSlow) return this.#runSlow(origin, request);
-    const { isOpen } = this.#options.turn;
-    if (lane.waiting.length === 0 && isOpen && this.#maybeRun(origin, request)) return;
-    if (lane.waiting.length >= limits.forwardCountMax) {
-      return this.#answer(origin, request, notRun(request));
-    }
-    this.#wait(origin, request);
-    if (!isOpen) this.#options.turn.enqueue(lane);
+    const { lane } = stream;
+    const { turn, clock } = this.#options;
+    const isNext = lane.size === 0 && !request.isSlow && turn.isOpen;
+    if (isNext && !this.#isBlocked(origin, request)) return this.#run(origin, request);
+    if (lane.size >= limits.forwardCountMax) return this.#answer(origin, request, notRun(request));
+    lane.add(request, clock.nowMs);
+    lane.resume();
   }
 
-  /** Retries the waiting requests. */
+  /** Retries the requests that were blocked. */
   pump(): void {
-    if (this.#waitingCount === 0) return;
-    for (const origin of this.#origins.values()) {
-      for (const lane of origin.lanes.values()) {
-        if (lane.waiting.length > 0) this.#options.turn.offer(lane);
-      }
+    for (const { streams } of this.#origins.values()) {
+      for (const { lane } of streams.values()) lane.resume();
     }
   }
 
@@ -122,52 +112,53 @@ export class RequestReceiver {
   tick(): void {
     for (const origin of this.#origins.values()) {
       if (origin.forgottenId > 0) this.#reportForgotten(origin);
-      if (this.#waitingCount > 0)
-        for (const { waiting } of origin.lanes.values()) this.#refuseLate(origin, waiting);
+      for (const { lane } of origin.streams.values()) {
+        if (lane.size > 0) this.#refuseLate(origin, lane);
+      }
     }
   }
 
   #originOf(nodeId: number, startId: string): Origin {
     const known = this.#origins.get(nodeId);
     if (known?.startId === startId) return known;
-    if (known !== undefined) {
-      this.#forget(known);
-      for (const { waiting } of known.lanes.values())
-        this.#waitingCount -= waiting.splice(0).length;
-    }
-    const origin = { nodeId, startId, lastId: 0, lanes: new Map(), forgottenId: 0, abandonedId: 0 };
+    if (known !== undefined) this.#forget(known);
+    const origin = {
+      nodeId,
+      startId,
+      lastId: 0,
+      streams: new Map(),
+      forgottenId: 0,
+      abandonedId: 0,
+    };
     this.#origins.set(nodeId, origin);
     return origin;
   }
 
-  /** Runs a slow request at the end of the turn, unless its node has abandoned it by then. */
-  #runSlow(origin: Origin, request: PeerRequest): void {
-    const sinceMs = this.#options.clock.nowMs;
-    const work = (): void => {
-      if (this.#isAbandoned(origin, request)) return;
-      if (this.#isLate(sinceMs)) return this.#answer(origin, request, notRun(request));
-      if (!this.#maybeRun(origin, request)) this.#wait(origin, request, sinceMs);
-    };
-    this.#options.turn.enqueueSlow({ isQueued: false, work });
+  /** Whether the request has to wait for the leader to be ready, or for a script. */
+  #isBlocked(origin: Origin, request: PeerRequest): boolean {
+    const { partitions, gate } = this.#options;
+    if (this.#isAbandoned(origin, request)) return false;
+    const { partition } = partitions.get(request.partition);
+    if (partition.servingTerm !== request.term) return mayServeLater(partition, request);
+    return !gate.mayRun(request.work, request.scriptsIndex);
   }
 
-  /** Runs or refuses the request. Returns false if it has to wait. */
-  #maybeRun(origin: Origin, request: PeerRequest): boolean {
-    const { partitions, gate, execution } = this.#options;
-    if (this.#isAbandoned(origin, request)) return true;
+  /** Runs or refuses a request that isn't blocked. */
+  #run(origin: Origin, request: PeerRequest): void {
+    const { partitions, execution, turn } = this.#options;
+    if (this.#isAbandoned(origin, request)) return;
     const context = partitions.get(request.partition);
     const { partition } = context;
-    if (partition.servingTerm !== request.term) {
-      if (mayServeLater(partition, request)) return false;
-      this.#refuse(origin, request, partition);
-      return true;
-    }
-    if (!gate.mayRun(request.work, request.scriptsIndex)) return false;
+    if (partition.servingTerm !== request.term) return this.#refuse(origin, request, partition);
     const { id, sequence, work } = request;
-    const sender = this.#laneOf(origin, request).unlogged;
+    const sender = this.#streamOf(origin, request).unlogged;
     const receipt = sequence && { sender, id, previousId: sequence.previousId };
     const outcome = execution.run(context, { nodeId: origin.nodeId, work, receipt });
-    const { ticket } = outcome;
+    const { ticket, micros, reply } = outcome;
+    // More requests of this kind may be in flight, which their node took for quick ones.
+    if (micros >= limits.slowRequestMicros || turn.isRunningSlow) {
+      turn.runTimes.note(commandsOf(work), micros, reply);
+    }
     if (ticket !== undefined) this.#answer(origin, request, { kind: 'queued', ticket });
     if (outcome.ready) {
       this.#finish(origin, request, outcome);
@@ -180,7 +171,6 @@ export class RequestReceiver {
         this.#lose(origin, next, partition, loss);
       });
     }
-    return true;
   }
 
   /** Whether the request must not run, because its node may already have sent it again. */
@@ -188,7 +178,7 @@ export class RequestReceiver {
     const { id, sequence, work } = request;
     if (this.#origins.get(origin.nodeId) !== origin) return true;
     if (sequence === undefined) return id <= origin.abandonedId;
-    const { oldestId, fenceId } = this.#laneOf(origin, request);
+    const { oldestId, fenceId } = this.#streamOf(origin, request);
     return id < fenceId || (id < oldestId && !mayWait(work));
   }
 
@@ -205,8 +195,9 @@ export class RequestReceiver {
     // The origin uses the same deadline, so it has abandoned the request too.
     if (loss === 'late' && hasDeadline(request.work)) return;
     if (loss !== 'dropped') return this.#answer(origin, request, { kind: 'lost' });
-    if (mayServeLater(partition, request)) this.#wait(origin, request);
-    else this.#refuse(origin, request, partition);
+    if (!mayServeLater(partition, request)) return this.#refuse(origin, request, partition);
+    if (this.#isAbandoned(origin, request)) return;
+    this.#streamOf(origin, request).lane.retry(request, this.#options.clock.nowMs);
   }
 
   #refuse(origin: Origin, request: PeerRequest, { id, raft }: Partition): void {
@@ -236,31 +227,19 @@ export class RequestReceiver {
     this.#forget(origin);
   }
 
-  /** Queues a request in order of ids, so that a retried request runs before later ones. */
-  #wait(origin: Origin, request: PeerRequest, sinceMs = this.#options.clock.nowMs): void {
-    if (this.#isAbandoned(origin, request)) return;
-    const { waiting } = this.#laneOf(origin, request);
-    let at = waiting.length;
-    while (at > 0 && (waiting[at - 1]?.request.id ?? 0) > request.id) at -= 1;
-    waiting.splice(at, 0, { request, sinceMs });
-    this.#waitingCount += 1;
+  #streamOf(origin: Origin, { partition }: PeerRequest): Stream {
+    return origin.streams.get(partition) ?? this.#openStream(origin, partition);
   }
 
-  #laneOf(origin: Origin, { partition }: PeerRequest): Lane {
-    return origin.lanes.get(partition) ?? this.#openLane(origin, partition);
-  }
-
-  #openLane(origin: Origin, partition: number): Lane {
-    const lane: Lane = {
-      isQueued: false,
-      waiting: [],
-      unlogged: new UnloggedReplies(origin.startId),
-      oldestId: 0,
-      fenceId: 0,
-      work: () => this.#runLane(origin, lane),
-    };
-    origin.lanes.set(partition, lane);
-    return lane;
+  #openStream(origin: Origin, partition: number): Stream {
+    const lane = new Lane({
+      turn: this.#options.turn,
+      isBlocked: (request) => this.#isBlocked(origin, request),
+      run: (request) => this.#run(origin, request),
+    });
+    const stream = { lane, unlogged: new UnloggedReplies(origin.startId), oldestId: 0, fenceId: 0 };
+    origin.streams.set(partition, stream);
+    return stream;
   }
 
   /**
@@ -278,36 +257,10 @@ export class RequestReceiver {
     if (this.#options.cluster.sendReply(nodeId, body)) origin.forgottenId = 0;
   }
 
-  /** Runs the requests in a lane until one has to wait, or the turn is over. */
-  #runLane(origin: Origin, lane: Lane): void {
-    const { waiting } = lane;
-    const { turn } = this.#options;
-    while (waiting.length > 0) {
-      if (turn.isOver) return turn.enqueue(lane);
-      const first = this.#shift(waiting);
-      if (first === undefined || this.#maybeRun(origin, first.request)) continue;
-      waiting.unshift(first);
-      this.#waitingCount += 1;
-      return;
-    }
-  }
-
-  #refuseLate(origin: Origin, waiting: DelayedRequest[]): void {
-    while (waiting[0] !== undefined && this.#isLate(waiting[0].sinceMs)) {
-      const { request } = waiting[0];
-      this.#shift(waiting);
+  #refuseLate(origin: Origin, lane: Lane): void {
+    for (const request of lane.takeLate(this.#options.clock.nowMs)) {
       if (!this.#isAbandoned(origin, request)) this.#answer(origin, request, notRun(request));
     }
-  }
-
-  #isLate(sinceMs: number): boolean {
-    return this.#options.clock.nowMs - sinceMs >= limits.leaderWaitMs;
-  }
-
-  #shift(waiting: DelayedRequest[]): DelayedRequest | undefined {
-    const first = waiting.shift();
-    if (first !== undefined) this.#waitingCount -= 1;
-    return first;
   }
 }
 

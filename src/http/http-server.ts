@@ -11,6 +11,8 @@ import type { App } from './types.ts';
  * the requests in progress, so there is always an idle connection.
  */
 export class HttpServer extends Server {
+  /** Decides when a request starts. A node replaces it, because consensus needs the thread. */
+  schedule = (start: () => void): void => start();
   /** The latest responses on each connection. The least recently used connection comes first. */
   readonly #responses = new Map<Socket, readonly ServerResponse[]>();
   readonly #handle: RequestListener;
@@ -22,7 +24,7 @@ export class HttpServer extends Server {
       requestTimeout: limits.httpRequestMs,
       connectionsCheckingInterval: limits.httpHeadersMs / 2,
     });
-    this.#handle = inTurns(getRequestListener(app.fetch));
+    this.#handle = getRequestListener(app.fetch);
     this.on('connection', (socket) => this.#add(socket));
     this.on('request', (request, response) => this.#receive(request, response));
   }
@@ -72,7 +74,10 @@ export class HttpServer extends Server {
     this.#responses.delete(socket);
     this.#responses.set(socket, [...current, response]);
     request.url = request.url?.replace(lockPath, acceptableName);
-    this.#handle(request, response);
+    this.schedule(() => {
+      // The app wouldn't notice that the client has disconnected while the request was queued.
+      if (!socket.destroyed) this.#handle(request, response);
+    });
   }
 }
 
@@ -103,34 +108,3 @@ const headersEnd = '\r\n\r\n';
 
 /** One would be enough, but the body of a request can contain empty lines too. */
 const requestsPerChunkMax = 4;
-
-/**
- * Limits the time that requests take in one turn of the event loop, because consensus needs the
- * thread. Further requests start in later turns.
- */
-function inTurns(handle: RequestListener): RequestListener {
-  const waiting: Parameters<RequestListener>[] = [];
-  let usedMs = 0;
-  let isTurnOpen = false;
-  const start = (...request: Parameters<RequestListener>): void => {
-    const startMs = performance.now();
-    handle(...request);
-    usedMs += performance.now() - startMs;
-    if (!isTurnOpen) setImmediate(beginTurn);
-    isTurnOpen = true;
-  };
-  const beginTurn = (): void => {
-    usedMs = 0;
-    isTurnOpen = false;
-    while (usedMs < limits.httpTurnMs) {
-      const next = waiting.shift();
-      if (next === undefined) return;
-      // The app wouldn't notice that the client has already disconnected.
-      if (!next[0].socket.destroyed) start(...next);
-    }
-  };
-  return (...request) => {
-    if (usedMs < limits.httpTurnMs) start(...request);
-    else waiting.push(request);
-  };
-}

@@ -73,6 +73,10 @@ export class LoopClock {
     this.#monotonicMs = Math.floor(nowMs);
   }
 
+  peekMicros(): number {
+    return performance.now() * 1000;
+  }
+
   /**
    * Updates the offset if the system's wall clock has changed. Calling it occasionally is enough.
    */

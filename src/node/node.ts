@@ -22,7 +22,8 @@ import {
 } from '../recovery/open-data.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
-import { RunTimes, type Turn } from '../scheduler/turn.ts';
+import { RunTimes } from '../scheduler/run-times.ts';
+import type { Turn } from '../scheduler/turn.ts';
 import type { Store } from '../store/store.ts';
 import type { StoreOptions } from '../store/types.ts';
 import { LoopClock } from './clock.ts';

@@ -1,6 +1,8 @@
 import type { Partition } from '../partition/partition.ts';
 import type { Router } from '../routing/router.ts';
-import { type RunTimes, Turn, type TurnClock } from '../scheduler/turn.ts';
+import type { RunTimes } from '../scheduler/run-times.ts';
+import { Turn } from '../scheduler/turn.ts';
+import type { TurnClock } from '../scheduler/work-queue.ts';
 import type { Engine } from './engine.ts';
 
 export interface TurnLoopClock extends TurnClock {
@@ -22,9 +24,11 @@ export interface TurnLoopOptions {
   readonly onBegin?: () => void;
 }
 
+type TurnPartition = Pick<Partition, 'full' | 'hasLeader'>;
+
 /** The components that take part in each turn. */
 export interface TurnParts {
-  readonly partitions: readonly Pick<Partition, 'full'>[];
+  readonly partitions: readonly TurnPartition[];
   readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing'>;
   readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick'>;
   /** Undefined for a single node. */
@@ -53,7 +57,7 @@ export class TurnLoop {
   readonly #poll = (): void => this.#pollAgainOrEnd();
   /** Undefined until `start`. Until then, the loop serves only connections. */
   #parts: TurnParts | undefined;
-  #partitions: readonly Pick<Partition, 'full'>[] = [];
+  #partitions: readonly TurnPartition[] = [];
   #isHalted = false;
   #isWindingDown = false;
   #hasBegun = false;
@@ -81,6 +85,7 @@ export class TurnLoop {
       clock,
       runTimes,
       isFull: () => this.#partitions.some(isFull),
+      isLeaderMissing: () => this.#partitions.some(({ hasLeader }) => !hasLeader),
       requestEnd: () => this.requestEnd(),
     });
   }
@@ -237,6 +242,6 @@ const busyCommandCount = 4;
 /** The maximum number of extra poll phases per turn: a few tenths of a ms, less than a sync. */
 const pollCountMax = 16;
 
-function isFull({ full }: Pick<Partition, 'full'>): boolean {
+function isFull({ full }: TurnPartition): boolean {
   return full;
 }

@@ -18,6 +18,7 @@ import {
   type Configuration,
   type Entry,
   type Index,
+  NO_REPLICA,
   type SnapshotMetadata,
   type Term,
   termOf,
@@ -271,6 +272,10 @@ export class Partition {
   get needsEarlyWrite(): boolean {
     if (this.raft.hasEarlyEntries) return true;
     return this.#keyspace.effectCount > 0 && this.#repliesEarly();
+  }
+
+  get hasLeader(): boolean {
+    return this.raft.leader !== NO_REPLICA;
   }
 
   /** Whether the turn's effects have reached the size limit of one entry. */

@@ -4,7 +4,8 @@ import type { CommandWork } from '../execution/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { WaitControl } from '../partition/outcome.ts';
 import { error, type Reply } from '../resp/reply.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
 import type { Pending } from './pending.ts';
 import { bytesOfWork, IDEMPOTENT_WRITE, type Request } from './request.ts';
 

@@ -1,5 +1,5 @@
 import type { PartitionContext } from '../execution/partition-map.ts';
-import type { Worker } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
 import { InFlight } from './in-flight.ts';
 import { type Backlog, type Pending, type PendingQueue, settleLost } from './pending.ts';
 

@@ -237,6 +237,10 @@ export class InFlight {
       if (fate.kind === 'ran') pending.finish(fate.reply);
       else pending.timeOut(fate.kind === 'unknown');
       this.#giveUp(attempt);
+      // An older request keeps `oldestId` low, so only a fence stops the leader from running this
+      // one after the next request of its connection.
+      const [oldestId = attempt.id] = this.#sent.keys();
+      if (attempt.hasSequence && oldestId < attempt.id) this.#beginDoubt(nowMs);
     }
   }
 

@@ -11,7 +11,8 @@ import type { Lease } from '../keyspace/lease.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
 import type { Forwarder } from './forwarder.ts';
 import { bytesOfWork, IDEMPOTENT_WRITE } from './request.ts';
 
@@ -315,7 +316,7 @@ export class SessionLocks {
   }
 
   /** Has the leader release the lock, unless its owner has used it since then. */
-  #release({ context, work }: SessionLock): void {
+  #release({ session, context, work }: SessionLock): void {
     const { requestId, db, args } = work;
     const keys = args.slice(1, 2);
     const end = { kind: 'end-wait', requestId, db, keys } as const;
@@ -323,6 +324,8 @@ export class SessionLocks {
       context,
       work: end,
       policy: IDEMPOTENT_WRITE,
+      // The lock must cover the commands of the connection that are still in flight.
+      connectionId: session.id,
       complete: () => undefined,
     });
   }

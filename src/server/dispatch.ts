@@ -29,7 +29,8 @@ import type { Outcome } from '../partition/outcome.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { mayRunLong, type Pace, type Turn } from '../scheduler/turn.ts';
+import { mayRunLong, type Pace } from '../scheduler/run-times.ts';
+import type { Turn } from '../scheduler/turn.ts';
 import type { SessionObserver } from '../telemetry/process-observer.ts';
 
 /** The part of a session that the dispatcher uses. The simulator has its own implementation. */

@@ -6,6 +6,7 @@ import type { HttpServer } from '../http/http-server.ts';
 import type { Backend } from '../http/types.ts';
 import type { Node } from '../node/node.ts';
 import { encodeReply, error } from '../resp/reply.ts';
+import type { WorkQueue } from '../scheduler/work-queue.ts';
 import type { InfoSources } from '../telemetry/info.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
@@ -23,6 +24,16 @@ interface PortParts {
   /** Empty without TLS. */
   readonly handshakes: readonly TlsAcceptor[];
   readonly announce: () => void;
+}
+
+/** The parts of a node that serve HTTP requests. */
+interface Services {
+  readonly listener: Listener;
+  /** `Turn.http`. */
+  readonly queue: WorkQueue;
+  readonly sources: InfoSources;
+  /** Returns why the node isn't ready, by check; '' if the check passed. */
+  readonly checks: Backend['checks'];
 }
 
 /**
@@ -96,12 +107,10 @@ export class HttpPort {
     this.#announce = announce;
   }
 
-  /**
-   * Runs the commands of all further requests as a client of `listener`.
-   *
-   * @param checks returns why the node isn't ready, by check; '' if the check passed
-   */
-  serve(listener: Listener, sources: InfoSources, checks: Backend['checks']): void {
+  /** Runs the commands of all further requests as a client of `listener`. */
+  serve({ listener, queue, sources, checks }: Services): void {
+    for (const server of this.#servers)
+      server.schedule = (work) => queue.offer({ isQueued: false, work });
     this.#backend = {
       connect: (stream, socket) => listener.connect(stream, socket),
       isOpen: () => listener.isOpen,

@@ -52,7 +52,10 @@ export function sentinelPortOptions(
   const sentinel = createSentinel(config.number('sentinel-port') - clientPort);
   const commands = createCommandTable([sentinel, ...allCommands.flatMap(forSentinelPort)]);
   const registry = new SessionRegistry();
-  const subscriptions = new Subscriptions({ wait: () => undefined, onDropped: () => undefined });
+  const subscriptions = new Subscriptions({
+    deliveries: () => turn.deliveries,
+    onDropped: () => undefined,
+  });
   const users = createUsers(new Config(new Map()));
   const server = replacing(main, { sessions: registry, subscriptions, users });
   const dispatcher = new Dispatcher({ commands, router, observer, turn });

@@ -2,13 +2,12 @@ import { createHash, randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
-import { assert, type FencepostError } from '../base/errors.ts';
+import type { FencepostError } from '../base/errors.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import { protocolVersions } from '../base/versions.ts';
 import type { WaitingNode } from '../cluster/bootstrap.ts';
 import { type Command, createCommandTable } from '../commands/command.ts';
-import { Monitors } from '../commands/connection/monitor.ts';
 import type { ServerPort } from '../commands/context.ts';
 import {
   type AdminRequest,
@@ -23,16 +22,14 @@ import type { Users } from '../commands/users/users.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
 import type { ReadFile } from '../config/secret-files.ts';
 import { LoopClock, WallClock } from '../node/clock.ts';
-import { defaultMemoryBytesMax } from '../node/memory.ts';
 import { createTurnLoop, type Node, startNode } from '../node/node.ts';
 import { emptyStatus, type NodeStatus, type PartitionStatus } from '../node/status.ts';
-import { expandFlags } from '../partition/key-events.ts';
 import { Outcome } from '../partition/outcome.ts';
-import { NO_REPLICA } from '../raft/types.ts';
 import { FolderWatch } from '../recovery/folder-watch.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { RunTimes, type Turn, type Worker } from '../scheduler/turn.ts';
+import { RunTimes } from '../scheduler/run-times.ts';
+import type { WorkQueue } from '../scheduler/work-queue.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { type InfoSources, infoText, Statistics, sampleMs } from '../telemetry/info.ts';
 import { levelOfRedis } from '../telemetry/logging.ts';
@@ -47,10 +44,11 @@ import {
   type ListenerPorts,
   type ListenerSettings,
 } from './listener.ts';
+import { Monitors } from './monitors.ts';
+import { nodeSettingsOf } from './node-settings.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
-import { SlowRequests } from './slow-requests.ts';
 import { Subscriptions } from './subscriptions.ts';
 import { type CertificateFiles, clientCertificatesOf, openCertificates, peerTls } from './tls.ts';
 import { Tracking } from './tracking.ts';
@@ -63,8 +61,8 @@ interface ServerOptions {
   readonly sessions: ServerPort['sessions'];
   readonly subscriptions: ServerPort['subscriptions'];
   readonly certificates?: CertificateFiles | undefined;
-  /** Queues a worker for the next turn. */
-  readonly wait: Turn['enqueue'];
+  /** Returns `Turn.deliveries`. */
+  readonly deliveries: () => WorkQueue;
   /** Returns the node. Called only when commands run, because the node starts after `Server`. */
   readonly node: () => Pick<Node, 'status' | 'view' | 'administer'> & {
     readonly backups?: Node['backups'];
@@ -95,7 +93,7 @@ export class Server implements ServerPort {
   readonly #onShutdown: () => void;
 
   constructor(options: ServerOptions) {
-    const { config, log, sessions, subscriptions, node } = options;
+    const { config, log, sessions, subscriptions, deliveries, node } = options;
     const status = (): NodeStatus => node().status();
     this.#node = node;
     this.#singleNode = singleNodeView(status);
@@ -103,7 +101,7 @@ export class Server implements ServerPort {
     this.subscriptions = subscriptions;
     this.tracking = new Tracking({
       sessions,
-      wait: options.wait,
+      deliveries,
       processId: randomBytes(9).toString('base64url'),
     });
     this.redisVersion = config.text('redis-version');
@@ -139,7 +137,7 @@ export class Server implements ServerPort {
       statistics: this.statistics,
       slowlog: this.slowlog,
       log,
-      monitors: new Monitors({ wallMicros: () => this.wallMicros(), wait: options.wait }),
+      monitors: new Monitors({ wallMicros: () => this.wallMicros(), deliveries }),
     });
     config.onChange('loglevel', () => {
       log.level = config.text('loglevel');
@@ -271,9 +269,9 @@ interface Opened extends StartOptions {
 async function start(options: Opened): Promise<RunningServer> {
   const { config, log, http, certificates } = options;
   const registry = new SessionRegistry();
-  const wait = (worker: Worker): void => node.turn.enqueue(worker);
+  const deliveries = (): WorkQueue => node.turn.deliveries;
   const onDropped = (): void => server.observer.messageDropped();
-  const subscriptions = new Subscriptions({ wait, onDropped });
+  const subscriptions = new Subscriptions({ deliveries, onDropped });
   const commands = createCommandTable(allCommands);
   const server = new Server({
     config,
@@ -281,7 +279,7 @@ async function start(options: Opened): Promise<RunningServer> {
     sessions: registry,
     subscriptions,
     certificates,
-    wait,
+    deliveries,
     node: () => node,
     onShutdown: options.onShutdown,
   });
@@ -289,22 +287,15 @@ async function start(options: Opened): Promise<RunningServer> {
   const auditFile = config.text('audit-file');
   const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
   const node: Node = await startNode({
-    dataFolder: config.text('dir'),
-    partitionCount: config.number('partitions'),
-    leaseGuardPercent: leaseGuardOf(config.text('lease-guard')),
-    ttlMsMax: ttlMsMaxOf(config),
-    memoryBytesMax: memoryLimitOf(config),
+    ...nodeSettingsOf(config),
     connectionBytes: () => registry.heldBytes,
-    fsyncMode: fsyncModeOf(config),
     commands,
     server,
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
-    tokensAbove: config.number('tokens-above'),
     checkAddresses: () => checkPorts(config, certificates),
     serveUntilJoined: (waiting) => serveUntilJoined(waiting, options),
     log: (message, details, level = 'info') => log[level](details, message),
     onPublish: (channel, message, scope) => subscriptions.deliver(channel, message, scope),
-    keyEventFlags: keyEventFlagsOf(config),
     invalidations: server.tracking,
     onMetaChange: (committed) => server.users.follow(committed),
     onLockEvent: audit && ((key, event) => audit.add(key, event)),
@@ -313,13 +304,17 @@ async function start(options: Opened): Promise<RunningServer> {
   const leaseCount = node.status().databases.reduce((count, { keyCount }) => count + keyCount, 0);
   const { router, turn } = node;
   const services = servicesOf(config, {
-    ...{ router, turn, registry, subscriptions, server, commands },
-    slowRequests: slowRequestsOf(node),
+    router,
+    turn,
+    registry,
+    subscriptions,
+    server,
+    commands,
     wallMs: () => node.wallMs,
   });
   const listeners = await listen(node, options, services);
   const checks = readinessOf(node);
-  http?.serve(listeners.main, server.infoSources, checks);
+  http?.serve({ listener: listeners.main, queue: turn.http, sources: server.infoSources, checks });
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => node.fail(failure) });
   const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);
@@ -400,36 +395,42 @@ async function serveUntilJoined(
     }),
   );
   const registry = new SessionRegistry();
-  const wait = (): void => undefined;
-  const subscriptions = new Subscriptions({ wait, onDropped: () => undefined });
+  const deliveries = (): WorkQueue => turn.deliveries;
+  const subscriptions = new Subscriptions({ deliveries, onDropped: () => undefined });
   const server = new WaitingServer(waiting, {
     config,
     log,
     sessions: registry,
     subscriptions,
     certificates,
-    wait,
+    deliveries,
     onShutdown,
   });
   const { turn } = createTurnLoop(new LoopClock(), new RunTimes({ commands, server }));
   const outcome = (): Outcome => new Outcome(refuse());
   const router: RouterPort = {
-    ...{ execute: outcome, executeTransaction: outcome, watch: outcome },
+    execute: outcome,
+    executeTransaction: outcome,
+    watch: outcome,
     unwatch: () => undefined,
     holdsLocks: () => false,
     releaseLocks: () => undefined,
   };
-  const slowRequests = new SlowRequests(turn, () => true);
   const listener = await Listener.open({
     ...portsOf(config, certificates),
     settings: listenerSettings(config, server.users),
     services: servicesOf(config, {
-      ...{ router, turn, registry, subscriptions, server, commands },
-      slowRequests: { slow: slowRequests, unproven: slowRequests },
+      router,
+      turn,
+      registry,
+      subscriptions,
+      server,
+      commands,
       wallMs: () => Date.now(),
     }),
   });
-  http?.serve(listener, server.infoSources, () => ({ cluster: waiting.reasonToWait() }));
+  const checks = (): Record<string, string> => ({ cluster: waiting.reasonToWait() });
+  http?.serve({ listener, queue: turn.http, sources: server.infoSources, checks });
   // The node later listens on the same port.
   resolvePort(config, listener);
   const where = listener.addresses.map(({ host, port }) => `${host}:${port}`).join(', ');
@@ -443,50 +444,6 @@ const waitingGraceMs = 100;
 
 /** How long a graceful stop waits for clients that don't read their replies. */
 const stopGraceMs = 10_000;
-
-function slowRequestsOf({ turn, partitions }: Node): SessionServices['slowRequests'] {
-  const isLeaderMissing = (): boolean => partitions.some(({ raft }) => raft.leader === NO_REPLICA);
-  return {
-    slow: new SlowRequests(turn, isLeaderMissing),
-    unproven: new SlowRequests(turn, isLeaderMissing),
-  };
-}
-
-/** If `maxmemory` is 0, replaces it with the actual limit, which CONFIG GET then shows. */
-function memoryLimitOf(config: Config): () => number {
-  let bytesMax = 0;
-  config.onChange('maxmemory', () => {
-    if (config.number('maxmemory') === 0) config.resolve('maxmemory', defaultMemoryBytesMax());
-    bytesMax = config.number('maxmemory');
-  });
-  return () => bytesMax;
-}
-
-/** Caches the number, because every lock command needs it. */
-function ttlMsMaxOf(config: Config): () => number {
-  let ttlMsMax = 0;
-  config.onChange('max-ttl', () => {
-    ttlMsMax = 1_000 * config.number('max-ttl');
-  });
-  return () => ttlMsMax;
-}
-
-/** Caches the expanded flags, because they are read for every effect. */
-function keyEventFlagsOf(config: Config): () => string {
-  let flags = '';
-  config.onChange('notify-keyspace-events', () => {
-    flags = expandFlags(config.text('notify-keyspace-events'));
-  });
-  return () => flags;
-}
-
-const fsyncModes = ['auto', 'on-loop', 'asynchronous'] as const;
-
-function fsyncModeOf(config: Config): (typeof fsyncModes)[number] {
-  const mode = fsyncModes.find((each) => each === config.text('fsync'));
-  assert(mode !== undefined, 'the settings table allows only known fsync modes');
-  return mode;
-}
 
 function portsOf(config: Config, certificates: CertificateFiles | undefined): ListenerPorts {
   const { hosts } = config;
@@ -558,7 +515,7 @@ function servicesOf(
     ...given,
     dispatcher: new Dispatcher({ commands, router, observer, turn }),
     observer,
-    unauthenticated: new UnauthenticatedSessions(turn),
+    unauthenticated: new UnauthenticatedSessions(),
     failedLogins: new FailedLogins(),
     limits: sessionLimitsOf(config),
   };
@@ -664,8 +621,4 @@ function singleNodeGroup(
     outgoing: [],
     ...slotRangeOf(id, partitionCount),
   };
-}
-
-function leaseGuardOf(text: string): number | 'auto' {
-  return text === 'auto' ? text : Number(text);
 }

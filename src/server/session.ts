@@ -21,12 +21,13 @@ import {
   type Violation,
 } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { busyRunCount, type Pace, type Turn } from '../scheduler/turn.ts';
+import type { Pace } from '../scheduler/run-times.ts';
+import type { SlowRequests, SlowSession } from '../scheduler/slow-requests.ts';
+import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import type { CloseReason, SessionObserver } from '../telemetry/process-observer.ts';
 import type { Dispatcher, DispatchSession } from './dispatch.ts';
 import { type OutputLimits, SessionOutput } from './output.ts';
 import type { SessionRegistry } from './session-registry.ts';
-import type { SlowRequests, SlowSession } from './slow-requests.ts';
 import type { Subscriptions } from './subscriptions.ts';
 import {
   type FailedLogins,
@@ -180,7 +181,10 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     for (; this.#state === 'open'; left -= 1) {
       this.#isCongested = this.#mustWait();
       if (this.#isCongested || this.#loginDelay !== undefined) return;
-      if (left === 0 || turn.isOver) return this.#queueWork();
+      if (left === 0 || turn.isOver) {
+        if (!this.#authenticated) unauthenticated.countExcess(this);
+        return this.#queueWork();
+      }
       const args = this.#parser.next();
       if (args !== undefined) {
         dispatcher.dispatch(this, args);
@@ -245,7 +249,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   postpone(args: readonly ByteString[], pace: Exclude<Pace, 'quick'>): void {
     let bytes = argumentOverheadBytes * args.length;
     for (const arg of args) bytes += arg.length;
-    this.#slow = { args, bytes, queue: this.#services.slowRequests[pace], isQueued: false };
+    this.#slow = { args, bytes, queue: this.#services.turn.slowRequests[pace], isQueued: false };
     this.#queueSlowIfIdle();
   }
 
@@ -452,7 +456,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   #queueWork(): void {
     if (this.#state !== 'open' || this.#isBlocked()) return;
     if (this.#authenticated) this.#services.turn.enqueue(this);
-    else this.#services.unauthenticated.wait(this);
+    else this.#services.turn.unauthenticated.add(this);
   }
 
   /** Schedules `flush` for the end of this turn. */
@@ -597,8 +601,6 @@ export interface SessionServices {
   readonly registry: SessionRegistry;
   readonly subscriptions: Subscriptions;
   readonly turn: Turn;
-  /** One queue for requests known to be slow, and one for those that have never run. */
-  readonly slowRequests: Readonly<Record<Exclude<Pace, 'quick'>, SlowRequests>>;
   readonly unauthenticated: UnauthenticatedSessions;
   readonly failedLogins: FailedLogins;
   readonly observer: SessionObserver;

@@ -4,7 +4,8 @@ import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import type { ChannelScope, ServerPort, SessionPort } from '../commands/context.ts';
 import { bulk, type Reply } from '../resp/reply.ts';
-import type { Worker } from '../scheduler/turn.ts';
+import { Job, type Steps } from '../scheduler/job.ts';
+import type { WorkQueue } from '../scheduler/work-queue.ts';
 
 const MESSAGES = { global: bulk('message'), shard: bulk('smessage') } as const;
 const PATTERN_MESSAGE = bulk('pmessage');
@@ -12,8 +13,8 @@ const PATTERN_MESSAGE = bulk('pmessage');
 type SubscriptionsPort = ServerPort['subscriptions'];
 
 export interface SubscriptionsOptions {
-  /** Queues the worker for the next turn (`Turn.enqueue`). */
-  readonly wait: (worker: Worker) => void;
+  /** Returns `Turn.deliveries`. */
+  readonly deliveries: () => WorkQueue;
   /** Called when a message is dropped because too many are waiting. */
   readonly onDropped: () => void;
 }
@@ -32,8 +33,7 @@ interface Message {
  * A message can have millions of receivers. So each turn delivers it to a limited number of them,
  * and the next message waits until all of them have received it.
  */
-export class Subscriptions implements SubscriptionsPort, Worker {
-  isQueued = false;
+export class Subscriptions implements SubscriptionsPort {
   readonly #options: SubscriptionsOptions;
   readonly #byChannel: Readonly<Record<ChannelScope, Map<ByteString, Set<SessionPort>>>> = {
     global: new Map(),
@@ -44,16 +44,11 @@ export class Subscriptions implements SubscriptionsPort, Worker {
   /** Messages that some subscribers haven't received yet, oldest first. */
   readonly #messages = new Set<Message>();
   #messageBytes = 0;
-  #delivery = this.#deliverAll();
-  #stepsLeft: number = limits.deliveryStepsPerTurn;
-  readonly #meter: Meter = {
-    step: (count = 1) => {
-      this.#stepsLeft -= count;
-    },
-  };
+  readonly #delivery: Job;
 
   constructor(options: SubscriptionsOptions) {
     this.#options = options;
+    this.#delivery = new Job(options.deliveries, () => this.#deliverAll());
   }
 
   nameBytes(session: SessionPort): number {
@@ -141,26 +136,11 @@ export class Subscriptions implements SubscriptionsPort, Worker {
     if (this.#messageBytes + bytes > limits.deliveryBytesMax) return this.#options.onDropped();
     this.#messageBytes += bytes;
     this.#messages.add({ scope, channel, message, bytes });
-    if (!this.isQueued) this.#continue();
+    this.#delivery.start();
   }
 
-  /** Continues delivery in a new turn. */
-  work(): void {
-    this.#stepsLeft = limits.deliveryStepsPerTurn;
-    this.#continue();
-  }
-
-  #continue(): void {
-    while (this.#stepsLeft > 0) {
-      if (this.#delivery.next().done !== true) continue;
-      this.#delivery = this.#deliverAll();
-      return;
-    }
-    this.#options.wait(this);
-  }
-
-  /** A generator, so that delivery can pause after each subscriber and each pattern. */
-  *#deliverAll(): Generator<void> {
+  /** Takes a step for each subscriber and each pattern. */
+  *#deliverAll(): Steps {
     for (const each of this.#messages) {
       const { scope, channel, message, bytes } = each;
       const sessions = this.#byChannel[scope].get(channel);
@@ -168,8 +148,8 @@ export class Subscriptions implements SubscriptionsPort, Worker {
         yield* this.#pushToAll(sessions, [MESSAGES[scope], bulk(channel), bulk(message)], bytes);
       }
       for (const [pattern, subscribers] of currentOf(this.#patternsOf(scope))) {
-        yield;
-        if (!subscribers.glob.matches(channel, this.#meter)) continue;
+        yield 0;
+        if (!subscribers.glob.matches(channel)) continue;
         const items = [PATTERN_MESSAGE, bulk(pattern), bulk(channel), bulk(message)];
         yield* this.#pushToAll(subscribers, items, bytes);
       }
@@ -178,15 +158,10 @@ export class Subscriptions implements SubscriptionsPort, Worker {
     }
   }
 
-  *#pushToAll(
-    sessions: ReadonlySet<SessionPort>,
-    items: readonly Reply[],
-    bytes: number,
-  ): Generator<void> {
+  *#pushToAll(sessions: ReadonlySet<SessionPort>, items: readonly Reply[], bytes: number): Steps {
     for (const session of currentOf(sessions)) {
       session.push({ kind: 'push', items });
-      this.#meter.step(pushSteps + Math.floor(bytes / bytesPerStep));
-      yield;
+      yield writingMicros(bytes);
     }
   }
 
@@ -225,9 +200,11 @@ const NO_PATTERNS: ReadonlyMap<ByteString, PatternSubscribers> = new Map();
 
 /** Memory that a message takes in addition to its channel and text. */
 const messageOverheadBytes = 128;
-/** Steps counted for pushing a message to one subscriber, including the write to the socket. */
-const pushSteps = 10;
-const bytesPerStep = 1024;
+
+/** Estimates the time to write a message to a socket at the end of the turn. */
+export function writingMicros(bytes: number): number {
+  return 5 + bytes / 1_000;
+}
 
 /**
  * Yields only as many items as the collection has at the start. Otherwise, clients that keep

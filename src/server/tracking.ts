@@ -12,15 +12,16 @@ import {
 import { isLongKey } from '../commands/size-limits.ts';
 import type { Invalidations } from '../partition/partition.ts';
 import { array, bulk, integer, NULL, type Reply, replyBytes } from '../resp/reply.ts';
-import type { Worker } from '../scheduler/turn.ts';
-import { currentOf } from './subscriptions.ts';
+import { Job, type Steps } from '../scheduler/job.ts';
+import type { WorkQueue } from '../scheduler/work-queue.ts';
+import { currentOf, writingMicros } from './subscriptions.ts';
 
 type TrackingPort = ServerPort['tracking'];
 
 interface TrackingOptions {
   readonly sessions: Pick<ServerPort['sessions'], 'find'>;
-  /** Queues the worker for the next turn (`Turn.enqueue`). */
-  readonly wait: (worker: Worker) => void;
+  /** Returns `Turn.deliveries`. */
+  readonly deliveries: () => WorkQueue;
   /** A random string that no other process uses. */
   readonly processId: ByteString;
 }
@@ -40,8 +41,7 @@ interface TrackingOptions {
  * gets an unneeded invalidation, which does no harm. Nor does a late one, so the changes of a turn
  * are collected, and each turn sends a limited number of invalidations.
  */
-export class Tracking implements TrackingPort, Invalidations, Worker {
-  isQueued = false;
+export class Tracking implements TrackingPort, Invalidations {
   readonly #options: TrackingOptions;
   /** The ids of the clients that track keys. */
   readonly #clients = new Set<number>();
@@ -63,10 +63,14 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
   /** The estimated memory use of `#outdated` and `#broadcasts`, and the share of the latter. */
   #pendingBytes = 0;
   #broadcastBytes = 0;
-  readonly #deliveries = [this.#notifyReaders(), this.#notifyBroadcastClients()];
+  /** Clients with BCAST can get very many invalidations, which must not delay the others. */
+  readonly #toReaders: Job;
+  readonly #toBroadcastClients: Job;
 
   constructor(options: TrackingOptions) {
     this.#options = options;
+    this.#toReaders = new Job(options.deliveries, () => this.#notifyReaders());
+    this.#toBroadcastClients = new Job(options.deliveries, () => this.#notifyBroadcastClients());
   }
 
   get isActive(): boolean {
@@ -135,21 +139,11 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     this.#pendingBytes = 0;
     this.#broadcastBytes = 0;
     this.#hasAllChanged = true;
-    this.#options.wait(this);
+    this.#toReaders.startLater();
   }
 
-  /**
-   * Sends invalidations, and continues in the next turn if there are too many. Clients with BCAST
-   * can get very many, so they have their own share of the turn and don't delay the others.
-   */
-  work(): void {
-    const isDone = this.#deliveries.map(continueDelivery);
-    if (isDone.includes(false)) this.#options.wait(this);
-  }
-
-  /** A generator, so that delivery can pause after each client. It yields true when it is done. */
-  *#notifyReaders(): Generator<boolean> {
-    for (;;) {
+  *#notifyReaders(): Steps {
+    do {
       if (this.#hasAllChanged) {
         this.#hasAllChanged = false;
         yield* this.#sendAll(this.#clients, NULL);
@@ -159,13 +153,12 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
         this.#pendingBytes -= bytesOfChange(key, readers.size);
         yield* this.#sendAll(readers, array([bulk(key)]));
       }
-      if (!this.#hasAllChanged) yield true;
-    }
+    } while (this.#hasAllChanged);
   }
 
   /** Notifies each client of many changed keys at once. */
-  *#notifyBroadcastClients(): Generator<boolean> {
-    for (;;) {
+  *#notifyBroadcastClients(): Steps {
+    while (this.#broadcasts.size > 0) {
       const changes = this.#broadcasts;
       this.#broadcasts = new Map();
       this.#pendingBytes -= this.#broadcastBytes;
@@ -175,21 +168,20 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
       for (const [key, authorId] of changes) {
         for (const id of this.#broadcastClientsOf(key)) {
           lookupCount += 1;
-          if (lookupCount % lookupsPerStep === 0) yield false;
+          if (lookupCount % lookupsPerStep === 0) yield 0;
           if (id === 0 || id === authorId || !this.#mayKnow(id, key)) continue;
           const keys = keysByClient.get(id) ?? [];
           keysByClient.set(id, keys);
           if (keys.push(bulk(key)) < keysPerPush) continue;
           keysByClient.delete(id);
           this.#send(id, array(keys));
-          yield false;
+          yield writingMicros(0);
         }
       }
       for (const [id, keys] of keysByClient) {
         this.#send(id, array(keys));
-        yield false;
+        yield writingMicros(0);
       }
-      if (this.#broadcasts.size === 0) yield true;
     }
   }
 
@@ -208,10 +200,10 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
     return permissions?.allowsReading(key) !== false;
   }
 
-  *#sendAll(clients: ReadonlySet<number>, keys: Reply): Generator<boolean> {
+  *#sendAll(clients: ReadonlySet<number>, keys: Reply): Steps {
     for (const id of currentOf(clients)) {
       this.#send(id, keys);
-      yield false;
+      yield writingMicros(0);
     }
   }
 
@@ -249,6 +241,7 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
   }
 
   #noteOutdated(key: ByteString, readers: Set<number>): void {
+    this.#toReaders.startLater();
     const earlier = this.#outdated.get(key);
     if (earlier === undefined) {
       this.#outdated.set(key, readers);
@@ -260,6 +253,7 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
   }
 
   #noteBroadcast(key: ByteString, authorId: number): void {
+    this.#toBroadcastClients.startLater();
     const earlier = this.#broadcasts.get(key);
     this.#broadcasts.set(key, earlier === undefined || earlier === authorId ? authorId : 0);
     const bytes = earlier === undefined ? bytesOfChange(key, 0) : 0;
@@ -270,7 +264,6 @@ export class Tracking implements TrackingPort, Invalidations, Worker {
   #notePending(bytes: number): void {
     this.#pendingBytes += bytes;
     if (this.#pendingBytes > limits.deliveryBytesMax) this.allChanged();
-    this.#options.wait(this);
   }
 
   #addReader(key: ByteString, id: number): void {
@@ -341,20 +334,6 @@ const INVALIDATE = bulk('invalidate');
 const REDIRECT_BROKEN = bulk('tracking-redir-broken');
 const MESSAGE = bulk('message');
 const CHANNEL = bulk(invalidationChannel);
-
-/** Continues a delivery until it is done or has used up its share of the turn. */
-function continueDelivery(delivery: Generator<boolean>): boolean {
-  for (let left = stepsPerTurn; left > 0; left -= 1) {
-    if (delivery.next().value === true) return true;
-  }
-  return false;
-}
-
-/**
- * Sending an invalidation takes about ten steps, like any other push. There are two kinds of
- * delivery.
- */
-const stepsPerTurn = limits.deliveryStepsPerTurn / 10 / 2;
 
 /** Looking up a prefix or adding a key to a list takes much less time than sending a message. */
 const lookupsPerStep = 50;

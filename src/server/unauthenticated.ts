@@ -1,31 +1,23 @@
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
 import type { CloseReason } from '../telemetry/process-observer.ts';
 
 /** A session that has to authenticate before it may run most commands. */
-export interface UnauthenticatedSession extends Worker {
+export interface UnauthenticatedSession {
   readonly connectedAtMs: number;
   close(reason: CloseReason): void;
 }
 
 /**
  * All unauthenticated sessions of this node. Anyone who can reach the port can open them, so
- * together they get only as much as one client: one place in the turn's queue, a small share of the
- * turn's time, and one share of memory for their requests.
+ * together they get only as much as one client: a small share of each turn
+ * (`Turn.unauthenticated`), and one share of memory for their requests.
  */
-export class UnauthenticatedSessions implements Worker {
-  isQueued = false;
+export class UnauthenticatedSessions {
   /** Requests that a session may run before the next session's turn: enough to authenticate. */
   readonly share = 16;
-  readonly #turn: Turn;
   /** How often each session has exceeded its share. The oldest connection comes first. */
   readonly #excessCounts = new Map<UnauthenticatedSession, number>();
-  #waiting: UnauthenticatedSession[] = [];
-
-  constructor(turn: Turn) {
-    this.#turn = turn;
-  }
 
   /** The query buffer limit of each session. */
   get queryBytesMax(): number {
@@ -42,30 +34,6 @@ export class UnauthenticatedSessions implements Worker {
     this.#excessCounts.delete(session);
   }
 
-  /** Queues a session that has requests. They never run within this call. */
-  wait(session: UnauthenticatedSession): void {
-    if (session.isQueued) return;
-    session.isQueued = true;
-    this.#waiting.push(session);
-    this.#turn.enqueue(this);
-  }
-
-  work(): void {
-    const beganMicros = this.#turn.readClock();
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    let count = 0;
-    for (const session of waiting) {
-      count += 1;
-      session.isQueued = false;
-      session.work();
-      if (session.isQueued) this.#countExcess(session);
-      if (this.#turn.readClock() - beganMicros >= limits.unauthenticatedTurnMicrosMax) break;
-    }
-    this.#waiting = [...waiting.slice(count), ...this.#waiting];
-    if (this.#waiting.length > 0) this.#turn.enqueue(this);
-  }
-
   /**
    * Closes the oldest unauthenticated connection, unless it has had too little time to log in.
    *
@@ -79,10 +47,10 @@ export class UnauthenticatedSessions implements Worker {
   }
 
   /**
-   * Closes a connection that floods the server. Redis closes such a connection after about 500
-   * requests.
+   * Notes that a session has requests left after its share, and closes it if it floods the server.
+   * Redis closes such a connection after about 500 requests.
    */
-  #countExcess(session: UnauthenticatedSession): void {
+  countExcess(session: UnauthenticatedSession): void {
     const count = (this.#excessCounts.get(session) ?? 0) + 1;
     if (count > excessCountMax) session.close('too many requests before authentication');
     else if (this.#excessCounts.has(session)) this.#excessCounts.set(session, count);

@@ -13,7 +13,7 @@ import { FIRST_USER } from '../commands/users/user.ts';
 import { type AclFile, parseAclLines, Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
 import type { Node } from '../node/node.ts';
-import type { Worker } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
 import type { SessionServices } from './session.ts';
 

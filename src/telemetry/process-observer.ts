@@ -4,8 +4,13 @@ import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
-import type { Monitors } from '../commands/connection/monitor.ts';
-import type { CommandObserver, Rollback, Sender, SessionPort } from '../commands/context.ts';
+import type {
+  CommandObserver,
+  MonitorsPort,
+  Rollback,
+  Sender,
+  SessionPort,
+} from '../commands/context.ts';
 import { probes } from '../commands/redis-names.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { LineLimiter } from '../transport/line-limiter.ts';
@@ -14,7 +19,7 @@ import type { Slowlog } from './slowlog.ts';
 
 /** Records events in the statistics, the slow log and the server log. */
 export class ProcessObserver implements SessionObserver {
-  readonly monitors: Monitors;
+  readonly monitors: MonitorsPort;
   readonly #statistics: Statistics;
   readonly #slowlog: Slowlog;
   readonly #log: Logger;
@@ -37,7 +42,7 @@ export class ProcessObserver implements SessionObserver {
     readonly statistics: Statistics;
     readonly slowlog: Slowlog;
     readonly log: Logger;
-    readonly monitors: Monitors;
+    readonly monitors: MonitorsPort;
     /** A monotonic clock. Tests replace it. */
     readonly monotonicMs?: () => number;
   }) {

@@ -36,6 +36,7 @@ const replyMsMax = 120_000;
 const turnMs = 3_000;
 const scanKeyCount = 100_000;
 const scansPerTransaction = 60;
+const lateKeyCount = 50_000;
 const pipelinedCount = 10_000;
 /** Number of keys to create with one write. */
 const filledCount = 1_000;
@@ -107,6 +108,36 @@ const kinds: readonly Attack[] = [
       const scans = Array.from({ length: scansPerTransaction }, () => ['KEYS', '*x*y*z*']);
       await withConnection(target, async (connection) => {
         while (connection.isOpen) await connection.sendAll([['MULTI'], ...scans, ['EXEC']]);
+      });
+    },
+  },
+  {
+    name: 'late-scans',
+    summary: `a client pipelines ${lateKeyCount} writes, then scans that were quick before`,
+    clientsPerNode: 1,
+    run: async (target) => {
+      const scans = Array.from({ length: scansPerTransaction }, () => ['KEYS', '*x*y*z*']);
+      const transaction = [['MULTI'], ...scans, ['EXEC']];
+      const writes = Array.from({ length: lateKeyCount }, (_, at) => ['SET', `late:${at}`, 'x']);
+      await withConnection(target, async (connection) => {
+        // The scans are quick in an empty database.
+        await connection.sendAll([['SELECT', `${1 + (target.place.port % 15)}`], ['FLUSHDB']]);
+        await connection.sendAll(transaction);
+        await connection.sendAll([...writes, ...Array(200).fill(transaction).flat()]);
+      });
+    },
+  },
+  {
+    name: 'late-scripts',
+    summary: 'a client pipelines endless calls of a script that was quick before',
+    clientsPerNode: 1,
+    run: async (target) => {
+      scriptCount += 1;
+      const script = `for i=1,tonumber(ARGV[1]) do end -- ${scriptCount}`;
+      const call = (count: string): string[] => ['EVAL', script, '1', 'late-scripts', count];
+      await withConnection(target, async (connection) => {
+        for (let count = 0; count < 100; count += 1) await connection.ask(call('1'), replyMsMax);
+        await connection.sendAll(Array(50).fill(call('1e12')));
       });
     },
   },
@@ -201,7 +232,7 @@ export const attacks: readonly Attack[] = [
   },
 ];
 
-/** Appended to each script in `new-scripts` to make it unique. */
+/** Appended to each script to make it unique. */
 let scriptCount = 0;
 
 /** @throws Error if there is no such attack */

@@ -1,15 +1,16 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import type { Command } from '../../src/commands/command.ts';
-import { Monitors } from '../../src/commands/connection/monitor.ts';
 import type { CommandObserver, Sender } from '../../src/commands/context.ts';
 import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
+import { Monitors } from '../../src/server/monitors.ts';
+import { noDeliveries } from '../scheduler/turn-clock.ts';
 
 /**
  * Records one line per command: `get` if it succeeded, `get: ERR …` if it failed, and `get refused:
  * ERR …` if it was rejected before it ran.
  */
 export class CommandLog implements CommandObserver {
-  readonly monitors = new Monitors({ wallMicros: () => 0, wait: () => undefined });
+  readonly monitors = new Monitors({ wallMicros: () => 0, deliveries: noDeliveries });
   readonly lines: string[] = [];
   readonly senders: Sender[] = [];
   /** How far the clock advances each time it is read. */

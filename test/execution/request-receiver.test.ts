@@ -98,10 +98,11 @@ test.each([
 });
 
 test('a slow request that has waited too long is refused', () => {
-  const { ask, answers, clock, outcomes, turn } = leader();
+  const { ask, answers, clock, outcomes, receiver, turn } = leader();
   ask(1, true);
   clock.nowMs = limits.leaderWaitMs;
   ask(2, true);
+  receiver.tick();
   turn.runWaiting();
   turn.runWaiting();
   expect(answers).toEqual(['done']);
@@ -117,11 +118,12 @@ test('a request that takes too long gets no reply, and the leader remains the le
 });
 
 test('a dropped request runs again while the leader keeps its term', () => {
-  const { ask, answers, outcomes } = leader();
+  const { ask, answers, outcomes, receiver } = leader();
   ask(1)?.lose('dropped', 'the leader was lost');
-  expect(answers).toEqual([]);
-  ask(2);
-  expect(outcomes.length).toBe(1);
+  expect([answers, outcomes.length]).toEqual([[], 1]);
+  receiver.pump();
+  outcomes[1]?.release();
+  expect(answers).toEqual(['done']);
 });
 
 test('a request whose entry may be lost is reported as lost', () => {

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { createCommandTable } from '../../src/commands/command.ts';
 import { TurnLoop } from '../../src/node/turn-loop.ts';
-import { RunTimes } from '../../src/scheduler/turn.ts';
+import { RunTimes } from '../../src/scheduler/run-times.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { StillClock } from '../scheduler/turn-clock.ts';

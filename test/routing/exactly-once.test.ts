@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { decodeRequest } from '../../src/execution/forwarding-protocol.ts';
 import { findReceipts } from '../../src/keyspace/effect.ts';
 import { decodeReceipts } from '../../src/partition/receipts.ts';
 import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
@@ -372,4 +373,24 @@ describe('while a member speaks protocol 10', () => {
     cluster.run(2_000);
     expect([before, after].map(plainReply)).toEqual([uncertain, 2]);
   });
+});
+
+test('a request that times out behind one without a deadline is fenced off', () => {
+  const { cluster, client } = start();
+  cluster.node(2).open().say('BLPOP list 0');
+  const late = client.say('SET k late');
+  const held = cluster.link(2, 1).packets.splice(0);
+  const sent = cluster.link(2, 1);
+  for (let ms = 0; ms <= limits.leaderWaitMs; ms += tickMs) {
+    cluster.tick();
+    held.push(...sent.packets.filter(({ kind }) => kind === 'request'));
+    sent.packets = sent.packets.filter(({ kind }) => kind !== 'request');
+    cluster.settle();
+  }
+  expect(plainReply(late)).toEqual(uncertain);
+  client.say('DEL k');
+  const works = [...held, ...sent.packets].flatMap((packet) =>
+    packet.kind === 'request' ? [decodeRequest(packet.body)] : [],
+  );
+  expect(works.map(({ sequence }) => sequence?.isFence)).toEqual([false, false, true]);
 });

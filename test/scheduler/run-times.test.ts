@@ -3,7 +3,7 @@ import { limits } from '../../src/base/limits.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { error, integer } from '../../src/resp/reply.ts';
-import { RunTimes } from '../../src/scheduler/turn.ts';
+import { RunTimes } from '../../src/scheduler/run-times.ts';
 import { knownScripts } from '../../src/script/known-scripts.ts';
 import { sha1Hex } from '../harness/request.ts';
 

@@ -1,7 +1,9 @@
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { TurnLoop, type TurnLoopClock, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
-import { RunTimes, Turn, type TurnClock, type TurnOptions } from '../../src/scheduler/turn.ts';
+import { RunTimes } from '../../src/scheduler/run-times.ts';
+import { Turn, type TurnOptions } from '../../src/scheduler/turn.ts';
+import type { TurnClock } from '../../src/scheduler/work-queue.ts';
 import { sha1Hex } from '../harness/request.ts';
 
 const commands = createCommandTable(allCommands);
@@ -9,7 +11,7 @@ const commands = createCommandTable(allCommands);
 /** A clock that advances only by the time that the test assigns to commands. */
 export class StillClock implements TurnLoopClock {
   micros = 0;
-  /** Returns the time that passes before the next `look`. */
+  /** Returns the time that passes before the next `update`. */
   nextMicros: () => number = () => 0;
 
   readonly #nowMs: () => number;
@@ -26,12 +28,29 @@ export class StillClock implements TurnLoopClock {
   update(): void {
     this.micros += this.nextMicros();
   }
+
+  peekMicros(): number {
+    return this.micros;
+  }
 }
 
 /** Returns a turn whose `requestEnd` does nothing, unless the options override it. */
 export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Turn {
   const runTimes = new RunTimes({ commands, server: { sha1Hex } });
-  return new Turn({ clock, runTimes, isFull: () => false, requestEnd: () => {}, ...options });
+  const never = () => false;
+  return new Turn({
+    clock,
+    runTimes,
+    isFull: never,
+    isLeaderMissing: never,
+    requestEnd: () => {},
+    ...options,
+  });
+}
+
+/** The deliveries of a server whose tests have no subscribers or monitors. */
+export function noDeliveries(): never {
+  throw new Error('this test has no turns');
 }
 
 /** Returns a loop that is never late, so that a test can move its clock by any amount. */

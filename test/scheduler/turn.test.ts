@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { busyRunCount, type Worker } from '../../src/scheduler/turn.ts';
+import { busyRunCount } from '../../src/scheduler/turn.ts';
+import type { Worker } from '../../src/scheduler/work-queue.ts';
 import { StillClock, turnBy } from './turn-clock.ts';
 
 /** Runs a turn on a clock that advances only while commands run, and records their order. */
@@ -223,6 +224,29 @@ describe('slow requests', () => {
   });
 });
 
+describe.each([
+  ['deliveries', limits.deliveryMicrosMax],
+  ['http', limits.httpMicrosMax],
+] as const)('the queue %s', (name, budgetMicros) => {
+  test('has a new budget in each turn, and asks for turns until it is empty', () => {
+    const loop = new Loop();
+    for (const each of 'abcde') loop.turn[name].offer(loop.slowWorker(each, budgetMicros / 2));
+    const turns = [1, 2, 3].map(() => {
+      loop.endRequestCount = 0;
+      return `${loop.end()} ${loop.endRequestCount}`;
+    });
+    expect(turns).toEqual(['ab 1', 'cd 1', 'e 0']);
+  });
+
+  test('runs although a partition is full and commands have used up the turn', () => {
+    const loop = new Loop();
+    loop.turn.offer(loop.worker('x', 9, halfTurn));
+    loop.isFull = true;
+    for (const each of 'ab') loop.turn[name].add(loop.slowWorker(each, budgetMicros));
+    expect([loop.end(), loop.end()]).toEqual(['xxa', 'b']);
+  });
+});
+
 describe('large replies', () => {
   test('are written in several turns if they take long, but small ones at once', () => {
     const loop = new Loop();
@@ -235,10 +259,10 @@ describe('large replies', () => {
       loop.turn.flushLater({ hasLargeReplies, flush });
     }
     const flushed = [1, 2, 3].map(() => {
+      loop.endRequestCount = 0;
       loop.turn.flush();
-      return loop.end();
+      return `${loop.end()}, ${loop.endRequestCount > 0 ? 'more' : 'done'}`;
     });
-    expect(flushed).toEqual(['Xab', 'Y', 'Z']);
-    expect(loop.endRequestCount).toBe(3);
+    expect(flushed).toEqual(['Xab, more', 'Y, more', 'Z, done']);
   });
 });

@@ -54,6 +54,7 @@ describe('a monitoring client', () => {
     const text = 'x'.repeat(10_000);
     const lines = Array.from({ length: count }, (_, at) => `ECHO ${at}${text}\r\n`);
     const { turnCount } = server;
+    server.turn.deliveries.charge(limits.deliveryMicrosMax);
     other.send(lines.join(''));
     const shown = await monitor.readUntil(
       (all) => all.includes(`"${count - 1}x`) && /\n$/.test(all),
@@ -68,13 +69,14 @@ describe('a monitoring client', () => {
     const monitor = server.connect();
     await start(monitor);
     const { monitors } = server.services.observer;
+    server.turn.deliveries.charge(limits.deliveryMicrosMax);
     const args = ['PING', 'x'.repeat(1024 * 1024)];
     for (let bytes = 0; bytes <= 2 * limits.deliveryBytesMax && monitors.isActive; ) {
       monitors.show(monitor.session, ping, args);
       bytes += args[1]?.length ?? 0;
     }
     expect(monitors.isActive).toBe(false);
-    expect(await monitor.readToEnd()).toMatch(/\r\n-ERR MONITOR ended, .*\r\n$/);
+    expect(await monitor.readToEnd()).toMatch(/^-ERR MONITOR ended, .*\r\n$/);
   });
 
   test('gets shortened lines about long commands', async () => {

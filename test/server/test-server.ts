@@ -10,7 +10,7 @@ import {
   reset,
   select,
 } from '../../src/commands/connection/connection.ts';
-import { Monitors, monitor } from '../../src/commands/connection/monitor.ts';
+import { monitor } from '../../src/commands/connection/monitor.ts';
 import { pubsubCommands } from '../../src/commands/connection/pubsub.ts';
 import {
   discard,
@@ -27,6 +27,7 @@ import type { TurnLoop, TurnParts } from '../../src/node/turn-loop.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
+import { Monitors } from '../../src/server/monitors.ts';
 import {
   Session,
   type SessionLimits,
@@ -35,7 +36,6 @@ import {
   sessionLimits,
 } from '../../src/server/session.ts';
 import { SessionRegistry } from '../../src/server/session-registry.ts';
-import { SlowRequests } from '../../src/server/slow-requests.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/server/unauthenticated.ts';
@@ -59,12 +59,12 @@ export class TestServer {
   readonly router: TestRouter;
   readonly registry = new SessionRegistry();
   readonly subscriptions = new Subscriptions({
-    wait: (worker) => this.turn.enqueue(worker),
+    deliveries: () => this.turn.deliveries,
     onDropped: () => this.events.push('dropped a message'),
   });
   readonly tracking = new Tracking({
     sessions: this.registry,
-    wait: (worker) => this.turn.enqueue(worker),
+    deliveries: () => this.turn.deliveries,
     processId: 'test',
   });
   readonly services: SessionServices;
@@ -108,12 +108,8 @@ export class TestServer {
       registry: this.registry,
       subscriptions: this.subscriptions,
       turn,
-      unauthenticated: new UnauthenticatedSessions(turn),
+      unauthenticated: new UnauthenticatedSessions(),
       failedLogins: new FailedLogins(),
-      slowRequests: {
-        slow: new SlowRequests(turn, () => false),
-        unproven: new SlowRequests(turn, () => false),
-      },
       observer,
       limits: { ...sessionLimits, ...limits },
       server,
@@ -132,6 +128,7 @@ export class TestServer {
     const ignore = (): void => undefined;
     const isFull = (): boolean => this.isFull;
     const partition = {
+      hasLeader: true,
       get full() {
         return isFull();
       },
@@ -181,7 +178,7 @@ export class TestServer {
     return {
       monitors: new Monitors({
         wallMicros: () => this.nowMs * 1_000,
-        wait: (worker) => this.turn.enqueue(worker),
+        deliveries: () => this.turn.deliveries,
       }),
       sessionOpened: ({ id }) => note(`opened ${id}`),
       sessionClosed: ({ id }, reason) => note(`closed ${id}: ${reason}`),

@@ -122,7 +122,7 @@ function countOutdated(seed: number, tracksLate: boolean): number {
       if (known !== undefined) return known;
       const tracking = new Tracking({
         sessions: { find: (session) => cluster.node(id).sessions.get(session) },
-        wait: (worker) => cluster.node(id).turn.enqueue(worker),
+        deliveries: () => cluster.node(id).turn.deliveries,
         processId: `node ${id}`,
       });
       trackings.set(id, tracking);

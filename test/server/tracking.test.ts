@@ -96,7 +96,7 @@ describe('an invalidation', () => {
     const server = new TestServer();
     const first = await connect(server, 'BCAST');
     const mode = first.session.tracking;
-    const others = Array.from({ length: 1_100 }, () => server.connect());
+    const others = Array.from({ length: 4_500 }, () => server.connect());
     for (const { session } of others) {
       session.protocol = 3;
       server.tracking.setMode(session, mode);

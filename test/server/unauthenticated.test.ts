@@ -1,10 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { Worker } from '../../src/scheduler/turn.ts';
-import {
-  type UnauthenticatedSession,
-  UnauthenticatedSessions,
-} from '../../src/server/unauthenticated.ts';
+import type { Worker } from '../../src/scheduler/work-queue.ts';
 import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
 import { TestServer } from './test-server.ts';
 
@@ -13,7 +9,7 @@ const NOAUTH = '-NOAUTH Authentication required.\r\n';
 const WRONGPASS = '-WRONGPASS invalid username-password pair or user is disabled.\r\n';
 
 describe('all unauthenticated connections together', () => {
-  const shareMicros = limits.unauthenticatedTurnMicrosMax;
+  const shareMicros = limits.unauthenticatedMicrosMax;
 
   /**
    * Creates unauthenticated sessions with `count` requests each. One request takes a quarter of the
@@ -22,17 +18,11 @@ describe('all unauthenticated connections together', () => {
   function flood(sessionCount: number, count: number) {
     const clock = new StillClock();
     const turn = turnBy(clock);
-    const sessions = new UnauthenticatedSessions(turn);
     const ran: string[] = [];
-    const worker = (
-      name: string,
-      wait: (worker: UnauthenticatedSession) => void,
-    ): UnauthenticatedSession => {
+    const worker = (name: string, wait: (worker: Worker) => void): Worker => {
       let left = count;
-      const each: UnauthenticatedSession = {
+      const each: Worker = {
         isQueued: false,
-        connectedAtMs: 0,
-        close: () => undefined,
         work: () => {
           ran.push(name);
           clock.micros += shareMicros / 4;
@@ -44,7 +34,7 @@ describe('all unauthenticated connections together', () => {
       return each;
     };
     for (let at = 0; at < sessionCount; at += 1) {
-      worker(String(at), (each) => sessions.wait(each));
+      worker(String(at), (each) => turn.unauthenticated.add(each));
     }
     const end = (): string => {
       turn.runWaiting();

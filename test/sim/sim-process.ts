@@ -10,7 +10,7 @@ import type { Output } from '../../src/raft/replica.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
-import { RunTimes } from '../../src/scheduler/turn.ts';
+import { RunTimes } from '../../src/scheduler/run-times.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
@@ -439,6 +439,7 @@ function loopClock({ scheduler, nodeId, clock }: ProcessOptions): TurnLoopClock 
     get monotonicMs() {
       return monotonicMs;
     },
+    peekMicros: () => scheduler.nowMicros + extraMicros,
     update: () => {
       if (prng.oneIn(longCommandOneIn)) extraMicros += limits.turnMicrosMax;
       micros = scheduler.nowMicros + extraMicros;

@@ -1,21 +1,22 @@
 import { TimeLimit } from '../../src/base/meter.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
-import { Monitors } from '../../src/commands/connection/monitor.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Dispatcher } from '../../src/server/dispatch.ts';
+import { Monitors } from '../../src/server/monitors.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
 import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha1Hex } from '../harness/request.ts';
+import { noDeliveries } from '../scheduler/turn-clock.ts';
 import type { SessionHome, SimSession } from './sim-session.ts';
 
 export const commands = createCommandTable(allCommands);
 
 const silentObserver: SessionObserver = {
-  monitors: new Monitors({ wallMicros: () => 0, wait: () => undefined }),
+  monitors: new Monitors({ wallMicros: () => 0, deliveries: noDeliveries }),
   micros: () => 0,
   sessionOpened: () => undefined,
   sessionClosed: () => undefined,
@@ -36,7 +37,7 @@ const silentObserver: SessionObserver = {
 /** The sessions of one simulated process, and the server functions that their commands use. */
 export class SimServer implements SessionHome {
   readonly subscriptions = new Subscriptions({
-    wait: (worker) => this.#turn?.enqueue(worker),
+    deliveries: () => this.#turn?.deliveries ?? noDeliveries(),
     onDropped: () => undefined,
   });
   readonly port: ServerPort;

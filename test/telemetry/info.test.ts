@@ -8,6 +8,7 @@ import { SessionRegistry } from '../../src/server/session-registry.ts';
 import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Statistics } from '../../src/telemetry/info.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { noDeliveries } from '../scheduler/turn-clock.ts';
 
 function server(settings: Readonly<Record<string, string>> = {}): Server {
   const partition = {
@@ -24,8 +25,8 @@ function server(settings: Readonly<Record<string, string>> = {}): Server {
     config: new Config(new Map(Object.entries(settings))),
     log: pino({ level: 'silent' }),
     sessions: new SessionRegistry(),
-    subscriptions: new Subscriptions({ wait: () => undefined, onDropped: () => undefined }),
-    wait: () => undefined,
+    subscriptions: new Subscriptions({ deliveries: noDeliveries, onDropped: () => undefined }),
+    deliveries: noDeliveries,
     node: () => ({
       view: undefined,
       administer: undefined,

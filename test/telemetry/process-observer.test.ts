@@ -1,15 +1,16 @@
 import { PassThrough } from 'node:stream';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { Monitors } from '../../src/commands/connection/monitor.ts';
 import { exec } from '../../src/commands/connection/transactions.ts';
 import { keys } from '../../src/commands/keys/keys.ts';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { OK } from '../../src/resp/reply.ts';
+import { Monitors } from '../../src/server/monitors.ts';
 import { Statistics } from '../../src/telemetry/info.ts';
 import { createLogger } from '../../src/telemetry/logging.ts';
 import { ProcessObserver } from '../../src/telemetry/process-observer.ts';
 import { Slowlog } from '../../src/telemetry/slowlog.ts';
+import { noDeliveries } from '../scheduler/turn-clock.ts';
 import { TestServer } from '../server/test-server.ts';
 
 interface Line {
@@ -28,7 +29,7 @@ function observerInto(
     statistics,
     slowlog: new Slowlog({ slowerThanMicros: () => 0, lengthMax: () => 0, wallMicros: () => 0 }),
     log: createLogger({ level: 'info', format: 'json', write }),
-    monitors: new Monitors({ wallMicros: () => 0, wait: () => undefined }),
+    monitors: new Monitors({ wallMicros: () => 0, deliveries: noDeliveries }),
     monotonicMs,
   });
 }

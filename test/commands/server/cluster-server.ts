@@ -16,6 +16,7 @@ import type { Reply } from '../../../src/resp/reply.ts';
 import { Dispatcher } from '../../../src/server/dispatch.ts';
 import { Server } from '../../../src/server/server.ts';
 import { Session } from '../../../src/server/session.ts';
+import { noDeliveries } from '../../scheduler/turn-clock.ts';
 import { TestClient, TestServer } from '../../server/test-server.ts';
 
 export const clusterId = '0123456789abcdef0123456789abcdef';
@@ -105,7 +106,7 @@ export class ClusterServer {
       log: pino({ level: 'silent' }),
       sessions: registry,
       subscriptions,
-      wait: () => undefined,
+      deliveries: noDeliveries,
       node: () => ({
         status: () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) }),
         view: cluster,

@@ -1,5 +1,5 @@
 import { limits } from '../base/limits.ts';
-import type { Turn, Worker } from '../scheduler/turn.ts';
+import type { TurnClock, Worker, WorkQueue } from './work-queue.ts';
 
 /** A session with a postponed slow request. */
 export interface SlowSession {
@@ -9,8 +9,15 @@ export interface SlowSession {
   runSlow(onOutcome: () => void): void;
 }
 
+interface SlowRequestsOptions {
+  readonly clock: TurnClock;
+  /** The queue in which slow requests run, together with those of other nodes. */
+  readonly queue: WorkQueue;
+  readonly isLeaderMissing: () => boolean;
+}
+
 /**
- * Runs the slow requests of this node's clients one at a time: each one starts when the outcome of
+ * Admits the slow requests of this node's clients one at a time: each starts when the outcome of
  * the previous one is known, even if they run on other nodes. So this node never keeps a leader
  * busy with several of them. Client addresses take turns, so that a client with many connections
  * doesn't delay the others.
@@ -21,25 +28,21 @@ export interface SlowSession {
  */
 export class SlowRequests implements Worker {
   isQueued = false;
-  readonly #turn: Turn;
-  readonly #isLeaderMissing: () => boolean;
+  readonly #options: SlowRequestsOptions;
   readonly #sessions: SlowSession[] = [];
   #runningCount = 0;
   /** When the first of the running requests started. */
-  #busySinceMs = 0;
-  #timer: NodeJS.Timeout | undefined;
+  #busySinceMicros = 0;
   #lastHost = '';
 
-  /** @param isLeaderMissing whether a partition has no leader as far as this node knows */
-  constructor(turn: Turn, isLeaderMissing: () => boolean) {
-    this.#turn = turn;
-    this.#isLeaderMissing = isLeaderMissing;
+  constructor(options: SlowRequestsOptions) {
+    this.#options = options;
   }
 
   /** A session must not be added again before its request has run. */
   add(session: SlowSession): void {
     this.#sessions.push(session);
-    this.#startNextIfIdle();
+    this.maybeQueue();
   }
 
   work(): void {
@@ -47,29 +50,24 @@ export class SlowRequests implements Worker {
     const [session] = this.#sessions.splice(Math.max(0, other), 1);
     if (session === undefined) return;
     this.#lastHost = session.peerHost;
-    if (this.#runningCount === 0) {
-      this.#busySinceMs = performance.now();
-      this.#timer = setInterval(() => this.#startNextIfIdle(), leaderCheckMs).unref();
-    }
+    if (this.#runningCount === 0) this.#busySinceMicros = this.#options.clock.micros;
     this.#runningCount += 1;
     session.runSlow(() => {
       this.#runningCount -= 1;
-      if (this.#runningCount === 0) clearInterval(this.#timer);
-      this.#startNextIfIdle();
+      this.maybeQueue();
     });
-    this.#startNextIfIdle();
+    this.maybeQueue();
   }
 
-  #startNextIfIdle(): void {
+  /** Queues the next request if it may start. Called in every turn. */
+  maybeQueue(): void {
     if (this.#sessions.length === 0) return;
-    if (this.#runningCount === 0 || this.#isStuckWithoutLeader) this.#turn.enqueueSlow(this);
+    if (this.#runningCount === 0 || this.#isStuckWithoutLeader()) this.#options.queue.add(this);
   }
 
-  get #isStuckWithoutLeader(): boolean {
-    const busyMs = performance.now() - this.#busySinceMs;
-    return busyMs >= limits.slowRequestWaitMs && this.#isLeaderMissing();
+  #isStuckWithoutLeader(): boolean {
+    const { clock, isLeaderMissing } = this.#options;
+    const busyMicros = clock.micros - this.#busySinceMicros;
+    return busyMicros >= limits.slowRequestWaitMs * 1_000 && isLeaderMissing();
   }
 }
-
-/** How often to check whether there is a leader. */
-const leaderCheckMs = 100;

@@ -1,15 +1,6 @@
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { SlowRequests } from '../../src/server/slow-requests.ts';
-import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
-
-beforeEach(() => {
-  vi.useFakeTimers();
-});
-
-afterEach(() => {
-  vi.useRealTimers();
-});
+import { StillClock, turnBy } from './turn-clock.ts';
 
 /**
  * Creates a node's queue of slow requests. `endTurns` returns the hosts whose requests have
@@ -19,8 +10,12 @@ function slowRequests() {
   const started: string[] = [];
   const outcomes: (() => void)[] = [];
   const node = { isLeaderMissing: false };
-  const turn = turnBy(new StillClock());
-  const requests = new SlowRequests(turn, () => node.isLeaderMissing);
+  const clock = new StillClock();
+  const turn = turnBy(clock, { isLeaderMissing: () => node.isLeaderMissing });
+  const requests = turn.slowRequests.slow;
+  const elapse = (ms: number): void => {
+    clock.micros += 1_000 * ms;
+  };
   const add = (...hosts: readonly string[]): void => {
     for (const peerHost of hosts) {
       requests.add({
@@ -37,31 +32,31 @@ function slowRequests() {
     return started.splice(0).join('');
   };
   const complete = (): void => outcomes.shift()?.();
-  return { node, add, endTurns, complete };
+  return { node, add, endTurns, complete, elapse };
 }
 
 test('slow requests run one at a time, no matter how long the leader takes', () => {
-  const { add, endTurns, complete } = slowRequests();
+  const { add, endTurns, complete, elapse } = slowRequests();
   add('a', 'a', 'a');
   expect(endTurns(5)).toBe('a');
-  vi.advanceTimersByTime(limits.leaderWaitMs);
+  elapse(limits.leaderWaitMs);
   expect(endTurns(5)).toBe('');
   complete();
   expect(endTurns(5)).toBe('a');
 });
 
 test('all slow requests start after one second if there is no leader', () => {
-  const { node, add, endTurns, complete } = slowRequests();
+  const { node, add, endTurns, complete, elapse } = slowRequests();
   node.isLeaderMissing = true;
   add('a', 'a', 'a');
-  vi.advanceTimersByTime(limits.slowRequestWaitMs);
+  elapse(limits.slowRequestWaitMs);
   expect(endTurns(5)).toBe('a');
-  vi.advanceTimersByTime(limits.slowRequestWaitMs);
+  elapse(limits.slowRequestWaitMs);
   expect(endTurns(5)).toBe('aa');
   node.isLeaderMissing = false;
   for (const _ of 'aaa') complete();
   add('b', 'b');
-  vi.advanceTimersByTime(limits.slowRequestWaitMs);
+  elapse(limits.slowRequestWaitMs);
   expect(endTurns(5)).toBe('b');
 });
 
