@@ -123,7 +123,8 @@ export class Discovery implements DiscoveryPort {
   check(ports: readonly Clients[]): void {
     const view = this.#options.view();
     if (!view.enabled) return;
-    const [nodes, groups] = [view.nodes(), view.groups()];
+    const nodes = view.nodes();
+    const groups = view.groups();
     this.#checkLeaders(nodes, groups);
     if (this.#strandedShare === 'all') for (const clients of ports) closeStranded(clients);
     this.#checkSwitch(this.#followMaster(nodes, groups), ports);
@@ -194,7 +195,8 @@ export class Discovery implements DiscoveryPort {
       if (session.channels.has(channel)) push('message');
       if (session.patterns.has('*')) push('pmessage', '*');
     };
-    const [from, to] = [this.addressOf(previous, session), this.addressOf(master, session)];
+    const from = this.addressOf(previous, session);
+    const to = this.addressOf(master, session);
     const asked = this.#askedNames.get(portOf(session)) ?? [];
     for (const name of new Set([...this.masterNames, ...asked])) {
       publish(switchMasterChannel, `${name} ${from.host} ${from.port} ${to.host} ${to.port}`);

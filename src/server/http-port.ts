@@ -1,6 +1,7 @@
 import type { Logger } from 'pino';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { LineLimiter } from '../base/line-limiter.ts';
 import type { Config } from '../config/config.ts';
 import type { HttpServer } from '../http/http-server.ts';
 import type { Backend } from '../http/types.ts';
@@ -10,7 +11,6 @@ import type { WorkQueue } from '../scheduler/work-queue.ts';
 import type { InfoSources } from '../telemetry/info.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
-import { LineLimiter } from '../transport/line-limiter.ts';
 import {
   type Certificates,
   TlsAcceptor,

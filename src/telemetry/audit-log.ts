@@ -6,11 +6,11 @@ import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { jsonText } from '../base/json-text.ts';
 import { limits } from '../base/limits.ts';
+import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import { splitAddress } from '../keyspace/lease.ts';
 import type { Cause, FlushEvent, LockEvent } from '../keyspace/lock-history.ts';
-import { LineLimiter } from '../transport/line-limiter.ts';
 import type { Statistics } from './info.ts';
 
 interface AuditOptions {

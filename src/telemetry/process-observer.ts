@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
+import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type {
@@ -13,7 +14,6 @@ import type {
 } from '../commands/context.ts';
 import { probes } from '../commands/redis-names.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
-import { LineLimiter } from '../transport/line-limiter.ts';
 import { type Statistics, sampleMs } from './info.ts';
 import type { Slowlog } from './slowlog.ts';
 

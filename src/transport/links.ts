@@ -6,6 +6,7 @@ import { connect as connectTls, TLSSocket } from 'node:tls';
 import { ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { LineLimiter } from '../base/line-limiter.ts';
 import { CrashDetector } from './crash-detector.ts';
 import {
   AcceptorHandshake,
@@ -23,7 +24,6 @@ import {
   type Refusal,
   refusalCodes,
 } from './handshake.ts';
-import { LineLimiter } from './line-limiter.ts';
 import {
   decodeItems,
   type Item,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { LineLimiter } from '../../src/transport/line-limiter.ts';
+import { LineLimiter } from '../../src/base/line-limiter.ts';
 
 test('a repeated line is logged at intervals, with the number of suppressed lines', () => {
   let nowMs = 0;

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { FencepostError } from '../../src/base/errors.ts';
-import { FolderWatch } from '../../src/recovery/folder-watch.ts';
+import { FolderWatch } from '../../src/node/folder-watch.ts';
 
 let base: string;
 let folder: string;

@@ -1,4 +1,4 @@
-import { limits } from '../base/limits.ts';
+import { limits } from './limits.ts';
 
 /**
  * Suppresses repeated log lines about one client or peer, so that repeated connection attempts
