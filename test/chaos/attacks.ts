@@ -115,16 +115,14 @@ const kinds: readonly Attack[] = [
     name: 'late-scans',
     summary: `a client pipelines ${lateKeyCount} writes, then scans that were quick before`,
     clientsPerNode: 1,
-    run: async (target) => {
-      const scans = Array.from({ length: scansPerTransaction }, () => ['KEYS', '*x*y*z*']);
-      const transaction = [['MULTI'], ...scans, ['EXEC']];
-      const writes = Array.from({ length: lateKeyCount }, (_, at) => ['SET', `late:${at}`, 'x']);
-      await withConnection(target, async (connection) => {
-        // The scans are quick in an empty database.
-        await connection.sendAll([['SELECT', `${1 + (target.place.port % 15)}`], ['FLUSHDB']]);
-        await connection.sendAll(transaction);
-        await connection.sendAll([...writes, ...Array(200).fill(transaction).flat()]);
-      });
+    run: async ({ place, signal }) => {
+      const scans = requestOf(['KEYS', '*x*y*z*']).repeat(scansPerTransaction);
+      const transaction = requestOf(['MULTI']) + scans + requestOf(['EXEC']);
+      // The scans are quick in an empty database.
+      let opening = requestOf(['SELECT', `${1 + (place.port % 15)}`]) + requestOf(['FLUSHDB']);
+      opening += transaction;
+      for (let at = 0; at < lateKeyCount; at += 1) opening += requestOf(['SET', `late:${at}`, 'x']);
+      await flood(place, signal, { opening, bytes: repeated(transaction, 200), reads: true });
     },
   },
   {
@@ -294,6 +292,8 @@ async function withConnection(
 }
 
 interface Flood {
+  /** Requests to send once, before the others. */
+  readonly opening?: string;
   /** Requests to send repeatedly, as fast as the server reads them. */
   readonly bytes: Buffer;
   /** Whether the client reads the replies. */
@@ -304,7 +304,7 @@ interface Flood {
 async function flood(
   { host = '127.0.0.1', port, password }: ServerAddress,
   signal: AbortSignal,
-  { bytes, reads }: Flood,
+  { opening = '', bytes, reads }: Flood,
 ): Promise<void> {
   const socket = connect({ host, port });
   const close = (): void => void socket.destroy();
@@ -314,6 +314,7 @@ async function flood(
   if (reads) socket.resume();
   socket.on('connect', () => {
     if (password !== undefined) socket.write(requestOf(['AUTH', password]));
+    socket.write(opening);
     socket.write(bytes);
   });
   socket.on('drain', () => socket.write(bytes));

@@ -23,8 +23,8 @@ const belowCluster = [...belowScheduler, 'store', 'transport'];
 const belowNode = [...belowRouting, ...belowCluster, 'routing', 'cluster', 'recovery'];
 
 /**
- * The table of layers in DESIGN.md. `cli` imports from `store` and `recovery` only what it needs to
- * repair a data folder, or to create one from a backup.
+ * The layers in the diagram of DESIGN.md. `cli` imports from `store` and `recovery` only what it
+ * needs to repair a data folder, or to create one from a backup.
  */
 export const layers: Readonly<Record<string, Layer>> = {
   base: { mayImport: [], pure: true },
