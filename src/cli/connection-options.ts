@@ -13,9 +13,9 @@ import { Config, readSettings } from '../config/config.ts';
 import { variableOf } from '../config/config-table.ts';
 import { parseTlsFiles } from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
-import type { CallOptions } from './call.ts';
 import { findMilliseconds } from './duration.ts';
 import { writeError } from './exit-codes.ts';
+import type { CallOptions } from './send-command.ts';
 
 /** The values of options, as commander returns them. */
 export type Texts = Readonly<Record<string, string | undefined>>;

@@ -209,7 +209,7 @@ function addCall(program: Command, args: readonly string[], exit: (code: number)
     .passThroughOptions();
   withConnectionOptions(command, { timeout: '5000' }).action(
     async (words: readonly string[], flags: ClientFlags & { quotedInput?: boolean }) => {
-      const { call, refuseTrailingFlag } = await import('./call.ts');
+      const { call, refuseTrailingFlag } = await import('./operate/call.ts');
       const isLiteral = args.at(-words.length - 1) === '--';
       const ownFlags = command.options.flatMap(({ long }) => long ?? []);
       if (!isLiteral) await refuseTrailingFlag(words, ownFlags);

@@ -1,10 +1,11 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
-import { Redis, type RedisOptions } from 'ioredis';
+import { Command, Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import type { Words } from './command-keys.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
+import { encodeRequest } from './request.ts';
 import { findTlsProblem, type Target } from './tls-problems.ts';
 
 /** How to connect and log in to a node. */
@@ -29,6 +30,8 @@ interface SentinelLogin extends Pick<Login, 'username' | 'password' | 'tls'> {
   readonly natMap: (address: string) => { host: string; port: number } | undefined;
 }
 
+type Tuning = Pick<RedisOptions, 'connectTimeout' | 'disableClientInfo'>;
+
 /** A connection that isn't used for this long is closed, before a firewall drops it silently. */
 const idleMsMax = 30_000;
 
@@ -43,6 +46,8 @@ const tlsAlert = 21;
 
 const sentinelMsMax = 4_000;
 
+const CLOSED = 'the connection was closed';
+
 /**
  * Opens a connection that ends with the first failure.
  *
@@ -51,7 +56,7 @@ const sentinelMsMax = 4_000;
 export function connect(
   address: string,
   { username, password, database, tls, name, family, path, sentinel }: Login,
-  options: Pick<RedisOptions, 'socketTimeout' | 'natMap'> = {},
+  options: Tuning & Pick<RedisOptions, 'socketTimeout' | 'natMap'> = {},
 ): Redis {
   return new Redis({
     ...(path === undefined ? splitAddress(address) : { path }),
@@ -116,7 +121,7 @@ export class Connection {
   #silentSinceMs = 0;
 
   /** @param address see `connect` */
-  constructor(address: string, login: Login) {
+  constructor(address: string, login: Login, tuning: Tuning = {}) {
     const { path, sentinel, tls } = login;
     this.#address = address;
     this.#peer = { target: path ? { path } : splitAddress(address), tls: (sentinel ?? login).tls };
@@ -125,7 +130,7 @@ export class Connection {
       this.#peer = { target, tls };
       return target;
     };
-    this.#redis = connect(address, login, sentinel && { natMap });
+    this.#redis = connect(address, login, sentinel ? { ...tuning, natMap } : tuning);
     // After a failed SELECT, ioredis would continue in database 0.
     this.#redis.on('error', (failure) => {
       const problem = findHttpProblem(failure);
@@ -163,7 +168,7 @@ export class Connection {
   /** Resolves after the login. Until then, no command has reached the server. */
   async open(): Promise<void> {
     this.#ready ??= new Promise((resolve, reject) => {
-      const fail = () => reject(new Error('the connection was closed'));
+      const fail = () => reject(new Error(CLOSED));
       if (!this.isOpen) fail();
       else if (this.#redis.status === 'ready') resolve();
       else this.#redis.once('ready', resolve).once('end', fail);
@@ -182,9 +187,37 @@ export class Connection {
     return this.#waitFor(() => this.#redis.callBuffer(String(command), args.map(encodeArgument)));
   }
 
-  /** Commands that were already sent may still take effect. */
-  close(): void {
-    this.#close(new Error('the client closed the connection'));
+  /**
+   * Like `send`, for a command that a user has typed: returns the first reply unchanged. By the
+   * name of a command, ioredis would turn the reply to `hgetall` into an object, or that to
+   * `SUBSCRIBE` into a number. Call `open` first.
+   *
+   * @param onData called for each chunk of the reply
+   */
+  async sendVerbatim(words: Words, onData: () => void): Promise<unknown> {
+    const command = new Command('');
+    command.toWritable = () => encodeRequest(words);
+    const { stream } = this.#redis;
+    stream.on('data', onData);
+    const reply = await this.#waitFor(async () => {
+      try {
+        return await this.#redis.sendCommand(command);
+      } catch (failure) {
+        throw this.isOpen ? failure : new Error(CLOSED);
+      } finally {
+        stream.off('data', onData);
+      }
+    });
+    return decodeReply(reply);
+  }
+
+  /**
+   * Commands that were already sent may still take effect.
+   *
+   * @param reason the error with which pending commands reject
+   */
+  close(reason = new Error('the client closed the connection')): void {
+    this.#close(reason);
     this.#explained ??= Promise.resolve(failureOf(this.#failure));
   }
 
@@ -225,7 +258,7 @@ export class Connection {
 }
 
 /** Converts the buffers in a reply to texts, without loss. */
-export function decodeReply(reply: unknown): unknown {
+function decodeReply(reply: unknown): unknown {
   if (Buffer.isBuffer(reply)) return decodeText(reply);
   if (Array.isArray(reply)) return reply.map(decodeReply);
   if (typeof reply !== 'object' || reply === null || reply instanceof Error) return reply;

@@ -33,8 +33,7 @@ export function failureOf(failure: unknown): unknown {
  * Returns undefined for other failures.
  */
 export function findHttpProblem({ message }: Error): string | undefined {
-  // The first message is that of ioredis, the second that of redis-parser.
-  return /^(Unknown RESP type 72|Protocol error, got "H")/.test(message)
+  return message.startsWith('Unknown RESP type 72')
     ? 'this is an HTTP port; use the port for Redis clients, by default 7379'
     : undefined;
 }

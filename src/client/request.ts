@@ -1,5 +1,9 @@
-/** Encodes a command as RESP, for connections that don't use ioredis. */
-export function encodeRequest(args: readonly (string | number)[]): string {
-  const parts = args.map((arg) => `$${Buffer.byteLength(String(arg))}\r\n${arg}\r\n`);
-  return `*${args.length}\r\n${parts.join('')}`;
+import { encodeText } from '../base/lossless-text.ts';
+import type { Words } from './command-keys.ts';
+
+/** Encodes a command as RESP. Its words are lossless text. */
+export function encodeRequest(words: Words): Buffer {
+  const bytes = words.map((word) => encodeText(String(word)).toString('latin1'));
+  const parts = bytes.map((word) => `$${word.length}\r\n${word}\r\n`);
+  return Buffer.from(`*${words.length}\r\n${parts.join('')}`, 'latin1');
 }

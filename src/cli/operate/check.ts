@@ -4,7 +4,6 @@ import { FencepostError } from '../../base/errors.ts';
 import { parseRedisUrl } from '../../client/redis-url.ts';
 import { redisPort } from '../../client/settings.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
-import { type CallOptions, sendCommand } from '../call.ts';
 import {
   type ClientFlags,
   callOptionsOf,
@@ -13,6 +12,7 @@ import {
 } from '../connection-options.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { formatTable, type Output } from '../output.ts';
+import { type CallOptions, sendCommand } from '../send-command.ts';
 import {
   type Assessment,
   assess,

@@ -1,7 +1,7 @@
 import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
-import { type CallOptions, sendCommand } from '../call.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';
+import { type CallOptions, sendCommand } from '../send-command.ts';
 
 /**
  * `fencepost cluster status`: shows the nodes and partitions as seen by the queried node.

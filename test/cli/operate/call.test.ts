@@ -4,11 +4,11 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { limits } from '../../src/base/limits.ts';
-import { Connection } from '../harness/connection.ts';
-import { findFreePort } from '../harness/free-port.ts';
-import { type CommandResult, runFencepost } from '../harness/run-command.ts';
-import { type ServerProcess, startServer } from '../harness/server-process.ts';
+import { limits } from '../../../src/base/limits.ts';
+import { Connection } from '../../harness/connection.ts';
+import { findFreePort } from '../../harness/free-port.ts';
+import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 let folder = '';
 let passwordFile = '';
@@ -50,6 +50,14 @@ test('call prints replies as redis-cli does', async () => {
   expect(await call(['GET', 'k'])).toEqual(printed('"--host"\n'));
   expect(await call(['EVAL', 'return {1, {"a", false}}', '0'])).toEqual(
     printed('1) (integer) 1\n2) 1) "a"\n   2) (nil)\n'),
+  );
+});
+
+test('call prints the first reply unchanged, whatever the command is', async () => {
+  await call(['HSET', 'hash', 'field', 'value']);
+  expect(await call(['hgetall', 'hash'])).toEqual(printed('1) "field"\n2) "value"\n'));
+  expect(await call(['SUBSCRIBE', 'a', 'b'])).toEqual(
+    printed('1) "subscribe"\n2) "a"\n3) (integer) 1\n'),
   );
 });
 

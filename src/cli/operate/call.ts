@@ -1,0 +1,69 @@
+import { FencepostError } from '../../base/errors.ts';
+import { displayText, quoteText } from '../../base/lossless-text.ts';
+import { exitCodes } from '../exit-codes.ts';
+import { type CallOptions, sendCommand } from '../send-command.ts';
+
+/**
+ * `fencepost call`: sends one command to a server and prints the reply as redis-cli does, for
+ * machines without redis-cli.
+ *
+ * @param args the command's name and its arguments
+ * @returns the exit code
+ */
+export async function call(args: readonly string[], options: CallOptions): Promise<number> {
+  const answer = await sendCommand(args, options);
+  if (!answer.ok) return answer.exitCode;
+  options.output.write(`${formatReply(answer.reply)}\n`);
+  return exitCodes.done;
+}
+
+/**
+ * Rejects a flag of `call` after the command: it would be sent as an argument, to the default
+ * server. It is an argument if the command is incomplete without it, as in `SET key --host NX`.
+ *
+ * @throws FencepostError
+ */
+export async function refuseTrailingFlag(
+  words: readonly string[],
+  flags: readonly string[],
+): Promise<void> {
+  // `-p` is the flag of redis-cli.
+  const isFlag = (word: string, at: number) =>
+    flags.includes(word.replace(/=.*/s, '')) ||
+    (word === '-p' && /^\d+$/.test(words[at + 1] ?? ''));
+  const [flag] = words.filter(isFlag);
+  if (flag === undefined) return;
+  const { allCommands } = await import('../../commands/table.ts');
+  const { arity = 1 } = allCommands.find(({ name }) => name === words[0]?.toLowerCase()) ?? {};
+  const hasValue = !/=|^--(tls|quoted-input)$/.test(flag) && words.at(-1) !== flag;
+  if (words.length - (hasValue ? 2 : 1) < Math.abs(arity)) return;
+  const advice = 'write options before the command, or -- before it to send this as an argument';
+  throw new FencepostError(
+    'BAD_OPTION',
+    `${flag.replace(/=.*/s, '')} follows the command: ${advice}`,
+  );
+}
+
+/** Returns whether a reply is a report such as that of INFO, and safe for a terminal. */
+function isReport(text: string): boolean {
+  const line = `.${text.replace(/\r?\n|\t/g, ' ')}.`;
+  return text.includes('\n') && displayText(line) === line;
+}
+
+/** Formats a reply as redis-cli does: `(integer) 1`, `"text"`, `1) …`. */
+function formatReply(reply: unknown, indent = ''): string {
+  if (reply === null || reply === undefined) return '(nil)';
+  if (reply instanceof Error) return `(error) ${reply.message}`;
+  if (typeof reply === 'number') return `(integer) ${reply}`;
+  if (typeof reply === 'string') return indent === '' && isReport(reply) ? reply : quoteText(reply);
+  if (!Array.isArray(reply)) return String(reply);
+  if (reply.length === 0) return '(empty array)';
+  const width = String(reply.length).length;
+  return reply
+    .map((item: unknown, at) => {
+      const number = `${String(at + 1).padStart(width)}) `;
+      const lead = at === 0 ? number : indent + number;
+      return lead + formatReply(item, `${indent}${' '.repeat(number.length)}`);
+    })
+    .join('\n');
+}
