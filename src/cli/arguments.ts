@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { Option } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
 
@@ -27,6 +28,21 @@ export function readArgument(text: string, isQuoted = false): string {
     throw new FencepostError('BAD_OPTION', `an argument may not be UTF-8: ${advice}`);
   }
   return isQuoted && text.startsWith('"') ? unquote(text) : text;
+}
+
+/**
+ * Rejects an empty argument, which is usually an unset variable.
+ *
+ * @throws FencepostError
+ */
+export function readName(argument: string, isQuoted?: boolean): string {
+  if (argument === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
+  return readArgument(argument, isQuoted);
+}
+
+export function quotedInputOption(): Option {
+  const summary = String.raw`read names and owners in double quotes with escapes, such as "\xff"`;
+  return new Option('--quoted-input', summary);
 }
 
 const REPLACEMENT = '\ufffd';

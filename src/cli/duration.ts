@@ -1,5 +1,8 @@
 import { InvalidArgumentError } from 'commander';
 
+/** The time to live of a lock if no option sets it. */
+export const ttlMsDefault = 30_000;
+
 const unitMs = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 } as const;
 
 /**

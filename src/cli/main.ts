@@ -3,7 +3,7 @@ import { FencepostError } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../config/config-table.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
-import { readArgument, restoreArguments } from './arguments.ts';
+import { quotedInputOption, readArgument, restoreArguments } from './arguments.ts';
 import {
   type ClientFlags,
   clientOptions,
@@ -20,7 +20,7 @@ import {
   writeUsageError,
 } from './exit-codes.ts';
 import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna/flags.ts';
-import { addLockCommands, quotedInputOption } from './locks/lock-commands.ts';
+import { addLockCommands, runAction } from './locks/lock-commands.ts';
 import { Output } from './output.ts';
 
 /**
@@ -88,6 +88,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
   }
   program.addHelpText('after', kahunaHelp);
   addLockCommands(program, exit);
+  addShell(program, exit);
   addServe(program);
   addDev(program, exit);
   addRepair(program, exit);
@@ -103,6 +104,16 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
       exit(await demo());
     });
   return program;
+}
+
+function addShell(program: Command, exit: (code: number) => void): void {
+  const command = program.command('shell').description('Enter commands interactively.');
+  withClientOptions(command)
+    .addOption(quotedInputOption())
+    .action(async () => {
+      const { shell } = await import('./locks/shell.ts');
+      exit(await runAction(shell, command));
+    });
 }
 
 function addServe(program: Command): void {

@@ -3,10 +3,10 @@ import { displayText } from '../../base/lossless-text.ts';
 import { FencepostClient } from '../../client/client.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
 import { readSettings } from '../../client/settings.ts';
-import { readArgument } from '../arguments.ts';
+import { readArgument, readName } from '../arguments.ts';
 import { type ClientFlags, clientOptions } from '../connection-options.ts';
+import { ttlMsDefault } from '../duration.ts';
 import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
-import { readName, ttlMsDefault } from '../locks/lock-commands.ts';
 import { Output } from '../output.ts';
 import { type RememberedLease, RememberedLeases } from './remembered-leases.ts';
 

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
+import { quotedInputOption } from '../arguments.ts';
 import { withClientOptions } from '../connection-options.ts';
 import { parseDuration, parseExpires } from '../duration.ts';
-import { quotedInputOption } from '../locks/lock-commands.ts';
 import { Output } from '../output.ts';
 import type { KahunaFlags } from './actions.ts';
 

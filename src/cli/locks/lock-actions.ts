@@ -6,14 +6,12 @@ import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';
-import { acquire } from '../run/run.ts';
-import type { Action, Context } from './lock-commands.ts';
+import { type Action, acquire, type Context } from './action.ts';
 import { clientOf, eventCells } from './lock-events.ts';
 
 /* The commands for locks. `lock-commands.ts` defines their arguments and options. */
 
 export { run } from '../run/run.ts';
-export { shell } from './shell.ts';
 export { watch } from './watch.ts';
 
 export const lock: Action = async (context, [name = ''], options) => {

@@ -1,97 +1,13 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../../base/errors.ts';
-import type { ClientOptions, FencepostClient } from '../../client/client.ts';
-import { readArgument } from '../arguments.ts';
+import { quotedInputOption, readArgument, readName } from '../arguments.ts';
 import { type ClientFlags, clientOptions, withClientOptions } from '../connection-options.ts';
-import { parseDuration, parseTtl } from '../duration.ts';
+import { parseDuration, parseTtl, ttlMsDefault } from '../duration.ts';
 import { writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
-
-/** The options of all commands for locks. Each command has some of them. */
-export interface LockOptions {
-  readonly ttl: number;
-  readonly wait: number;
-  readonly shared?: boolean;
-  readonly limit?: number;
-  readonly owner?: string;
-  readonly reason?: string;
-  /** False with `--no-expiry`. */
-  readonly expiry?: boolean;
-}
-
-/** What the commands entered in an interactive shell have in common. */
-export interface Shell {
-  readonly connection: ClientOptions;
-  readonly isJson: boolean;
-  /** Whether names and owners in double quotes have escapes. */
-  readonly isQuoted: boolean;
-  /** The owners of the locks taken in this shell, by the name of the lock. */
-  readonly owners: Map<string, string>;
-  /** Aborts when the user presses Ctrl-C. */
-  readonly signal: AbortSignal;
-}
-
-export interface Context extends Partial<Shell> {
-  readonly connection: ClientOptions;
-  readonly isJson: boolean;
-  readonly isQuoted: boolean;
-  readonly client: FencepostClient;
-  readonly output: Output;
-}
-
-/** Runs a command for locks, and returns its exit code. */
-export type Action = (
-  context: Context,
-  args: readonly string[],
-  options: LockOptions,
-) => Promise<number>;
+import type { Action, LockOptions, Shell } from './action.ts';
 
 type ActionName = keyof typeof import('./lock-actions.ts');
-
-export const ttlMsDefault = 30_000;
-
-export function quotedInputOption(): Option {
-  const summary = String.raw`read names and owners in double quotes with escapes, such as "\xff"`;
-  return new Option('--quoted-input', summary);
-}
-
-/**
- * Rejects an empty argument, which is usually an unset variable.
- *
- * @throws FencepostError
- */
-export function readName(argument: string, isQuoted?: boolean): string {
-  if (argument === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
-  return readArgument(argument, isQuoted);
-}
-
-/** Explains an unknown option. */
-function withHint(name: ActionName, text: string): string {
-  return name === 'run'
-    ? text
-        .replace(/unknown option \S+/, '$&: write -- before the command')
-        .replace(/missing required argument \S+/, `$&: ${runUsage}`)
-    : text;
-}
-
-const runUsage = 'write the name of one lock, then --, then the command';
-
-/**
- * Returns the arguments of a command. `run $LOCK -- nice ls` may have no name at all, and would
- * otherwise take the lock `nice`.
- *
- * @throws FencepostError
- */
-function readArguments(command: ActionName, args: readonly string[], isQuoted: boolean): string[] {
-  // Commander removes the separator.
-  const separator = command === 'run' ? process.argv.indexOf('--') : -1;
-  const nameCount = args.length - (process.argv.length - separator - 1);
-  if (separator !== -1 && nameCount !== 1) throw new FencepostError('BAD_OPTION', runUsage);
-  return args.map((arg, at) => {
-    if (at === 0) return readName(arg, isQuoted);
-    return command === 'run' ? arg : readArgument(arg, isQuoted);
-  });
-}
 
 /**
  * Adds the commands for locks to the `fencepost` command or to its interactive shell.
@@ -106,7 +22,10 @@ export function addLockCommands(
   const add = (name: ActionName, args: string, summary: string): Command => {
     const command = program.command(`${name} ${args}`).description(summary);
     command.configureOutput({ outputError: (text) => writeUsageError(withHint(name, text)) });
-    return command.action(async () => exit(await runAction(name, command, shell)));
+    return command.action(async () => {
+      const { [name]: action } = await import('./lock-actions.ts');
+      exit(await runAction(action, command, shell));
+    });
   };
   // The shell remembers the owners.
   const owner = shell === undefined ? '<owner>' : '[owner]';
@@ -140,23 +59,22 @@ export function addLockCommands(
   );
   add('watch', '[pattern]', 'Print the events of locks as they happen.');
   if (shell !== undefined) return;
-  add('shell', '', 'Enter commands interactively.');
   for (const command of program.commands) {
     withClientOptions(command).addOption(quotedInputOption());
   }
 }
 
-async function runAction(name: ActionName, command: Command, shell?: Shell): Promise<number> {
+/** Runs an action with the command's arguments and a new client, and returns its exit code. */
+export async function runAction(action: Action, command: Command, shell?: Shell): Promise<number> {
   const flags = command.opts<LockOptions & ClientFlags & { quotedInput?: boolean }>();
   const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
-  const args = readArguments(name, command.args, isQuoted);
+  const args = readArguments(command.name(), command.args, isQuoted);
   const { owner, reason } = flags;
   const options = {
     ...flags,
     ...(owner !== undefined && { owner: readArgument(owner, isQuoted) }),
     ...(reason !== undefined && { reason: readArgument(reason, isQuoted) }),
   };
-  const { [name]: act } = await import('./lock-actions.ts');
   const { FencepostClient } = await import('../../client/client.ts');
   const common = shell ?? {
     connection: clientOptions(flags),
@@ -166,11 +84,39 @@ async function runAction(name: ActionName, command: Command, shell?: Shell): Pro
   const client = new FencepostClient(common.connection);
   const output = new Output(process.stdout, common.isJson);
   try {
-    return await act({ ...common, client, output }, args, options);
+    return await action({ ...common, client, output }, args, options);
   } finally {
     // This also stops extending a lock, so it expires unless the user extends or releases it.
     await client.close();
   }
+}
+
+/** Explains an unknown option. */
+function withHint(name: ActionName, text: string): string {
+  return name === 'run'
+    ? text
+        .replace(/unknown option \S+/, '$&: write -- before the command')
+        .replace(/missing required argument \S+/, `$&: ${runUsage}`)
+    : text;
+}
+
+const runUsage = 'write the name of one lock, then --, then the command';
+
+/**
+ * Returns the arguments of a command. `run $LOCK -- nice ls` may have no name at all, and would
+ * otherwise take the lock `nice`.
+ *
+ * @throws FencepostError
+ */
+function readArguments(command: string, args: readonly string[], isQuoted: boolean): string[] {
+  // Commander removes the separator.
+  const separator = command === 'run' ? process.argv.indexOf('--') : -1;
+  const nameCount = args.length - (process.argv.length - separator - 1);
+  if (separator !== -1 && nameCount !== 1) throw new FencepostError('BAD_OPTION', runUsage);
+  return args.map((arg, at) => {
+    if (at === 0) return readName(arg, isQuoted);
+    return command === 'run' ? arg : readArgument(arg, isQuoted);
+  });
 }
 
 function ttlOption(): Option {

@@ -8,7 +8,8 @@ import type { FencepostClient } from '../../client/client.ts';
 import { escapeGlob } from '../../client/command-keys.ts';
 import { findMilliseconds } from '../duration.ts';
 import { reportFailure, writeUsageError } from '../exit-codes.ts';
-import { type Action, addLockCommands, type Shell } from './lock-commands.ts';
+import type { Action, Shell } from './action.ts';
+import { addLockCommands } from './lock-commands.ts';
 
 const historyFile = join(homedir(), '.fencepost_history');
 

@@ -14,7 +14,7 @@ import { pause } from '../../client/nodes.ts';
 import { readSettings } from '../../client/settings.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatCell, nameCell, type Output } from '../output.ts';
-import type { Action } from './lock-commands.ts';
+import type { Action } from './action.ts';
 import { eventCells } from './lock-events.ts';
 
 const reconnectMs = 500;

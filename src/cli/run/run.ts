@@ -1,10 +1,9 @@
 import { FencepostError, messageOf } from '../../base/errors.ts';
-import { displayText } from '../../base/lossless-text.ts';
-import { LockTimeoutError, quoted } from '../../client/errors.ts';
+import { quoted } from '../../client/errors.ts';
 import type { Lock } from '../../client/lock.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
-import type { Action, Context, LockOptions } from '../locks/lock-commands.ts';
+import { type Action, acquire, type LockOptions } from '../locks/action.ts';
 import { Output } from '../output.ts';
 import { exitCodeOfSignal, Job } from './job.ts';
 
@@ -59,30 +58,6 @@ async function runJob(
   await stopped;
   clearInterval(timer);
   return exitCode;
-}
-
-/** Acquires a lock, and prints its owner and token. */
-export async function acquire(
-  { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
-  name: string,
-  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen }: LockOptions,
-): Promise<Lock> {
-  try {
-    const lock = await client.acquire(name, {
-      ttlMs,
-      waitMs,
-      shared,
-      ...(limit !== undefined && { limit }),
-      ...(chosen !== undefined && { owner: chosen }),
-      ...(signal && { signal }),
-    });
-    const { token, owner } = lock;
-    output?.print({ name, isAcquired: true, token, owner }, `${displayText(owner)} ${token}`);
-    return lock;
-  } catch (failure) {
-    if (failure instanceof LockTimeoutError) output?.print({ name, isAcquired: false });
-    throw failure;
-  }
 }
 
 /** Returns whether the lock was held until now. */

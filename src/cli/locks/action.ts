@@ -1,0 +1,70 @@
+import { displayText } from '../../base/lossless-text.ts';
+import type { ClientOptions, FencepostClient } from '../../client/client.ts';
+import { LockTimeoutError } from '../../client/errors.ts';
+import type { Lock } from '../../client/lock.ts';
+import type { Output } from '../output.ts';
+
+/* The parts that the actions of the lock commands share. */
+
+/** The options of all commands for locks. Each command has some of them. */
+export interface LockOptions {
+  readonly ttl: number;
+  readonly wait: number;
+  readonly shared?: boolean;
+  readonly limit?: number;
+  readonly owner?: string;
+  readonly reason?: string;
+  /** False with `--no-expiry`. */
+  readonly expiry?: boolean;
+}
+
+/** What the commands entered in an interactive shell have in common. */
+export interface Shell {
+  readonly connection: ClientOptions;
+  readonly isJson: boolean;
+  /** Whether names and owners in double quotes have escapes. */
+  readonly isQuoted: boolean;
+  /** The owners of the locks taken in this shell, by the name of the lock. */
+  readonly owners: Map<string, string>;
+  /** Aborts when the user presses Ctrl-C. */
+  readonly signal: AbortSignal;
+}
+
+export interface Context extends Partial<Shell> {
+  readonly connection: ClientOptions;
+  readonly isJson: boolean;
+  readonly isQuoted: boolean;
+  readonly client: FencepostClient;
+  readonly output: Output;
+}
+
+/** Runs a command for locks, and returns its exit code. */
+export type Action = (
+  context: Context,
+  args: readonly string[],
+  options: LockOptions,
+) => Promise<number>;
+
+/** Acquires a lock, and prints its owner and token. */
+export async function acquire(
+  { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
+  name: string,
+  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen }: LockOptions,
+): Promise<Lock> {
+  try {
+    const lock = await client.acquire(name, {
+      ttlMs,
+      waitMs,
+      shared,
+      ...(limit !== undefined && { limit }),
+      ...(chosen !== undefined && { owner: chosen }),
+      ...(signal && { signal }),
+    });
+    const { token, owner } = lock;
+    output?.print({ name, isAcquired: true, token, owner }, `${displayText(owner)} ${token}`);
+    return lock;
+  } catch (failure) {
+    if (failure instanceof LockTimeoutError) output?.print({ name, isAcquired: false });
+    throw failure;
+  }
+}
