@@ -264,8 +264,17 @@ test.skipIf(pythonIsMissing)('tokens: DynamoDB, S3 and Kafka reject late writes'
   const { stdout } = await promisify(execFile)('python3', args);
   const late = 'a later holder has already written';
   expect(stdout.trim().split('\n')).toEqual([
-    ...['DynamoDB 1 None', 'DynamoDB 3 None', `DynamoDB 2 ${late}`, 'DynamoDB 3 None'],
-    ...['S3 1 None', 'S3 3 None', `S3 2 ${late}`, 'S3 3 None', 'S3 4 412'],
-    ...['Kafka first None', 'Kafka second None', 'Kafka first the lock is lost'],
+    'DynamoDB 1 None',
+    'DynamoDB 3 None',
+    `DynamoDB 2 ${late}`,
+    'DynamoDB 3 None',
+    'S3 1 None',
+    'S3 3 None',
+    `S3 2 ${late}`,
+    'S3 3 None',
+    'S3 4 412',
+    'Kafka first None',
+    'Kafka second None',
+    'Kafka first the lock is lost',
   ]);
 });

@@ -275,7 +275,7 @@ test.for([
   });
 });
 
-test.for([...['127.0.0.1/7379', '::1', ''], ...[' localhost:7379', 'localhost:73790']])(
+test.for(['127.0.0.1/7379', '::1', '', ' localhost:7379', 'localhost:73790'])(
   '%j is not the address of a node',
   (address) => {
     expect(() => new FencepostClient({ nodes: [address] })).toThrow("isn't the address of a node");

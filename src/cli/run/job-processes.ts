@@ -173,7 +173,8 @@ function findProcess(pid: number): ListedProcess | undefined {
   // The name of the program precedes the fields, and can contain any character.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
   const [state, parent, group, session] = fields;
-  const [threadCount, start = ''] = [Number(fields[17]), fields[19]];
+  const threadCount = Number(fields[17]);
+  const start = fields[19] ?? '';
   // The first thread of a process can exit before the others.
   if (stat === '' || ((state === 'Z' || state === 'X') && threadCount <= 1)) return undefined;
   const readEnvironment = (): string => readOrEmpty(`/proc/${pid}/environ`);
