@@ -41,11 +41,11 @@ test('negative control: names that were removed from a copy of the build are fou
       'type fencepost/client FencepostClient.list.noExpiry',
     ],
     ['cli/main.js', '--restored', 'flag fencepost repair --restored'],
-    ['commands/strings.js', "'getdel'", 'command getdel'],
-    ['server/info.js', 'uptime_in_days', 'info uptime_in_days'],
-    ['script/globals.js', "'struct'", 'lua struct'],
+    ['commands/keys/strings.js', "'getdel'", 'command getdel'],
+    ['telemetry/info.js', 'uptime_in_days', 'info uptime_in_days'],
+    ['script/libraries/globals.js', "'struct'", 'lua struct'],
     ['http/kahuna.js', "'try-unlock'", 'route POST /v1/locks/try-unlock'],
-    ['server/metrics.js', 'locks_held', 'metric fencepost_locks_held'],
+    ['telemetry/metrics.js', 'locks_held', 'metric fencepost_locks_held'],
   ] as const;
   for (const [file, text] of removals) {
     const path = join(copy, 'dist', file);

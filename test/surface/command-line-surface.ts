@@ -23,7 +23,7 @@ const listCommands = `
 export async function readCommandLineSurface(checkout: string): Promise<string[]> {
   // Some variables belong to no flag, such as the token that `run` passes to its command.
   const folder = join(checkout, 'dist/cli');
-  const variables = readdirSync(folder)
+  const variables = readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith('.js'))
     .flatMap((name) => readFileSync(join(folder, name), 'utf8').match(/FENCEPOST_\w+/g) ?? []);
   const items = await runInCheckout(checkout, listCommands);
