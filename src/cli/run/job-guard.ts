@@ -3,7 +3,8 @@ import { JobProcesses } from './job-processes.ts';
 
 /*
  * A process that stops a job if `fencepost run` can't, because it was killed or stopped. Its
- * arguments are the job's id and the time between SIGTERM and SIGKILL. It reads lines:
+ * arguments are the job's id, the time between SIGTERM and SIGKILL, and the first of these lines,
+ * whose rest it reads from its input:
  *
  *   command PID      the command has started; `group PID` if it leads a process group
  *   until MS         the lock can be trusted until this time of the system's monotonic clock
@@ -11,7 +12,7 @@ import { JobProcesses } from './job-processes.ts';
  * The end of the input means that `run` is gone.
  */
 
-const [id = '', graceMs] = process.argv.slice(2);
+const [id = '', graceMs, firstLines = ''] = process.argv.slice(2);
 const processes = new JobProcesses(id, process.ppid);
 const lines = createInterface({ input: process.stdin });
 let timer: NodeJS.Timeout | undefined;
@@ -20,15 +21,15 @@ let timer: NodeJS.Timeout | undefined;
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR1']) process.on(signal, () => {});
 process.stdout.on('error', () => {}).write('ready\n');
 
-for await (const line of lines) {
+for (const line of firstLines.split('\n')) if (line !== '') follow(line);
+for await (const line of lines) follow(line);
+await processes.stop(Number(graceMs));
+process.exit();
+
+function follow(line: string): void {
   const [kind, number] = line.split(' ');
-  if (kind !== 'until') {
-    processes.addCommand(Number(number), kind === 'group');
-    continue;
-  }
+  if (kind !== 'until') return processes.addCommand(Number(number), kind === 'group');
   clearTimeout(timer);
   const leftMs = Number(number) - Number(process.hrtime.bigint() / 1_000_000n);
   timer = setTimeout(() => lines.close(), Math.min(leftMs, 2 ** 31 - 1));
 }
-await processes.stop(Number(graceMs));
-process.exit();

@@ -82,7 +82,9 @@ export class Job {
 
   async #startGuard(): Promise<void> {
     const program = fileURLToPath(new URL('./job-guard.js', import.meta.url));
-    const guard = spawn(process.execPath, [program, this.#id, `${this.#graceMs}`], {
+    // This process may be stopped before it can write to the guard's input.
+    const firstLines = this.#commandLine() + this.#deadline;
+    const guard = spawn(process.execPath, [program, this.#id, `${this.#graceMs}`, firstLines], {
       stdio: ['pipe', 'pipe', 'ignore'],
       detached: true,
       env: { ...process.env, NODE_OPTIONS: '' },
@@ -92,7 +94,7 @@ export class Job {
       const fail = (cause: unknown): void =>
         reject(new FencepostError('BAD_OPTION', `can't start the guard ${program}`, cause));
       guard.on('error', fail).on('exit', fail).stdout.once('data', resolve);
-      guard.stdin.on('error', () => {}).write(this.#commandLine() + this.#deadline);
+      guard.stdin.on('error', () => {});
     });
     // With code 0, the guard has stopped the job.
     guard.on('exit', (code) => code === 0 || this.#replaceGuard('the guard process has died'));
