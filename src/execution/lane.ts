@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { Turn } from '../scheduler/turn.ts';
+import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import type { PeerRequest } from './forwarding-protocol.ts';
 import { commandsOf, type Work } from './work.ts';
@@ -20,16 +20,15 @@ interface Delayed {
 }
 
 /** Requests that have to run in order, because they come from the same connection. */
-interface Chain extends Worker {
-  readonly requests: Delayed[];
-}
+type Chain = Delayed[];
 
 /**
  * The requests from one node for one partition that haven't run yet.
  *
  * They normally run in the order of their ids. But then a client with many long requests would
  * delay all other clients of its node. So the requests that don't fit into a turn are split into a
- * chain for each connection. The scheduler treats a chain like a connection of this node.
+ * chain for each connection, and the chains take turns. Those whose next request may take long do
+ * so separately. However many there are, they take only two places in the scheduler's queues.
  *
  * A request leaves the shared queue only from its front, so all earlier requests of its connection
  * have run or are in its chain. If a request is blocked or has to run again, the chains dissolve.
@@ -42,6 +41,12 @@ export class Lane implements Worker {
   readonly #chains = new Set<Chain>();
   /** The requests in chains, by id. The last one with each `requestId` is also stored by that. */
   readonly #chained = new Map<number | ByteString, Delayed>();
+  /** The chains in the order of their turns. Those that have become empty are skipped. */
+  readonly #quick: Chain[] = [];
+  readonly #long: Chain[] = [];
+  readonly #longWorker: Worker = { isQueued: false, work: () => this.#runLong() };
+  /** Whether the next long request counts as slow: it is the first, or the last took a turn. */
+  #isSlow = false;
   #size = 0;
   /** Whether a chain may contain requests that aren't marked as slow. */
   #isSplit = false;
@@ -76,21 +81,16 @@ export class Lane implements Worker {
     if (this.#shared.length > 0 && !this.isQueued) this.#options.turn.offer(this);
   }
 
-  /** Runs requests until one is blocked, or the turn is over. */
   work(): void {
-    const { turn, isBlocked, run } = this.#options;
-    for (let first = this.#shared[0]; first !== undefined; first = this.#shared[0]) {
-      const { request } = first;
-      if (isBlocked(request)) return;
-      if (turn.isOver) return this.#split();
-      this.#shared.shift();
-      if (request.isSlow || this.#findChain(request) !== undefined) {
-        this.#addToChain(first);
-      } else {
-        this.#size -= 1;
-        run(request);
-      }
+    this.#runShared();
+    const { turn } = this.#options;
+    while (!turn.isOver) {
+      const chain = this.#quick.shift();
+      if (chain === undefined) break;
+      if (this.#isQuick(chain)) this.#runFirst(chain);
+      this.#schedule(chain);
     }
+    this.#queueWorkers();
   }
 
   /** Removes and returns the requests that have waited too long. */
@@ -99,7 +99,7 @@ export class Lane implements Worker {
     const isLate = (first: Delayed | undefined): first is Delayed =>
       first !== undefined && nowMs - first.sinceMs >= limits.leaderWaitMs;
     for (const chain of this.#chains) {
-      for (let first = chain.requests[0]; isLate(first); first = chain.requests[0]) {
+      for (let first = chain[0]; isLate(first); first = chain[0]) {
         this.#removeFirst(chain, first);
         late.push(first.request);
       }
@@ -112,11 +112,29 @@ export class Lane implements Worker {
     return late;
   }
 
+  /** Runs requests until one is blocked, or has to wait for its turn. */
+  #runShared(): void {
+    const { turn, isBlocked, run } = this.#options;
+    for (let first = this.#shared[0]; first !== undefined; first = this.#shared[0]) {
+      const { request } = first;
+      if (isBlocked(request)) return;
+      if (turn.isOver || this.#quick.length > 0) return this.#split();
+      this.#shared.shift();
+      if (request.isSlow || this.#findChain(request) !== undefined) {
+        this.#addToChain(first);
+      } else {
+        this.#size -= 1;
+        run(request);
+      }
+    }
+  }
+
   #split(): void {
     if (this.#shared.some(({ request }) => request.sequence === undefined)) {
       return this.#options.turn.enqueue(this);
     }
     this.#isSplit = true;
+    this.#isSlow ||= this.#long.length === 0;
     for (const delayed of this.#shared.splice(0)) this.#addToChain(delayed);
   }
 
@@ -130,56 +148,88 @@ export class Lane implements Worker {
   #addToChain(delayed: Delayed): void {
     const { request } = delayed;
     const { id, work } = request;
-    const chain = this.#findChain(request) ?? this.#openChain(request);
-    chain.requests.push(delayed);
+    const chain = this.#findChain(request) ?? [];
+    if (chain.push(delayed) === 1) {
+      this.#chains.add(chain);
+      if (request.isSlow) this.#schedule(chain);
+      else this.#quick.push(chain);
+    }
     delayed.chain = chain;
     this.#chained.set(id, delayed);
     if (requestIdOf(work) !== '') this.#chained.set(requestIdOf(work), delayed);
   }
 
-  #openChain(first: PeerRequest): Chain {
-    const chain: Chain = { isQueued: false, requests: [], work: () => this.#runChain(chain) };
-    this.#chains.add(chain);
-    if (first.isSlow) this.#options.turn.enqueueSlow(chain);
-    else this.#options.turn.enqueue(chain);
-    return chain;
+  /** Lets the chain wait for its next turn. */
+  #schedule(chain: Chain): void {
+    const [first] = chain;
+    if (first === undefined) return;
+    if (!first.request.isSlow) {
+      (this.#isQuick(chain) ? this.#quick : this.#long).push(chain);
+      return;
+    }
+    // A node has only a few such requests in flight; see `SlowRequests`.
+    const work = (): void => {
+      this.#runFirst(chain);
+      this.#schedule(chain);
+      this.#queueWorkers();
+    };
+    this.#options.turn.enqueueSlow({ isQueued: false, work });
   }
 
-  /** Runs a share of the chain's requests, or one slow request. */
-  #runChain(chain: Chain): void {
-    const { turn, isBlocked, run } = this.#options;
-    const { isRunningSlow } = turn;
-    let left = isRunningSlow ? 1 : turn.share;
-    for (let first = chain.requests[0]; first !== undefined; first = chain.requests[0]) {
-      const { request } = first;
-      if (isBlocked(request)) return this.#dissolve();
-      if (left === 0 || !isRunningSlow) {
-        const isSlow = request.isSlow || turn.runTimes.paceOf(commandsOf(request.work)) === 'slow';
-        if (isSlow) return turn.enqueueSlow(chain);
-        if (left === 0 || turn.isOver) return turn.enqueue(chain);
-      }
-      left -= 1;
-      this.#removeFirst(chain, first);
-      run(request);
+  #isQuick([first]: Chain): boolean {
+    const calls = first === undefined ? [] : commandsOf(first.request.work);
+    return this.#options.turn.runTimes.paceOf(calls) === 'quick';
+  }
+
+  #queueWorkers(): void {
+    const { turn } = this.#options;
+    if (this.#quick.length > 0) turn.enqueue(this);
+    if (this.#long.length === 0) return;
+    // The deadlines of these requests are running, so only the slowest ones get just half the time.
+    if (this.#isSlow) return turn.enqueueSlow(this.#longWorker);
+    this.#longWorker.longRunCount = busyRunCount;
+    turn.enqueue(this.#longWorker);
+  }
+
+  #runLong(): void {
+    const { turn } = this.#options;
+    for (let chain = this.#long.shift(); chain !== undefined; chain = this.#long.shift()) {
+      if (chain.length === 0) continue;
+      const beganMicros = turn.readClock();
+      this.#runFirst(chain);
+      this.#isSlow = turn.readClock() - beganMicros >= limits.turnMicrosMax;
+      this.#schedule(chain);
+      if (turn.isOver || turn.isRunningSlow) break;
     }
+    this.#queueWorkers();
+  }
+
+  #runFirst(chain: Chain): void {
+    const [first] = chain;
+    if (first === undefined) return;
+    if (this.#options.isBlocked(first.request)) return this.#dissolve();
+    this.#removeFirst(chain, first);
+    this.#options.run(first.request);
   }
 
   #removeFirst(chain: Chain, first: Delayed): void {
     const requestId = requestIdOf(first.request.work);
-    chain.requests.shift();
+    chain.shift();
     this.#size -= 1;
     this.#chained.delete(first.request.id);
     if (this.#chained.get(requestId) === first) this.#chained.delete(requestId);
-    if (chain.requests.length === 0) this.#chains.delete(chain);
+    if (chain.length === 0) this.#chains.delete(chain);
   }
 
   /** Returns the requests of all chains to the shared queue. */
   #dissolve(): void {
     this.#isSplit = false;
     if (this.#chains.size === 0) return;
-    const chained = [...this.#chains].flatMap(({ requests }) => requests.splice(0));
+    const chained = [...this.#chains].flatMap((chain) => chain.splice(0));
     this.#shared = [...chained, ...this.#shared].sort(byId);
     this.#chains.clear();
+    this.#quick.length = 0;
+    this.#long.length = 0;
     this.#chained.clear();
   }
 }

@@ -151,12 +151,12 @@ export class RequestReceiver {
     const { partition } = context;
     if (partition.servingTerm !== request.term) return this.#refuse(origin, request, partition);
     const { id, sequence, work } = request;
-    const sender = this.#streamOf(origin, request).unlogged;
+    const { lane, unlogged: sender } = this.#streamOf(origin, request);
     const receipt = sequence && { sender, id, previousId: sequence.previousId };
     const outcome = execution.run(context, { nodeId: origin.nodeId, work, receipt });
     const { ticket, micros, reply } = outcome;
-    // More requests of this kind may be in flight, which their node took for quick ones.
-    if (micros >= limits.slowRequestMicros || turn.isRunningSlow) {
+    // The lane needs the run times only if it has a backlog.
+    if (micros >= limits.slowRequestMicros || lane.size > 0) {
       turn.runTimes.note(commandsOf(work), micros, reply);
     }
     if (ticket !== undefined) this.#answer(origin, request, { kind: 'queued', ticket });

@@ -1,7 +1,8 @@
 import { Duplex } from 'node:stream';
 import RedisParser from 'redis-parser';
-import { decodeText, encodeText } from '../base/lossless-text.ts';
+import { decodeText } from '../base/lossless-text.ts';
 import { replyErrorOf } from '../client/errors.ts';
+import { encodeRequest } from '../client/request.ts';
 
 /** The server closed the connection without a reply, for example because it is stopping. */
 export class ConnectionClosedError extends Error {
@@ -102,12 +103,6 @@ export class Connection {
     reply.catch(() => {});
     return reply;
   }
-}
-
-function encodeRequest(args: readonly (string | number)[]): Buffer {
-  const values = args.map((arg) => encodeText(String(arg)).toString('latin1'));
-  const parts = values.map((value) => `$${value.length}\r\n${value}\r\n`);
-  return Buffer.from(`*${args.length}\r\n${parts.join('')}`, 'latin1');
 }
 
 function decodeReply(reply: unknown): unknown {

@@ -151,7 +151,8 @@ export class TurnLoop {
       this.#parts?.router.serveWaiters();
     }
     this.#hasBegun = false;
-    if (!this.#isHalted) this.#propose();
+    if (this.#isHalted) this.turn.endWithoutCommands();
+    else this.#propose();
     this.flush();
   }
 

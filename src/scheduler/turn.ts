@@ -205,6 +205,15 @@ export class Turn {
       this.#options.requestEnd();
   }
 
+  /** Ends a turn of a node that no longer runs commands. Its clients still get responses. */
+  endWithoutCommands(): void {
+    for (const queue of [this.deliveries, this.http]) {
+      queue.runQueued();
+      queue.renewBudget();
+      if (queue.size > 0) this.#options.requestEnd();
+    }
+  }
+
   /** Whether the next turn can run queued commands. */
   #hasCommands(): boolean {
     // While slow requests are paused, the node's timer ends turns often enough.

@@ -127,8 +127,8 @@ const kinds: readonly Attack[] = [
   },
   {
     name: 'late-scripts',
-    summary: 'a client pipelines endless calls of a script that was quick before',
-    clientsPerNode: 1,
+    summary: 'clients pipeline endless calls of scripts that were quick before',
+    clientsPerNode: 4,
     run: async (target) => {
       scriptCount += 1;
       const script = `for i=1,tonumber(ARGV[1]) do end -- ${scriptCount}`;

@@ -17,7 +17,7 @@ function commandOf(args: string[], requestId = ''): Work {
 }
 
 /** A lane that receives requests from connections with one-letter names. */
-function laneOf({ hasSequence = true } = {}) {
+function laneOf({ hasSequence = true, evalMicros = longMicros } = {}) {
   const clock = new StillClock();
   const turn = turnBy(clock);
   const state = { isBlocked: false, hasSequence };
@@ -29,9 +29,10 @@ function laneOf({ hasSequence = true } = {}) {
     isBlocked: () => state.isBlocked,
     run: (request) => {
       const calls = commandsOf(request.work);
-      const micros = calls[0]?.args === long ? longMicros : 1;
+      const micros = calls[0]?.args[0] === 'EVAL' ? evalMicros : 1;
       turn.readClock();
       clock.micros += micros;
+      turn.readClock();
       turn.runTimes.note(calls, micros, OK);
       ran.push(request);
     },
@@ -55,7 +56,7 @@ function laneOf({ hasSequence = true } = {}) {
     clock.micros += longMicros;
     return ran.slice(length).reduce((text, { id }) => text + names[id], '');
   };
-  return { lane, state, names, ran, send, endTurn };
+  return { turn, lane, state, names, ran, send, endTurn };
 }
 
 test("a connection's long requests do not delay those of other connections", () => {
@@ -63,7 +64,7 @@ test("a connection's long requests do not delay those of other connections", () 
   for (let count = 0; count < 100; count += 1) send('x', commandOf(long));
   send('x', commandOf(short));
   for (const name of 'aba') send(name, commandOf(short));
-  expect([endTurn(), endTurn()]).toEqual(['x', 'aabx']);
+  expect([endTurn(), endTurn()]).toEqual(['x', 'abax']);
   for (const name of 'xc') send(name, commandOf(short));
   expect(endTurn()).toBe('cx');
 });
@@ -73,6 +74,24 @@ test('many connections with the same long script do not delay the others', () =>
   for (const name of 'uvwxyz') send(name, commandOf(long));
   send('a', commandOf(short));
   expect([endTurn(), endTurn(), endTurn()]).toEqual(['u', 'av', 'w']);
+});
+
+test('many connections with new long scripts do not delay the clients of this node', () => {
+  const { turn, send, endTurn } = laneOf();
+  for (let count = 0; count < 9; count += 1) send(`${count}`, commandOf(['EVAL', `${count}`, '0']));
+  expect(endTurn()).toBe('0');
+  let hasRun = false;
+  const work = (): void => {
+    hasRun = true;
+  };
+  turn.enqueue({ isQueued: false, work });
+  expect([endTurn(), hasRun]).toEqual(['1', true]);
+});
+
+test('requests that are only somewhat slow use whole turns, once one has shown that', () => {
+  const { send, endTurn } = laneOf({ evalMicros: limits.turnMicrosMax / 4 });
+  for (let count = 0; count < 12; count += 1) send('x', commandOf(long));
+  expect([1, 2, 3].map(endTurn)).toEqual(['xxxx', 'x', 'xxxx']);
 });
 
 test('the end of a wait does not overtake its request', () => {

@@ -117,6 +117,19 @@ describe('a turn', () => {
     checks.run();
     expect(calls).toEqual(['flush']);
   });
+
+  test('of a halted loop still starts HTTP requests, however many are waiting', () => {
+    const bench = new Bench();
+    const { http } = bench.loop.turn;
+    const work = (): void => {
+      bench.calls.push('request');
+      http.charge(Number.POSITIVE_INFINITY);
+    };
+    bench.loop.halt();
+    for (let count = 0; count < 3; count += 1) http.offer({ isQueued: false, work });
+    bench.runUntilIdle();
+    expect(bench.countOf('request')).toBe(3);
+  });
 });
 
 describe('leases may expire', () => {
