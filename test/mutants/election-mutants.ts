@@ -170,9 +170,7 @@ export const electionMutants: readonly Mutant[] = [
     name: 'B17a',
     classId: 'B17',
     breaks: 'the longer log wins an election, regardless of its last term',
-    nodes: 3,
-    needs: ['isolate'],
-    seed: 330,
+    catcher: 'core',
     edits: [
       {
         file: 'src/raft/log.ts',

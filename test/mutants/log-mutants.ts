@@ -19,8 +19,7 @@ export const logMutants: readonly Mutant[] = [
     name: 'B12',
     classId: 'B12',
     breaks: 'a write vouches for entries that overwrote it',
-    nodes: 3,
-    needs: ['isolate', 'slow-disk'],
+    catcher: 'core',
     edits: [
       {
         file: 'src/raft/log.ts',
