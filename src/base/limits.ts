@@ -211,6 +211,8 @@ export const limits = {
   quickCallCountMax: 30_000,
   /** Maximum time limit after such extensions. A longer pause can cause an election. */
   extendedTimeMsMax: 250,
+  /** An extended limit counts only CPU time, unless the real time is this many times as long. */
+  starvedSlowdownMax: 4,
   /** Maximum number of tokens in a script. Compiling takes about 4 µs per token. */
   scriptTokenCountMax: 250_000,
   /** Maximum memory use of a script's strings and tables. */

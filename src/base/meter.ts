@@ -31,6 +31,8 @@ export class TimeLimitExceeded {
 export interface TimeLimitOptions {
   /** A monotonic clock. */
   readonly nowMs: () => number;
+  /** The CPU time of the process so far. By default, the process counts as always running. */
+  readonly cpuMs?: () => number;
   /** The time limit of a unit of work, which may change at any time. */
   readonly limitMs: () => number;
 }
@@ -46,13 +48,16 @@ export interface TimeLimitOptions {
  */
 export class TimeLimit implements Meter {
   readonly #nowMs: () => number;
+  readonly #cpuMs: (() => number) | undefined;
   readonly #limitMs: () => number;
   #stepsLeft = 0;
   #startMs: number | undefined;
+  #startCpuMs = 0;
   #quickCallCount = 0;
 
-  constructor({ nowMs, limitMs }: TimeLimitOptions) {
+  constructor({ nowMs, cpuMs, limitMs }: TimeLimitOptions) {
     this.#nowMs = nowMs;
+    this.#cpuMs = cpuMs;
     this.#limitMs = limitMs;
   }
 
@@ -89,12 +94,23 @@ export class TimeLimit implements Meter {
   #readClock(): void {
     this.#stepsLeft = limits.stepsPerClockRead;
     const nowMs = this.#nowMs();
+    if (this.#startMs === undefined) this.#startCpuMs = this.#cpuMs?.() ?? 0;
     this.#startMs ??= nowMs;
     const limitMs = this.#limitMs();
     const usedMs = nowMs - this.#startMs;
     if (usedMs <= limitMs) return;
     const allowedMs = Math.max(limitMs, this.#extended(limitMs));
-    if (usedMs > allowedMs) throw new TimeLimitExceeded(limitMs, Math.floor(allowedMs));
+    if (usedMs <= allowedMs || (allowedMs > limitMs && this.#isStarved(usedMs, allowedMs))) return;
+    throw new TimeLimitExceeded(limitMs, Math.floor(allowedMs));
+  }
+
+  /**
+   * Whether a unit with an extended limit is late only because other processes had the CPU. It may
+   * then take so long that an election starts, which costs no holder its lock.
+   */
+  #isStarved(usedMs: number, allowedMs: number): boolean {
+    if (this.#cpuMs === undefined || usedMs > limits.starvedSlowdownMax * allowedMs) return false;
+    return this.#cpuMs() - this.#startCpuMs <= allowedMs;
   }
 
   #extended(limitMs: number): number {

@@ -120,6 +120,10 @@ export class Server implements ServerPort {
     };
     this.timeLimit = new TimeLimit({
       nowMs: () => performance.now(),
+      cpuMs: () => {
+        const { user, system } = process.cpuUsage();
+        return (user + system) / 1_000;
+      },
       limitMs: () => config.number('command-time-limit'),
     });
     // Cached, because it is compared after every command.

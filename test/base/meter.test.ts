@@ -3,9 +3,13 @@ import { limits } from '../../src/base/limits.ts';
 import { TimeLimit, TimeLimitExceeded } from '../../src/base/meter.ts';
 
 /** Returns the time after which a unit of work with this many quick calls is stopped. */
-function stoppedAfterMs(limitMs: number, callCount: number): number {
+function stoppedAfterMs(limitMs: number, callCount: number, cpuShare = 1): number {
   let nowMs = 0;
-  const limit = new TimeLimit({ nowMs: () => nowMs, limitMs: () => limitMs });
+  const limit = new TimeLimit({
+    nowMs: () => nowMs,
+    cpuMs: () => 7 + cpuShare * nowMs,
+    limitMs: () => limitMs,
+  });
   limit.countQuickCall();
   limit.begin();
   for (let at = 0; at < callCount; at += 1) limit.countQuickCall();
@@ -29,3 +33,15 @@ test.each([
 ])('with a limit of %i ms, %i quick calls may take %i ms', (limitMs, callCount, expectedMs) => {
   expect(stoppedAfterMs(limitMs, callCount)).toBe(expectedMs);
 });
+
+test.each([
+  [1_000, 0.5, 500],
+  [1_000, 0.1, 1_000],
+  [0, 0.1, 100],
+  [30_001, 0.1, 100],
+])(
+  '%i quick calls in a process with %f of a CPU may take %i ms',
+  (callCount, share, expectedMs) => {
+    expect(stoppedAfterMs(100, callCount, share)).toBe(expectedMs);
+  },
+);

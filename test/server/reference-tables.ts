@@ -133,7 +133,9 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   'Commands, transactions and scripts': [
     [
       'run time',
-      `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms for a script that ` +
+      `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms of CPU time, ` +
+        `and ${count(limits.starvedSlowdownMax * limits.extendedTimeMsMax)} ms in total, ` +
+        'for a script that ' +
         `calls hundreds of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}`,
       undone,
     ],
