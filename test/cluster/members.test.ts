@@ -210,6 +210,38 @@ test('adding a node succeeds only once the node is recorded with the requested a
   ]);
 });
 
+test('a removal is reported only once the last configuration is committed', () => {
+  const { keyspace, commit } = recordOf([1, 2, 3]);
+  const [before, voters] = [
+    [1, 2, 3],
+    [1, 2],
+  ].map((ids) => ids.map((id) => replicaOf(id, 1)));
+  const joint = { voters, outgoing: before, learners: [] };
+  // Checking whether a change is complete uses only these properties of a group.
+  const raft = {
+    leader: replicaOf(1, 1),
+    lastTerm: 1,
+    term: 1,
+    configuration: joint,
+    changing: true,
+  };
+  const partitions = [{ id: 0, ready: true, keyspace, raft } as unknown as Partition];
+  const cluster = clusterOf(partitions);
+  const administration = new Administration({ cluster, partitions, monotonicMs: () => 0 });
+  const replies: Reply[] = [];
+  administration.begin({ kind: 'remove', nodeId: 3 }, (reply) => void replies.push(reply));
+  commit();
+  const repliesAfter = (change: Partial<typeof raft>): readonly Reply[] => {
+    Object.assign(raft, change);
+    administration.tick();
+    return replies;
+  };
+  expect(repliesAfter({ changing: false })).toEqual([]);
+  // A new leader could still replace this entry, and would then need the vote of node 3.
+  expect(repliesAfter({ configuration: { ...joint, outgoing: [] }, changing: true })).toEqual([]);
+  expect(repliesAfter({ changing: false })).toEqual([OK]);
+});
+
 test('a removal that an operator has cancelled is not requested again', () => {
   const { committed, keyspace, commit } = recordOf([1, 2, 3]);
   const voters = [1, 2, 3].map((nodeId) => replicaOf(nodeId, 1));

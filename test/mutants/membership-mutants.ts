@@ -247,19 +247,6 @@ export const membershipMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'early-removal',
-    breaks: 'B32: a removal is reported before it is committed',
-    needs: ['remove'],
-    seed: 2000,
-    edits: [
-      {
-        file: 'src/cluster/administration.ts',
-        from: 'outgoing.length > 0 || raft.changing',
-        to: 'outgoing.length > 0',
-      },
-    ],
-  },
-  {
     name: 'late-withdrawal',
     breaks: 'a later leader withdraws a change that may have been committed',
     catcher: 'core',
