@@ -160,6 +160,8 @@ export class Turn {
    * take too long, the next turn writes the rest of them.
    */
   flush(): void {
+    // A client's invalidation must leave with the reply to its write, or it reads its old copy.
+    this.deliveries.runQueued();
     const large = this.#largeReplies;
     if (this.#flushing.length + large.size === 0) return;
     const connections = this.#flushing;

@@ -38,8 +38,8 @@ interface TrackingOptions {
  * - An invalidation follows the replies that the client is still waiting for.
  *
  * A node may apply an entry after the reply to a read that has already seen it. The client then
- * gets an unneeded invalidation, which does no harm. Nor does a late one, so the changes of a turn
- * are collected, and each turn sends a limited number of invalidations.
+ * gets an unneeded invalidation, which does no harm. The changes of a turn are collected, and each
+ * turn sends a limited number of invalidations.
  */
 export class Tracking implements TrackingPort, Invalidations {
   readonly #options: TrackingOptions;
@@ -118,6 +118,17 @@ export class Tracking implements TrackingPort, Invalidations {
       }
     }
     if (this.#keyBytes > limits.trackedKeyBytesMax) this.#forgetOldest();
+  }
+
+  mayOutdateCache({ id, tracking }: SessionPort, commands: readonly QueuedCommand[]): boolean {
+    const isCached = (key: ByteString): boolean =>
+      tracking?.isBroadcast === true
+        ? [...tracking.prefixes].some((prefix) => key.startsWith(prefix))
+        : this.#readers.get(key)?.has(id) === true;
+    return commands.some(
+      ({ command, args }) =>
+        mayWrite(command) && (command.runs === 'every' || keysOf(command, args)?.some(isCached)),
+    );
   }
 
   keyChanged(key: ByteString, author: ByteString): void {
@@ -324,6 +335,10 @@ export class Tracking implements TrackingPort, Invalidations {
  */
 function mayRead({ flags, group }: Command): boolean {
   return flags.includes('readonly') || group === 'scripting';
+}
+
+function mayWrite({ flags, group }: Command): boolean {
+  return flags.includes('write') || (group === 'scripting' && !flags.includes('readonly'));
 }
 
 function push(items: readonly Reply[]): Reply {

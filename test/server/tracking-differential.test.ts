@@ -127,6 +127,8 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
       const [who, ...request] = typeof step === 'string' ? step.split(' ') : step;
       const name = names.find((each) => each === who) ?? 'me';
       replies.push(await clients[name].send(...request));
+      // A busy server sends invalidations a turn later, and merges those of several steps.
+      await clients.other.send('PING');
     }
     return replies;
   }

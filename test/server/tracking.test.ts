@@ -27,6 +27,20 @@ describe('an invalidation', () => {
     expect(await client.read(`_\r\n${invalidation('k')}`)).toBe(`_\r\n${invalidation('k')}`);
   });
 
+  test("of a client's own change is written together with the reply", async () => {
+    const server = new TestServer({ commitByHand: true });
+    const client = await connect(server, '');
+    client.send('GET k\r\nSET k v\r\n');
+    while (server.tracking.keyCount === 0) await nextTurn();
+    const expected = `_\r\n+OK\r\n${invalidation('k')}`;
+    const chunks: string[] = [];
+    client.stream.on('data', (chunk) => chunks.push(String(chunk)));
+    server.tracking.keyChanged('k', '');
+    server.commit();
+    await client.read(expected);
+    expect(chunks).toEqual([expected]);
+  });
+
   test('that is redirected also waits for the reply', async () => {
     const server = new TestServer({ commitByHand: true });
     const receiver = server.connect();
