@@ -404,8 +404,6 @@ export interface ServerPort {
      * any entry is applied, so that an invalidation can't arrive before the reply.
      */
     addReads(session: SessionPort, commands: readonly QueuedCommand[]): void;
-    /** Whether the commands may change keys of which the session still has copies. */
-    mayOutdateCache(session: SessionPort, commands: readonly QueuedCommand[]): boolean;
     /** The numbers that INFO shows. An item is a key that a client tracks. */
     readonly clientCount: number;
     readonly keyCount: number;

@@ -133,8 +133,7 @@ export class Router implements RouterPort {
       case 'every': {
         const work = this.#workOf(session, args);
         const parts = this.#partitions.data.map((context) => ({ context, work }));
-        const outcome = this.#submitAll(session, parts, retryPolicyOf(command), command.merge);
-        return this.#untilInvalidated(outcome, session, [{ command, args }], this.#partitions.data);
+        return this.#submitAll(session, parts, retryPolicyOf(command), command.merge);
       }
       case 'cursor': {
         // SCAN visits the partitions one after another. The cursor identifies the next one.
@@ -151,18 +150,13 @@ export class Router implements RouterPort {
         const prepared = prepareArguments(command, sessionContext, args);
         if ('kind' in prepared) return new Outcome(prepared);
         const outcome = this.#executeAt(this.#partitions.meta, session, command, prepared);
-        // Otherwise, a client could create a user and then fail to log in.
-        const isAboutUsers = command.group === 'server';
-        return isAboutUsers ? this.#untilCaughtUp(outcome, [this.#partitions.meta]) : outcome;
+        return command.group === 'server' ? this.#untilCaughtUp(outcome) : outcome;
       }
       case 'keys':
       case 'channel': {
         const context = this.#partitions.findFor(command, args);
         if (context === undefined) return new Outcome(CROSSSLOT);
-        let outcome = this.#executeAt(context, session, command, args);
-        if (session.tracking !== undefined) {
-          outcome = this.#untilInvalidated(outcome, session, [{ command, args }], [context]);
-        }
+        const outcome = this.#executeAt(context, session, command, args);
         return command.name === 'kunlock'
           ? this.#sessionLocks.forgetReleased(session, args, outcome)
           : outcome;
@@ -196,7 +190,7 @@ export class Router implements RouterPort {
       if (reply !== undefined) return new Outcome(reply);
       const outcome = new Outcome(NONE, 1);
       this.#forwarder.submit(transaction.requestFor(outcome));
-      return this.#untilInvalidated(outcome, session, queue, [context]);
+      return outcome;
     }
     const outcome = transaction.runHere(this.#cluster.nodeId);
     const arrival = this.#forwarder.arrive();
@@ -363,39 +357,17 @@ export class Router implements RouterPort {
   }
 
   /**
-   * Delays the reply to a change of keys that the client caches, until this node has applied the
-   * change and so sends the invalidation. Otherwise, the client would still read its old copy.
+   * Delays the reply to an ACL command until this node knows the same users as the leader that ran
+   * it. Otherwise, a client could create a user and then fail to log in.
    */
-  #untilInvalidated(
-    outcome: Outcome,
-    session: SessionPort,
-    calls: readonly QueuedCommand[],
-    contexts: readonly PartitionContext[],
-  ): Outcome {
-    if (session.tracking === undefined || session.tracking.noLoop) return outcome;
-    const { tracking } = this.#options.server;
-    return this.#untilCaughtUp(outcome, contexts, () => tracking.mayOutdateCache(session, calls));
-  }
-
-  /**
-   * Delays a reply from other nodes until the replicas here know as much as their leaders.
-   *
-   * @param isNeeded called when the reply has arrived
-   */
-  #untilCaughtUp(
-    outcome: Outcome,
-    contexts: readonly PartitionContext[],
-    isNeeded = (): boolean => true,
-  ): Outcome {
-    const followers = contexts.filter(({ partition }) => !partition.ready);
-    if (outcome.ready || followers.length === 0) return outcome;
-    const delayed = new Outcome(NONE, followers.length);
-    delayed.wait = outcome.wait;
+  #untilCaughtUp(outcome: Outcome): Outcome {
+    const { meta } = this.#partitions;
+    if (outcome.ready || meta.partition.ready) return outcome;
+    const delayed = new Outcome(NONE, 1);
     outcome.onReady(() => {
       const { reply } = outcome;
-      if (reply.kind === 'error' || !isNeeded()) return delayed.replace(reply);
-      delayed.settle(reply);
-      for (const context of followers) this.#forwarder.catchUp(context, () => delayed.release());
+      if (reply.kind === 'error') delayed.replace(reply);
+      else this.#forwarder.catchUp(meta, () => delayed.replace(reply));
     });
     return delayed;
   }

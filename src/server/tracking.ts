@@ -120,17 +120,6 @@ export class Tracking implements TrackingPort, Invalidations {
     if (this.#keyBytes > limits.trackedKeyBytesMax) this.#forgetOldest();
   }
 
-  mayOutdateCache({ id, tracking }: SessionPort, commands: readonly QueuedCommand[]): boolean {
-    const isCached = (key: ByteString): boolean =>
-      tracking?.isBroadcast === true
-        ? [...tracking.prefixes].some((prefix) => key.startsWith(prefix))
-        : this.#readers.get(key)?.has(id) === true;
-    return commands.some(
-      ({ command, args }) =>
-        mayWrite(command) && (command.runs === 'every' || keysOf(command, args)?.some(isCached)),
-    );
-  }
-
   keyChanged(key: ByteString, author: ByteString): void {
     const readers = this.#readers.get(key);
     if (readers === undefined && this.#byPrefix.size === 0) return;
@@ -335,10 +324,6 @@ export class Tracking implements TrackingPort, Invalidations {
  */
 function mayRead({ flags, group }: Command): boolean {
   return flags.includes('readonly') || group === 'scripting';
-}
-
-function mayWrite({ flags, group }: Command): boolean {
-  return flags.includes('write') || (group === 'scripting' && !flags.includes('readonly'));
 }
 
 function push(items: readonly Reply[]): Reply {

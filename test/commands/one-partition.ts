@@ -165,7 +165,6 @@ export class OnePartition {
     tracking: {
       setMode: () => {},
       addReads: () => {},
-      mayOutdateCache: () => false,
       clientCount: 0,
       keyCount: 0,
       itemCount: 0,

@@ -16,14 +16,13 @@ import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
 import type { TurnLoop } from '../../src/node/turn-loop.ts';
 import type { Outcome } from '../../src/partition/outcome.ts';
-import { Partition } from '../../src/partition/partition.ts';
+import { type Invalidations, Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
-import type { Tracking } from '../../src/server/tracking.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
@@ -54,8 +53,8 @@ export interface SmallClusterOptions {
   readonly nodeCount?: number;
   readonly partitionCount?: number;
   readonly seed?: number;
-  /** Returns the keys that a node's clients cache. It is called before the node exists. */
-  readonly tracking?: (nodeId: number) => Tracking;
+  /** Returns the receiver of a node's changes. It is called before the node exists. */
+  readonly invalidations?: (nodeId: number) => Invalidations;
 }
 
 /**
@@ -81,10 +80,15 @@ export class SmallCluster {
   /** The longest time to live of a lease; 0 allows any. */
   ttlMsMax = 0;
 
-  readonly tracking: SmallClusterOptions['tracking'];
+  readonly invalidations: SmallClusterOptions['invalidations'];
 
-  constructor({ nodeCount = 3, partitionCount = 1, seed = 1, tracking }: SmallClusterOptions = {}) {
-    this.tracking = tracking;
+  constructor({
+    nodeCount = 3,
+    partitionCount = 1,
+    seed = 1,
+    invalidations,
+  }: SmallClusterOptions = {}) {
+    this.invalidations = invalidations;
     this.prng = new Prng(seed);
     const ids = Array.from({ length: nodeCount }, (_, at) => at + 1);
     this.nodes = ids.map((id) => new SmallNode(this, id, ids, partitionCount));
@@ -283,7 +287,6 @@ export class SmallNode {
       observer: this.log,
       sha1Hex,
       users: this.users,
-      tracking: this.#cluster.tracking?.(this.id),
       randomSeed: () => 0,
       log: () => undefined,
       subscriptions: {
@@ -389,7 +392,7 @@ export class SmallNode {
       graceMs: 1_000,
       lostToken: tokenOf(0),
       onPublish: ({ message }) => this.heard.push(message),
-      invalidations: this.#cluster.tracking?.(this.id),
+      invalidations: this.#cluster.invalidations?.(this.id),
     });
   }
 }
@@ -466,7 +469,7 @@ export function shownReply(reply: Reply): unknown {
   }
 }
 
-export function queued(args: readonly ByteString[]): QueuedCommand {
+function queued(args: readonly ByteString[]): QueuedCommand {
   const command = commands.find(args);
   assert(command !== undefined, 'the tests name commands that exist');
   return { command, args };

@@ -183,7 +183,6 @@ const server: ServerPort = {
   tracking: {
     setMode: () => {},
     addReads: () => {},
-    mayOutdateCache: () => false,
     clientCount: 0,
     keyCount: 0,
     itemCount: 0,

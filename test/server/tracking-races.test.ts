@@ -117,7 +117,7 @@ function countOutdated(seed: number, tracksLate: boolean): number {
   const trackings = new Map<number, Tracking>();
   const cluster = new SmallCluster({
     seed,
-    tracking: (id) => {
+    invalidations: (id) => {
       const known = trackings.get(id);
       if (known !== undefined) return known;
       const tracking = new Tracking({
