@@ -31,7 +31,7 @@ export class TimeLimitExceeded {
 export interface TimeLimitOptions {
   /** A monotonic clock. */
   readonly nowMs: () => number;
-  /** The CPU time of the process so far. By default, the process counts as always running. */
+  /** The CPU time of all threads so far. By default, the process counts as always running. */
   readonly cpuMs?: () => number;
   /** The time limit of a unit of work, which may change at any time. */
   readonly limitMs: () => number;
@@ -100,16 +100,19 @@ export class TimeLimit implements Meter {
     const usedMs = nowMs - this.#startMs;
     if (usedMs <= limitMs) return;
     const allowedMs = Math.max(limitMs, this.#extended(limitMs));
-    if (usedMs <= allowedMs || (allowedMs > limitMs && this.#isStarved(usedMs, allowedMs))) return;
+    if (usedMs <= allowedMs || this.#isStarved(usedMs, allowedMs)) return;
     throw new TimeLimitExceeded(limitMs, Math.floor(allowedMs));
   }
 
   /**
-   * Whether a unit with an extended limit is late only because other processes had the CPU. It may
-   * then take so long that an election starts, which costs no holder its lock.
+   * Whether a loop of quick calls is late only because other processes had the CPU. It may then
+   * take so long that an election starts, which costs no holder its lock.
    */
   #isStarved(usedMs: number, allowedMs: number): boolean {
-    if (this.#cpuMs === undefined || usedMs > limits.starvedSlowdownMax * allowedMs) return false;
+    const count = this.#quickCallCount;
+    if (count < limits.quickCallsPerTimeLimit || count > limits.quickCallCountMax) return false;
+    const realMsMax = limits.starvedSlowdownMax * Math.min(allowedMs, limits.extendedTimeMsMax);
+    if (this.#cpuMs === undefined || usedMs > realMsMax) return false;
     return this.#cpuMs() - this.#startCpuMs <= allowedMs;
   }
 

@@ -38,6 +38,7 @@ test.each([
   [1_000, 0.5, 500],
   [1_000, 0.1, 1_000],
   [0, 0.1, 100],
+  [2, 0.1, 101],
   [30_001, 0.1, 100],
 ])(
   '%i quick calls in a process with %f of a CPU may take %i ms',
@@ -45,3 +46,10 @@ test.each([
     expect(stoppedAfterMs(100, callCount, share)).toBe(expectedMs);
   },
 );
+
+test('a higher limit never gives a starved loop less time', () => {
+  const limitsMs = [100, 249, 250, 500, 2_000];
+  expect(limitsMs.map((limitMs) => stoppedAfterMs(limitMs, 2_000, 0.2))).toEqual([
+    1_000, 1_000, 1_000, 1_000, 2_000,
+  ]);
+});
