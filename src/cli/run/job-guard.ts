@@ -31,5 +31,13 @@ function follow(line: string): void {
   if (kind !== 'until') return processes.addCommand(Number(number), kind === 'group');
   clearTimeout(timer);
   const leftMs = Number(number) - Number(process.hrtime.bigint() / 1_000_000n);
-  timer = setTimeout(() => lines.close(), Math.min(leftMs, 2 ** 31 - 1));
+  timer = setTimeout(closeUnlessExtended, Math.min(leftMs, 2 ** 31 - 1));
+}
+
+/** Timers run before input is read, so a later deadline may already be waiting there. */
+function closeUnlessExtended(): void {
+  const due = timer;
+  setImmediate(() => {
+    if (timer === due) lines.close();
+  });
 }
