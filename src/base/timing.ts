@@ -9,6 +9,8 @@ export const timing = {
   heartbeatTicks: 3,
   /** The event loop counts as late if a turn starts this long after the next tick was due. */
   lateMs: 100,
+  /** After such a delay, expiry waits at most this long for the requests that have piled up. */
+  backlogMs: 1_000,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
   /**

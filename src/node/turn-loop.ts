@@ -1,3 +1,4 @@
+import { timing } from '../base/timing.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Router } from '../routing/router.ts';
 import type { RunTimes } from '../scheduler/run-times.ts';
@@ -29,7 +30,7 @@ type TurnPartition = Pick<Partition, 'full' | 'hasLeader'>;
 /** The components that take part in each turn. */
 export interface TurnParts {
   readonly partitions: readonly TurnPartition[];
-  readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing'>;
+  readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing' | 'idle'>;
   readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick'>;
   /** Undefined for a single node. */
   readonly cluster?: { tick(): void; flush(): void } | undefined;
@@ -48,7 +49,9 @@ export interface TurnParts {
  * The loop is late if two turns start further apart than its timer should allow: after a garbage
  * collection, a SIGSTOP, a slow script or a burst of requests. Node then runs due timers before it
  * reads the sockets, so a renewal that arrived in time may still be unread. Nothing may expire
- * until a full poll phase has passed.
+ * until a full poll phase has passed, and the requests that it found have run. Thousands of them
+ * take several turns. The end of this backlog is a turn without commands, which a busy node may
+ * never have, so the wait for it is limited to the length of the delay, and to `timing.backlogMs`.
  */
 export class TurnLoop {
   readonly turn: Turn;
@@ -67,6 +70,11 @@ export class TurnLoop {
   /** The number of delays so far, and that of the last one after which a poll phase has passed. */
   #delayCount = 0;
   #caughtUpCount = 0;
+  /** Until when expiry waits for the backlog of a delay; undefined once leases may expire again. */
+  #backlogEndMs: number | undefined;
+  /** Whether a command has run in this turn, and whether the last turn had no work for clients. */
+  #hasRunCommand = false;
+  #wasIdle = false;
   /** Whether more leases are due than the last turn could expire. */
   #expiresMore = false;
   #isEndRequested = false;
@@ -109,7 +117,7 @@ export class TurnLoop {
   /** Starts a turn, or reads the clock if one has already started. */
   begin(): void {
     if (this.#hasBegun) this.#clock.update();
-    this.beginCommand();
+    this.#advance();
   }
 
   /**
@@ -121,9 +129,8 @@ export class TurnLoop {
    * still be in a socket that hasn't been read.
    */
   beginCommand(): void {
-    this.#commandCount += 1;
-    if (!this.#hasBegun) this.#beginTurn();
-    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime(false);
+    this.#advance();
+    this.#hasRunCommand = true;
   }
 
   /** Ends the turn once all currently readable sockets have been read. */
@@ -154,6 +161,8 @@ export class TurnLoop {
     if (this.#isHalted) this.turn.endWithoutCommands();
     else this.#propose();
     this.flush();
+    this.#wasIdle = this.#backlogEndMs !== undefined && this.#isIdle();
+    this.#hasRunCommand = false;
   }
 
   /** Sends messages and replies that don't depend on the next disk write. */
@@ -166,15 +175,40 @@ export class TurnLoop {
     return this.#isHalted ? undefined : this.#parts;
   }
 
+  /** A connection with many replies in flight continues only once they are committed. */
+  #isIdle(): boolean {
+    return (
+      !this.#hasRunCommand && !this.turn.hasQueuedCommands && this.#parts?.engine.idle === true
+    );
+  }
+
+  #advance(): void {
+    this.#commandCount += 1;
+    if (!this.#hasBegun) this.#beginTurn();
+    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime(false);
+  }
+
   #beginTurn(): void {
     const clock = this.#clock;
     clock.update();
-    if (clock.monotonicMs - this.#beganMs > this.#options.lateMs) this.#waitForPoll();
+    const delayMs = clock.monotonicMs - this.#beganMs;
+    if (delayMs > this.#options.lateMs) {
+      this.#waitForPoll();
+      // A further delay doesn't extend this wait. Otherwise, slow scripts could prevent all expiry.
+      this.#backlogEndMs ??= clock.monotonicMs + Math.min(delayMs, timing.backlogMs);
+    }
     this.#beganMs = clock.monotonicMs;
     this.#hasBegun = true;
     this.#options.onBegin?.();
-    this.#setTime(this.#caughtUpCount === this.#delayCount);
+    const mayExpire = this.#hasCaughtUp();
+    if (mayExpire) this.#backlogEndMs = undefined;
+    this.#setTime(mayExpire);
     this.requestEnd();
+  }
+
+  #hasCaughtUp(): boolean {
+    if (this.#caughtUpCount !== this.#delayCount) return false;
+    return this.#wasIdle || this.#clock.monotonicMs >= (this.#backlogEndMs ?? 0);
   }
 
   #setTime(mayExpire: boolean): void {

@@ -106,6 +106,11 @@ export class Turn {
     return this.#quick.size + this.unauthenticated.size === 0 && !this.#isBusyFirst && !this.isOver;
   }
 
+  /** Whether commands are waiting for their turn. */
+  get hasQueuedCommands(): boolean {
+    return this.#quick.size + this.#busy.size + this.#slow.size > 0;
+  }
+
   /** Whether slow commands are running now. */
   get isRunningSlow(): boolean {
     return this.#isRunningSlow;

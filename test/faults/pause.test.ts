@@ -17,8 +17,8 @@ afterAll(async () => {
   await server.stop();
 });
 
-const ttlMs = 400;
-const pauseMs = 900;
+const ttlMs = 1_500;
+const pauseMs = 2_000;
 const holderCount = 20;
 
 test.each([
@@ -39,6 +39,18 @@ test.each([
   expect(await renewed).toEqual(expected);
   expect(await tried).toEqual(keys.map(() => null));
   for (const client of [...rivals, ...holders]) client.close();
+});
+
+test('renewals that take several turns after a pause prevent the expiry', async () => {
+  const client = await Connection.open(server.port);
+  const keys = Array.from({ length: 3_000 }, (_, number) => `many:${number}`);
+  await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${2 * ttlMs}`]));
+  server.signal('SIGSTOP');
+  const renewed = client.sendAll(keys.map((key) => ['PEXPIRE', key, '60000']));
+  await elapse(2 * pauseMs);
+  server.signal('SIGCONT');
+  expect((await renewed).filter((reply) => reply !== 1)).toHaveLength(0);
+  client.close();
 });
 
 test("a lease that wasn't renewed expires after the pause", async () => {

@@ -14,6 +14,7 @@ class Bench {
   /** The number of further rounds that it takes to expire all due leases. */
   dueRoundCount = 0;
   mayExpire = false;
+  hasUncommittedEntries = false;
   readonly calls: string[] = [];
   readonly checks = new CheckPhases();
   readonly loop = new TurnLoop({
@@ -25,6 +26,7 @@ class Bench {
 
   constructor() {
     const record = (name: string) => (): void => void this.calls.push(name);
+    const isIdle = (): boolean => !this.hasUncommittedEntries;
     this.loop.start({
       partitions: [],
       engine: {
@@ -39,6 +41,9 @@ class Bench {
         },
         endTurn: record('propose'),
         writing: false,
+        get idle() {
+          return isIdle();
+        },
       },
       router: {
         serveWaiters: record('serve waiting'),
@@ -159,6 +164,46 @@ describe('leases may expire', () => {
     for (let command = 0; command < 100; command += 1) bench.beginAfter(100);
     bench.runUntilIdle();
     expect(bench.beginAfter(0)).toBe(false);
+  });
+
+  /** Runs turns of 10 ms with `act` after a pause, and returns when leases may first expire. */
+  function firstExpiryMs(pauseMs: number, act: (bench: Bench, sinceMs: number) => void): number {
+    const bench = new Bench();
+    const startMs = bench.nowMs + pauseMs;
+    for (bench.beginAfter(pauseMs); !bench.mayExpire; bench.beginAfter(10)) {
+      expect(bench.nowMs - startMs).toBeLessThan(10_000);
+      act(bench, bench.nowMs - startMs);
+      bench.checks.run();
+    }
+    return bench.nowMs - startMs;
+  }
+
+  test('only once the commands that piled up during a pause have run', () => {
+    const run = ({ loop }: Bench, sinceMs: number) => sinceMs < 300 && loop.beginCommand();
+    expect(firstExpiryMs(5_000, run)).toBe(310);
+  });
+
+  test('only once those commands are committed, because more may follow them', () => {
+    const commitLate = (bench: Bench, sinceMs: number): void => {
+      bench.hasUncommittedEntries = sinceMs < 300;
+    };
+    expect(firstExpiryMs(5_000, commitLate)).toBe(310);
+  });
+
+  test.each([
+    [200, 200],
+    [60_000, 1_000],
+  ])('after a pause of %i ms within %i ms, although commands keep coming', (pauseMs, msMax) => {
+    expect(firstExpiryMs(pauseMs, ({ loop }) => loop.beginCommand())).toBe(msMax);
+  });
+
+  test('although slow commands keep delaying the loop', () => {
+    let turnCount = 0;
+    const runSlowly = (bench: Bench): void => {
+      bench.loop.beginCommand();
+      if (turnCount++ % 5 === 0) bench.nowMs += 250;
+    };
+    expect(firstExpiryMs(5_000, runSlowly)).toBeLessThan(1_300);
   });
 
   test('only after the last of two overlapping delays', () => {

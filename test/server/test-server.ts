@@ -139,7 +139,14 @@ export class TestServer {
     };
     return {
       partitions: [partition],
-      engine: { setTime: ignore, tick: ignore, expire: () => false, endTurn, writing: false },
+      engine: {
+        setTime: ignore,
+        tick: ignore,
+        expire: () => false,
+        endTurn,
+        writing: false,
+        idle: true,
+      },
       router: { serveWaiters: ignore, leadersChanged: ignore, tick: ignore },
     };
   }
