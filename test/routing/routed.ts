@@ -84,6 +84,7 @@ export class Routed {
       expire: () => false,
       endTurn: () => this.#commit(),
       writing: false,
+      idle: true,
     };
     this.#loop.start({ partitions: this.partitions, engine, router: this.router });
   }
