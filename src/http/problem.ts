@@ -64,8 +64,12 @@ export function findProblem(failure: Error): Problem | undefined {
   if (failure instanceof ConnectionClosedError) return new Problem(503, failure.message);
   if (!(failure instanceof ReplyError)) return undefined;
   const { code, message } = failure;
+  // The request is valid, and can succeed once the server is less busy.
+  if (message.startsWith(TOO_SLOW)) return new Problem(503, message, { code });
   return new Problem(statuses[message] ?? statuses[code] ?? 400, message, { code });
 }
+
+const TOO_SLOW = 'ERR execution took longer than command-time-limit';
 
 const NOT_JSON = "the request needs the header 'Content-Type: application/json'";
 

@@ -14,7 +14,9 @@ if (executablePath === '') console.warn('skipped: the dashboard needs chromium')
 let http: HttpServer;
 
 beforeAll(async () => {
-  http = await HttpServer.start({ args: ['--requirepass', 'secret'] });
+  // On a busy machine, listing 10,000 holders can exceed the default limit.
+  const args = ['--requirepass', 'secret', '--command-time-limit', '1000'];
+  http = await HttpServer.start({ args });
 });
 
 afterAll(async () => {
