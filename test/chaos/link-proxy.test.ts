@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { monotonicMs } from '../harness/elapse.ts';
 import { LinkProxy } from './link-proxy.ts';
-import { ownerOfPort } from './socket-owner.ts';
+import { findCaller } from './socket-owner.ts';
 
 const host = '127.0.0.1';
 const caller = 2;
@@ -91,10 +91,12 @@ test.each([
   expect(await second).toEqual({ text: '2', restored: true });
 });
 
-test('ownerOfPort finds the process at the other end of a connection', async () => {
+test('findCaller finds the process at the other end of a connection', async () => {
   await answerOnce();
-  expect(ownerOfPort(client.localPort ?? 0, [process.ppid, process.pid])).toBe(process.pid);
-  expect(ownerOfPort(client.localPort ?? 0, [process.ppid])).toBeUndefined();
+  const accepted = { localPort: proxy.port, remotePort: client.localPort };
+  expect(findCaller(accepted, [process.ppid, process.pid])).toBe(process.pid);
+  expect(findCaller(accepted, [process.ppid])).toBeUndefined();
+  expect(findCaller({ ...accepted, localPort: 1 }, [process.pid])).toBeUndefined();
 });
 
 async function answerOnce(): Promise<void> {

@@ -75,8 +75,9 @@ export class LinkProxy {
   #accept(accepted: Socket): void {
     const { target, identify } = this.#options;
     const nodeId = identify(accepted);
-    const passageOf = (): OpenDirections =>
-      (nodeId === undefined ? undefined : this.#passages.get(nodeId)) ?? open;
+    // No cut would apply to such a connection. A node that is still running connects again.
+    if (nodeId === undefined) return void accepted.destroy();
+    const passageOf = (): OpenDirections => this.#passages.get(nodeId) ?? open;
     const behind = connect({ ...target, noDelay: true });
     accepted.setNoDelay(true);
     const delayMs = (): number => {

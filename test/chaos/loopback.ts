@@ -9,7 +9,7 @@ import {
   type NetworkOptions,
   type NodePlace,
 } from './network.ts';
-import { ownerOfPort } from './socket-owner.ts';
+import { findCaller } from './socket-owner.ts';
 
 const host = '127.0.0.1';
 /**
@@ -65,8 +65,8 @@ export class LoopbackNetwork implements ClusterNetwork {
         listen: { host, port: peerPort },
         target: { host: peerHost, port: peerPort },
         prng: new Prng(seed + nodeId),
-        identify: ({ remotePort }) => {
-          const pid = ownerOfPort(remotePort ?? 0, [...nodeOfPid.keys()]);
+        identify: (socket) => {
+          const pid = findCaller(socket, [...nodeOfPid.keys()]);
           return pid === undefined ? undefined : nodeOfPid.get(pid);
         },
       });

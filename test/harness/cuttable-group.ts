@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs';
+import type { Socket } from 'node:net';
 import { Prng } from '../../src/base/prng.ts';
 import { LinkProxy } from '../chaos/link-proxy.ts';
-import { ownerOfPort } from '../chaos/socket-owner.ts';
+import { findCaller } from '../chaos/socket-owner.ts';
 import { reservePorts } from './free-port.ts';
 import { type GroupOptions, NodeGroup } from './node-group.ts';
 
@@ -108,15 +109,15 @@ export class CuttableGroup {
       listen: { host: '127.0.0.1', port },
       target: { host: peerHost, port },
       prng: new Prng(id),
-      identify: ({ remotePort = 0 }) => this.#findOwner(remotePort),
+      identify: (socket) => this.#findCallingNode(socket),
     });
     this.#proxies.set(id, proxy);
   }
 
   /** Nodes connect before `NodeGroup` knows their processes, so read the ID from the flags. */
-  #findOwner(port: number): number | undefined {
+  #findCallingNode(socket: Socket): number | undefined {
     const children = readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8');
-    const pid = ownerOfPort(port, children.trim().split(' ').map(Number));
+    const pid = findCaller(socket, children.trim().split(' ').map(Number));
     if (pid === undefined) return undefined;
     const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0');
     return Number(args[args.indexOf('--node-id') + 1]);
