@@ -2,7 +2,6 @@ import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { elapse } from '../../harness/elapse.ts';
 
 const nowMs = (): number => Number(process.hrtime.bigint() / 1_000_000n);
 
@@ -15,7 +14,7 @@ function startLateGuard() {
   onTestFinished(() => {
     for (const child of [guard, job]) child.kill('SIGKILL');
   });
-  return { job, guard, ended: once(job, 'exit') };
+  return { guard, ended: once(job, 'exit') };
 }
 
 describe.skipIf(process.platform === 'win32')('a guard that starts after its deadline', () => {
@@ -25,12 +24,11 @@ describe.skipIf(process.platform === 'win32')('a guard that starts after its dea
   });
 
   test('follows a later deadline that is waiting in its input', async () => {
-    const { job, guard, ended } = startLateGuard();
-    guard.stdin.write(`until ${nowMs() + 600_000}\n`);
-    await once(guard.stdout, 'data');
-    await elapse(500);
-    expect(job.signalCode).toBeNull();
-    guard.stdin.end();
+    const { guard, ended } = startLateGuard();
+    const deadlineMs = nowMs() + 2_000;
+    guard.stdin.write(`until ${deadlineMs}\n`);
     await ended;
+    // Timers have a resolution of a millisecond.
+    expect(nowMs()).toBeGreaterThan(deadlineMs - 10);
   });
 });
