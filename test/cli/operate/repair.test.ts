@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { PassThrough } from 'node:stream';
+import { text as textOf } from 'node:stream/consumers';
 import { describe, expect, test } from 'vitest';
 import { repair } from '../../../src/cli/operate/repair.ts';
 import { indexOf, replicaIdOf, termOf } from '../../../src/raft/types.ts';
@@ -33,7 +34,7 @@ async function run(
   }
   const { yes = false, restored = false } = given;
   const code = await repair({ folder, input, output, yes, restored });
-  return { code, text: String(output.read() ?? '') };
+  return { code, text: await textOf(output.end()) };
 }
 
 /**
