@@ -11,6 +11,8 @@ export const timing = {
   lateMs: 100,
   /** After such a delay, expiry waits at most this long for the requests that have piled up. */
   backlogMs: 1_000,
+  /** These requests have all run once the node has been idle for this long. */
+  backlogIdleMs: 40,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
   /**

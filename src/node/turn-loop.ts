@@ -37,6 +37,14 @@ export interface TurnParts {
   readonly checkpointer?: { maybeBegin(): void };
 }
 
+/** The wait for the requests that have piled up during a delay. */
+interface Backlog {
+  readonly delayMs: number;
+  readonly endMs: number;
+  /** Since when no turn has had work for clients. */
+  idleSinceMs: number | undefined;
+}
+
 /**
  * The order of a turn. It has no clock, timer or socket of its own, so the server, the simulator
  * and the tests all run this code.
@@ -50,8 +58,8 @@ export interface TurnParts {
  * collection, a SIGSTOP, a slow script or a burst of requests. Node then runs due timers before it
  * reads the sockets, so a renewal that arrived in time may still be unread. Nothing may expire
  * until a full poll phase has passed, and the requests that it found have run. Thousands of them
- * take several turns. The end of this backlog is a turn without commands, which a busy node may
- * never have, so the wait for it is limited to the length of the delay, and to `timing.backlogMs`.
+ * take several turns. This backlog ends with a moment without commands, which a busy node may never
+ * have, so the wait for it is limited to the length of the delay, and to `timing.backlogMs`.
  */
 export class TurnLoop {
   readonly turn: Turn;
@@ -70,11 +78,8 @@ export class TurnLoop {
   /** The number of delays so far, and that of the last one after which a poll phase has passed. */
   #delayCount = 0;
   #caughtUpCount = 0;
-  /** Until when expiry waits for the backlog of a delay; undefined once leases may expire again. */
-  #backlogEndMs: number | undefined;
-  /** Whether a command has run in this turn, and whether the last turn had no work for clients. */
-  #hasRunCommand = false;
-  #wasIdle = false;
+  /** Undefined once leases may expire again. */
+  #backlog: Backlog | undefined;
   /** Whether more leases are due than the last turn could expire. */
   #expiresMore = false;
   #isEndRequested = false;
@@ -117,7 +122,7 @@ export class TurnLoop {
   /** Starts a turn, or reads the clock if one has already started. */
   begin(): void {
     if (this.#hasBegun) this.#clock.update();
-    this.#advance();
+    this.beginCommand();
   }
 
   /**
@@ -129,8 +134,9 @@ export class TurnLoop {
    * still be in a socket that hasn't been read.
    */
   beginCommand(): void {
-    this.#advance();
-    this.#hasRunCommand = true;
+    this.#commandCount += 1;
+    if (!this.#hasBegun) this.#beginTurn();
+    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime(false);
   }
 
   /** Ends the turn once all currently readable sockets have been read. */
@@ -157,12 +163,11 @@ export class TurnLoop {
       this.turn.runWaiting();
       this.#parts?.router.serveWaiters();
     }
+    if (this.#backlog !== undefined) this.#watchBacklog(this.#backlog);
     this.#hasBegun = false;
     if (this.#isHalted) this.turn.endWithoutCommands();
     else this.#propose();
     this.flush();
-    this.#wasIdle = this.#backlogEndMs !== undefined && this.#isIdle();
-    this.#hasRunCommand = false;
   }
 
   /** Sends messages and replies that don't depend on the next disk write. */
@@ -176,16 +181,9 @@ export class TurnLoop {
   }
 
   /** A connection with many replies in flight continues only once they are committed. */
-  #isIdle(): boolean {
-    return (
-      !this.#hasRunCommand && !this.turn.hasQueuedCommands && this.#parts?.engine.idle === true
-    );
-  }
-
-  #advance(): void {
-    this.#commandCount += 1;
-    if (!this.#hasBegun) this.#beginTurn();
-    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime(false);
+  #watchBacklog(backlog: Backlog): void {
+    const isIdle = this.turn.isIdle && this.#parts?.engine.idle === true;
+    backlog.idleSinceMs = isIdle ? (backlog.idleSinceMs ?? this.#clock.monotonicMs) : undefined;
   }
 
   #beginTurn(): void {
@@ -194,21 +192,32 @@ export class TurnLoop {
     const delayMs = clock.monotonicMs - this.#beganMs;
     if (delayMs > this.#options.lateMs) {
       this.#waitForPoll();
-      // A further delay doesn't extend this wait. Otherwise, slow scripts could prevent all expiry.
-      this.#backlogEndMs ??= clock.monotonicMs + Math.min(delayMs, timing.backlogMs);
+      this.#waitForBacklog(delayMs);
     }
     this.#beganMs = clock.monotonicMs;
     this.#hasBegun = true;
     this.#options.onBegin?.();
     const mayExpire = this.#hasCaughtUp();
-    if (mayExpire) this.#backlogEndMs = undefined;
+    if (mayExpire) this.#backlog = undefined;
     this.#setTime(mayExpire);
     this.requestEnd();
   }
 
   #hasCaughtUp(): boolean {
     if (this.#caughtUpCount !== this.#delayCount) return false;
-    return this.#wasIdle || this.#clock.monotonicMs >= (this.#backlogEndMs ?? 0);
+    if (this.#backlog === undefined) return true;
+    const { endMs, idleSinceMs = endMs } = this.#backlog;
+    // One idle turn proves nothing: new connections are accepted one by one, and some are silent.
+    return this.#clock.monotonicMs >= Math.min(endMs, idleSinceMs + timing.backlogIdleMs);
+  }
+
+  /** Only a much longer delay restarts the wait. Otherwise, slow scripts could prevent expiry. */
+  #waitForBacklog(delayMs: number): void {
+    if (this.#backlog === undefined || delayMs > 2 * this.#backlog.delayMs) {
+      const endMs = this.#clock.monotonicMs + Math.min(delayMs, timing.backlogMs);
+      this.#backlog = { delayMs, endMs, idleSinceMs: undefined };
+    }
+    this.#backlog.idleSinceMs = undefined;
   }
 
   #setTime(mayExpire: boolean): void {

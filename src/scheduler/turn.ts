@@ -106,9 +106,10 @@ export class Turn {
     return this.#quick.size + this.unauthenticated.size === 0 && !this.#isBusyFirst && !this.isOver;
   }
 
-  /** Whether commands are waiting for their turn. */
-  get hasQueuedCommands(): boolean {
-    return this.#quick.size + this.#busy.size + this.#slow.size > 0;
+  /** Whether no command has run in this turn, and none is waiting. */
+  get isIdle(): boolean {
+    const queues = [this.#quick, this.#busy, this.#slow, this.http, this.unauthenticated];
+    return this.#beganMicros === undefined && queues.every(({ size }) => size === 0);
   }
 
   /** Whether slow commands are running now. */

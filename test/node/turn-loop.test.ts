@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { timing } from '../../src/base/timing.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import { TurnLoop } from '../../src/node/turn-loop.ts';
 import { RunTimes } from '../../src/scheduler/run-times.ts';
@@ -154,7 +155,7 @@ describe('leases may expire', () => {
     const bench = new Bench();
     bench.beginAfter(10_000);
     bench.checks.run();
-    expect(bench.beginAfter(0)).toBe(false);
+    expect(bench.beginAfter(timing.backlogIdleMs)).toBe(false);
     bench.checks.run();
     expect(bench.beginAfter(0)).toBe(true);
   });
@@ -179,28 +180,41 @@ describe('leases may expire', () => {
   }
 
   test('only once the commands that piled up during a pause have run', () => {
-    const run = ({ loop }: Bench, sinceMs: number) => sinceMs < 300 && loop.beginCommand();
-    expect(firstExpiryMs(5_000, run)).toBe(310);
+    const run = ({ loop }: Bench, sinceMs: number) => sinceMs < 300 && loop.turn.begin();
+    expect(firstExpiryMs(5_000, run)).toBe(340);
   });
 
   test('only once those commands are committed, because more may follow them', () => {
     const commitLate = (bench: Bench, sinceMs: number): void => {
       bench.hasUncommittedEntries = sinceMs < 300;
     };
-    expect(firstExpiryMs(5_000, commitLate)).toBe(310);
+    expect(firstExpiryMs(5_000, commitLate)).toBe(340);
   });
 
   test.each([
     [200, 200],
     [60_000, 1_000],
   ])('after a pause of %i ms within %i ms, although commands keep coming', (pauseMs, msMax) => {
-    expect(firstExpiryMs(pauseMs, ({ loop }) => loop.beginCommand())).toBe(msMax);
+    expect(firstExpiryMs(pauseMs, ({ loop }) => loop.turn.begin())).toBe(msMax);
+  });
+
+  test('not after a single turn without commands', () => {
+    const run = ({ loop }: Bench, sinceMs: number) => sinceMs === 30 && loop.turn.begin();
+    expect(firstExpiryMs(5_000, run)).toBe(80);
+  });
+
+  test('only after the backlog of a long pause that follows a short one', () => {
+    const pauseAgain = (bench: Bench, sinceMs: number): void => {
+      bench.loop.turn.begin();
+      if (sinceMs === 50) bench.nowMs += 5_000;
+    };
+    expect(firstExpiryMs(200, pauseAgain)).toBe(5_060 + timing.backlogMs);
   });
 
   test('although slow commands keep delaying the loop', () => {
     let turnCount = 0;
     const runSlowly = (bench: Bench): void => {
-      bench.loop.beginCommand();
+      bench.loop.turn.begin();
       if (turnCount++ % 5 === 0) bench.nowMs += 250;
     };
     expect(firstExpiryMs(5_000, runSlowly)).toBeLessThan(1_300);
@@ -212,7 +226,7 @@ describe('leases may expire', () => {
     bench.checks.run();
     bench.beginAfter(10_000);
     bench.checks.run();
-    expect(bench.beginAfter(0)).toBe(false);
+    expect(bench.beginAfter(timing.backlogIdleMs)).toBe(false);
     bench.checks.run();
     expect(bench.beginAfter(0)).toBe(true);
   });
