@@ -211,7 +211,7 @@ export const limits = {
   quickCallCountMax: 30_000,
   /** Maximum time limit after such extensions. A longer pause can cause an election. */
   extendedTimeMsMax: 250,
-  /** Hundreds of quick calls count only CPU time, up to this many times as much real time. */
+  /** With quick calls, only CPU time counts, unless the real time is this many times as long. */
   starvedSlowdownMax: 4,
   /** Maximum number of tokens in a script. Compiling takes about 4 µs per token. */
   scriptTokenCountMax: 250_000,

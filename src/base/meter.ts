@@ -105,12 +105,12 @@ export class TimeLimit implements Meter {
   }
 
   /**
-   * Whether a loop of quick calls is late only because other processes had the CPU. It may then
+   * Whether a script with quick calls is late only because other processes had the CPU. It may then
    * take so long that an election starts, which costs no holder its lock.
    */
   #isStarved(usedMs: number, allowedMs: number): boolean {
     const count = this.#quickCallCount;
-    if (count < limits.quickCallsPerTimeLimit || count > limits.quickCallCountMax) return false;
+    if (count === 0 || count > limits.quickCallCountMax) return false;
     const realMsMax = limits.starvedSlowdownMax * Math.min(allowedMs, limits.extendedTimeMsMax);
     if (this.#cpuMs === undefined || usedMs > realMsMax) return false;
     return this.#cpuMs() - this.#startCpuMs <= allowedMs;

@@ -38,7 +38,7 @@ test.each([
   [1_000, 0.5, 500],
   [1_000, 0.1, 1_000],
   [0, 0.1, 100],
-  [2, 0.1, 101],
+  [2, 0.1, 404],
   [30_001, 0.1, 100],
 ])(
   '%i quick calls in a process with %f of a CPU may take %i ms',

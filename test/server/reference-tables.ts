@@ -136,7 +136,8 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms of CPU time, ` +
         `and ${count(limits.starvedSlowdownMax * limits.extendedTimeMsMax)} ms in total, ` +
         'for a script that ' +
-        `calls hundreds of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}`,
+        `calls hundreds of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}; ` +
+        'fewer calls extend the limit less',
       undone,
     ],
     ['reply', bytes(limits.replyBytesMax), undone],
