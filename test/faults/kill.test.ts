@@ -72,6 +72,8 @@ async function killUnderLoad({
   const before = await readKeys(server.port, keysOf(connections));
   const workload = new Workload({ port: server.port, prng, connections, before, name });
   await workload.start();
+  // On a busy machine, the kill could otherwise precede the first change.
+  await expect.poll(() => workload.events.length).toBeGreaterThan(50);
   await elapse(prng.between(20, 200));
   server.signal('SIGKILL');
   expect(await server.ended()).toEqual({ code: null, signal: 'SIGKILL' });

@@ -19,3 +19,9 @@ export function commandIn(checkout: string): string {
 }
 
 export const fencepostCommand = commandIn(repositoryFolder());
+
+/** Returns the environment without variables such as `FENCEPOST_SEED`; a server warns of them. */
+export function productEnvironment(): NodeJS.ProcessEnv {
+  const all = Object.entries(process.env);
+  return Object.fromEntries(all.filter(([name]) => !name.startsWith('FENCEPOST_')));
+}

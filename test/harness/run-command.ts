@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process';
-import { fencepostCommand } from './product.ts';
+import { fencepostCommand, productEnvironment } from './product.ts';
 
 /** A command that takes longer is killed, because it probably hangs. */
 const runMsMax = 30_000;
@@ -26,7 +26,7 @@ export async function runFencepost(
 ): Promise<CommandResult> {
   const child = spawn(process.execPath, [fencepostCommand, ...args], {
     stdio: 'pipe',
-    env: { ...process.env, ...env },
+    env: { ...productEnvironment(), ...env },
     ...(uid === undefined ? {} : { uid }),
   });
   let stdout = '';

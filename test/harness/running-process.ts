@@ -1,4 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
+import { productEnvironment } from './product.ts';
 
 export interface ProcessOptions {
   readonly command: readonly string[];
@@ -38,7 +39,7 @@ export class RunningProcess {
     const child = spawn(name, args, {
       stdio: ['ignore', 'pipe', 'pipe', channel ? 'ipc' : 'ignore'],
       // Older builds ignore an unknown variable, but not an unknown flag.
-      env: { FENCEPOST_HTTP_PORT: '0', ...process.env, ...env },
+      env: { FENCEPOST_HTTP_PORT: '0', ...productEnvironment(), ...env },
       detached: ownSession,
     });
     const collect = (chunk: Buffer): void => {

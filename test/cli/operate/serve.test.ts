@@ -11,7 +11,7 @@ import { requestOf, runScript } from '../../commands/request-script.ts';
 import { askOnce } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
-import { fencepostCommand } from '../../harness/product.ts';
+import { fencepostCommand, productEnvironment } from '../../harness/product.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import {
   type ServerOptions,
@@ -32,7 +32,8 @@ function fencepost(
   nodeArgs: readonly string[] = [],
 ): Promise<Finished> {
   return new Promise((resolve) => {
-    execFile(process.execPath, [...nodeArgs, bin, ...args], (error, stdout, stderr) => {
+    const options = { env: productEnvironment() };
+    execFile(process.execPath, [...nodeArgs, bin, ...args], options, (error, stdout, stderr) => {
       resolve({ code: error === null ? 0 : Number(error.code), stdout, stderr });
     });
   });
