@@ -8,6 +8,7 @@ import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { DiscoveryPort } from './server/discovery.ts';
+import type { RedisMode } from './server/presentation.ts';
 import type { Account, Users } from './users/users.ts';
 
 /** The context of commands that run on the client's node. */
@@ -340,6 +341,8 @@ export interface ServerPort {
   readonly timeLimit: TimeLimit;
   /** Whether changes of keys are ephemeral by default (`--durability`). */
   readonly isEphemeral?: boolean;
+  /** The setting `cluster-enabled`; `auto` by default. Only `modeOf` reads it. */
+  readonly clusterEnabled?: string;
   /** The Redis version that clients see. */
   readonly redisVersion: ByteString;
   /** The Unix time in microseconds. */
@@ -365,7 +368,7 @@ export interface ServerPort {
   };
 
   /** Returns the text for INFO. If no sections are given, returns the default ones. */
-  info(sections: readonly ByteString[]): ByteString;
+  info(sections: readonly ByteString[], mode: RedisMode): ByteString;
 
   readonly users: Users;
 

@@ -230,6 +230,18 @@ const configurable = [
       'Address announced to cluster and Sentinel clients; empty: the address this node listens on',
   },
   {
+    name: 'cluster-enabled',
+    flag: 'cluster-enabled',
+    placeholder: 'auto|yes|no',
+    kind: 'choice',
+    choices: ['auto', 'yes', 'no'],
+    initial: 'auto',
+    changes: 'start',
+    summary:
+      'Whether clients see the nodes as a Redis Cluster. `no`: as a standalone Redis, for use ' +
+      'behind a load balancer. `auto`: yes, except for StackExchange.Redis',
+  },
+  {
     name: 'sentinel-port',
     flag: 'sentinel-port',
     placeholder: 'number',
@@ -505,7 +517,6 @@ const configurable = [
 const fixedSettings = [
   fixed('appendfsync', 'always', 'Every change is synced before the reply'),
   fixed('appendonly', 'yes', 'Every change is written to a log'),
-  fixed('cluster-enabled', 'no', 'Whether this node belongs to a cluster'),
   fixed('databases', String(limits.databaseCount), 'Databases for SELECT'),
   fixed('latency-monitor-threshold', '0', 'Latency monitoring is not supported'),
   fixed(

@@ -22,6 +22,7 @@ import {
   variableOf,
   type YesNoName,
 } from './config-table.ts';
+import { separateServers } from './redis-settings.ts';
 import { type ReadFile, readPasswordFile, readSecretFile } from './secret-files.ts';
 
 /** Values of settings, keyed by the names that CONFIG GET and SET use. */
@@ -202,6 +203,11 @@ export function readSettings(sources: SettingSources): SettingTexts {
   }
   if (errors.length > 0) throw new BadOptionsError(errors);
   const all = withConfigFile(given, sources);
+  // The files of a Redis Cluster's nodes have this line, and nothing else that connects them.
+  if (all.get('cluster-enabled') === 'yes' && !all.get('peers') && !Number(all.get('node-id'))) {
+    const problem = "'cluster-enabled yes' needs --node-id or --peers";
+    throw new FencepostError('BAD_OPTION', `${problem}: ${separateServers}`);
+  }
   const file = all.get('requirepass-file') ?? '';
   if (file === '') return all;
   if ((all.get('requirepass') ?? '') !== '') {

@@ -18,7 +18,7 @@ interface Danger {
   readonly unless?: RegExp;
 }
 
-const separateServers =
+export const separateServers =
   'this would be a separate server that grants the same locks; form a cluster with --peers';
 const replica: Danger = { reason: separateServers, unless: /^no one$/i };
 const copies: Danger = {
@@ -36,7 +36,6 @@ const dangers: ReadonlyMap<string, Danger> = new Map(
     replicaof: replica,
     slaveof: replica,
     sentinel: { reason: 'every node answers Sentinel clients, see --sentinel-port' },
-    'cluster-enabled': { reason: separateServers, unless: /^no$/i },
     'min-replicas-to-write': copies,
     'min-slaves-to-write': copies,
     'tls-replication': {

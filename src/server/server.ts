@@ -17,6 +17,7 @@ import {
   slotRangeOf,
 } from '../commands/server/cluster-view.ts';
 import { statusReply } from '../commands/server/fencepost.ts';
+import type { RedisMode } from '../commands/server/presentation.ts';
 import { allCommands } from '../commands/table.ts';
 import type { Users } from '../commands/users/users.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
@@ -82,6 +83,7 @@ export class Server implements ServerPort {
   readonly tracking: Tracking;
   readonly config: ServerPort['config'];
   readonly redisVersion: ByteString;
+  readonly clusterEnabled: string;
   readonly users: Users;
   readonly discovery: Discovery;
   isEphemeral = false;
@@ -105,6 +107,7 @@ export class Server implements ServerPort {
       processId: randomBytes(9).toString('base64url'),
     });
     this.redisVersion = config.text('redis-version');
+    this.clusterEnabled = config.text('cluster-enabled');
     config.onChange('durability', () => {
       this.isEphemeral = config.text('durability') === 'ephemeral';
     });
@@ -112,7 +115,7 @@ export class Server implements ServerPort {
     const monotonicMs = (): number => performance.now();
     this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
     this.config = {
-      match: (patterns, meter) => config.match(patterns, meter).map((pair) => this.#resolve(pair)),
+      match: (patterns, meter) => config.match(patterns, meter),
       set: (pairs) =>
         this.#refusePassword(pairs) ?? options.certificates?.reloadFor(pairs) ?? config.set(pairs),
       rewrite: () => config.rewrite(),
@@ -192,8 +195,8 @@ export class Server implements ServerPort {
     this.observer.scriptLogged(levelOfRedis(level), decodeText(message));
   }
 
-  info(sections: readonly ByteString[]): ByteString {
-    return infoText(this.infoSources, sections);
+  info(sections: readonly ByteString[], mode: RedisMode = 'standalone'): ByteString {
+    return infoText(this.infoSources, sections, mode);
   }
 
   shutdown(): void {
@@ -203,12 +206,6 @@ export class Server implements ServerPort {
   #refusePassword(pairs: readonly (readonly [ByteString, ByteString])[]): ErrorReply | undefined {
     const isSet = pairs.some(([name]) => /^requirepass$/i.test(name));
     return isSet && this.users.ignoresRequired ? HAS_OWN_PASSWORD : undefined;
-  }
-
-  /** Replaces the value of `cluster-enabled`, which depends on the node. */
-  #resolve(pair: readonly [ByteString, ByteString]): readonly [ByteString, ByteString] {
-    const [name] = pair;
-    return name === 'cluster-enabled' ? [name, this.cluster.enabled ? 'yes' : 'no'] : pair;
   }
 }
 

@@ -5,6 +5,7 @@ import { limits } from '../base/limits.ts';
 import { type Rollback, type ServerPort, subscriptionCount } from '../commands/context.ts';
 import { type ClusterView, redundancyOf } from '../commands/server/cluster-view.ts';
 import { raftLine } from '../commands/server/fencepost.ts';
+import type { RedisMode } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
@@ -33,7 +34,7 @@ interface Section {
   readonly title: string;
   /** Whether INFO without arguments includes this section. */
   readonly byDefault: boolean;
-  readonly read: (sources: InfoSources) => Fields;
+  readonly read: (sources: InfoSources, mode: RedisMode) => Fields;
 }
 
 /*
@@ -65,27 +66,31 @@ const sections: Readonly<Record<string, Section>> = {
 const nameBytesMax = 32;
 
 /** Returns the text of the requested sections, in a fixed order. Unknown names are ignored. */
-export function infoText(sources: InfoSources, asked: readonly ByteString[]): ByteString {
+export function infoText(
+  sources: InfoSources,
+  asked: readonly ByteString[],
+  mode: RedisMode,
+): ByteString {
   const names = new Set(asked.map((name) => asciiLower(name.slice(0, nameBytesMax))));
   const showsAll = names.has('all') || names.has('everything');
   const showsDefault = names.size === 0 || names.has('default');
   return Object.entries(sections)
     .filter(([name, { byDefault }]) => showsAll || names.has(name) || (showsDefault && byDefault))
-    .map(([, section]) => sectionText(section, sources))
+    .map(([, section]) => sectionText(section, sources, mode))
     .join('\r\n');
 }
 
-function sectionText({ title, read }: Section, sources: InfoSources): ByteString {
-  const lines = Object.entries(read(sources)).map(([name, value]) => `${name}:${value}\r\n`);
+function sectionText({ title, read }: Section, sources: InfoSources, mode: RedisMode): ByteString {
+  const lines = Object.entries(read(sources, mode)).map(([name, value]) => `${name}:${value}\r\n`);
   return byteStringOfText(`# ${title}\r\n${lines.join('')}`);
 }
 
-function serverFields(sources: InfoSources): Fields {
-  const { config, cluster, uptimeSeconds, wallMicros, runId } = sources;
+function serverFields(sources: InfoSources, mode: RedisMode): Fields {
+  const { config, uptimeSeconds, wallMicros, runId } = sources;
   const uptime = Math.floor(uptimeSeconds());
   return {
     redis_version: config.text('redis-version'),
-    redis_mode: cluster().enabled ? 'cluster' : 'standalone',
+    redis_mode: mode,
     fencepost_version: fencepostVersion,
     os: `${type()} ${release()} ${arch()}`,
     arch_bits: 64,
@@ -232,8 +237,8 @@ function errorFields({ statistics }: InfoSources): Fields {
   );
 }
 
-function clusterFields({ cluster }: InfoSources): Fields {
-  return { cluster_enabled: cluster().enabled ? 1 : 0 };
+function clusterFields(_sources: InfoSources, mode: RedisMode): Fields {
+  return { cluster_enabled: mode === 'cluster' ? 1 : 0 };
 }
 
 /** Shows the state of each Raft group, as known to this node's replica. */

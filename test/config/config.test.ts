@@ -180,7 +180,6 @@ describe('the configuration file', () => {
     ['rename-command KEYS ""', "my.conf, line 2: 'rename-command' is not supported"],
     ['user a on', "my.conf, line 2: 'user' is not supported: put users into a file of their own"],
     ['replicaof a 1', "my.conf, line 2: 'replicaof' is not supported"],
-    ['cluster-enabled yes', "my.conf, line 2: 'cluster-enabled' is not supported"],
     ['tls-protocols TLSv1.3', "my.conf, line 2: 'tls-protocols' is not supported"],
     ['cluster-secret-fil a', "my.conf, line 2: unknown setting 'cluster-secret-fil'"],
     ['requirepass "p\\xe4ss"', 'my.conf, line 2: the value is not UTF-8'],
@@ -188,6 +187,12 @@ describe('the configuration file', () => {
     ['unixsocket /a\nport 0', "'port 0' would open a random TCP port"],
   ])('an error names the file and the line: %s', (line, message) => {
     expect(() => withFile(`\n${line}`)).toThrow(message);
+  });
+
+  test('cluster-enabled applies, but yes is refused for a single node', () => {
+    expect(withFile('cluster-enabled no').text('cluster-enabled')).toBe('no');
+    expect(withFile('cluster-enabled yes\nnode-id 1').text('cluster-enabled')).toBe('yes');
+    expect(() => withFile('cluster-enabled yes')).toThrow('this would be a separate server');
   });
 
   test('CONFIG REWRITE keeps comments and the order of settings', () => {

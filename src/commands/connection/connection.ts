@@ -16,7 +16,7 @@ import {
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
 import { type Command, NO_KEYS, wrongArity } from '../command.ts';
 import { type SessionContext, subscriptionCount } from '../context.ts';
-import { clusterOf } from '../server/cluster-view.ts';
+import { modeOf } from '../server/presentation.ts';
 import { describeClient, nameProblem } from './client.ts';
 
 const WRONG_PASSWORD = error('WRONGPASS invalid username-password pair or user is disabled.');
@@ -138,7 +138,7 @@ export const hello: Command = {
       version: bulk(server.redisVersion),
       proto: integer(session.protocol),
       id: integer(session.id),
-      mode: bulk(clusterOf(server).enabled ? 'cluster' : 'standalone'),
+      mode: bulk(modeOf(context)),
       role: bulk('master'),
       modules: EMPTY_ARRAY,
     });

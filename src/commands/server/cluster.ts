@@ -30,13 +30,14 @@ import {
   clusterOf,
 } from './cluster-view.ts';
 import { discoveryOf } from './discovery.ts';
+import { modeOf } from './presentation.ts';
 
 /*
  * Redis Cluster clients request the slot map and send each command to the node that serves its
  * slot. Here, this only saves a hop: every node accepts every command and forwards it to the leader
  * of the partition. So an outdated map still works, and no node ever replies with MOVED.
  *
- * A single node replies like a Redis server without cluster mode.
+ * Where `modeOf` says otherwise, a node replies like a Redis server without cluster mode.
  */
 
 /** Adjacent slots that are served by the same nodes. */
@@ -148,7 +149,7 @@ function clusterCommandInfo({ syntax = '', ...info }: ClusterCommandInfo): Comma
 
 const DISABLED = error('ERR This instance has cluster support disabled');
 
-/** Creates a command that returns an error on a single node. */
+/** Creates a command that returns an error unless the connection sees a cluster. */
 function clusterCommand(
   info: ClusterCommandInfo,
   execute: (view: ClusterView, context: SessionContext, args: readonly ByteString[]) => Reply,
@@ -156,10 +157,8 @@ function clusterCommand(
   return {
     ...clusterCommandInfo(info),
     runs: 'session',
-    execute: (context, args) => {
-      const view = clusterOf(context.server);
-      return view.enabled ? execute(view, context, args) : DISABLED;
-    },
+    execute: (context, args) =>
+      modeOf(context) === 'cluster' ? execute(clusterOf(context.server), context, args) : DISABLED,
   };
 }
 
@@ -439,7 +438,7 @@ const clusterCountkeysinslot: Command = {
   complexity: 'O(N), where N is the number of keys in the database',
   runs: 'every',
   execute: (context, [, , slotText = '']): Reply => {
-    if (!clusterOf(context.server).enabled) return DISABLED;
+    if (modeOf(context) !== 'cluster') return DISABLED;
     const slot = parseInteger(slotText);
     if (slot === undefined) return NOT_AN_INTEGER;
     if (!isSlot(slot)) return error('ERR Invalid slot');
@@ -461,7 +460,7 @@ const clusterGetkeysinslot: Command = {
   complexity: 'O(N), where N is the number of keys in the database',
   runs: 'every',
   execute: (context, [, , slotText = '', countText = '']): Reply => {
-    if (!clusterOf(context.server).enabled) return DISABLED;
+    if (modeOf(context) !== 'cluster') return DISABLED;
     const slot = parseInteger(slotText);
     const count = parseInteger(countText);
     if (slot === undefined || count === undefined) return NOT_AN_INTEGER;

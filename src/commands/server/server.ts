@@ -1,4 +1,4 @@
-import { asciiUpper } from '../../base/byte-string.ts';
+import { asciiLower, asciiUpper } from '../../base/byte-string.ts';
 import { valueBytesOf } from '../../keyspace/lease.ts';
 import {
   array,
@@ -23,6 +23,7 @@ import {
   SUBCOMMAND_KEY,
   word,
 } from '../command.ts';
+import { modeOf } from './presentation.ts';
 
 /** redis.io/commands/info */
 const info: Command = {
@@ -37,10 +38,10 @@ const info: Command = {
   complexity: 'O(1)',
   arguments: [{ name: 'section', type: 'string', optional: true, multiple: true }],
   runs: 'session',
-  execute: ({ server }, [, ...sections]) => ({
+  execute: (context, [, ...sections]) => ({
     kind: 'verbatim',
     format: 'txt',
-    value: server.info(sections),
+    value: context.server.info(sections, modeOf(context)),
   }),
 };
 
@@ -160,10 +161,18 @@ const configGet: Command = {
   complexity: 'O(N), where N is the number of settings',
   arguments: [{ name: 'parameter', type: 'string', multiple: true }],
   runs: 'session',
-  execute: ({ server, meter }, [, , ...patterns]): Reply => ({
-    kind: 'map',
-    entries: server.config.match(patterns, meter).map(([name, value]) => [bulk(name), bulk(value)]),
-  }),
+  execute: (context, [, , ...patterns]): Reply => {
+    // Clients expect yes or no, and the same answer as from INFO.
+    const isCluster = modeOf(context) === 'cluster' ? 'yes' : 'no';
+    const pairs = context.server.config.match(patterns, context.meter);
+    return {
+      kind: 'map',
+      entries: pairs.map(([name, value]) => [
+        bulk(name),
+        bulk(asciiLower(name) === 'cluster-enabled' ? isCluster : value),
+      ]),
+    };
+  },
 };
 
 /** redis.io/commands/config-set */

@@ -97,12 +97,12 @@ export class ClusterServer {
   readonly #services: TestServer['services'];
 
   /** Without a view, the server runs as a single node. */
-  constructor(cluster?: ClusterView) {
+  constructor(cluster?: ClusterView, settings: Readonly<Record<string, string>> = {}) {
     this.#committed = new TestServer();
     const commands = createCommandTable(allCommands);
     const { registry, subscriptions, router, services } = this.#committed;
     this.server = new Server({
-      config: new Config(new Map()),
+      config: new Config(new Map(Object.entries(settings))),
       log: pino({ level: 'silent' }),
       sessions: registry,
       subscriptions,

@@ -297,6 +297,15 @@ test('PUBSUB SHARDNUMSUB is refused in a cluster, because of Redisson', async ()
   expect(await askOne(undefined, 'PUBSUB SHARDNUMSUB 0')).toBe('*2\r\n$1\r\n0\r\n:0\r\n');
 });
 
+test('with cluster-enabled no, a member replies like a standalone Redis', async () => {
+  const client = new ClusterServer(viewOf(groupsOf([1, 2])), { 'cluster-enabled': 'no' }).connect();
+  expect(await client.ask('HELLO 2')).toContain('$4\r\nmode\r\n$10\r\nstandalone\r\n');
+  expect(await client.ask('INFO server')).toContain('redis_mode:standalone\r\n');
+  expect(await client.ask('INFO cluster')).toContain('cluster_enabled:0\r\n');
+  expect(await client.ask('CONFIG GET cluster-enabled')).toContain('$2\r\nno\r\n');
+  expect(await client.ask('CLUSTER SLOTS')).toContain('cluster support disabled');
+});
+
 describe('CLUSTER on a single node', () => {
   test('is disabled, as in Redis without cluster mode', async () => {
     const disabled = '-ERR This instance has cluster support disabled\r\n';
