@@ -425,6 +425,17 @@ export const limits = {
   sessionExtensionsMax: 8_192,
   /** Shortest time to live of these locks. Their node extends them three times in this time. */
   sessionLockMsMin: 1_000,
+  /**
+   * Shorter values never count as unique owners (`keyspace/votes.ts`). The shortest random owner
+   * that a common library creates (`uniqid` in PHP) has this length.
+   */
+  uniqueOwnerBytesMin: 13,
+  /** Longer values don't count either, because the owner is part of the name of its votes. */
+  uniqueOwnerBytesMax: 1_024,
+  /** A unique owner must be among this many last arguments of a command or script. */
+  ownerArgumentCountMax: 16,
+  /** Minimum time for which votes are kept, so that a release that is sent again still succeeds. */
+  votesMsMin: 30_000,
   /** Maximum number of locks for which a leader remembers the last refusal (`RedlockDetector`). */
   refusedLockCountMax: 256,
   /** Maximum number of keys that a leader watches for the clients of each other node. */

@@ -65,8 +65,13 @@ async function run({ flags }: NodeRequest): Promise<number> {
     const what = `unknown setting '${name}': use a flag of 'fencepost serve', without its dashes`;
     throw new FencepostError('BAD_OPTION', what);
   }
+  const { addPatterns } = await import('../config/key-patterns.ts');
+  const texts = Object.entries(flags).map(([name, value]) => [
+    name,
+    typeof value === 'string' ? value : addPatterns('', value),
+  ]);
   return await serve({
-    flags: { ...flags, data: folder },
+    flags: { ...Object.fromEntries(texts), data: folder },
     // Variables such as FENCEPOST_REQUIREPASS are meant for the application's real server.
     environment: {},
     writeLine: (line) => process.stderr.write(line),

@@ -1,7 +1,8 @@
-import { Command, CommanderError, InvalidArgumentError } from 'commander';
+import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../config/config-table.ts';
+import { addPatterns } from '../config/key-patterns.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
 import { quotedInputOption, readArgument, restoreArguments } from './arguments.ts';
 import {
@@ -119,7 +120,11 @@ function addShell(program: Command, exit: (code: number) => void): void {
 function addServe(program: Command): void {
   const command = program.command('serve').description('Start a server.');
   for (const setting of chosenSettings) {
-    command.option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
+    const option = new Option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
+    if (setting.kind === 'patterns') {
+      option.argParser((pattern, earlier: string = '') => addPatterns(earlier, [pattern]));
+    }
+    command.addOption(option);
   }
   command.action(async (values: Texts) => {
     const { serve } = await import('./operate/serve.ts');

@@ -222,6 +222,8 @@ export type Command = CommandInfo &
     | { readonly runs: 'container' }
   );
 
+export type KeyCommand = Extract<Command, { readonly runs: 'keys' | 'cursor' }>;
+
 /** Runs `prepare`, if the command has it. Returns the arguments for `execute`, or an error. */
 export function prepareArguments(
   command: Command,

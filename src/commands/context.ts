@@ -44,6 +44,13 @@ export interface KeyContext extends SessionContext {
    * server's default. Within a script, a command can only set it to false.
    */
   isEphemeral?: boolean;
+  /**
+   * The node that the client is connected to; 0 on a single node. Undefined for the commands of a
+   * script, because votes are counted for the script as a whole.
+   */
+  readonly nodeId?: number;
+  /** The latest protocol version that all members support. Undefined if `nodeId` is. */
+  readonly protocolVersion?: number;
   /** Returns whether all keys belong to this partition. */
   owns(keys: readonly string[]): boolean;
   /** Returns the requests that wait for a key, or only those of a command, in order. */
@@ -299,8 +306,8 @@ export interface CommandObserver {
    * unknown command.
    */
   commandRefused(command: Command | undefined, refusal: ErrorReply): void;
-  /** Called if a Redlock library requested the same lock from several nodes of this cluster. */
-  redlockDetected(key: ByteString): void;
+  /** Called if a lock refused its own owner, so that a Redlock library can't reach its quorum. */
+  redlockDetected(key: ByteString, problem: RedlockProblem): void;
   /**
    * Called, in addition to `commandRefused`, for a Redis command that Fencepost lacks.
    *
@@ -311,6 +318,9 @@ export interface CommandObserver {
   /** Called if a limit rolled back a script or a transaction. */
   rolledBack(sender: Sender, rollback: Rollback): void;
 }
+
+/** Why the requests of a Redlock library got no votes. */
+export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-members';
 
 /** The limits that roll back scripts and transactions. */
 export const rollbackLimits = [
@@ -343,6 +353,8 @@ export interface ServerPort {
   readonly isEphemeral?: boolean;
   /** The setting `cluster-enabled`; `auto` by default. Only `modeOf` reads it. */
   readonly clusterEnabled?: string;
+  /** Returns whether a key matches `--unique-owners`. Undefined if there are no patterns. */
+  readonly uniqueOwners?: ((key: ByteString, meter?: Meter) => boolean) | undefined;
   /** The Redis version that clients see. */
   readonly redisVersion: ByteString;
   /** The Unix time in microseconds. */

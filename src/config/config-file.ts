@@ -4,6 +4,7 @@ import { decodeText, encodeText, isBinary, quoteText } from '../base/lossless-te
 import { decodeSavedText, encodeSavedText, placeOf } from '../base/saved-text.ts';
 import { replaceFile } from '../store/replace-file.ts';
 import { checkSetting, findSetting } from './config-table.ts';
+import { addPatterns, splitPatterns } from './key-patterns.ts';
 import { findDanger, isHarmless } from './redis-settings.ts';
 import { findOddity, forFlag, notUtf8, type ReadFile } from './secret-files.ts';
 
@@ -77,18 +78,25 @@ class ConfigReader implements ConfigFile {
     if (values.slice(1).some((word) => word.startsWith('#'))) {
       return `'${name}' is followed by a comment; put that in a line of its own`;
     }
-    // Only `bind` takes several values.
-    if (values.length === 0 || (values.length > 1 && name !== 'bind')) {
+    const takesSeveral = name === 'bind' || setting?.kind === 'patterns';
+    if (values.length === 0 || (values.length > 1 && !takesSeveral)) {
       return `'${name}' needs one value, got ${values.length}; put quotes around spaces`;
     }
     if (isBinary(value)) return `${notUtf8}, in which \\xe4 is \\xc3\\xa4`;
     if (setting === undefined) return this.#include(value);
+    if (setting.kind === 'patterns') return this.#addPatterns(name, values);
     const checked = checkSetting(setting, value);
     if (!checked.ok) return `${checked.problem}, got '${value}'`;
     const oddity = name === 'requirepass' ? findOddity(value) : undefined;
     if (oddity !== undefined) this.warnings.push(`${place}: the password includes ${oddity}`);
     this.values.set(name, checked.text);
     return undefined;
+  }
+
+  /** As with `save` in Redis, lines add up, and an empty value cancels the earlier ones. */
+  #addPatterns(name: string, patterns: readonly string[]): undefined {
+    const earlier = patterns[0] === '' ? '' : (this.values.get(name) ?? '');
+    this.values.set(name, addPatterns(earlier, patterns));
   }
 
   #include(file: string): string | undefined {
@@ -177,15 +185,21 @@ export function rewriteConfig(
     // If the file contains a setting several times, only the last value would count.
     if (value === undefined || written.has(name) || at < includeAt) return [];
     written.add(name);
-    return [`${name} ${quote(value)}`];
+    return [lineOf(name, value)];
   });
   const added = [...changes].flatMap(([name, value = includeAt === -1 ? undefined : '']) =>
-    value === undefined || written.has(name) ? [] : [`${name} ${quote(value)}`],
+    value === undefined || written.has(name) ? [] : [lineOf(name, value)],
   );
   if (added.length === 0) return lines.join('\n');
   while (lines.at(-1) === '') lines.pop();
   const mark = lines.includes(rewriteMark) ? [] : ['', rewriteMark];
   return `${[...lines, ...mark, ...added].join('\n')}\n`;
+}
+
+function lineOf(name: string, value: string): string {
+  if (findSetting(name)?.kind !== 'patterns') return `${name} ${quote(value)}`;
+  // The empty value cancels the patterns of included files.
+  return [name, ...['', ...splitPatterns(value)].map(quote)].join(' ');
 }
 
 function quote(value: string): string {

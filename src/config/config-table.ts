@@ -1,5 +1,6 @@
 import { limits } from '../base/limits.ts';
 import { findCanonicalFlags } from '../partition/key-events.ts';
+import { addPatterns, splitPatterns } from './key-patterns.ts';
 
 /**
  * All settings of the server. The documentation and `serve --help` list those with a flag in this
@@ -395,6 +396,17 @@ const configurable = [
       'refused. 0: no limit',
   },
   {
+    name: 'unique-owners',
+    flag: 'unique-owners',
+    placeholder: 'pattern',
+    kind: 'patterns',
+    initial: '',
+    changes: 'live',
+    summary:
+      'Keys, such as `lock:*`, for which every acquisition has a new random value, so that a ' +
+      'Redlock library can use several nodes. Repeat it for each pattern',
+  },
+  {
     name: 'fsync',
     flag: 'fsync',
     placeholder: 'mode',
@@ -547,7 +559,7 @@ export type NumberName = NameOfKind<'integer'> | NameOfKind<'bytes'>;
 
 export type YesNoName = NameOfKind<'yes-no'>;
 
-export type TextName = NameOfKind<'text'> | NameOfKind<'choice'> | NameOfKind<'event-flags'>;
+export type TextName = NameOfKind<'text' | 'choice' | 'event-flags' | 'patterns'>;
 
 /** Returns the name of the environment variable that corresponds to the flag. */
 export function variableOf({ flag }: Pick<ChosenSetting, 'flag'>): string {
@@ -593,6 +605,8 @@ export type Setting = SettingInfo &
         readonly synonyms?: Readonly<Record<string, string>>;
       }
     | { readonly kind: 'event-flags' }
+    /** See `key-patterns.ts`. Its flag and its line in a file can be repeated. */
+    | { readonly kind: 'patterns' }
   );
 
 /** The value in canonical form, or the reason why it is invalid, in Redis' wording. */
@@ -636,6 +650,8 @@ export function checkSetting(setting: Setting, given: string): Checked {
       if (flags !== undefined) return valid(flags);
       return invalid("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
     }
+    case 'patterns':
+      return valid(addPatterns('', splitPatterns(given)));
   }
 }
 

@@ -174,13 +174,11 @@ export class Execution {
     nodeId = this.#options.nodeId,
   ): Outcome {
     const bytesBefore = context.keyspace.effectBytes;
+    context.nodeId = nodeId;
     const reply = this.#executeAs(requestId, context, session, command, args);
     const changedBytes = context.keyspace.effectBytes - bytesBefore;
-    // A single node has the id 0.
-    if (nodeId > 0 && mayBeRefusal(reply)) {
-      const request = { nodeId, session, commandName: command.name, args };
-      const key = this.#redlockDetector.findLock(context.keyspace, request);
-      if (key !== undefined) this.#server.observer.redlockDetected(key);
+    if (mayBeRefusal(reply)) {
+      this.#redlockDetector.check(context, { session, commandName: command.name, args });
     }
     const isEarly = this.#repliesEarly(context, command);
     const outcome =
@@ -196,12 +194,15 @@ export class Execution {
    * would write more than fits in one log entry, or if their replies would take too much memory.
    *
    * @param sessionFor returns the session of a command; its database may differ between commands
+   * @param nodeId the node that the client is connected to
    */
   runTransaction<Queued extends QueuedCommand>(
     context: PartitionContext,
     queue: readonly Queued[],
     sessionFor: (queued: Queued) => SessionPort,
+    nodeId = this.#options.nodeId,
   ): Outcome {
+    context.nodeId = nodeId;
     const keyspaces = [context.keyspace, this.#meta.keyspace];
     const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
     const bytesBefore = context.keyspace.effectBytes;
@@ -336,7 +337,7 @@ export class Execution {
         return this.#endWait(context, work);
       case 'transaction':
         if (this.takeWatches(context, { nodeId, watchId: work.watchId }, work)) {
-          return this.#runForwardedQueue(context, work);
+          return this.#runForwardedQueue(context, work, nodeId);
         }
         return withhold(context, NULL_ARRAY);
       case 'watch':
@@ -527,6 +528,7 @@ export class Execution {
   #runForwardedQueue(
     context: PartitionContext,
     { sender, protocol, queue }: Extract<Work, { readonly kind: 'transaction' }>,
+    nodeId: number,
   ): Outcome {
     const found: (QueuedCommand & ForwardedCommand)[] = [];
     for (const { db, args } of queue) {
@@ -534,9 +536,9 @@ export class Execution {
       if (!isPartitionCommand(command)) return new Outcome(unknownHere(args));
       found.push({ command, db, args });
     }
-    return this.runTransaction(context, found, ({ db }) =>
-      this.#remoteSession.impersonate(sender, db, protocol),
-    );
+    const sessionFor = ({ db }: ForwardedCommand): SessionPort =>
+      this.#remoteSession.impersonate(sender, db, protocol);
+    return this.runTransaction(context, found, sessionFor, nodeId);
   }
 
   /**

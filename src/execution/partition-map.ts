@@ -7,6 +7,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import type { Partition } from '../partition/partition.ts';
 import { nodeOf } from '../raft/types.ts';
+import type { PeerPort } from './forwarding-protocol.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
 
 /** A command that runs in one partition, or in each of them. */
@@ -21,6 +22,7 @@ export interface ContextOptions {
   readonly commands: CommandTable;
   /** The wall clock in ms since 1970 at the time of the turn. */
   readonly wallMs: () => number;
+  readonly cluster: Pick<PeerPort, 'protocolVersion'>;
 }
 
 /**
@@ -84,8 +86,10 @@ export class PartitionContext implements KeyContext {
   readonly #meta: Partition;
   readonly #map: PartitionMap;
   readonly #wallMs: () => number;
+  readonly #cluster: ContextOptions['cluster'];
   #session: SessionPort | undefined;
   db = 0;
+  nodeId = 0;
   within: KeyContext['within'] = 'nothing';
   isEphemeral = false;
 
@@ -93,7 +97,7 @@ export class PartitionContext implements KeyContext {
     partition: Partition,
     meta: Partition,
     map: PartitionMap,
-    { server, commands, wallMs }: ContextOptions,
+    { server, commands, wallMs, cluster }: ContextOptions,
   ) {
     this.partition = partition;
     this.queue = new WaitQueue(partition);
@@ -103,6 +107,7 @@ export class PartitionContext implements KeyContext {
     this.#meta = meta;
     this.#map = map;
     this.#wallMs = wallMs;
+    this.#cluster = cluster;
   }
 
   /** An installed snapshot replaces the keyspace. */
@@ -125,6 +130,10 @@ export class PartitionContext implements KeyContext {
 
   get wallMs(): number {
     return this.#wallMs();
+  }
+
+  get protocolVersion(): number {
+    return this.#cluster.protocolVersion;
   }
 
   /** Whether a script or transaction in this partition may use the keys. */

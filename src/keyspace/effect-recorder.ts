@@ -161,7 +161,9 @@ export abstract class EffectRecorder {
     this.overlay.undo(this.#effects, savepoint.effectCount);
     this.watches.rollback(savepoint.effectCount);
     for (let at = savepoint.effectCount; at < this.#effects.length; at += 1) {
-      if (this.#effects[at]?.kind === 'expire') this.counts.expiredCount -= 1;
+      const effect = this.#effects[at];
+      const isCounted = effect?.kind === 'expire' && !this.committed.isHidden(effect.db);
+      if (isCounted) this.counts.expiredCount -= 1;
     }
     this.#effects.length = savepoint.effectCount;
     if (this.#recordedAuthor !== undefined) {

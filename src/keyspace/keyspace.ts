@@ -13,6 +13,7 @@ import {
   encodeClientGrant,
   encodeGrant,
   grantAfterUse,
+  grantedAtMs,
   hasImpliedExpiry,
   isGrantOf,
   isGrantTo,
@@ -45,8 +46,30 @@ import {
 } from './lease.ts';
 import type { ScanRequest, ScanStep } from './overlay.ts';
 import { reserveUseOf } from './reserve.ts';
+import {
+  type Claim,
+  decodeVotes,
+  dueMsOf,
+  encodeVotes,
+  isVoteRecord,
+  keyOfRecord,
+  recordNameOf,
+  type Votes,
+} from './votes.ts';
 
 export type KeyspaceOptions = ExpiryOptions & RecorderOptions;
+
+/** Changes how one request sees the keys; see `commands/locks/ballot.ts`. */
+export interface KeyMask {
+  /** Whether a key has appeared other than it is, so that the request may have to run again. */
+  readonly hasAlteredKeys: boolean;
+  /** Returns the lease that the request sees instead of the real one. */
+  show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined;
+  /** Called before the request stores a string. */
+  beforePut(db: number, key: ByteString, value: ByteString): void;
+  /** Returns true if the deletion of a shown lease must succeed without deleting anything. */
+  absorbsDelete(lease: Lease): boolean;
+}
 
 /**
  * The keyspace as a leader's commands see it: uncommitted changes (`overlay`) on top of the
@@ -61,6 +84,7 @@ export class Keyspace extends EffectRecorder {
   #horizonMs = 0;
   /** Log time, in seconds, at which this replica first ran commands. */
   #startSeconds = 0;
+  #mask: KeyMask | undefined;
 
   /** The id of the current request, which is stored in the leases that it creates; '' if none. */
   requestId: ByteString = '';
@@ -138,7 +162,38 @@ export class Keyspace extends EffectRecorder {
 
   /** Counts a request for a lock that is refused at once because the lock has an owner. */
   countRefusal(): void {
-    this.history.counts.refusalCount += 1;
+    if (this.#mask?.hasAlteredKeys !== true) this.history.counts.refusalCount += 1;
+  }
+
+  /** Runs a request that sees the keys through a mask. */
+  withMask<Result>(mask: KeyMask, run: () => Result): Result {
+    this.#mask = mask;
+    try {
+      return run();
+    } finally {
+      this.#mask = undefined;
+    }
+  }
+
+  /** Returns false if no key of the database has votes. */
+  mayHaveVotes(db: number): boolean {
+    return this.size(this.committed.hiddenDatabaseOf(db)) > 0;
+  }
+
+  findVotes(claim: Claim): Votes | undefined {
+    const record = this.peek(this.committed.hiddenDatabaseOf(claim.db), recordNameOf(claim));
+    return record && decodeVotes(record.value);
+  }
+
+  putVotes(claim: Claim, votes: Votes): void {
+    const db = this.committed.hiddenDatabaseOf(claim.db);
+    const key = recordNameOf(claim);
+    const source = this.peek(db, key);
+    const dueMs = dueMsOf(votes, this.#nowMs);
+    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
+    const fields = { db, key, type: 'string', value: encodeVotes(votes), ...expiry } as const;
+    if (source === undefined) this.#grant(fields, undefined, '');
+    else this.add({ kind: 'put', lease: leaseOf({ ...source, ...fields }), minted: false }, true);
   }
 
   /** Returns whether an earlier attempt of the current request created the lease. */
@@ -243,6 +298,13 @@ export class Keyspace extends EffectRecorder {
     return moved;
   }
 
+  /** Gives a lease the expiry back that it had `before`, if that was later. */
+  undoShortening(lease: Lease, { expiresAtMs, serverExpiresAtMs }: Lease): void {
+    if (lease.expiresAtMs === NEVER || lease.expiresAtMs >= expiresAtMs) return;
+    const restored = leaseOf({ ...lease, expiresAtMs, serverExpiresAtMs });
+    this.add({ kind: 'set-expiry', lease: restored }, true);
+  }
+
   /**
    * Adds an owner to a lock with several holders. Readers share one token. The key must be free, or
    * hold a lock of the same mode.
@@ -311,6 +373,7 @@ export class Keyspace extends EffectRecorder {
   delete(db: number, key: ByteString): boolean {
     const lease = this.find(db, key);
     if (lease === undefined) return false;
+    if (this.#mask?.absorbsDelete(lease) === true) return true;
     this.#noteActor(lease);
     this.add({ kind: 'delete', db, key }, true);
     return true;
@@ -446,12 +509,14 @@ export class Keyspace extends EffectRecorder {
   }
 
   #find(db: number, key: ByteString, useSeconds: number): Lease | undefined {
-    const lease = this.overlay.find(db, key, useSeconds);
-    return lease === undefined ? undefined : this.#expireIfDue(lease);
+    const stored = this.overlay.find(db, key, useSeconds);
+    const lease = stored === undefined ? undefined : this.#expireIfDue(stored);
+    return this.#mask === undefined ? lease : this.#mask.show(db, key, lease);
   }
 
   #put(db: number, key: ByteString, value: ByteString, expiry: Expiry): Lease {
     const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
+    this.#mask?.beforePut(db, key, value);
     const source = this.find(db, key);
     if (source !== undefined && !this.committed.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
@@ -509,6 +574,7 @@ export class Keyspace extends EffectRecorder {
   /** Removes the holders whose time is over. Returns undefined if none is left. */
   #expireIfDue(lease: Lease): Lease | undefined {
     if (!isDue(lease, this.#horizonMs)) return lease;
+    if (isVoteRecord(this.committed, lease)) return this.#renewOrExpireVotes(lease);
     const { db, key, token } = lease;
     if (hasExpired(lease, this.#horizonMs)) {
       this.counts.expiredCount += 1;
@@ -517,6 +583,22 @@ export class Keyspace extends EffectRecorder {
     }
     this.#putHolders(lease, withoutExpired(lease, this.#horizonMs), false);
     return this.overlay.find(db, key);
+  }
+
+  /** Votes last as long as the lease of their owner, however that has been extended. */
+  #renewOrExpireVotes(record: Lease): Lease | undefined {
+    const { db, key: name, token } = record;
+    const key = keyOfRecord(record);
+    const lock = this.overlay.find(db - this.committed.databaseCount, key);
+    const isHeld = lock?.type === 'string' && recordNameOf({ key, owner: lock.value }) === name;
+    if (!isHeld) {
+      this.add({ kind: 'expire', db, key: name, token }, true);
+      return undefined;
+    }
+    const dueMs = dueMsOf(decodeVotes(record.value), this.#nowMs, this.#nowMs - grantedAtMs(lock));
+    const lease = leaseOf({ ...record, expiresAtMs: dueMs, serverExpiresAtMs: dueMs });
+    this.add({ kind: 'set-expiry', lease }, true);
+    return lease;
   }
 
   /** Precedes a change of a hold, so that its history can name another client that makes it. */

@@ -127,7 +127,9 @@ export class LockHistory {
     }
     const previous = committed.apply(effect, atMs);
     if (isKeyEffect(effect)) {
-      this.add(effect, previous, atMs, isOwn && !committed.isHidden(keyOf(effect).db));
+      // Hidden databases store tokens, values and votes, not locks.
+      if (committed.isHidden(keyOf(effect).db)) this.#cause = undefined;
+      else this.add(effect, previous, atMs, isOwn);
     } else if (effect.kind === 'force' || effect.kind === 'actor') {
       // KFORCE is followed by the actor of its release.
       this.#cause ??= effect;

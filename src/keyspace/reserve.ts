@@ -4,6 +4,7 @@ import type { CommittedState } from './committed-state.ts';
 import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
 import { isCollection, type Lease, NEVER } from './lease.ts';
 import type { Overlay } from './overlay.ts';
+import { isVoteRecord } from './votes.ts';
 
 /*
  * Above the memory limit, some memory is reserved for locks, so that a client that leaks keys can't
@@ -36,6 +37,8 @@ export function reserveUseOf(
   for (const effect of effects) {
     if (!isKeyEffect(effect) || effect.kind === 'delete' || effect.kind === 'expire') continue;
     const { db, key } = keyOf(effect);
+    // A release must not fail because of its votes. Each lease causes only one record.
+    if (isVoteRecord(committed, { db, key })) continue;
     // Check the final state, because a script may set the expiry after the value, or release the
     // lock again.
     const lease = overlay.find(db, key);

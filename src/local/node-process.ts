@@ -6,8 +6,8 @@ import { FencepostError, messageOf } from '../base/errors.ts';
 
 /** The message that starts a node. Arguments would show a password in process listings. */
 export interface NodeRequest {
-  /** The flags of `fencepost serve` by name, without dashes. */
-  readonly flags: Readonly<Record<string, string>>;
+  /** The flags of `fencepost serve` by name, without dashes. A list stands for a repeated flag. */
+  readonly flags: Readonly<Record<string, string | readonly string[]>>;
 }
 
 /** The only message that a node sends to its parent. */

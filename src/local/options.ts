@@ -1,5 +1,6 @@
 import { inspect } from 'node:util';
 import { FencepostError } from '../base/errors.ts';
+import type { NodeRequest } from './node-process.ts';
 
 export interface LocalServerOptions {
   /** The number of nodes, from 1 to 9. The default is 1. */
@@ -7,14 +8,14 @@ export interface LocalServerOptions {
   /** The port of the first node; the others get the next ones. By default, free ports are used. */
   readonly port?: number | undefined;
   /** Flags of `fencepost serve` without their dashes, such as `{ requirepass: 'secret' }`. */
-  readonly settings?: Readonly<Record<string, string | number>> | undefined;
+  readonly settings?: Readonly<Record<string, string | number | readonly string[]>> | undefined;
 }
 
 export interface CheckedOptions {
   readonly nodeCount: number;
   /** 0 for free ports. */
   readonly port: number;
-  readonly flags: Readonly<Record<string, string>>;
+  readonly flags: NodeRequest['flags'];
 }
 
 export const portMax = 65_535;
@@ -51,6 +52,8 @@ export function checkOptions(options: LocalServerOptions): CheckedOptions {
   const flags = Object.entries(settings).map(([name, value]) => {
     if (fixedFlags.includes(name)) refuse(`the setting '${name}' is fixed for a local server`);
     if (typeof value === 'string' || typeof value === 'number') return [name, String(value)];
+    const isList = Array.isArray(value) && value.every((each) => typeof each === 'string');
+    if (isList && name === 'unique-owners') return [name, value];
     return refuse(`the setting '${name}' must be a string or a number, got ${inspect(value)}`);
   });
   return { nodeCount: nodes, port, flags: Object.fromEntries(flags) };

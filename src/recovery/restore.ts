@@ -25,6 +25,7 @@ import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
+import { isVoteRecord } from '../keyspace/votes.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
 import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
@@ -239,6 +240,17 @@ function moveUp(draft: string, folder: string): void {
   fs.renameSync(path.join(draft, 'identity'), path.join(folder, 'identity'));
   fs.rmdirSync(draft);
   syncFolder(nodeDisk, folder);
+}
+
+/** Returns the number of values that KFENCE and KWRITE have stored. */
+export function countHiddenValues(committed: CommittedState): number {
+  let count = 0;
+  for (let db = 0; db < committed.databaseCount; db += 1) {
+    for (const lease of committed.list(committed.hiddenDatabaseOf(db))) {
+      if (lease.key !== fenceFloorKey && !isVoteRecord(committed, lease)) count += 1;
+    }
+  }
+  return count;
 }
 
 /** Distributes the data over new partitions. */

@@ -98,7 +98,7 @@ export class Router implements RouterPort {
 
   constructor(options: RouterOptions) {
     const { server, cluster = NO_PEERS } = options;
-    const partitions = new PartitionMap(options.partitions, options);
+    const partitions = new PartitionMap(options.partitions, { ...options, cluster });
     const execution = new Execution({ ...options, partitions, nodeId: cluster.nodeId });
     const gate = new ScriptGate({
       meta: partitions.meta.partition,

@@ -24,6 +24,14 @@ export function findKnownScript(sha1: ByteString): KnownScript | undefined {
 }
 
 /**
+ * Returns whether this is a script of node-redlock 4 or 5, or of a fork. These libraries always
+ * create a random owner themselves. The scripts of older versions are those of many other programs.
+ */
+export function isRedlockScript(sha1: ByteString): boolean {
+  return redlockSha1s.has(sha1);
+}
+
+/**
  * A native implementation of a lock script. It reads the same keys in the same order as the script,
  * and leaves the same effects. For unusual arguments, it returns undefined before it reads
  * anything. The interpreter then runs the script and reports any errors.
@@ -230,6 +238,60 @@ function positiveMs(text: ByteString): number | undefined {
   return ms;
 }
 
+const redlockScripts: readonly KnownScript[] = [
+  {
+    name: 'redlock 4.2.0: lock',
+    sha1: 'e5a322e2634ef59a516e8ea150cb085afafee684',
+    run: acquireAll,
+  },
+  {
+    name: 'redlock 4.2.0: extend',
+    sha1: 'ce46f80993d5dac20dd066eb301a4e37994bdbed',
+    run: extendAll,
+  },
+  {
+    name: 'redlock 4.2.0: unlock',
+    sha1: '0f0f23b9048b36752b5be114f357ba083449f908',
+    run: releaseAll,
+  },
+  {
+    name: 'redlock 5.0.0-beta.2: acquire',
+    sha1: '96da70f7716f27d278a5218544df37fd8b0a5e4c',
+    run: acquireAll,
+  },
+  {
+    name: 'redlock 5.0.0-beta.2: extend',
+    sha1: 'aed6f382e410db8ba7926d4e5e9aab410bf2a78a',
+    run: extendAll,
+  },
+  {
+    name: 'redlock 5.0.0-beta.2: release',
+    sha1: 'e4612211c9f8f51c257e26e056b0a654b3187242',
+    run: releaseAll,
+  },
+  {
+    name: '@sesamecare-oss/redlock 1.4.0: acquire',
+    sha1: '1b77b94aa78451d55dfa97e18819bfbfc596cb5b',
+    run: selectingDatabase(acquireAll),
+  },
+  {
+    name: '@sesamecare-oss/redlock 1.4.0: extend',
+    sha1: '820e9778d2b6733e9ed771e4be90ae73a95a6f3b',
+    run: selectingDatabase(extendAll),
+  },
+  {
+    name: '@sesamecare-oss/redlock 1.4.0: release',
+    sha1: 'df51f6837dcfe303d334e6abea9aeae192bab216',
+    run: selectingDatabase(releaseAll),
+  },
+];
+
+const redlockSha1s: ReadonlySet<ByteString> = new Set([
+  ...redlockScripts.map(({ sha1 }) => sha1),
+  // The script with which redlock 4.0.0 acquires a lock. Votes then apply to all other scripts.
+  'd01fb69e6ecc8bad3ca9bacba9f4f9e96862313f',
+]);
+
 export const knownScripts: readonly KnownScript[] = [
   {
     name: 'one-line release script',
@@ -321,51 +383,7 @@ export const knownScripts: readonly KnownScript[] = [
     sha1: '1cac51482acf5858da00f6d685d68f886cd6b6b2',
     run: compareAndPexpire,
   },
-  {
-    name: 'redlock 4.2.0: lock',
-    sha1: 'e5a322e2634ef59a516e8ea150cb085afafee684',
-    run: acquireAll,
-  },
-  {
-    name: 'redlock 4.2.0: extend',
-    sha1: 'ce46f80993d5dac20dd066eb301a4e37994bdbed',
-    run: extendAll,
-  },
-  {
-    name: 'redlock 4.2.0: unlock',
-    sha1: '0f0f23b9048b36752b5be114f357ba083449f908',
-    run: releaseAll,
-  },
-  {
-    name: 'redlock 5.0.0-beta.2: acquire',
-    sha1: '96da70f7716f27d278a5218544df37fd8b0a5e4c',
-    run: acquireAll,
-  },
-  {
-    name: 'redlock 5.0.0-beta.2: extend',
-    sha1: 'aed6f382e410db8ba7926d4e5e9aab410bf2a78a',
-    run: extendAll,
-  },
-  {
-    name: 'redlock 5.0.0-beta.2: release',
-    sha1: 'e4612211c9f8f51c257e26e056b0a654b3187242',
-    run: releaseAll,
-  },
-  {
-    name: '@sesamecare-oss/redlock 1.4.0: acquire',
-    sha1: '1b77b94aa78451d55dfa97e18819bfbfc596cb5b',
-    run: selectingDatabase(acquireAll),
-  },
-  {
-    name: '@sesamecare-oss/redlock 1.4.0: extend',
-    sha1: '820e9778d2b6733e9ed771e4be90ae73a95a6f3b',
-    run: selectingDatabase(extendAll),
-  },
-  {
-    name: '@sesamecare-oss/redlock 1.4.0: release',
-    sha1: 'df51f6837dcfe303d334e6abea9aeae192bab216',
-    run: selectingDatabase(releaseAll),
-  },
+  ...redlockScripts,
 ];
 
 const bySha1 = new Map(knownScripts.map((script) => [script.sha1, script]));

@@ -21,6 +21,7 @@ import type { RedisMode } from '../commands/server/presentation.ts';
 import { allCommands } from '../commands/table.ts';
 import type { Users } from '../commands/users/users.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
+import { findMatcher } from '../config/key-patterns.ts';
 import type { ReadFile } from '../config/secret-files.ts';
 import { LoopClock, WallClock } from '../node/clock.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
@@ -87,6 +88,7 @@ export class Server implements ServerPort {
   readonly users: Users;
   readonly discovery: Discovery;
   isEphemeral = false;
+  uniqueOwners: ServerPort['uniqueOwners'];
   /** What INFO and `/metrics` read. */
   readonly infoSources: InfoSources;
   readonly #node: ServerOptions['node'];
@@ -110,6 +112,9 @@ export class Server implements ServerPort {
     this.clusterEnabled = config.text('cluster-enabled');
     config.onChange('durability', () => {
       this.isEphemeral = config.text('durability') === 'ephemeral';
+    });
+    config.onChange('unique-owners', () => {
+      this.uniqueOwners = findMatcher(config.text('unique-owners'));
     });
     this.users = createUsers(config);
     const monotonicMs = (): number => performance.now();

@@ -58,8 +58,6 @@ export class AuditLog {
   }
 
   add(key: ByteString, event: Omit<LockEvent, 'count'> | FlushEvent): void {
-    // Hidden databases store tokens and values, not locks.
-    if (event.db >= limits.databaseCount) return;
     const fields = event.kind === 'flushed' ? flushFieldsOf(event) : fieldsOf(key, event);
     const line = `${jsonText(fields)}\n`;
     // A character takes up to three bytes.

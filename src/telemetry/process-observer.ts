@@ -2,12 +2,14 @@ import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type {
   CommandObserver,
   MonitorsPort,
+  RedlockProblem,
   Rollback,
   Sender,
   SessionPort,
@@ -16,6 +18,26 @@ import { probes } from '../commands/redis-names.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { type Statistics, sampleMs } from './info.ts';
 import type { Slowlog } from './slowlog.ts';
+
+const refusedAtSeveralNodes =
+  'clients requested a lock through several nodes with the same owner, and only one request can ' +
+  'succeed. If they use a Redlock library,';
+
+const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
+  'no-setting':
+    `${refusedAtSeveralNodes} set --unique-owners on all nodes to a pattern that ` +
+    'matches the key',
+  'short-owner':
+    `${refusedAtSeveralNodes} give it random owners: --unique-owners ignores those of fewer ` +
+    `than ${limits.uniqueOwnerBytesMin} bytes`,
+  'old-members':
+    `${refusedAtSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
+    'effect until then',
+  'same-node':
+    'clients requested a lock several times through one node with the same owner, and only one ' +
+    'request can succeed. If they use a Redlock library, list each node only once, and see ' +
+    'whether it needs --unique-owners',
+};
 
 /** Records events in the statistics, the slow log and the server log. */
 export class ProcessObserver implements SessionObserver {
@@ -145,11 +167,8 @@ export class ProcessObserver implements SessionObserver {
     this.#statistics.countRejected(command?.name, text);
   }
 
-  redlockDetected(key: ByteString): void {
-    const message =
-      'clients requested a lock through several nodes with the same owner, and only one request ' +
-      'can succeed. If they use a Redlock library, give it a different database for each ' +
-      'address, or only one address (docs/clients.md#redlock-libraries)';
+  redlockDetected(key: ByteString, problem: RedlockProblem): void {
+    const message = `${redlockWarnings[problem]} (docs/clients.md#redlock-libraries)`;
     // One warning per hour is enough, whichever locks are affected.
     if (this.#redlockLimiter.admit('', message) === undefined) return;
     this.#log.warn({ key: decodeText(key) }, message);

@@ -48,8 +48,8 @@ export class CommandLog implements CommandObserver {
 
   rolledBack(): void {}
 
-  redlockDetected(key: ByteString): void {
-    this.lines.push(`redlock: ${key}`);
+  redlockDetected(key: ByteString, problem: string): void {
+    this.lines.push(`redlock: ${key} ${problem}`);
   }
 
   commandRefused(command: Command | undefined, { text }: ErrorReply): void {

@@ -34,7 +34,7 @@ function sendThrough(
 
 describe('a Redlock library with several addresses of a cluster is reported', () => {
   test.each([[[1, 2, 3]], [[3, 1, 2]], [[2, 3, 1]]])('if it uses nodes %j in this order', (ids) => {
-    expect(sendThrough(ids, [acquire()])).toEqual(['redlock: k']);
+    expect(sendThrough(ids, [acquire()])).toEqual(['redlock: k no-setting']);
   });
 
   test('if it acquires the lock with a script', () => {
@@ -43,7 +43,7 @@ describe('a Redlock library with several addresses of a cluster is reported', ()
       cluster.node(id).open().run('EVAL', script, '1', 'k', owner);
       cluster.settle();
     }
-    expect(reportsOf(cluster)).toEqual(['redlock: k']);
+    expect(reportsOf(cluster)).toEqual(['redlock: k no-setting']);
   });
 });
 
@@ -56,10 +56,58 @@ test('a library that selects one database on all nodes is reported', () => {
     client.run('EVAL', selecting, '1', 'k', owner);
     cluster.settle();
   }
-  expect(reportsOf(cluster)).toEqual(['redlock: k']);
+  expect(reportsOf(cluster)).toEqual(['redlock: k no-setting']);
+});
+
+describe('the report names the cause', () => {
+  function sendTo(cluster: SmallCluster, ids: readonly number[], value = owner) {
+    cluster.lead(2);
+    for (const id of ids) cluster.node(id).open().say(acquire(value));
+    return reportsOf(cluster.settle());
+  }
+
+  test.each([false, true])('one node is listed three times (unique owners: %s)', (isUnique) => {
+    const cluster = new SmallCluster();
+    cluster.uniqueOwners = () => isUnique;
+    expect(sendTo(cluster, [3, 3, 3])).toEqual(['redlock: k same-node']);
+  });
+
+  test('the key matches the setting, but the owner is short', () => {
+    const cluster = new SmallCluster();
+    cluster.uniqueOwners = () => true;
+    expect(sendTo(cluster, [1, 2, 3], 'worker-1')).toEqual(['redlock: k short-owner']);
+  });
+
+  test('a member is too old for votes', () => {
+    const cluster = new SmallCluster();
+    cluster.uniqueOwners = () => true;
+    cluster.protocolVersion = 12;
+    expect(sendTo(cluster, [1, 2, 3])).toEqual(['redlock: k old-members']);
+  });
 });
 
 describe('nothing is reported', () => {
+  test('if the owner has votes, and tries again', () => {
+    const cluster = new SmallCluster().lead(2);
+    cluster.uniqueOwners = () => true;
+    const clients = [1, 2, 3].map((id) => cluster.node(id).open());
+    for (let attempt = 0; attempt < 3; attempt += 1) {
+      for (const client of clients) client.say(acquire());
+      cluster.run(100);
+    }
+    expect(reportsOf(cluster)).toEqual([]);
+  });
+
+  test('if a client polls for a lock with a fixed owner', () => {
+    const cluster = new SmallCluster().lead(2);
+    const client = cluster.node(1).open();
+    for (let attempt = 0; attempt < 30; attempt += 1) {
+      client.say(acquire());
+      cluster.run(100);
+    }
+    expect(reportsOf(cluster)).toEqual([]);
+  });
+
   test('if a Redlock library uses a database for each address', () => {
     expect(sendThrough([1, 2, 3], [acquire(), acquire(other)], 'own')).toEqual([]);
   });

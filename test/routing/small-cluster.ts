@@ -77,6 +77,9 @@ export class SmallCluster {
   /** The latest protocol version that all nodes support. */
   protocolVersion = protocolVersions.current;
 
+  /** Stands for `--unique-owners`, by node. */
+  uniqueOwners: (key: ByteString, nodeId: number) => boolean = () => false;
+
   /** The longest time to live of a lease; 0 allows any. */
   ttlMsMax = 0;
 
@@ -287,6 +290,7 @@ export class SmallNode {
       observer: this.log,
       sha1Hex,
       users: this.users,
+      uniqueOwners: (key: ByteString) => this.#cluster.uniqueOwners(key, this.id),
       randomSeed: () => 0,
       log: () => undefined,
       subscriptions: {

@@ -98,12 +98,12 @@ test('a Redlock library with several addresses is logged once an hour', () => {
   let nowMs = 0;
   const observer = observerInto(lines, () => nowMs);
   const keysOfLines = (): readonly unknown[] => lines.map((line) => Reflect.get(line, 'key'));
-  for (let at = 0; at < 100; at += 1) observer.redlockDetected(`k${at}`);
+  for (let at = 0; at < 100; at += 1) observer.redlockDetected(`k${at}`, 'no-setting');
   nowMs = 3_599_999;
-  observer.redlockDetected('late');
+  observer.redlockDetected('late', 'no-setting');
   expect(keysOfLines()).toEqual(['k0']);
   nowMs = 3_600_000;
-  observer.redlockDetected('next');
+  observer.redlockDetected('next', 'no-setting');
   expect(keysOfLines()).toEqual(['k0', 'next']);
 });
 

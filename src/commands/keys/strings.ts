@@ -24,6 +24,7 @@ import {
   KEY,
   KEYS,
   KEYS_AND_VALUES,
+  type KeyCommand,
   ONE_KEY,
   optionalChoice,
   VALUE,
@@ -31,6 +32,7 @@ import {
   wrongArity,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
+import { countingVotes } from '../locks/ballot.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
@@ -53,7 +55,7 @@ import {
  * redis.io/commands/set, including the conditions from Redis 8.4. If the key doesn't exist, IFNE
  * and IFDNE create it, but IFEQ and IFDEQ don't.
  */
-export const set: Command = {
+export const set: KeyCommand = {
   name: 'set',
   arity: -3,
   flags: ['write', 'denyoom'],
@@ -123,7 +125,7 @@ function store(
 }
 
 /** redis.io/commands/setnx */
-const setnx: Command = {
+const setnx: KeyCommand = {
   name: 'setnx',
   arity: 3,
   flags: ['write', 'denyoom', 'fast'],
@@ -333,7 +335,7 @@ const mset: Command = {
 };
 
 /** redis.io/commands/msetnx */
-const msetnx: Command = {
+const msetnx: KeyCommand = {
   name: 'msetnx',
   arity: -3,
   flags: ['write', 'denyoom'],
@@ -361,7 +363,7 @@ const msetnx: Command = {
 };
 
 /** redis.io/commands/msetex */
-const msetex: Command = {
+const msetex: KeyCommand = {
   name: 'msetex',
   arity: -4,
   flags: ['write', 'denyoom', 'movablekeys'],
@@ -626,7 +628,7 @@ const digest: Command = {
 const NOT_A_STRING = error('ERR Key should be of string type if conditions are specified');
 
 /** redis.io/commands/delex */
-const delex: Command = {
+const delex: KeyCommand = {
   name: 'delex',
   arity: -2,
   flags: ['write', 'fast'],
@@ -658,7 +660,7 @@ const delex: Command = {
 };
 
 /** valkey.io/commands/delifeq */
-const delifeq: Command = {
+const delifeq: KeyCommand = {
   name: 'delifeq',
   arity: 3,
   flags: ['write'],
@@ -681,8 +683,8 @@ const delifeq: Command = {
 };
 
 export const stringCommands: readonly Command[] = [
-  set,
-  setnx,
+  countingVotes(set),
+  countingVotes(setnx),
   setex,
   psetex,
   get,
@@ -691,8 +693,8 @@ export const stringCommands: readonly Command[] = [
   getset,
   mget,
   mset,
-  msetnx,
-  msetex,
+  countingVotes(msetnx),
+  countingVotes(msetex),
   strlen,
   append,
   getrange,
@@ -703,6 +705,6 @@ export const stringCommands: readonly Command[] = [
   decr,
   decrby,
   digest,
-  delex,
-  delifeq,
+  countingVotes(delex),
+  countingVotes(delifeq),
 ];

@@ -14,7 +14,12 @@ import {
   type Reply,
   ZERO,
 } from '../../resp/reply.ts';
-import { findKnownScript, type KnownScript, replacedCommands } from '../../script/known-scripts.ts';
+import {
+  findKnownScript,
+  isRedlockScript,
+  type KnownScript,
+  replacedCommands,
+} from '../../script/known-scripts.ts';
 import type { ScriptHost, ScriptLimits } from '../../script/lua/host.ts';
 import { ScriptLimitExceeded } from '../../script/lua/value.ts';
 import { runScript } from '../../script/script.ts';
@@ -45,6 +50,7 @@ import {
   stepsOf,
   type WaitingCommand,
 } from '../context.ts';
+import { mayCountVotes, runCountingVotes } from '../locks/ballot.ts';
 import { findMissingName } from '../redis-names.ts';
 import { refuseLongArguments } from '../size-limits.ts';
 import { findDenial } from '../users/acl.ts';
@@ -149,7 +155,13 @@ function evaluate(
   const argvAt = firstKeyAt + Number(keyCount);
   const keys = args.slice(firstKeyAt, argvAt);
   const call = { request: args, keys, argv: args.slice(argvAt), readOnly };
-  return runOverKeyspace(context, ready, call);
+  const hasUniqueOwner = isRedlockScript(ready.sha1);
+  if (readOnly || !(hasUniqueOwner || mayCountVotes(context))) {
+    return runOverKeyspace(context, ready, call);
+  }
+  // Some libraries pass the owner as a key.
+  const request = { keys, values: call.argv.length > 0 ? call.argv : keys, hasUniqueOwner };
+  return runCountingVotes(context, request, () => runOverKeyspace(context, ready, call));
 }
 
 /*

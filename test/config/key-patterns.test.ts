@@ -1,0 +1,47 @@
+import { expect, test } from 'vitest';
+import { byteStringOfText } from '../../src/base/byte-string.ts';
+import { Config, readSettings, type SettingSources } from '../../src/config/config.ts';
+import { rewriteConfig } from '../../src/config/config-file.ts';
+import { addPatterns, findMatcher } from '../../src/config/key-patterns.ts';
+
+const keys = ['a:1', 'b:1', 'my lock:1', 'lock:1', 'my', 'größe:1', 'x,y', 'end\\'];
+
+function matchedBy(text: string): readonly string[] {
+  return keys.filter((key) => findMatcher(text)?.(byteStringOfText(key)));
+}
+
+function read(files: Record<string, string>, environment: SettingSources['environment'] = {}) {
+  const readFile = (name: string): string => files[name] ?? '';
+  return new Config(readSettings({ flags: { config: 'main' }, environment, readFile }));
+}
+
+const matchedIn = (config: Config) => matchedBy(config.text('unique-owners'));
+
+test('without a pattern, there is no matcher', () => {
+  expect([findMatcher(''), findMatcher(addPatterns('', ['']))]).toEqual([undefined, undefined]);
+});
+
+test('each flag is one pattern, whatever it contains', () => {
+  const flags = ['my lock:*', 'end\\', 'größe:?', 'x,y'];
+  const text = flags.reduce((earlier, pattern) => addPatterns(earlier, [pattern]), '');
+  expect(matchedBy(text)).toEqual(['my lock:1', 'größe:1', 'x,y', 'end\\']);
+});
+
+test('the variable and CONFIG SET separate patterns with spaces', () => {
+  const config = read({}, { FENCEPOST_UNIQUE_OWNERS: ' a:*  my\\ lock:*\n' });
+  expect(matchedIn(config)).toEqual(['a:1', 'my lock:1']);
+  expect(config.set([['unique-owners', 'b:* lock:*']])).toBeUndefined();
+  expect(matchedIn(config)).toEqual(['b:1', 'lock:1']);
+});
+
+test('the lines of a file add up, and an empty value cancels the earlier ones', () => {
+  const lines = 'unique-owners a:*\r\nunique-owners b:* "my lock:*"\r\n';
+  expect(matchedIn(read({ main: lines }))).toEqual(['a:1', 'b:1', 'my lock:1']);
+  expect(matchedIn(read({ main: `${lines}unique-owners ""` }))).toEqual([]);
+});
+
+test.each(['', 'lock:*', 'b:* my\\ lock:* end\\\\'])('CONFIG REWRITE stores %j', (text) => {
+  const main = 'include other\nunique-owners größe:*\nunique-owners x,y\n';
+  const rewritten = rewriteConfig(main, new Map([['unique-owners', text]]));
+  expect(read({ main: rewritten, other: 'unique-owners a:*' }).text('unique-owners')).toBe(text);
+});
