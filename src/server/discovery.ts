@@ -83,6 +83,10 @@ export class Discovery implements DiscoveryPort {
     });
   }
 
+  get isStranded(): boolean {
+    return this.#strandedShare === 'all';
+  }
+
   findRefusal(): ErrorReply | undefined {
     const view = this.#options.view();
     if (!view.enabled) return undefined;

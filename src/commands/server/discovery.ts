@@ -16,6 +16,8 @@ export type ClientRoute = Pick<SessionPort, 'localAddress' | 'usesTls'>;
 
 /** Tells cluster and Sentinel clients which nodes to use. `server/discovery.ts` implements it. */
 export interface DiscoveryPort {
+  /** Whether this node has reached no leader at all for `strandedMs`. */
+  readonly isStranded: boolean;
   /** Returns an error if this node's view of the cluster would mislead clients. */
   findRefusal(): ErrorReply | undefined;
   /** Returns the address at which the client can reach the node. */
@@ -42,6 +44,7 @@ export function discoveryOf(server: ServerPort): DiscoveryPort {
 
 /** Used by tests without a real server. */
 const NO_DISCOVERY: DiscoveryPort = {
+  isStranded: false,
   findRefusal: () => undefined,
   addressOf: (node, client) => ({ host: node.clientHost, port: portFor(client, node) }),
   findMaster: () => undefined,
