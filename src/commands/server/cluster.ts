@@ -1,16 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { SLOT_COUNT, slotOf } from '../../keyspace/slot.ts';
-import {
-  array,
-  bulk,
-  EMPTY_ARRAY,
-  error,
-  integer,
-  map,
-  OK,
-  type Reply,
-  ZERO,
-} from '../../resp/reply.ts';
+import { array, bulk, bulks, error, integer, map, OK, type Reply, ZERO } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import {
   type ArgumentDoc,
@@ -53,9 +43,8 @@ interface SlotRange {
  * as the owner: clients give up if a slot has no owner, but this node can forward their commands as
  * soon as there is a leader.
  *
- * Only nodes that own no slots are listed as replicas. In Redis Cluster, a node is either a master
- * or a replica, and StackExchange.Redis 3 sends no commands to a node that is listed as a replica
- * anywhere.
+ * In Redis Cluster, a node is either a master or the replica of one master. So only nodes that own
+ * no slots are replicas, each of the first owner whose partition it stores.
  */
 export function slotMapOf(view: ClusterView): readonly SlotRange[] {
   const nodes = new Map(view.nodes().map((node) => [node.nodeId, node]));
@@ -66,12 +55,19 @@ export function slotMapOf(view: ClusterView): readonly SlotRange[] {
     .groups()
     .filter(({ firstSlot }) => firstSlot !== -1)
     .map((group) => slotRangeOfGroup(group, nodes, fallback));
-  const owners = new Set(all.map(({ owner }) => owner));
+  const masters = new Map(all.map(({ owner }) => [owner, owner]));
+  for (const { owner, replicas } of all) {
+    for (const node of replicas) if (!masters.has(node)) masters.set(node, owner);
+  }
   const ranges: SlotRange[] = [];
   for (const range of all) {
-    const next = { ...range, replicas: range.replicas.filter((node) => !owners.has(node)) };
+    const { owner } = range;
+    const replicas = [...masters.keys()].filter(
+      (node) => node !== owner && masters.get(node) === owner,
+    );
+    const next = { ...range, replicas };
     const previous = ranges.at(-1);
-    if (previous !== undefined && canBeJoined(previous, next)) {
+    if (previous?.owner === owner && previous.last + 1 === next.first) {
       ranges[ranges.length - 1] = { ...next, first: previous.first };
     } else {
       ranges.push(next);
@@ -95,20 +91,30 @@ function isReachable({ alive, clientPort }: ClusterNode): boolean {
   return alive && clientPort !== 0;
 }
 
-function canBeJoined(one: SlotRange, other: SlotRange): boolean {
-  return (
-    one.last + 1 === other.first &&
-    one.owner === other.owner &&
-    one.replicas.length === other.replicas.length &&
-    one.replicas.every((node, at) => node === other.replicas[at])
-  );
+/** A master with its slots and replicas. A node that is neither has a shard without slots. */
+interface Shard {
+  readonly master: ClusterNode;
+  readonly ranges: readonly SlotRange[];
+  readonly replicas: readonly ClusterNode[];
 }
 
-/** Returns the slots that each node owns, including nodes that own none. */
-function slotsByNode(view: ClusterView): ReadonlyMap<number, readonly SlotRange[]> {
-  const byNode = new Map<number, SlotRange[]>(view.nodes().map(({ nodeId }) => [nodeId, []]));
-  for (const range of slotMapOf(view)) byNode.get(range.owner.nodeId)?.push(range);
-  return byNode;
+/** Returns the shards of the slot map. Each node is in exactly one. */
+function shardsOf(view: ClusterView): readonly Shard[] {
+  const slotMap = slotMapOf(view);
+  const replicaIds = new Set(slotMap.flatMap(({ replicas }) => replicas.map(idOf)));
+  const masters = view.nodes().filter(({ nodeId }) => !replicaIds.has(nodeId));
+  return masters.map((master) => {
+    const ranges = slotMap.filter(({ owner }) => owner.nodeId === master.nodeId);
+    return { master, ranges, replicas: ranges[0]?.replicas ?? [] };
+  });
+}
+
+function findShard(shards: readonly Shard[], nodeId: number): Shard | undefined {
+  return shards.find(({ master, replicas }) => [master, ...replicas].map(idOf).includes(nodeId));
+}
+
+function idOf({ nodeId }: ClusterNode): number {
+  return nodeId;
 }
 
 /** Returns the node ID that clients see: 40 hexadecimal digits that are the same on every node. */
@@ -193,10 +199,7 @@ const clusterSlots = topologyCommand(
   },
 );
 
-/**
- * redis.io/commands/cluster-shards. A shard is the set of slots that one node owns. Its replicas
- * are the nodes that store all of these slots and own none.
- */
+/** redis.io/commands/cluster-shards */
 const clusterShards = topologyCommand(
   {
     name: 'cluster|shards',
@@ -206,11 +209,8 @@ const clusterShards = topologyCommand(
     summary: 'Returns the slots that each node owns, and their replicas.',
   },
   (view, { server, session }) => {
-    const nodes = new Map(view.nodes().map((node) => [node.nodeId, node]));
     const shards: Reply[] = [];
-    for (const [nodeId, ranges] of slotsByNode(view)) {
-      const master = nodes.get(nodeId);
-      if (master === undefined) continue;
+    for (const { master, ranges, replicas } of shardsOf(view)) {
       const offset = offsetOf(view, ranges);
       const nodeReply = (node: ClusterNode, role: ByteString): Reply => {
         const { host, port } = discoveryOf(server).addressOf(node, session);
@@ -224,11 +224,13 @@ const clusterShards = topologyCommand(
           health: bulk(healthOf(node)),
         });
       };
-      const replicas = commonReplicas(ranges).map((node) => nodeReply(node, 'replica'));
       shards.push(
         map({
           slots: array(ranges.flatMap(({ first, last }) => [integer(first), integer(last)])),
-          nodes: array([nodeReply(master, 'master'), ...replicas]),
+          nodes: array([
+            nodeReply(master, 'master'),
+            ...replicas.map((node) => nodeReply(node, 'replica')),
+          ]),
         }),
       );
     }
@@ -250,11 +252,6 @@ function healthOf({ alive, role }: ClusterNode): ByteString {
   return role === 'learner' ? 'loading' : 'online';
 }
 
-function commonReplicas([range, ...others]: readonly SlotRange[]): readonly ClusterNode[] {
-  const replicas = range?.replicas ?? [];
-  return replicas.filter((node) => others.every((other) => other.replicas.includes(node)));
-}
-
 /**
  * redis.io/commands/cluster-nodes. As in CLUSTER SLOTS, a node without slots is a replica. Clients
  * such as Redisson ignore masters without slots, and would know no other node if the only leader
@@ -268,33 +265,40 @@ const clusterNodes = topologyCommand(
     since: '3.0.0',
     summary: 'Lists the nodes of the cluster and the slots that each node owns.',
   },
-  (view, { server, session }) => {
-    const slots = slotsByNode(view);
-    const map = slotMapOf(view);
-    const lines = view.nodes().map((node) => {
-      const { nodeId, peerAddress, alive, linked } = node;
-      const { host, port } = discoveryOf(server).addressOf(node, session);
-      const peerPort = peerAddress.slice(peerAddress.lastIndexOf(':') + 1) || 0;
-      const ranges = slots.get(nodeId) ?? [];
-      const master = map.find((range) =>
-        range.replicas.some((one) => one.nodeId === nodeId),
-      )?.owner;
-      const fields = [
-        redisNodeId(server, view, nodeId),
-        `${host}:${port}@${peerPort}`,
-        flagsOf(view, node, master === undefined ? 'master' : 'slave'),
-        master === undefined ? '-' : redisNodeId(server, view, master.nodeId),
-        0, // last ping
-        0, // last pong
-        epochOf(view, nodeId),
-        alive && linked ? 'connected' : 'disconnected',
-        ...ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)),
-      ];
-      return `${fields.join(' ')}\n`;
-    });
+  (view, context) => {
+    const shards = shardsOf(view);
+    const lines = view
+      .nodes()
+      .map((node) => `${nodeLine(node, findShard(shards, node.nodeId), view, context)}\n`);
     return { kind: 'verbatim', format: 'txt', value: lines.join('') };
   },
 );
+
+function nodeLine(
+  node: ClusterNode,
+  shard: Shard | undefined,
+  view: ClusterView,
+  { server, session }: SessionContext,
+): ByteString {
+  const { nodeId, peerAddress, alive, linked } = node;
+  const { host, port } = discoveryOf(server).addressOf(node, session);
+  const peerPort = peerAddress.slice(peerAddress.lastIndexOf(':') + 1) || 0;
+  const masterId = shard?.master.nodeId ?? nodeId;
+  const isMaster = masterId === nodeId;
+  const ranges = isMaster ? (shard?.ranges ?? []) : [];
+  const fields = [
+    redisNodeId(server, view, nodeId),
+    `${host}:${port}@${peerPort}`,
+    flagsOf(view, node, isMaster ? 'master' : 'slave'),
+    isMaster ? '-' : redisNodeId(server, view, masterId),
+    0, // last ping
+    0, // last pong
+    epochOf(view, nodeId),
+    alive && linked ? 'connected' : 'disconnected',
+    ...ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)),
+  ];
+  return fields.join(' ');
+}
 
 /**
  * In Redis, an unreachable node is `fail?` until a majority agrees that it has failed. Here, the
@@ -336,7 +340,7 @@ const clusterInfo = clusterCommand(
       if (leader === 0) leaderlessCount += lastSlot - firstSlot + 1;
       else if (!alive.has(leader)) unreachableCount += lastSlot - firstSlot + 1;
     }
-    const owners = [...slotsByNode(view).values()].filter(({ length }) => length > 0);
+    const owners = shardsOf(view).filter(({ ranges }) => ranges.length > 0);
     const fields = {
       cluster_state: groups.every(({ leader }) => alive.has(leader)) ? 'ok' : 'fail',
       cluster_slots_assigned: SLOT_COUNT,
@@ -404,9 +408,12 @@ const clusterMyshardid = clusterCommand(
     name: 'cluster|myshardid',
     flags: ['stale'],
     since: '7.2.0',
-    summary: 'Returns the ID of the shard that this node leads.',
+    summary: 'Returns the ID of the shard that this node belongs to.',
   },
-  (view, { server }) => bulk(server.sha1Hex(`shard:${view.clusterId}:${view.self}`)),
+  (view, { server }) => {
+    const masterId = findShard(shardsOf(view), view.self)?.master.nodeId ?? view.self;
+    return bulk(server.sha1Hex(`shard:${view.clusterId}:${masterId}`));
+  },
 );
 
 /** redis.io/commands/cluster-keyslot */
@@ -536,7 +543,11 @@ const clusterSaveconfig = clusterCommand(
 );
 
 /** Creates a command whose argument is the ID of a node. */
-function nodeCommand(name: string, summary: string, reply: Reply): Command {
+function nodeCommand(
+  name: string,
+  summary: string,
+  reply: (node: ClusterNode, view: ClusterView, context: SessionContext) => Reply,
+): Command {
   return clusterCommand(
     {
       name: `cluster|${name}`,
@@ -546,14 +557,21 @@ function nodeCommand(name: string, summary: string, reply: Reply): Command {
       summary,
       syntax: 'node-id',
     },
-    (view, { server }, [, , id = '']) =>
-      view.nodes().some(({ nodeId }) => redisNodeId(server, view, nodeId) === id)
-        ? reply
-        : error(`ERR Unknown node ${id}`),
+    (view, context, [, , id = '']) => {
+      const node = view
+        .nodes()
+        .find(({ nodeId }) => redisNodeId(context.server, view, nodeId) === id);
+      return node === undefined ? error(`ERR Unknown node ${id}`) : reply(node, view, context);
+    },
   );
 }
 
-const NO_REPLICAS = 'Returns an empty list, because all nodes are masters.';
+/** redis.io/commands/cluster-replicas */
+function replicasReply({ nodeId }: ClusterNode, view: ClusterView, context: SessionContext): Reply {
+  const shard = findShard(shardsOf(view), nodeId);
+  if (shard?.master.nodeId !== nodeId) return error('ERR The specified node is not a master');
+  return bulks(shard.replicas.map((node) => nodeLine(node, shard, view, context)));
+}
 
 const clusterSubcommands: readonly Command[] = [
   clusterCountkeysinslot,
@@ -567,9 +585,9 @@ const clusterSubcommands: readonly Command[] = [
   clusterSaveconfig,
   clusterShards,
   clusterSlots,
-  nodeCommand('count-failure-reports', 'Returns 0, because there is no gossip.', ZERO),
-  nodeCommand('replicas', NO_REPLICAS, EMPTY_ARRAY),
-  nodeCommand('slaves', NO_REPLICAS, EMPTY_ARRAY),
+  nodeCommand('count-failure-reports', 'Returns 0, because there is no gossip.', () => ZERO),
+  nodeCommand('replicas', 'Lists the replicas of a master, as CLUSTER NODES does.', replicasReply),
+  nodeCommand('slaves', 'The same as CLUSTER REPLICAS.', replicasReply),
   ...unsupportedCommands,
 ];
 

@@ -45,17 +45,17 @@ describe('the slot map', () => {
         const leaders = groups.map(({ leader }) => leader);
         const map = slotMapOf(viewOf(groupsOf(leaders, { voters: nodeIds }), { self, nodes }));
         let slot = 0;
-        for (const { first, last, owner, replicas } of map) {
+        for (const { first, last, owner } of map) {
           expect(first).toBe(slot);
           for (; slot <= last; slot += 1) {
             const leader = leaders[partitionOfSlot(slot, leaders.length - 1)] ?? 0;
             const reachable = leader !== 0 && !unreachable.includes(leader);
             if (owner.nodeId !== (reachable ? leader : self)) expect.fail(`slot ${slot}`);
           }
-          const owners = new Set(map.map((range) => range.owner));
-          const shown = [...owners, ...replicas].map(({ nodeId }) => nodeId).sort();
-          expect(shown).toEqual(nodeIds.filter((id) => !unreachable.includes(id)));
         }
+        const shards = new Map(map.map(({ owner, replicas }) => [owner, [owner, ...replicas]]));
+        const shown = [...shards.values()].flat().map(({ nodeId }) => nodeId);
+        expect(shown.sort()).toEqual(nodeIds.filter((id) => !unreachable.includes(id)));
         expect(slot).toBe(SLOT_COUNT);
       },
     );
@@ -95,7 +95,7 @@ describe('CLUSTER in a cluster', () => {
     expect(await askOne(viewOf(groupsOf([3, 2, 1])), 'CLUSTER SLOTS')).toBe(
       [
         `*2\r\n*4\r\n:0\r\n:8191\r\n${node(2)}${node(3)}`,
-        `*4\r\n:8192\r\n:16383\r\n${node(1)}${node(3)}`,
+        `*3\r\n:8192\r\n:16383\r\n${node(1)}`,
       ].join(''),
     );
     expect(await askOne(viewOf(groupsOf([1, 2])), 'CLUSTER SLOTS')).toBe(
@@ -197,16 +197,15 @@ describe('CLUSTER in a cluster', () => {
     expect(reply).toContain('cluster_slots_ok:16384\r\n');
   });
 
-  test('SHARDS returns one shard for each node, with or without slots', async () => {
+  test('SHARDS returns one shard for each master', async () => {
     const reply = await askOne(viewOf(groupsOf([1, 1, 2])), 'CLUSTER SHARDS');
-    expect(reply.match(/\$5\r\nslots/g)).toHaveLength(3);
+    expect(reply.match(/\$5\r\nslots/g)).toHaveLength(2);
     expect(reply).toContain('$5\r\nslots\r\n*2\r\n:0\r\n:8191\r\n');
-    expect(reply).toContain('$5\r\nslots\r\n*0\r\n');
     expect(reply).toContain(`${idOf(2)}\r\n$4\r\nport\r\n:7002\r\n$2\r\nip\r\n$8\r\n10.0.0.2`);
-    expect(reply.match(/\$6\r\nmaster/g)).toHaveLength(3);
+    expect(reply.match(/\$6\r\nmaster/g)).toHaveLength(2);
     // Two nodes report the offset of partition 1: its leader, and the node that leads no partition.
     expect(reply.match(/replication-offset\r\n:101\r\n/g)).toHaveLength(2);
-    expect(reply.match(/\$7\r\nreplica/g)).toHaveLength(2);
+    expect(reply.match(/\$7\r\nreplica/g)).toHaveLength(1);
   });
 
   test("all nodes report the same IDs, and MYID returns the node's own ID", async () => {
@@ -295,15 +294,6 @@ describe('CLUSTER in a cluster', () => {
 test('PUBSUB SHARDNUMSUB is refused in a cluster, because of Redisson', async () => {
   expect(await askOne(viewOf(groupsOf([1, 1])), 'PUBSUB SHARDNUMSUB 0')).toMatch(/^-ERR /);
   expect(await askOne(undefined, 'PUBSUB SHARDNUMSUB 0')).toBe('*2\r\n$1\r\n0\r\n:0\r\n');
-});
-
-test('with cluster-enabled no, a member replies like a standalone Redis', async () => {
-  const client = new ClusterServer(viewOf(groupsOf([1, 2])), { 'cluster-enabled': 'no' }).connect();
-  expect(await client.ask('HELLO 2')).toContain('$4\r\nmode\r\n$10\r\nstandalone\r\n');
-  expect(await client.ask('INFO server')).toContain('redis_mode:standalone\r\n');
-  expect(await client.ask('INFO cluster')).toContain('cluster_enabled:0\r\n');
-  expect(await client.ask('CONFIG GET cluster-enabled')).toContain('$2\r\nno\r\n');
-  expect(await client.ask('CLUSTER SLOTS')).toContain('cluster support disabled');
 });
 
 describe('CLUSTER on a single node', () => {
