@@ -8,7 +8,7 @@ import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { DiscoveryPort } from './server/discovery.ts';
-import type { RedisMode } from './server/presentation.ts';
+import type { Handshake, RedisMode } from './server/presentation.ts';
 import type { Account, Users } from './users/users.ts';
 
 /** The context of commands that run on the client's node. */
@@ -175,6 +175,8 @@ export interface SessionPort {
   name: ByteString;
   clientLibraryName: ByteString;
   clientLibraryVersion: ByteString;
+  /** Only `followHandshake` changes it. Absent in sessions of other nodes. */
+  handshake?: Handshake;
   noEvict: boolean;
   noTouch: boolean;
   /** Undefined unless the client tracks keys. Only `ServerPort.tracking` changes it. */
@@ -351,10 +353,12 @@ export interface ServerPort {
   readonly timeLimit: TimeLimit;
   /** Whether changes of keys are ephemeral by default (`--durability`). */
   readonly isEphemeral?: boolean;
-  /** The setting `cluster-enabled`; `auto` by default. Only `modeOf` reads it. */
+  /** The setting `cluster-enabled`; `auto` by default. See `modeOf`. */
   readonly clusterEnabled?: string;
   /** Returns whether a key matches `--unique-owners`. Undefined if there are no patterns. */
   readonly uniqueOwners?: ((key: ByteString, meter?: Meter) => boolean) | undefined;
+  /** True for the connections of `--sentinel-port`. */
+  readonly isSentinel?: boolean;
   /** The Redis version that clients see. */
   readonly redisVersion: ByteString;
   /** The Unix time in microseconds. */

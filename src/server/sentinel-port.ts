@@ -3,11 +3,10 @@ import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type Command, createCommandTable } from '../commands/command.ts';
 import { subscriptionCount } from '../commands/context.ts';
-import { discoveryOf } from '../commands/server/discovery.ts';
 import { createSentinel } from '../commands/server/sentinel.ts';
 import { allCommands } from '../commands/table.ts';
 import { Config } from '../config/config.ts';
-import { array, bulk, bulks, error, OK } from '../resp/reply.ts';
+import { error, OK } from '../resp/reply.ts';
 import { Dispatcher } from './dispatch.ts';
 import type { ListenerOptions, ListenerPorts } from './listener.ts';
 import { type SessionLimits, sessionLimits } from './session.ts';
@@ -57,7 +56,7 @@ export function sentinelPortOptions(
     onDropped: () => undefined,
   });
   const users = createUsers(new Config(new Map()));
-  const server = replacing(main, { sessions: registry, subscriptions, users });
+  const server = replacing(main, { sessions: registry, subscriptions, users, isSentinel: true });
   const dispatcher = new Dispatcher({ commands, router, observer, turn });
   return {
     ...ports,
@@ -110,7 +109,7 @@ const TOO_MANY_SUBSCRIPTIONS = error(
 );
 
 const unchangedCommands: ReadonlySet<string> = new Set([
-  ...['ping', 'echo', 'quit', 'unsubscribe', 'punsubscribe'],
+  ...['ping', 'echo', 'info', 'role', 'quit', 'unsubscribe', 'punsubscribe'],
   ...['client|id', 'client|getname', 'client|setname', 'client|setinfo'],
 ]);
 
@@ -133,11 +132,6 @@ function forSentinelPort(command: Command): readonly Command[] {
     psubscribe: subscribe,
     auth: () => OK,
     hello: (context, args) => command.execute(context, withoutLogin(args)),
-    role: ({ server }) => array([bulk('sentinel'), bulks(discoveryOf(server).masterNames)]),
-    info: ({ server }) => {
-      const value = `# Server\r\nredis_version:${server.redisVersion}\r\nredis_mode:sentinel\r\n`;
-      return { kind: 'verbatim', format: 'txt', value };
-    },
   };
   const execute = variants[command.name];
   return execute === undefined ? [] : [{ ...command, execute }];

@@ -11,6 +11,7 @@ import {
   type Transaction,
   type WatchedKey,
 } from '../commands/context.ts';
+import type { Handshake } from '../commands/server/presentation.ts';
 import type { Account } from '../commands/users/users.ts';
 import { Outcome, withListener } from '../partition/outcome.ts';
 import { error, NONE, type Reply } from '../resp/reply.ts';
@@ -71,6 +72,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   name: ByteString = '';
   clientLibraryName: ByteString = '';
   clientLibraryVersion: ByteString = '';
+  handshake: Handshake = 'started';
   noEvict = false;
   noTouch = false;
   tracking: TrackingMode | undefined;

@@ -72,6 +72,10 @@ describe('a single node with a password and a Sentinel port', () => {
       const reply = await connection.send(...request.split(' '));
       expect(reply).toMatchObject({ message: expect.stringMatching(/^ERR unknown (sub)?command/) });
     }
+    expect(await connection.send('INFO', 'all')).toMatch(
+      /^# Server\r\n.*\r\nredis_mode:sentinel\r\n$/,
+    );
+    expect(String(await connection.send('HELLO'))).toMatch(/mode,sentinel,modules/);
     expect(await connection.send('ROLE')).toEqual(['sentinel', ['mymaster']]);
     await connection.send('PSUBSCRIBE', '*');
     const application = new Redis({ host, port: server.port, password });

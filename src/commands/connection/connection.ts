@@ -16,7 +16,7 @@ import {
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
 import { type Command, NO_KEYS, wrongArity } from '../command.ts';
 import { type SessionContext, subscriptionCount } from '../context.ts';
-import { modeOf } from '../server/presentation.ts';
+import { helloModeOf } from '../server/presentation.ts';
 import { describeClient, nameProblem } from './client.ts';
 
 const WRONG_PASSWORD = error('WRONGPASS invalid username-password pair or user is disabled.');
@@ -133,13 +133,14 @@ export const hello: Command = {
     const failure = applyHelloOptions(context, options, command);
     if (failure !== undefined) return failure;
     if (version !== undefined) session.protocol = version === '3' ? 3 : 2;
+    const mode = helloModeOf(context);
     return map({
       server: bulk('redis'),
       version: bulk(server.redisVersion),
       proto: integer(session.protocol),
       id: integer(session.id),
-      mode: bulk(modeOf(context)),
-      role: bulk('master'),
+      mode: bulk(mode),
+      ...(mode === 'sentinel' ? {} : { role: bulk('master') }),
       modules: EMPTY_ARRAY,
     });
   },

@@ -11,8 +11,8 @@ import {
   ONE_KEY,
 } from '../command.ts';
 import { type SessionContext, type SessionPort, subscriptionCount } from '../context.ts';
-import { clusterOf } from '../server/cluster-view.ts';
 import { switchMasterChannel } from '../server/discovery.ts';
+import { modeOf } from '../server/presentation.ts';
 
 /**
  * redis.io/commands/publish. The message goes through the log, and subscribers on all nodes receive
@@ -366,8 +366,9 @@ const pubsubShardnumsub: Command = {
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'shardchannel', type: 'string', optional: true, multiple: true }],
   runs: 'session',
-  execute({ server }, [, , ...channels]) {
-    if (clusterOf(server).enabled) return NO_SHARD_COUNTS;
+  execute(context, [, , ...channels]) {
+    const { server } = context;
+    if (modeOf(context) === 'cluster') return NO_SHARD_COUNTS;
     return array(
       channels.flatMap((channel) => [
         bulk(channel),

@@ -1,13 +1,121 @@
-import type { SessionContext } from '../context.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import type { ErrorReply } from '../../resp/reply.ts';
+import type { Command } from '../command.ts';
+import type { SessionContext, SessionPort } from '../context.ts';
 import { clusterOf } from './cluster-view.ts';
+import { discoveryOf } from './discovery.ts';
+
+/*
+ * Decides which kind of Redis server a node is to a connection.
+ *
+ * Most libraries act as their application has configured them: with one server, with a cluster or
+ * with Sentinels. So a member can offer all three at once. StackExchange.Redis asks the server
+ * instead. If it finds a cluster, it refuses databases and commands with keys in several slots, and
+ * bypasses the address that it was given. So nodes recognize its handshake, and show it a
+ * standalone server. All versions pipeline these requests, except those that options turn off:
+ *
+ *   for data:       AUTH, HELLO, CLIENT …, CONFIG GET replica-read-only, CONFIG GET databases,
+ *                   SENTINEL MASTERS, INFO replication, INFO server, CLUSTER NODES,
+ *                   GET __Booksleeve_TieBreak, ECHO
+ *   to a Sentinel:  AUTH, HELLO, SENTINEL MASTERS, INFO replication, INFO server, PING
+ */
 
 /** The kinds of Redis server, as HELLO and INFO name them. */
 export type RedisMode = 'standalone' | 'cluster' | 'sentinel';
 
+/** The channel on which StackExchange.Redis learns that it should check its addresses again. */
+export const configurationChannel = '__Booksleeve_MasterChanged';
+
+/** What the first requests of a connection have shown about its library. */
+export type Handshake =
+  | 'started'
+  /** It has sent CLIENT or CONFIG, which StackExchange.Redis never sends to a Sentinel. */
+  | 'configured'
+  | 'started, asked for masters'
+  | 'configured, asked for masters'
+  // The final states.
+  | 'StackExchange.Redis'
+  | 'StackExchange.Redis to a Sentinel'
+  | 'other';
+
 /**
- * Returns the kind of Redis server that this node is to a connection. HELLO, INFO, CLUSTER and
- * CONFIG GET all ask here, so that they agree. The mode never changes how commands with keys run.
+ * Returns the kind of Redis server that this node is to a connection. HELLO, INFO, ROLE, CLUSTER
+ * and CONFIG GET all ask here, so that they agree. It never changes how commands with keys run.
  */
-export function modeOf({ server }: Pick<SessionContext, 'server' | 'session'>): RedisMode {
-  return clusterOf(server).enabled && server.clusterEnabled !== 'no' ? 'cluster' : 'standalone';
+export function modeOf({ server, session }: SessionContext): RedisMode {
+  if (server.isSentinel === true) return 'sentinel';
+  if (!clusterOf(server).enabled || server.clusterEnabled === 'no') return 'standalone';
+  if (session.handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
+  if (session.handshake !== 'StackExchange.Redis' || server.clusterEnabled === 'yes')
+    return 'cluster';
+  return failsOverOnlyInCluster(session) ? 'cluster' : 'standalone';
+}
+
+/**
+ * Because of a bug (StackExchange.Redis#2951), three releases never leave the first of several
+ * standalone servers, even if it is dead. That is worse than the restrictions of a cluster.
+ */
+function failsOverOnlyInCluster({ name, clientLibraryVersion }: SessionPort): boolean {
+  const version = clientLibraryVersion || name.split('(SE.Redis-v')[1] || '';
+  return /^2\.(8\.58|9\.11|9\.17)\b/.test(version);
+}
+
+/**
+ * Returns the mode for HELLO, which StackExchange.Redis sends before it can be recognized. INFO
+ * corrects the mode later, unless the user may not run it. Cluster clients ignore this field.
+ */
+export function helloModeOf(context: SessionContext): RedisMode {
+  const { server, session, commands, meter } = context;
+  const mode = modeOf(context);
+  const info = commands.find(['info']);
+  if (mode !== 'cluster' || server.clusterEnabled === 'yes' || info === undefined) return mode;
+  const denial = session.account.permissions?.findDenial(info, ['info', 'server'], meter);
+  return denial === undefined ? mode : 'standalone';
+}
+
+export function isStackExchange({ handshake }: SessionPort): boolean {
+  return handshake === 'StackExchange.Redis' || handshake === 'StackExchange.Redis to a Sentinel';
+}
+
+/**
+ * Follows the handshake of a connection. Call this for every request, even if its user may not run
+ * it, until the handshake is `other`.
+ *
+ * StackExchange.Redis uses the first of its addresses that passes its health check, and ignores
+ * the errors of other commands. So a node that reaches no leader fails that check.
+ *
+ * @returns the error with which to reject the request, if any
+ */
+export function followHandshake(
+  { session, server }: SessionContext,
+  command: Command,
+  args: readonly ByteString[],
+): ErrorReply | undefined {
+  if (!isStackExchange(session)) {
+    session.handshake = nextStep(session.handshake ?? 'started', command.name, args.at(-1) ?? '');
+    return undefined;
+  }
+  const discovery = discoveryOf(server);
+  if (!discovery.isStranded) return undefined;
+  // The tiebreaker precedes the check, and would delay it by waiting for a leader.
+  const isCheck = command.name === 'ping' || command.name === 'echo' || args[1] === tieBreakerKey;
+  return isCheck ? discovery.findRefusal() : undefined;
+}
+
+const tieBreakerKey = '__Booksleeve_TieBreak';
+
+/** Applications can change or omit the names, so the probes also identify the library. */
+function nextStep(step: Handshake, name: string, lastArgument: ByteString): Handshake {
+  if (step === 'started' || step === 'configured') {
+    if (name === 'auth' || name === 'hello') return step;
+    if (name === 'sentinel|masters') return `${step}, asked for masters`;
+    if (name !== 'config|get' && !name.startsWith('client|')) return 'other';
+    const sign = name === 'config|get' ? /^(replica|slave)-read-only$/ : /^SE\.Redis|\(SE\.Redis-v/;
+    return sign.test(lastArgument) ? 'StackExchange.Redis' : 'configured';
+  }
+  // Older versions send INFO without a section.
+  const isProbe = name === 'info' && (lastArgument === 'replication' || lastArgument === 'INFO');
+  if (step === 'other' || !isProbe) return 'other';
+  const isForData = step === 'configured, asked for masters';
+  return isForData ? 'StackExchange.Redis' : 'StackExchange.Redis to a Sentinel';
 }

@@ -2,15 +2,16 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { array, bulk, bulks, error, map, type Reply, simple } from '../../resp/reply.ts';
 import { type Command, containerOf, NO_KEYS } from '../command.ts';
-import type { SessionContext } from '../context.ts';
+import type { SessionContext, SessionPort } from '../context.ts';
 import { redisNodeId } from './cluster.ts';
 import { type ClusterNode, type ClusterView, clusterOf } from './cluster-view.ts';
 import { type ClientAddress, discoveryOf, isLettuce } from './discovery.ts';
+import { isStackExchange, modeOf } from './presentation.ts';
 
 /*
  * Every node acts as a Redis Sentinel (redis.io/docs/reference/sentinel-clients). Under any name,
- * the master is the node that serves partition 1, and the others are its replicas. Clients only
- * need all nodes to name the same master: each node accepts every command.
+ * the master is the node that serves partition 1. Clients only need all nodes to name the same
+ * master: each node accepts every command. For most clients, it has no replicas; see `replicasOf`.
  */
 
 /** A request of a Sentinel client, and the cluster that the reply describes. */
@@ -37,7 +38,8 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
     since: '2.8.4',
     summary: 'Returns OK if this node reaches a majority.',
     reply: ({ voters }) => {
-      const count = voters.filter(({ alive }) => alive).length;
+      // A single node has no announced address, so it isn't among the voters.
+      const count = Math.max(1, voters.filter(({ alive }) => alive).length);
       return simple(
         `OK ${count} usable Sentinels. Quorum and failover authorization can be reached`,
       );
@@ -61,13 +63,16 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
     summary: 'Describes that node once for each name in the setting sentinel-masters.',
     takesName: false,
     reply: (topology) => {
-      const { masterNames } = discoveryOf(topology.context.server);
+      const { context } = topology;
+      // Version 2 asks every server this, and takes one that answers for a Sentinel.
+      if (isStackExchange(context.session) && modeOf(context) !== 'sentinel') return NO_SENTINEL;
+      const { masterNames } = discoveryOf(context.server);
       return array(masterNames.map((name) => masterReply(topology, name)));
     },
   },
   replicas: {
     since: '5.0.0',
-    summary: 'Lists the voters except the master.',
+    summary: 'Lists the other voters for libraries that accept masters as replicas; else none.',
     reply: replicasReply,
   },
   sentinels: {
@@ -138,6 +143,10 @@ const NAME_WITH_SPACE = error(
   'ERR the name of a master cannot contain spaces or control characters',
 );
 
+const NO_SENTINEL = error(
+  'ERR this connection is for data; connect with serviceName, or to --sentinel-port',
+);
+
 const NO_MASTER = error('CLUSTERDOWN this node knows no leader yet; try again or ask another node');
 
 /** How long a guess stays the same. The guessed node may be down, so the next one gets its turn. */
@@ -166,18 +175,16 @@ function masterReply(topology: Topology, name: ByteString): Reply {
     flags: flagsOf(master, 'master'),
     'role-reported': 'master',
     'config-epoch': view.groups()[1]?.term ?? 0,
-    'num-slaves': otherCount,
+    'num-slaves': replicasOf(topology).length,
     'num-other-sentinels': otherCount,
     quorum: Math.floor((otherCount + 1) / 2) + 1,
   });
 }
 
 function replicasReply(topology: Topology): Reply {
-  const { master, voters } = topology;
-  const { host, port } = addressOf(topology, master);
-  const replicas = voters.filter(({ nodeId }) => nodeId !== master.nodeId);
+  const { host, port } = addressOf(topology, topology.master);
   return array(
-    replicas.map((node) =>
+    replicasOf(topology).map((node) =>
       instanceReply(topology, node, addressOf(topology, node), {
         flags: flagsOf(node, 'slave'),
         'role-reported': 'slave',
@@ -187,6 +194,27 @@ function replicasReply(topology: Topology): Reply {
         'slave-priority': 100,
       }),
     ),
+  );
+}
+
+/**
+ * Every node reports the role `master`, so the master has no replicas, and clients read from it.
+ * Predis, redis-rb and ioredis would ask a replica for its role, and then refuse it.
+ */
+function replicasOf({ context, master, voters }: Topology): readonly ClusterNode[] {
+  if (!needsReplicas(context.session)) return [];
+  return voters.filter(({ nodeId }) => nodeId !== master.nodeId);
+}
+
+/**
+ * These libraries accept a master as a replica. Without one, Lettuce's `ReadFrom.REPLICA` and
+ * node-redis' `replicaPoolSize` can't read, and StackExchange.Redis has no other node to turn to.
+ */
+function needsReplicas(session: SessionPort): boolean {
+  return (
+    isLettuce(session) ||
+    isStackExchange(session) ||
+    session.clientLibraryName.startsWith('node-redis')
   );
 }
 

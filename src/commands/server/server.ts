@@ -23,6 +23,7 @@ import {
   SUBCOMMAND_KEY,
   word,
 } from '../command.ts';
+import { discoveryOf } from './discovery.ts';
 import { modeOf } from './presentation.ts';
 
 /** redis.io/commands/info */
@@ -38,11 +39,16 @@ const info: Command = {
   complexity: 'O(1)',
   arguments: [{ name: 'section', type: 'string', optional: true, multiple: true }],
   runs: 'session',
-  execute: (context, [, ...sections]) => ({
-    kind: 'verbatim',
-    format: 'txt',
-    value: context.server.info(sections, modeOf(context)),
-  }),
+  execute: (context, [, ...sections]) => {
+    const { server } = context;
+    const mode = modeOf(context);
+    // Anyone may connect to the Sentinel port, so it reveals nothing else.
+    const value =
+      mode === 'sentinel'
+        ? `# Server\r\nredis_version:${server.redisVersion}\r\nredis_mode:sentinel\r\n`
+        : server.info(sections, mode);
+    return { kind: 'verbatim', format: 'txt', value };
+  },
 };
 
 /** redis.io/commands/time */
@@ -80,7 +86,10 @@ const role: Command = {
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',
-  execute: () => array([bulk('master'), ZERO, EMPTY_ARRAY]),
+  execute: (context) =>
+    modeOf(context) === 'sentinel'
+      ? array([bulk('sentinel'), bulks(discoveryOf(context.server).masterNames)])
+      : array([bulk('master'), ZERO, EMPTY_ARRAY]),
 };
 
 /**

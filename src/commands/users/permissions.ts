@@ -4,6 +4,7 @@ import type { Meter } from '../../base/meter.ts';
 import { type Command, type KeyUse, keysOf, keyUsesOf } from '../command.ts';
 import { invalidationChannel } from '../connection/client-tracking.ts';
 import { switchMasterChannel } from '../server/discovery.ts';
+import { configurationChannel } from '../server/presentation.ts';
 import { type Category, categoriesOf } from './categories.ts';
 import { hasAllKeys, type Selector, type User } from './user.ts';
 
@@ -173,9 +174,13 @@ function accessOf(use: KeyUse = 'RW access update'): Access {
 
 /**
  * Every user may subscribe to these channels. Invalidations only name keys that the user may read,
- * and Sentinel clients need to learn of a new master.
+ * and Sentinel clients and StackExchange.Redis need to learn that a node has failed.
  */
-const openChannels: ReadonlySet<ByteString> = new Set([invalidationChannel, switchMasterChannel]);
+const openChannels: ReadonlySet<ByteString> = new Set([
+  invalidationChannel,
+  switchMasterChannel,
+  configurationChannel,
+]);
 
 /** Returns the channels or patterns of the command for which the user needs a permission. */
 function channelsOf({ name }: Command, args: readonly ByteString[]): readonly ByteString[] {
