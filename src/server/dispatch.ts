@@ -23,6 +23,7 @@ import {
 import { findMissingName } from '../commands/redis-names.ts';
 import { isLockScript } from '../commands/scripting/script-sources.ts';
 import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
+import { followHandshake } from '../commands/server/presentation.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Outcome } from '../partition/outcome.ts';
@@ -98,7 +99,9 @@ export class Dispatcher {
     }
     const { command } = entry;
     const { monitors } = this.#observer;
-    let rejection = findRejection(session, entry, args);
+    const refusal =
+      session.handshake === 'other' ? undefined : followHandshake(session.context, command, args);
+    let rejection = findRejection(session, entry, args) ?? refusal;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
     if (rejection !== undefined) return this.#reject(session, command, rejection);
     const { transaction } = session;
