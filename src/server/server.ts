@@ -48,6 +48,7 @@ import {
 } from './listener.ts';
 import { Monitors } from './monitors.ts';
 import { nodeSettingsOf } from './node-settings.ts';
+import { PeerLossAnnouncer } from './peer-loss.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
@@ -483,7 +484,11 @@ async function listen(
   config.resolve('partitions', node.partitions.length - 1);
   const listeners: Listener[] = [];
   const clients: Clients[] = [services];
-  const timer = setInterval(() => services.server.discovery.check(clients), checkMs).unref();
+  const announcer = new PeerLossAnnouncer();
+  const timer = setInterval(() => {
+    services.server.discovery.check(clients);
+    announcer.check(services.server.cluster, services.registry.all(), performance.now());
+  }, checkMs).unref();
   const stop = (): Promise<unknown> => {
     clearInterval(timer);
     return Promise.all(listeners.map((each) => each.stop(stopGraceMs)));

@@ -1,0 +1,59 @@
+import { expect, test } from 'vitest';
+import { announceDelaysMs, PeerLossAnnouncer } from '../../src/server/peer-loss.ts';
+import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
+import type { TestClient } from './test-server.ts';
+
+const library = 'CLIENT SETINFO lib-name SE.Redis';
+const channel = '__Booksleeve_MasterChanged';
+
+/** Node 1 of a cluster that loses node 2, in virtual time. */
+class Observed {
+  readonly #server = new ClusterServer(viewOf(groupsOf([2, 2])));
+  readonly #announcer = new PeerLossAnnouncer();
+  readonly #clients: TestClient[] = [];
+
+  async connect(...lines: readonly string[]): Promise<void> {
+    const client = this.#server.connect();
+    this.#clients.push(client);
+    await exchange(client, lines);
+  }
+
+  /** Returns the channels on which each client gets a message. */
+  check(nowMs: number, leader: number, isLost = true): Promise<readonly (readonly string[])[]> {
+    const nodes = [nodeOf(1), nodeOf(2, { alive: !isLost }), nodeOf(3)];
+    const sessions = this.#clients.map(({ session }) => session);
+    this.#announcer.check(viewOf(groupsOf([leader, leader]), { nodes }), sessions, nowMs);
+    const channelsOf = async (client: TestClient): Promise<readonly string[]> =>
+      (await exchange(client, [])).match(/(?<=message\r\n\$\d+\r\n).*/g) ?? [];
+    return Promise.all(this.#clients.map(channelsOf));
+  }
+}
+
+/** Not `ask`, because subscribers can't send ECHO with RESP2. */
+function exchange(client: TestClient, lines: readonly string[]): Promise<string> {
+  client.send([...lines, 'PING end', ''].join('\r\n'));
+  return client.readUntil((text) => text.endsWith('end\r\n'));
+}
+
+test('a loss is announced once there is a leader, and repeated a few times', async () => {
+  const node = new Observed();
+  await node.connect(`SUBSCRIBE ${channel}`);
+  expect(await node.check(0, 2, false)).toEqual([[]]);
+  expect(await node.check(0, 2)).toEqual([[]]);
+  expect(await node.check(0, 0)).toEqual([[]]);
+  for (const delayMs of announceDelaysMs) {
+    expect(await node.check(delayMs, 3)).toEqual([[channel]]);
+    expect(await node.check(delayMs + 1, 3)).toEqual([[]]);
+  }
+  expect(await node.check(3_600_000, 3)).toEqual([[]]);
+});
+
+test('only the connections of StackExchange.Redis that accept messages get it', async () => {
+  const node = new Observed();
+  await node.connect('HELLO 3', library);
+  await node.connect(library, `SUBSCRIBE app:${channel}`);
+  await node.connect(library);
+  await node.connect('HELLO 3');
+  await node.check(0, 3, false);
+  expect(await node.check(0, 3)).toEqual([[channel], [channel, `app:${channel}`], [], []]);
+});
