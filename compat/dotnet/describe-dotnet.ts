@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { describeClusterClient } from '../cluster-suite.ts';
+import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
@@ -27,13 +27,15 @@ export function describeDotnet(library: DotnetLibrary, testUrl: string): void {
   if (library.isConnection === true) {
     describeConnection(dotnetConnection(library));
     describeConnection(dotnetConnection(library, library.otherProtocol));
-    // The library detects automatically that it is connected to a cluster.
     const client = dotnetClient(library);
-    describeClusterClient({ ...client, name: `${client.name} (cluster)` });
-    describeClusterClient(
-      { ...client, name: `${client.name} (cluster) on ${olderVersion},` },
-      announceOlder,
-    );
+    // By default, the library sees a standalone server, and stays with its address.
+    describeForwardedClient(client);
+    const showCluster = ['--cluster-enabled', 'yes'];
+    describeClusterClient({ ...client, name: `${client.name} (cluster)` }, showCluster);
+    describeClusterClient({ ...client, name: `${client.name} (cluster) on ${olderVersion},` }, [
+      ...showCluster,
+      ...announceOlder,
+    ]);
   }
 }
 

@@ -2,33 +2,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { RawConnection } from '../../test/harness/raw-connection.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
 import { startTarget, targetKind } from '../target.ts';
+import { configurationChannel as channel, handshakeOf, inferredMode, tracer } from './handshake.ts';
 
 /*
  * Sends the same commands as StackExchange.Redis 2.x and 3.x, and checks the replies that they
  * depend on. Unlike the tests in compat/dotnet, this works without .NET.
  */
 
-/** Arbitrary bytes, which the server must return unchanged. */
-const tracer = Buffer.from('89828800ff0d0a24b24bee1381b6c6f8', 'hex').toString('latin1');
-const nodeName = 'host(SE.Redis-v2.13.23)';
-
-/** The handshake of 2.x. Only 3.x sends `CLUSTER SLOTS`. */
-const handshake: readonly (readonly string[])[] = [
-  ['CLIENT', 'SETNAME', nodeName],
-  ['CLIENT', 'SETINFO', 'lib-name', 'SE.Redis'],
-  ['CLIENT', 'SETINFO', 'lib-ver', '2.13.23'],
-  ['CLIENT', 'ID'],
-  ['CONFIG', 'GET', 'timeout'],
-  ['CONFIG', 'GET', 'replica-read-only'],
-  ['CONFIG', 'GET', 'databases'],
-  ['SENTINEL', 'MASTERS'],
-  ['INFO', 'replication'],
-  ['INFO', 'server'],
-  ['CLUSTER', 'SLOTS'],
-  ['CLUSTER', 'NODES'],
-  ['GET', '__Booksleeve_TieBreak'],
-  ['ECHO', tracer],
-];
+const handshake = handshakeOf({ version: '2.13.17' });
 
 const hasIfEq = targetKind === 'fencepost';
 
@@ -63,15 +44,23 @@ describe('commands of StackExchange.Redis', () => {
       const replies = await send(connection, ...handshake);
       // The library closes the connection if the tracer is not returned as a bulk string.
       expect(replies.endsWith(`\r\n$-1\r\n$16\r\n${tracer}\r\n`)).toBe(true);
-      // Only an error or an array keeps the library from taking the server for a Sentinel.
-      const [masters] = await connection.ask([['SENTINEL', 'MASTERS']]);
-      expect(String(masters)).toMatch(/^[-*]/);
+      // Only an error keeps version 2 from taking the server for a Sentinel.
+      expect(await connection.askOne('SENTINEL', 'MASTERS')).toMatch(/^-ERR /);
       // Without this error, it would take the server for a cluster node.
       expect(replies).toContain('-ERR This instance has cluster support disabled\r\n');
-      expect(replies).toContain('$7\r\ntimeout\r\n$1\r\n0\r\n');
       expect(replies).toContain('$9\r\ndatabases\r\n$2\r\n16\r\n');
       expect(replies).toMatch(/\r\nrole:master\r\n/);
       expect(replies).toMatch(/\r\nredis_version:\d+\.\d+\.\d+\r\n/);
+    });
+  });
+
+  test('a user that may not run INFO does not take the server for a Sentinel', async () => {
+    await withConnection(server, async (connection) => {
+      await connection.askOne('ACL', 'SETUSER', 'app', 'on', '>pw', '~*', '+@all', '-@dangerous');
+    });
+    await withConnection(server, async (connection) => {
+      const requests = handshakeOf({ version: '2.13.17', login: ['app', 'pw'], isAnonymous: true });
+      expect(inferredMode(requests, await connection.ask(requests))).toBe('standalone');
     });
   });
 
@@ -94,7 +83,6 @@ describe('commands of StackExchange.Redis', () => {
       expect(hello).toMatch(/\$7\r\nversion\r\n\$\d+\r\n\d+\.\d+\.\d+\r\n/);
       const replies = await send(connection, ...handshake);
       expect(replies.endsWith(`\r\n_\r\n$16\r\n${tracer}\r\n`)).toBe(true);
-      const channel = '__Booksleeve_MasterChanged';
       const subscribed = `>3\r\n$9\r\nsubscribe\r\n$${channel.length}\r\n${channel}\r\n:1\r\n`;
       const reply = await connection.askOne('SUBSCRIBE', channel);
       expect(reply).toBe(subscribed);
@@ -105,7 +93,6 @@ describe('commands of StackExchange.Redis', () => {
   test('RESP2: the second connection can subscribe and send PING', async () => {
     await withConnection(server, async (connection) => {
       expect(await connection.askOne('ECHO', tracer)).toContain(tracer);
-      const channel = '__Booksleeve_MasterChanged';
       await connection.askOne('SUBSCRIBE', channel);
       const pong = await connection.askOne('PING');
       expect(pong).toBe('*2\r\n$4\r\npong\r\n$0\r\n\r\n');

@@ -1,0 +1,116 @@
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { CuttableGroup, canCutLinks } from '../../test/harness/cuttable-group.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { RawConnection } from '../../test/harness/raw-connection.ts';
+import { targetKind } from '../target.ts';
+import {
+  configurationChannel,
+  handshakeOf,
+  inferredMode,
+  type Request,
+  sentinelHandshake,
+  tracer,
+} from './handshake.ts';
+
+/* Sends the commands of StackExchange.Redis to a cluster with default settings, without .NET. */
+
+const login = ['app', 'secret'] as const;
+
+describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis', () => {
+  let group: CuttableGroup;
+
+  beforeAll(async () => {
+    const flagsOf = (port: number): string[] => ['--sentinel-port', String(port)];
+    group = await CuttableGroup.start({ partitionCount: 1, flagsOf });
+    const rules = ['on', '>secret', '~*', 'resetchannels', '+@all', '-@dangerous'];
+    await group.nodes.ask(1, 'ACL', 'SETUSER', 'app', ...rules);
+    for (const id of group.ids) {
+      await eventually('the node knows the user', 30_000, async () => {
+        return String(await group.nodes.ask(id, 'ACL', 'USERS')).includes('app') || undefined;
+      });
+    }
+  });
+
+  afterAll(() => group?.stop());
+
+  async function open(port: number): Promise<RawConnection> {
+    const connection = await RawConnection.open(port);
+    onTestFinished(() => connection.close());
+    return connection;
+  }
+
+  async function modeAt(port: number, handshake: readonly Request[]): Promise<string> {
+    return inferredMode(handshake, await (await open(port)).ask(handshake));
+  }
+
+  test.each(['1.2.6', '2.2.88', '2.13.17', '3.1.31'] as const)(
+    '%s finds a standalone server, with any name, and also without the right to run INFO',
+    async (version) => {
+      for (const isAnonymous of [false, true]) {
+        for (const user of [undefined, login]) {
+          const handshake = handshakeOf({ version, isAnonymous, login: user });
+          for (const id of group.ids) {
+            expect(await modeAt(group.portOf(id), handshake)).toBe('standalone');
+          }
+        }
+      }
+    },
+  );
+
+  test('negative control: another client finds a cluster', async () => {
+    const handshake = [['PING'], ...handshakeOf({ version: '2.13.17' })];
+    expect(await modeAt(group.portOf(1), handshake)).toBe('cluster');
+  });
+
+  test('with serviceName finds a Sentinel on both ports, and all nodes', async () => {
+    for (const port of [group.portOf(1), group.sparePortOf(1)]) {
+      const handshake = [['HELLO', '3'], ...sentinelHandshake];
+      const connection = await open(port);
+      expect(inferredMode(handshake, await connection.ask(handshake))).toBe('sentinel');
+      const replies = await connection.ask([
+        ['SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'any'],
+        ['SENTINEL', 'SLAVES', 'any'],
+      ]);
+      for (const id of group.ids) expect(replies.join()).toContain(`\n${group.portOf(id)}\r`);
+    }
+  });
+
+  test('can use a database, and keys in several slots', async () => {
+    const connection = await open(group.portOf(2));
+    await connection.ask(handshakeOf({ version: '3.1.31' }));
+    const script = "redis.call('set', KEYS[1], 1) return redis.call('incr', KEYS[2])";
+    const replies = await connection.ask([
+      ['SELECT', '2'],
+      ['EVAL', script, '2', 'k', 'k:fence'],
+      ['UNLINK', 'k', 'k:fence'],
+    ]);
+    expect(replies).toEqual(['+OK\r\n', ':1\r\n', ':2\r\n']);
+  });
+
+  test('is led from a node that is cut off to the others', async () => {
+    const cutId = await group.leader();
+    const healthyPort = group.portOf((cutId % 3) + 1);
+    const subscriber = await open(healthyPort);
+    const subscribed = await subscriber.ask([
+      ['AUTH', ...login],
+      ['CLIENT', 'SETINFO', 'lib-name', 'SE.Redis'],
+      ['SUBSCRIBE', configurationChannel],
+    ]);
+    expect(subscribed.at(-1)).toContain('subscribe');
+    await group.inject('cut off', cutId);
+    await expect.poll(() => subscriber.askOne('PING')).toContain(configurationChannel);
+
+    const handshake = handshakeOf({ version: '2.13.17' });
+    const checkAt = async (port: number): Promise<string | undefined> => {
+      const connection = await RawConnection.open(port);
+      // The node may close the connection.
+      const replies = await connection.ask(handshake).catch(() => []);
+      connection.close();
+      return replies.at(-1);
+    };
+    await expect.poll(() => checkAt(group.portOf(cutId))).toMatch(/^-CLUSTERDOWN/);
+    expect(await checkAt(healthyPort)).toContain(tracer);
+    await group.heal();
+    await expect.poll(() => checkAt(group.portOf(cutId))).toContain(tracer);
+  });
+});

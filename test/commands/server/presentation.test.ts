@@ -1,0 +1,175 @@
+import { describe, expect, test } from 'vitest';
+import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
+import { type PlainReply, parseReply } from '../../harness/connection.ts';
+import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
+
+type Ask = (line: string) => Promise<PlainReply>;
+
+/** Opens a connection that begins with these requests. */
+async function connect(server: ClusterServer, ...greeting: readonly string[]): Promise<Ask> {
+  const client = server.connect();
+  // In one write, because the ECHO of `ask` would interrupt the handshake.
+  if (greeting.length > 0) await client.ask(greeting.join('\r\n'));
+  return async (line) => parseReply(await client.ask(line));
+}
+
+function listOf(reply: PlainReply | undefined): readonly PlainReply[] {
+  if (!Array.isArray(reply)) throw new Error(`expected an array, got ${reply}`);
+  return reply;
+}
+
+function fieldOf(reply: PlainReply | undefined, name: string): PlainReply | undefined {
+  const items = listOf(reply);
+  const at = items.findIndex((item, index) => index % 2 === 0 && item === name);
+  return at === -1 ? undefined : items[at + 1];
+}
+
+async function infoField(ask: Ask, name: string): Promise<string | undefined> {
+  return new RegExp(`^${name}:(.*)$`, 'm').exec(String(await ask('INFO')))?.[1];
+}
+
+const stackExchange = ['CLIENT SETINFO lib-name SE.Redis'];
+const toSentinel = ['SENTINEL MASTERS', 'INFO replication'];
+const member = viewOf(groupsOf([1, 2]));
+
+describe('the mode of a node', () => {
+  test.each([
+    ['a single node', 'auto', [], 'standalone'],
+    ['a single node', 'auto', stackExchange, 'standalone'],
+    ['a member', 'auto', [], 'cluster'],
+    ['a member', 'auto', stackExchange, 'standalone'],
+    ['a member', 'auto', ['CLIENT SETNAME host(SE.Redis-v2.6.122.38350)'], 'standalone'],
+    ['a member', 'auto', ['CLIENT SETNAME mine', 'CONFIG GET slave-read-only'], 'standalone'],
+    ['a member', 'auto', ['CLIENT SETNAME mine', ...toSentinel], 'standalone'],
+    ['a member', 'yes', stackExchange, 'cluster'],
+    ['a member', 'no', [], 'standalone'],
+    ['a member', 'no', toSentinel, 'standalone'],
+    // redis-py as a Sentinel client, and an operator.
+    ['a member', 'auto', ['CLIENT SETINFO lib-name redis-py', 'SENTINEL MASTERS'], 'cluster'],
+    ['a member', 'auto', ['PING', 'CONFIG GET replica-read-only', ...toSentinel], 'cluster'],
+    // This version fails over only in a cluster.
+    ['a member', 'auto', [...stackExchange, 'CLIENT SETINFO lib-ver 2.8.58.30888'], 'cluster'],
+    ['a member', 'auto', ['CLIENT SETNAME host(SE.Redis-v2.9.17.1)'], 'cluster'],
+    ['a member', 'auto', [...stackExchange, 'CLIENT SETINFO lib-ver 2.9.24.1'], 'standalone'],
+  ])('of %s with cluster-enabled %s after %j is %s', async (node, setting, greeting, mode) => {
+    const view = node === 'a member' ? member : undefined;
+    const ask = await connect(new ClusterServer(view, { 'cluster-enabled': setting }), ...greeting);
+    const isCluster = mode === 'cluster';
+    const hello = await ask('HELLO 2');
+    expect({
+      hello: fieldOf(hello, 'mode'),
+      info: await infoField(ask, 'redis_mode'),
+      section: await infoField(ask, 'cluster_enabled'),
+      setting: fieldOf(await ask('CONFIG GET cluster-enabled'), 'cluster-enabled'),
+      hasSlots: Array.isArray(await ask('CLUSTER SLOTS')),
+      hasReadonly: (await ask('READONLY')) === 'OK',
+      hasShardCounts: Array.isArray(await ask('PUBSUB SHARDNUMSUB')),
+    }).toEqual({
+      hello: mode,
+      info: mode,
+      section: isCluster ? '1' : '0',
+      setting: isCluster ? 'yes' : 'no',
+      hasSlots: isCluster,
+      hasReadonly: isCluster,
+      hasShardCounts: !isCluster,
+    });
+    const roles = [fieldOf(hello, 'role'), await infoField(ask, 'role')];
+    expect([...roles, listOf(await ask('ROLE'))[0]]).toEqual(['master', 'master', 'master']);
+  });
+
+  test.each(['INFO replication', 'INFO'])(
+    'is sentinel after SENTINEL MASTERS and %s',
+    async (info) => {
+      const ask = await connect(new ClusterServer(member), 'SENTINEL MASTERS', info);
+      const hello = await ask('HELLO 2');
+      expect([fieldOf(hello, 'mode'), fieldOf(hello, 'role')]).toEqual(['sentinel', undefined]);
+      expect(await infoField(ask, 'redis_mode')).toBe('sentinel');
+      expect(await infoField(ask, 'role')).toBeUndefined();
+      expect(await ask('ROLE')).toEqual(['sentinel', ['mymaster']]);
+    },
+  );
+});
+
+const fiveNodes = [1, 2, 3, 4, 5].map((id) => nodeOf(id));
+
+describe.each<[string, (self: number) => ClusterView]>([
+  ['one partition', (self) => viewOf(groupsOf([1, 2]), { self })],
+  ['fewer partitions than nodes', (self) => viewOf(groupsOf([1, 1, 2]), { self })],
+  ['more partitions than nodes', (self) => viewOf(groupsOf([1, 1, 2, 3, 1]), { self })],
+  [
+    'five nodes',
+    (self) =>
+      viewOf(groupsOf([1, 4, 2, 4], { voters: [1, 2, 3, 4, 5] }), { self, nodes: fiveNodes }),
+  ],
+])('the replies of a cluster with %s', (_name, viewAt) => {
+  const connectTo = (port: PlainReply | undefined, ...greeting: readonly string[]): Promise<Ask> =>
+    connect(new ClusterServer(viewAt(Number(port) - 7000)), ...greeting);
+
+  /** Returns the ID of each node with that of its master, or with its own. */
+  async function mastersOfNodes(ask: Ask): Promise<readonly string[]> {
+    const lines = String(await ask('CLUSTER NODES'))
+      .trim()
+      .split('\n');
+    const rows = lines.map((line) => line.split(' '));
+    return rows.map(([id, , , master]) => `${id} ${master === '-' ? id : master}`).sort();
+  }
+
+  test('CLUSTER NODES, SLOTS, SHARDS and REPLICAS give each node the same master', async () => {
+    const ask = await connectTo(7001);
+    const expected = await mastersOfNodes(ask);
+    const pairsOf = (ids: readonly unknown[]): string[] => ids.map((id) => `${id} ${ids[0]}`);
+    const slots = listOf(await ask('CLUSTER SLOTS')).map((range) => listOf(range).slice(2));
+    const ofSlots = slots.flatMap((nodes) => pairsOf(nodes.map((node) => listOf(node)[2])));
+    expect([...new Set(ofSlots)].sort()).toEqual(expected);
+    const shards = listOf(await ask('CLUSTER SHARDS')).map((shard) =>
+      listOf(fieldOf(shard, 'nodes')).map((node) => fieldOf(node, 'id')),
+    );
+    expect(shards.flatMap(pairsOf).sort()).toEqual(expected);
+    for (const [master, ...replicas] of shards) {
+      const lines = listOf(await ask(`CLUSTER REPLICAS ${master}`));
+      expect(lines.map((line) => String(line).split(' ')[0])).toEqual(replicas);
+    }
+    expect(await ask('CLUSTER INFO')).toContain(`cluster_size:${shards.length}\r\n`);
+  });
+
+  test('the nodes of a shard, and only they, have the same CLUSTER MYSHARDID', async () => {
+    const shards = listOf(await (await connectTo(7001))('CLUSTER SHARDS'));
+    const shardIds: PlainReply[] = [];
+    for (const shard of shards) {
+      const ids = new Set<PlainReply>();
+      for (const node of listOf(fieldOf(shard, 'nodes'))) {
+        ids.add(await (await connectTo(fieldOf(node, 'port')))('CLUSTER MYSHARDID'));
+      }
+      shardIds.push(...ids);
+    }
+    expect([shardIds.length, new Set(shardIds).size]).toEqual([shards.length, shards.length]);
+  });
+
+  test('SENTINEL names a master that agrees with it about its role and replicas', async () => {
+    const sentinel = await connectTo(7003);
+    const described = await sentinel('SENTINEL MASTER any');
+    const master = await connectTo(fieldOf(described, 'port'));
+    const replicas = listOf(await sentinel('SENTINEL REPLICAS any'));
+    expect(await master('ROLE')).toEqual(['master', 0, replicas]);
+    expect(fieldOf(described, 'num-slaves')).toBe(await infoField(master, 'connected_slaves'));
+    expect(await master('CLUSTER NODES')).toContain('myself,master');
+    const others = listOf(await sentinel('SENTINEL SENTINELS any'));
+    expect(fieldOf(described, 'num-other-sentinels')).toBe(String(others.length));
+  });
+
+  test.each([
+    ['CLIENT SETINFO lib-name Lettuce'],
+    ['CLIENT SETINFO lib-name node-redis'],
+    toSentinel,
+  ])('SENTINEL lists the other nodes as replicas after %s', async (...greeting) => {
+    const sentinel = await connectTo(7003, ...greeting);
+    const count = viewAt(1).nodes().length - 1;
+    expect(await sentinel('SENTINEL REPLICAS any')).toHaveLength(count);
+    expect(fieldOf(await sentinel('SENTINEL MASTER any'), 'num-slaves')).toBe(String(count));
+  });
+});
+
+test('a single node counts itself as a Sentinel', async () => {
+  const ask = await connect(new ClusterServer());
+  expect(await ask('SENTINEL CKQUORUM any')).toMatch(/^OK 1 usable/);
+});
