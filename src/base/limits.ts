@@ -346,6 +346,13 @@ export const limits = {
    * takes up to a second, so an outage that commands can wait for (`leaderWaitMs`) stays below it.
    */
   strandedMs: 3_500,
+  /**
+   * Time for which such a node leaves a handshake of node-redis unanswered. The library reloads its
+   * slot map once it has failed to reconnect for 5 s.
+   */
+  stallMs: 5_500,
+  /** Maximum number of clients, by host and library, whose handshakes it stalls. */
+  stalledClientCountMax: 10_000,
   /** Maximum number of master names that a node remembers from the requests of Sentinel clients. */
   masterNameCountMax: 64,
   /** Maximum length of such a name. */

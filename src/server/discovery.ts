@@ -17,6 +17,7 @@ import {
   isLettuce,
   switchMasterChannel,
 } from '../commands/server/discovery.ts';
+import { modeOf } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
 import { isLoopback } from '../transport/handshake.ts';
@@ -54,11 +55,20 @@ interface MasterSwitch {
   readonly dueMs: number;
 }
 
+/** When the handshakes of a client's new connections get no reply, in monotonic time. */
+interface ClosedClient {
+  readonly stallFromMs: number;
+  readonly stallUntilMs: number;
+}
+
 /**
  * Tells clients which nodes to use, and leads them away from this one while it can't serve them.
  *
  * A node can't tell whether it is cut off or the whole cluster has lost its majority. So it never
  * replaces a client's list of nodes with its own view, and only sends the client to ask elsewhere.
+ *
+ * It never replies with MOVED. The connections on which node-redis and valkey-glide send commands
+ * look the same in cluster mode as with a single address, where MOVED would reach the application.
  */
 export class Discovery implements DiscoveryPort {
   masterNames: readonly ByteString[] = [];
@@ -68,6 +78,8 @@ export class Discovery implements DiscoveryPort {
   /** Since when each partition has had no reachable leader. */
   readonly #leaderlessSinceMs = new Map<number, number>();
   #strandedShare: 'none' | 'some' | 'all' = 'none';
+  /** The clients whose connections this node has closed, by `clientKeyOf`; the latest is last. */
+  readonly #closedClients = new Map<string, ClosedClient>();
   /** The ID of the master. It stays during an election; 0 before the first one. */
   #masterId = 0;
   /** The master at the last call of `check`. */
@@ -93,6 +105,13 @@ export class Discovery implements DiscoveryPort {
     // No delay here: a client that got a single map without the other nodes would forget them.
     if (!reachesMajority(view)) return NO_MAJORITY;
     return this.#strandedShare === 'none' ? undefined : NO_LEADER;
+  }
+
+  stalls(session: SessionPort): boolean {
+    if (this.#closedClients.size === 0) return false;
+    const client = this.#closedClients.get(clientKeyOf(session));
+    const nowMs = this.#options.monotonicMs();
+    return client !== undefined && client.stallFromMs <= nowMs && nowMs < client.stallUntilMs;
   }
 
   addressOf(node: ClusterNode, client: ClientRoute): ClientAddress {
@@ -130,7 +149,8 @@ export class Discovery implements DiscoveryPort {
     const nodes = view.nodes();
     const groups = view.groups();
     this.#checkLeaders(nodes, groups);
-    if (this.#strandedShare === 'all') for (const clients of ports) closeStranded(clients);
+    if (this.#strandedShare === 'all') for (const clients of ports) this.#closeStranded(clients);
+    else this.#endStalls(ports);
     this.#checkSwitch(this.#followMaster(nodes, groups), ports);
   }
 
@@ -176,6 +196,52 @@ export class Discovery implements DiscoveryPort {
       );
     }
     this.#strandedShare = share;
+  }
+
+  /**
+   * Closes the connections that need a leader, because many clients look for another node only when
+   * they reconnect. Subscribers and waiting clients would otherwise never learn of the problem.
+   * Connections that only inspect the node stay open, and so do those of HTTP requests.
+   */
+  #closeStranded({ registry, commands, wallMs }: Clients): void {
+    const nowMs = wallMs();
+    for (const session of registry.all()) {
+      const ageMs = nowMs - session.connectedAtMs;
+      if (session.isStalled) {
+        const closeAfterMs = findStall(session)?.closeAfterMs ?? 0;
+        if (ageMs >= closeAfterMs) session.close('this node reaches no leader');
+        continue;
+      }
+      // A new connection may wait for a leader as long as a command does.
+      if (session.isInternal || ageMs < limits.leaderWaitMs) continue;
+      if (!session.isWaiting && !needsLeader(session, commands)) continue;
+      this.#stallReconnects(session);
+      if (session.isWaiting) session.close('this node reaches no leader');
+      else session.closeAfterReply();
+    }
+  }
+
+  /** `check` repeats this until the connection has closed, so the time counts from then. */
+  #stallReconnects(session: Session): void {
+    const stall = findStall(session);
+    if (stall === undefined || modeOf(session.context) !== 'cluster') return;
+    const clients = this.#closedClients;
+    const key = clientKeyOf(session);
+    const nowMs = this.#options.monotonicMs();
+    // As a Sentinel client, node-redis leaves anyway, but first asks this node for the master.
+    const stallFromMs = session.patterns.has('+sentinel')
+      ? nowMs + limits.stallMs
+      : (clients.get(key)?.stallFromMs ?? nowMs);
+    clients.delete(key);
+    clients.set(key, { stallFromMs, stallUntilMs: nowMs + stall.periodMs });
+    const [oldest = ''] = clients.keys();
+    if (clients.size > limits.stalledClientCountMax) clients.delete(oldest);
+  }
+
+  #endStalls(ports: readonly Clients[]): void {
+    if (this.#closedClients.size === 0) return;
+    this.#closedClients.clear();
+    for (const { registry } of ports) for (const session of registry.all()) session.endStall();
   }
 
   #followMaster(
@@ -227,25 +293,44 @@ function reachesMajority(view: ClusterView): boolean {
   });
 }
 
-/**
- * Closes the connections that need a leader, because many clients look for another node only when
- * they reconnect. Subscribers and waiting clients would otherwise never learn of the problem.
- * Connections that only inspect the node stay open, and so do those of HTTP requests.
- */
-function closeStranded({ registry, commands, wallMs }: Clients): void {
-  const nowMs = wallMs();
-  for (const session of registry.all()) {
-    // A new connection may wait for a leader as long as a command does.
-    if (session.isInternal || nowMs - session.connectedAtMs < limits.leaderWaitMs) continue;
-    if (session.isWaiting) session.close('this node reaches no leader');
-    else if (needsLeader(session, commands)) session.closeAfterReply();
-  }
-}
-
 function needsLeader(session: SessionPort, commands: CommandTable): boolean {
   if (subscriptionCount(session) > 0 || session.tracking !== undefined) return true;
   const last = commands.find(session.lastCommandName.split('|'));
   return last !== undefined && (last.runs !== 'session' || last.group === 'transactions');
+}
+
+/** How a node appears dead to a library after it has closed one of its connections. */
+interface Stall {
+  /** For how long the handshakes of new connections get no reply. */
+  readonly periodMs: number;
+  /** The age at which such a connection is closed. */
+  readonly closeAfterMs: number;
+}
+
+/**
+ * Returns a stall for the libraries whose cluster clients keep their slot map after CLUSTERDOWN and
+ * after a reconnect, and leave a node only if they can't reconnect.
+ */
+function findStall({ clientLibraryName, clientLibraryVersion }: SessionPort): Stall | undefined {
+  if (clientLibraryName.startsWith('Glide')) return GLIDE_STALL;
+  // Before version 6, node-redis doesn't even leave a dead node.
+  const isRecent = Number.parseInt(clientLibraryVersion, 10) >= 6;
+  return isRecent && /^node-redis($|\()/.test(clientLibraryName) ? NODE_REDIS_STALL : undefined;
+}
+
+/** valkey-glide uses other nodes only while it can't reconnect. It never stops trying. */
+const GLIDE_STALL: Stall = { periodMs: Number.POSITIVE_INFINITY, closeAfterMs: 0 };
+
+/**
+ * node-redis needs a single attempt that fails slowly. Many quick failures would also work, but an
+ * application with a single address may give up for good after a few.
+ */
+const NODE_REDIS_STALL: Stall = { periodMs: limits.stallMs, closeAfterMs: limits.stallMs };
+
+/** Returns all that a new connection has in common with the one that it replaces. */
+function clientKeyOf(session: SessionPort): string {
+  const { peerAddress, clientLibraryName, clientLibraryVersion } = session;
+  return `${hostOf(peerAddress)} ${portOf(session)} ${clientLibraryName} ${clientLibraryVersion}`;
 }
 
 /** Returns the announced address, or otherwise the one at which the client has reached the node. */

@@ -11,6 +11,7 @@ import {
   type Transaction,
   type WatchedKey,
 } from '../commands/context.ts';
+import { discoveryOf } from '../commands/server/discovery.ts';
 import type { Handshake } from '../commands/server/presentation.ts';
 import type { Account } from '../commands/users/users.ts';
 import { Outcome, withListener } from '../partition/outcome.ts';
@@ -70,8 +71,6 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   account: Account;
   passwordHash: ByteString = '';
   name: ByteString = '';
-  clientLibraryName: ByteString = '';
-  clientLibraryVersion: ByteString = '';
   handshake: Handshake = 'started';
   noEvict = false;
   noTouch = false;
@@ -99,6 +98,9 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
    */
   #state: 'open' | 'closing' | 'ended' | 'closed' = 'open';
   #authenticated = true;
+  #libraryName: ByteString = '';
+  #libraryVersion: ByteString = '';
+  #isStalled = false;
   /** Whether `flush` will be called at the end of this turn. */
   #isFlushQueued = false;
   /** Whether requests are waiting, see `#mustWait`. */
@@ -117,10 +119,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   #waiting: Outcome | undefined;
   /** Called when the slow request that is being dispatched has its outcome. */
   #onSlowOutcome: (() => void) | undefined;
-  /**
-   * Delays the reply to a wrong password. Until this timer fires, the session runs no requests and
-   * writes nothing.
-   */
+  /** Delays the reply to a wrong password; see `#isSuspended`. */
   #loginDelay: NodeJS.Timeout | undefined;
   /** Memory used by `watchedKeys`. */
   #watchedKeyBytes = 0;
@@ -182,7 +181,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     let left = this.#authenticated ? turn.share : unauthenticated.share;
     for (; this.#state === 'open'; left -= 1) {
       this.#isCongested = this.#mustWait();
-      if (this.#isCongested || this.#loginDelay !== undefined) return;
+      if (this.#isCongested || this.#isSuspended()) return;
       if (left === 0 || turn.isOver) {
         if (!this.#authenticated) unauthenticated.countExcess(this);
         return this.#queueWork();
@@ -236,7 +235,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   /** Writes the replies that are ready, and resumes requests that were waiting for this. */
   flush(): void {
     this.#isFlushQueued = false;
-    if (this.#state === 'closed' || this.#loginDelay !== undefined) return;
+    if (this.#state === 'closed' || this.#isSuspended()) return;
     this.#output.flush();
     if (this.#output.overflowed) return this.close('output buffer limit exceeded');
     if (this.#state === 'closing') {
@@ -340,6 +339,36 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
       this.#queueFlush();
       this.#queueWork();
     }, loginDelayMs(count));
+  }
+
+  get clientLibraryName(): ByteString {
+    return this.#libraryName;
+  }
+
+  set clientLibraryName(name: ByteString) {
+    this.#libraryName = name;
+    this.#isStalled ||= discoveryOf(this.context.server).stalls(this);
+  }
+
+  get clientLibraryVersion(): ByteString {
+    return this.#libraryVersion;
+  }
+
+  set clientLibraryVersion(version: ByteString) {
+    this.#libraryVersion = version;
+    this.#isStalled ||= discoveryOf(this.context.server).stalls(this);
+  }
+
+  /** Whether the handshake gets no reply, so that the client looks for another node. */
+  get isStalled(): boolean {
+    return this.#isStalled;
+  }
+
+  endStall(): void {
+    if (!this.#isStalled) return;
+    this.#isStalled = false;
+    this.#queueFlush();
+    this.#queueWork();
   }
 
   get protocol(): 2 | 3 {
@@ -450,8 +479,13 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
       this.#isCongested ||
       this.isWaiting ||
       this.#slow !== undefined ||
-      this.#loginDelay !== undefined
+      this.#isSuspended()
     );
+  }
+
+  /** Whether the session runs no requests and writes nothing. */
+  #isSuspended(): boolean {
+    return this.#loginDelay !== undefined || this.#isStalled;
   }
 
   /** Queues this session, so that `work` is called when its turn comes. */

@@ -27,6 +27,39 @@ class Observed {
   readonly #clients: TestClient[] = [];
   #nowMs = 0;
 
+  constructor() {
+    Object.assign(this.server.server, { discovery: this.discovery });
+  }
+
+  /** Sends the handshake of a library. Returns once the node has had the chance to reply. */
+  async greet(library: string, peerAddress?: string): Promise<TestClient> {
+    const [name, version] = library.split(' ');
+    const client = this.server.connect();
+    const connectedAtMs = this.#wallMs();
+    Object.assign(client.session, { connectedAtMs }, peerAddress && { peerAddress });
+    this.#clients.push(client);
+    client.send(
+      `HELLO 3\r\nCLIENT SETINFO LIB-VER ${version}\r\n`.concat(
+        `CLIENT SETINFO LIB-NAME ${name}\r\nPING\r\n`,
+      ),
+    );
+    await this.#finishTurn();
+    return client;
+  }
+
+  /** Connects a library, and lets the node lose its peers until it closes that connection. */
+  async strand(library: string, ...lines: readonly string[]): Promise<void> {
+    for (const line of ['GET k', ...lines]) (await this.greet(library)).send(`${line}\r\n`);
+    await this.#finishTurn();
+    await this.passAlone(limits.leaderWaitMs);
+  }
+
+  /** Lets time pass without peers, and waits until the connections that it ends have closed. */
+  async passAlone(ms: number): Promise<void> {
+    this.pass(ms, [0, 0, 0], [2, 3]);
+    await this.#finishTurn();
+  }
+
   async connect(...lines: readonly string[]): Promise<TestClient> {
     const client = this.server.connect();
     this.#clients.push(client);
@@ -42,12 +75,23 @@ class Observed {
   pass(ms: number, leaders: readonly number[], unreachable: readonly number[] = []): void {
     const nodes = [1, 2, 3].map((id) => nodeOf(id, { alive: !unreachable.includes(id) }));
     this.view = viewOf(groupsOf(leaders), { nodes });
-    const registry = { all: () => this.#clients.map(({ session }) => session) };
-    const wallMs = () => (this.#clients[0]?.session.connectedAtMs ?? 0) + this.#nowMs;
+    const { sessions } = this.server.server;
+    const open = () => this.#clients.filter(({ session }) => sessions.find(session.id));
+    const registry = { all: () => open().map(({ session }) => session) };
+    const wallMs = () => this.#wallMs();
     for (const stepMs of [0, ms]) {
       this.#nowMs += stepMs;
       this.discovery.check([{ registry, commands, wallMs }]);
     }
+  }
+
+  #wallMs(): number {
+    return (this.#clients[0]?.session.connectedAtMs ?? 0) + this.#nowMs;
+  }
+
+  async #finishTurn(): Promise<void> {
+    await this.server.connect().ask('PING');
+    await this.server.connect().ask('PING');
   }
 }
 
@@ -88,6 +132,102 @@ describe('a node without a leader', () => {
     expect(client.session.closing).toBe(false);
     node.pass(0, [1, 1, 2]);
     expect(node.discovery.findRefusal()).toBeUndefined();
+  });
+});
+
+describe('a node that has closed a connection for lack of a leader', () => {
+  const nodeRedis = 'node-redis 6.3.1';
+  const glide = 'GlideJS unknown';
+
+  test.each([nodeRedis, 'node-redis(tag) 10.0.0'])(
+    'fails one handshake of %s slowly',
+    async (library) => {
+      const node = new Observed();
+      await node.strand(library);
+      const client = await node.greet(library);
+      await node.passAlone(limits.stallMs - 1);
+      expect(client.session.closing).toBe(false);
+      await node.passAlone(1);
+      expect(await client.readToEnd()).toBe('');
+      expect((await node.greet(library)).received).toContain('PONG');
+    },
+  );
+
+  test.each([glide, 'GlidePy 2.5.3'])('fails every handshake of %s at once', async (library) => {
+    const node = new Observed();
+    await node.strand(library);
+    for (const ms of [0, 3_600_000]) {
+      await node.passAlone(ms);
+      const client = await node.greet(library);
+      await node.passAlone(0);
+      expect(client.session.closing).toBe(true);
+      expect(client.received).toBe('');
+    }
+  });
+
+  test('completes a stalled handshake as soon as it reaches a leader', async () => {
+    const node = new Observed();
+    await node.strand(nodeRedis);
+    const client = await node.greet(nodeRedis);
+    expect(client.received).toBe('');
+    node.pass(0, [2, 2, 0]);
+    expect(await client.readUntil((text) => text.includes('PONG'))).toMatch(/^%.*OK.*OK.*PONG/s);
+  });
+
+  test('forgets the client once it reaches a leader', async () => {
+    const node = new Observed();
+    await node.strand(glide);
+    node.pass(0, [2, 2, 2]);
+    await node.passAlone(limits.strandedMs);
+    expect((await node.greet(glide)).received).toContain('PONG');
+  });
+
+  test('answers other hosts and other libraries', async () => {
+    const node = new Observed();
+    await node.strand(glide);
+    expect((await node.greet(glide, '192.0.2.1:50000')).received).toContain('PONG');
+    expect((await node.greet(nodeRedis)).received).toContain('PONG');
+  });
+
+  test.each(['node-redis 5.12.1', 'ioredis 6.0.0'])('lets %s reconnect', async (library) => {
+    const node = new Observed();
+    await node.strand(library);
+    expect((await node.greet(library)).received).toContain('PONG');
+  });
+
+  test('lets a Sentinel client reconnect, whichever connection it closes last', async () => {
+    const node = new Observed();
+    await node.strand(nodeRedis, 'PSUBSCRIBE +slave +sentinel', 'GET k');
+    expect((await node.greet(nodeRedis)).received).toContain('PONG');
+  });
+
+  test('stalls a cluster client after a Sentinel client on its host has left', async () => {
+    const node = new Observed();
+    await node.strand(nodeRedis, 'PSUBSCRIBE +slave +sentinel');
+    await node.passAlone(limits.stallMs);
+    await node.strand(nodeRedis);
+    expect((await node.greet(nodeRedis)).received).toBe('');
+  });
+
+  test('lets every client reconnect if it appears as a standalone server', async () => {
+    const node = new Observed();
+    Object.defineProperty(node.server.server, 'clusterEnabled', { value: 'no' });
+    await node.strand(glide);
+    expect((await node.greet(glide)).received).toContain('PONG');
+  });
+
+  test('remembers only the most recent clients', async () => {
+    const node = new Observed();
+    const { session } = await node.connect('GET k');
+    const hosts = Array.from({ length: limits.stalledClientCountMax + 1 }, (_, at) => `host-${at}`);
+    session.clientLibraryName = 'GlideJS';
+    for (const host of hosts) {
+      Object.assign(session, { peerAddress: `${host}:50000` });
+      node.pass(limits.leaderWaitMs, [0, 0, 0], [2, 3]);
+    }
+    const stalls = (host: string) =>
+      node.discovery.stalls(Object.assign(session, { peerAddress: `${host}:50001` }));
+    expect(hosts.filter((host) => !stalls(host))).toEqual(['host-0']);
   });
 });
 

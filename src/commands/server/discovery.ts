@@ -20,6 +20,11 @@ export interface DiscoveryPort {
   readonly isStranded: boolean;
   /** Returns an error if this node's view of the cluster would mislead clients. */
   findRefusal(): ErrorReply | undefined;
+  /**
+   * Returns whether to leave the handshake of a connection unanswered, now that it has named its
+   * library. The library then takes this node for dead, and uses another one.
+   */
+  stalls(session: SessionPort): boolean;
   /** Returns the address at which the client can reach the node. */
   addressOf(node: ClusterNode, client: ClientRoute): ClientAddress;
   /** Returns the master for Sentinel clients, or undefined until this node has known a leader. */
@@ -46,6 +51,7 @@ export function discoveryOf(server: ServerPort): DiscoveryPort {
 const NO_DISCOVERY: DiscoveryPort = {
   isStranded: false,
   findRefusal: () => undefined,
+  stalls: () => false,
   addressOf: (node, client) => ({ host: node.clientHost, port: portFor(client, node) }),
   findMaster: () => undefined,
   masterNames: [],
