@@ -229,7 +229,7 @@ export class Discovery implements DiscoveryPort {
     const key = clientKeyOf(session);
     const nowMs = this.#options.monotonicMs();
     // As a Sentinel client, node-redis leaves anyway, but first asks this node for the master.
-    const stallFromMs = session.patterns.has('+sentinel')
+    const stallFromMs = session.patterns.has(nodeRedisPattern)
       ? nowMs + limits.stallMs
       : (clients.get(key)?.stallFromMs ?? nowMs);
     clients.delete(key);
@@ -269,12 +269,23 @@ export class Discovery implements DiscoveryPort {
     const to = this.addressOf(master, session);
     const asked = this.#askedNames.get(portOf(session)) ?? [];
     for (const name of new Set([...this.masterNames, ...asked])) {
-      publish(switchMasterChannel, `${name} ${from.host} ${from.port} ${to.host} ${to.port}`);
+      const message = `${name} ${from.host} ${from.port} ${to.host} ${to.port}`;
+      publish(switchMasterChannel, message);
+      if (session.patterns.has(nodeRedisPattern)) {
+        const items = ['pmessage', nodeRedisPattern, nodeRedisPattern, message];
+        session.push({ kind: 'push', items: items.map(bulk) });
+      }
     }
     // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
     if (isLettuce(session)) publish('failover-end', `master - ${from.host} ${from.port}`);
   }
 }
+
+/**
+ * As a Sentinel client, node-redis subscribes to this pattern, which lacks the `+`. With Redis, it
+ * learns of a new master through other events, which nodes don't send.
+ */
+const nodeRedisPattern = 'switch-master';
 
 const advice = 'ask another node, or run "fencepost cluster status"';
 const NO_MAJORITY = error(`CLUSTERDOWN this node does not reach a majority; ${advice}`);

@@ -197,13 +197,13 @@ describe('a node that has closed a connection for lack of a leader', () => {
 
   test('lets a Sentinel client reconnect, whichever connection it closes last', async () => {
     const node = new Observed();
-    await node.strand(nodeRedis, 'PSUBSCRIBE +slave +sentinel', 'GET k');
+    await node.strand(nodeRedis, 'PSUBSCRIBE switch-master', 'GET k');
     expect((await node.greet(nodeRedis)).received).toContain('PONG');
   });
 
   test('stalls a cluster client after a Sentinel client on its host has left', async () => {
     const node = new Observed();
-    await node.strand(nodeRedis, 'PSUBSCRIBE +slave +sentinel');
+    await node.strand(nodeRedis, 'PSUBSCRIBE switch-master');
     await node.passAlone(limits.stallMs);
     await node.strand(nodeRedis);
     expect((await node.greet(nodeRedis)).received).toBe('');
@@ -260,6 +260,15 @@ describe('Sentinel', () => {
     const client = await node.connect('CLIENT SETINFO LIB-NAME Lettuce', 'SUBSCRIBE failover-end');
     for (const leader of [2, 3]) node.pass(switchDelayMs, [1, leader, 1]);
     expect(await client.readUntil((text) => text !== '')).toMatch(/message.*failover-end/s);
+  });
+
+  test('node-redis learns of a new master although its pattern lacks the +', async () => {
+    const node = new Observed();
+    const client = await node.connect('PSUBSCRIBE switch-master');
+    for (const leader of [2, 3]) node.pass(switchDelayMs, [1, leader, 1]);
+    client.send('PING\r\n');
+    const received = await client.readUntil((text) => text.includes('pong'));
+    expect(received).toMatch(/pmessage.*mymaster 10.0.0.2 7002 10.0.0.3 7003/s);
   });
 
   test('a node remembers only the most recent names', async () => {
