@@ -271,6 +271,15 @@ describe('Sentinel', () => {
     expect(received).toMatch(/pmessage.*mymaster 10.0.0.2 7002 10.0.0.3 7003/s);
   });
 
+  test('a master is flagged as disconnected as soon as its link breaks', async () => {
+    const node = new Observed();
+    const client = await node.connect();
+    expect(await client.ask('SENTINEL MASTER locks')).not.toContain('disconnected');
+    const nodes = [1, 2, 3].map((id) => nodeOf(id, { linked: id !== 2 }));
+    node.view = viewOf(groupsOf([2, 2, 2]), { nodes });
+    expect(await client.ask('SENTINEL MASTER locks')).toContain('\nmaster,disconnected\r');
+  });
+
   test('a node remembers only the most recent names', async () => {
     const node = new Observed();
     const client = await node.connect('PSUBSCRIBE *');

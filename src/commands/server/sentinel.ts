@@ -242,8 +242,13 @@ function instanceReply(
   return map(Object.fromEntries(all.map(([name, value]) => [name, bulk(String(value))])));
 }
 
-function flagsOf({ alive }: ClusterNode, role: 'master' | 'slave' | 'sentinel'): ByteString {
-  return alive ? role : `s_down,${role},disconnected`;
+function flagsOf(
+  { alive, linked }: ClusterNode,
+  role: 'master' | 'slave' | 'sentinel',
+): ByteString {
+  if (!alive) return `s_down,${role},disconnected`;
+  // A crash breaks the link at once. Without this flag, node-redis 5 waits for that node for ever.
+  return linked ? role : `${role},disconnected`;
 }
 
 function addressOf({ context }: Topology, node: ClusterNode): ClientAddress {
