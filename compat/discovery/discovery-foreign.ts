@@ -26,7 +26,9 @@ interface Library {
   readonly command: readonly string[];
   readonly modes: readonly Mode[];
   /** Faults that the library doesn't notice, with Redis either. */
-  readonly misses?: readonly NodeFault[];
+  readonly misses?: Partial<Record<Mode, readonly NodeFault[]>>;
+  /** The longest gap between two locks on an idle machine; 10 s by default. */
+  readonly gapMsMax?: number;
 }
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
@@ -58,6 +60,8 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('finding a healthy n
     { mode: 'cluster', port: 'client', partitionCount: 1, node: 'leader', fault: 'cut off' },
     { mode: 'cluster', port: 'client', partitionCount: 1, node: 'follower', fault: 'cut off' },
     { mode: 'cluster', port: 'client', partitionCount: 4, node: 'leader', fault: 'cut off' },
+    { mode: 'cluster', port: 'client', partitionCount: 1, node: 'leader', fault: 'killed' },
+    { mode: 'cluster', port: 'client', partitionCount: 1, node: 'leader', fault: 'frozen' },
   ] as const)(
     '$mode clients on the $port port recover if a $node is $fault ($partitionCount partitions)',
     { timeout: testMsMax },
@@ -83,7 +87,8 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('finding a healthy n
       await untilWorking(workers, faultMs);
       const gaps = workers.map((each) => `${each.name} ${each.longestGapMs(faultMs)} ms`);
       console.log(`longest gaps: ${gaps.join(', ')}`);
-      for (const worker of workers) expectRealTimeBelow(worker.longestGapMs(faultMs), 10_000);
+      for (const worker of workers)
+        expectRealTimeBelow(worker.longestGapMs(faultMs), worker.gapMsMax);
     },
   );
 });
@@ -95,10 +100,11 @@ async function startWorkers(
 ): Promise<readonly Worker[]> {
   const addresses = ports.map((port) => `127.0.0.1:${port}`).join();
   const workers: Worker[] = [];
-  for (const { name, command, modes, misses = [] } of libraries) {
-    if (!modes.includes(mode) || misses.some((each) => each === fault)) continue;
+  for (const library of libraries) {
+    const { name, modes, misses } = library;
+    if (!modes.includes(mode) || misses?.[mode]?.some((each) => each === fault)) continue;
     const masterName = name === 'redis-py' ? listedName : `master-${workers.length}`;
-    const worker = new Worker(name, [...command, mode, addresses, masterName]);
+    const worker = new Worker(library, [mode, addresses, masterName]);
     onTestFinished(() => worker.stop());
     workers.push(worker);
   }
@@ -127,6 +133,7 @@ async function untilWorking(
 
 class Worker {
   readonly name: string;
+  readonly gapMsMax: number;
   readonly failures: string[] = [];
   /** The end of its standard error. */
   log = '';
@@ -134,8 +141,10 @@ class Worker {
   readonly #successes: { readonly startMs: number; readonly endMs: number }[] = [];
   #seriesStart = 0;
 
-  constructor(name: string, [program = '', ...args]: readonly string[]) {
+  constructor({ name, command, gapMsMax = 10_000 }: Library, workerArgs: readonly string[]) {
+    const [program = '', ...args] = [...command, ...workerArgs];
     this.name = name;
+    this.gapMsMax = gapMsMax;
     this.#process = spawn(program, args, { cwd: folder });
     this.#process.stderr.on('data', (bytes) => {
       this.log = `${this.log}${bytes}`.slice(-1_000);
@@ -168,9 +177,7 @@ class Worker {
 /** Returns the libraries whose tools and packages are available. */
 function buildLibraries(): readonly Library[] {
   const both = ['sentinel', 'cluster'] as const;
-  const built: Library[] = [
-    { name: 'ioredis', command: [process.execPath, 'worker.js'], modes: both },
-  ];
+  const built = [...nodeLibraries()];
   const build = (language: string, fetch: string, compile: string): boolean =>
     buildDriver(
       { language, fetch: ['sh', '-c', fetch], build: ['sh', '-c', compile] },
@@ -181,7 +188,8 @@ function buildLibraries(): readonly Library[] {
   if (
     build('Python', `python3 -m venv ${venv} && ${pip}`, `${venv}/bin/python -c 'import redis'`)
   ) {
-    built.push({ name: 'redis-py', command: [`${venv}/bin/python`, 'worker.py'], modes: both });
+    const command = [`${venv}/bin/python`, 'worker.py'];
+    built.push({ name: 'redis-py', command, modes: both });
   }
   if (build('Go', 'go -C ../go mod download', 'go -C ../go build -o bin/discovery ./discovery')) {
     built.push({ name: 'go-redis', command: ['../go/bin/discovery'], modes: ['sentinel'] });
@@ -203,9 +211,29 @@ function buildLibraries(): readonly Library[] {
     built.push(
       { name: 'Redisson', command: [...java, 'redisson'], modes: both },
       // Without MasterReplica, Lettuce asks Sentinel only after its connection has closed.
-      { name: 'Lettuce', command: [...java, 'lettuce'], modes, misses: ['frozen'] },
+      { name: 'Lettuce', command: [...java, 'lettuce'], modes, misses: { sentinel: ['frozen'] } },
       { name: 'Lettuce MasterReplica', command: [...java, 'lettuce-master-replica'], modes },
     );
   }
   return built;
+}
+
+function nodeLibraries(): readonly Library[] {
+  const both = ['sentinel', 'cluster'] as const;
+  const cluster = ['cluster'] as const;
+  const frozen = ['frozen'] as const;
+  const glide = '@valkey/valkey-glide';
+  const slow = { gapMsMax: 20_000 };
+  const variants: readonly Omit<Library, 'command'>[] = [
+    { name: 'ioredis6', modes: both, misses: { cluster: frozen } },
+    { name: 'redis5', modes: ['sentinel'], misses: { sentinel: frozen } },
+    { name: 'redis6', modes: both, misses: { cluster: frozen, sentinel: frozen }, ...slow },
+    { name: glide, modes: cluster, misses: { cluster: frozen }, ...slow },
+    ...['ioredis6', 'redis4', 'redis5', 'redis6', glide].map((name) => ({
+      name: `${name}:remedy`,
+      modes: cluster,
+      ...slow,
+    })),
+  ];
+  return variants.map((each) => ({ ...each, command: [process.execPath, 'worker.js', each.name] }));
 }

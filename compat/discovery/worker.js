@@ -1,30 +1,104 @@
-/* An ioredis worker for discovery-foreign.ts, which describes its interface. */
+/*
+ * The worker for Node.js libraries; discovery-foreign.ts describes its interface. It first gets the
+ * name of a package, which `:remedy` may follow. That adds what docs/clients.md recommends against
+ * the faults that the library misses by default.
+ */
 import { randomUUID } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
-import { Cluster, Redis } from 'ioredis6';
 
-const [mode, addressList, name] = process.argv.slice(2);
+const [variant, mode, addressList, name] = process.argv.slice(2);
+const [packageName, remedy] = variant.split(':');
+const library = await import(packageName);
 const addresses = addressList.split(',').map((address) => {
   const [host, port] = address.split(':');
   return { host, port: Number(port) };
 });
 const login = { username: 'worker', password: 'secret' };
-const timeouts = { sentinelCommandTimeout: 1000, disconnectTimeout: 1000 };
-const client =
-  mode === 'cluster'
-    ? new Cluster(addresses, { redisOptions: login })
-    : new Redis({ sentinels: addresses, name, failoverDetector: true, ...timeouts, ...login });
-client.on('error', () => {});
+const ttlMs = 60_000;
+const timeoutMs = 5000;
+const ignore = () => {};
+
+/* Each of these returns a client with the functions `acquire`, `release` and `close`. */
+
+async function openIoredis() {
+  const { Cluster, Redis } = library;
+  const timeouts = { sentinelCommandTimeout: 1000, disconnectTimeout: 1000 };
+  const redisOptions = { ...login, ...(remedy && { socketTimeout: timeoutMs }) };
+  const client =
+    mode === 'cluster'
+      ? new Cluster(addresses, { redisOptions })
+      : new Redis({ sentinels: addresses, name, failoverDetector: true, ...timeouts, ...login });
+  client.on('error', ignore);
+  return {
+    acquire: (key) => client.set(key, 'me', 'PX', ttlMs, 'NX'),
+    release: (key) => client.del(key),
+    close: async () => client.disconnect(),
+  };
+}
+
+async function openNodeRedis() {
+  const { createCluster, createSentinel } = library;
+  const rootNodes = addresses.map((address) => ({ socket: { ...address } }));
+  const sentinels = { name, sentinelRootNodes: addresses, sentinelClientOptions: login };
+  const client =
+    mode === 'cluster'
+      ? createCluster({ rootNodes, defaults: login })
+      : createSentinel({ ...sentinels, nodeClientOptions: login });
+  await client.on('error', ignore).connect();
+  return {
+    acquire: (key) => client.set(key, 'me', { NX: true, PX: ttlMs }),
+    release: (key) => client.del(key),
+    close: async () => client.disconnect(),
+  };
+}
+
+async function openGlide() {
+  const { GlideClusterClient, TimeUnit } = library;
+  // On a busy machine, healthy nodes miss the default of 250 ms.
+  const options = { addresses, credentials: login, requestTimeout: remedy ? timeoutMs : 2000 };
+  const client = await GlideClusterClient.createClient(options);
+  const expiry = { type: TimeUnit.Milliseconds, count: ttlMs };
+  return {
+    acquire: (key) => client.set(key, 'me', { conditionalSet: 'onlyIfDoesNotExist', expiry }),
+    release: (key) => client.del([key]),
+    close: async () => client.close(),
+  };
+}
+
+async function acquireAndRelease(client) {
+  const key = `node-${randomUUID()}`;
+  const reply = await client.acquire(key);
+  await client.release(key);
+  return reply === 'OK';
+}
+
+function withTimeout(promise) {
+  const timeout = setTimeout(timeoutMs).then(() => Promise.reject(new Error('no reply')));
+  return Promise.race([promise, timeout]);
+}
+
+const openers = { ioredis6: openIoredis, '@valkey/valkey-glide': openGlide };
+const open = openers[packageName] ?? openNodeRedis;
+// Only ioredis has a setting for it. The other libraries need a new client.
+const replacesClient = remedy !== undefined && open !== openIoredis;
+const limit = replacesClient ? withTimeout : (promise) => promise;
+let opened;
 process.stdin.on('end', () => process.exit()).resume();
 
 for (;;) {
-  const [startMs, key] = [Date.now(), `node-${randomUUID()}`];
+  const startMs = Date.now();
+  let client;
   try {
-    const reply = await client.set(key, 'me', 'PX', 60_000, 'NX');
-    await client.del(key);
-    console.log(reply === 'OK' ? `ok ${startMs}` : 'failed to get the lock');
+    opened ??= open();
+    client = await limit(opened);
+    const isGranted = await limit(acquireAndRelease(client));
+    console.log(isGranted ? `ok ${startMs}` : 'failed to get the lock');
   } catch (failure) {
     console.log(`failed ${failure}`);
+    if (replacesClient || client === undefined) {
+      opened.then((old) => old.close()).catch(ignore);
+      opened = undefined;
+    }
   }
   await setTimeout(100);
 }
