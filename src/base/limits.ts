@@ -443,7 +443,7 @@ export const limits = {
   ownerArgumentCountMax: 16,
   /** Minimum time for which votes are kept, so that a release that is sent again still succeeds. */
   votesMsMin: 30_000,
-  /** Maximum number of locks for which a leader remembers the last refusal (`RedlockDetector`). */
+  /** Maximum number of locks for which a leader remembers the last request (`RedlockDetector`). */
   refusedLockCountMax: 256,
   /** Maximum number of keys that a leader watches for the clients of each other node. */
   forwardedWatchCountMax: 65_536,

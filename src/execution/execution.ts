@@ -173,13 +173,12 @@ export class Execution {
     requestId: ByteString,
     nodeId = this.#options.nodeId,
   ): Outcome {
-    const bytesBefore = context.keyspace.effectBytes;
+    const { effectBytes: bytesBefore, effectCount } = context.keyspace;
     context.nodeId = nodeId;
     const reply = this.#executeAs(requestId, context, session, command, args);
     const changedBytes = context.keyspace.effectBytes - bytesBefore;
-    if (mayBeRefusal(reply)) {
-      this.#redlockDetector.check(context, { session, commandName: command.name, args });
-    }
+    const commandName = command.name;
+    this.#redlockDetector.check(context, { session, commandName, args, reply, effectCount });
     const isEarly = this.#repliesEarly(context, command);
     const outcome =
       command.group === 'scripting'
@@ -650,11 +649,6 @@ function readIndex({ partition }: PartitionContext): Outcome {
     lose: (loss, reason) => outcome.lose(loss, reason),
   });
   return outcome;
-}
-
-/** Whether a lock command with this reply was refused, because the lock has an owner. */
-function mayBeRefusal(reply: Reply): boolean {
-  return reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0);
 }
 
 /** Only a node that runs another version forwards commands that this node doesn't know. */

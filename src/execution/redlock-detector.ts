@@ -3,19 +3,24 @@ import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
 import type { RedlockProblem, SessionPort } from '../commands/context.ts';
-import { holderOf } from '../keyspace/grant.ts';
+import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
+import { grantedAtMs, holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
-import { mayBeUnique } from '../keyspace/votes.ts';
+import { isHeldBy, mayBeUnique } from '../keyspace/votes.ts';
+import type { Reply } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 
-/** A command that returned nil or 0. */
-interface RefusedRequest {
+interface LockCommand {
   readonly session: Pick<SessionPort, 'peerAddress' | 'db'>;
   readonly commandName: ByteString;
   readonly args: readonly ByteString[];
+  readonly reply: Reply;
+  /** The number of effects in this turn before the command ran. */
+  readonly effectCount: number;
 }
 
-interface Refusal {
+/** A request that found its lock held by its own owner. */
+interface Repeat {
   readonly owner: ByteString;
   readonly nodeId: number;
   readonly peerAddress: string;
@@ -23,40 +28,48 @@ interface Refusal {
 }
 
 /**
- * Reports Redlock libraries that can't reach their quorum. Such a library requests the same lock
- * with the same owner from each of its addresses. Unless each request gets a vote, the first one
- * succeeds, and the others are refused, although the lock already has the requested owner.
+ * Reports Redlock libraries whose requests get no votes. Such a library requests the same lock with
+ * the same owner from each of its addresses. The first request succeeds, and the others find that
+ * the lock already has their owner. Most libraries then never get a lock. Those whose scripts
+ * accept their own owner do, but an old release can end it.
  *
- * Other clients hardly ever cause two such refusals. After a lost reply, a client may repeat its
+ * Other clients hardly ever cause two such requests. After a lost reply, a client may repeat its
  * request, but only once. Workers that use the same value, such as `locked` or the ID of a job, are
  * ignored if the value is short or if they run on different machines.
  */
 export class RedlockDetector {
-  /** The last such refusal for each lock. */
-  readonly #refusals = new RecentMap<ByteString, Refusal>(limits.refusedLockCountMax);
+  /** The last such request for each lock. */
+  readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
 
-  /** Called with each command that returned nil or 0. */
-  check(context: PartitionContext, { session, commandName, args }: RefusedRequest): void {
+  /** Called after each command. */
+  check(context: PartitionContext, command: LockCommand): void {
     const { keyspace, nodeId, server } = context;
+    const { session, commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);
     if (keyAt === undefined) return;
+    const isRefused = keyspace.effectCount === effectCount;
+    if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return;
     const key = args[keyAt] ?? '';
     // The script of `@sesamecare-oss/redlock` selects a database, by default 0.
     const lease = keyspace.peek(session.db, key) ?? keyspace.peek(0, key);
-    if (lease === undefined || !args.includes(lease.value, keyAt + 1)) return;
-    const owner = lease.value;
-    if (key.length + owner.length > limits.lockBytesMax) return;
+    if (lease === undefined) return;
+    const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
+    const owner = values.findLast((value) => isHeldBy(lease, value));
+    if (owner === undefined || key.length + owner.length > limits.lockBytesMax) return;
     if (!mayBeUnique(owner) && server.uniqueOwners?.(key) !== true) return;
-    const refusal = { owner, nodeId, peerAddress: session.peerAddress, atMs: keyspace.nowMs };
+    const repeat = { owner, nodeId, peerAddress: session.peerAddress, atMs: keyspace.nowMs };
     const name = `${lease.db} ${key}`;
-    const last = this.#refusals.find(name);
-    this.#refusals.set(name, refusal, 1);
-    if (last === undefined || !areOneAttempt(last, refusal)) return;
-    const problem =
-      last.nodeId === nodeId
-        ? findProblemAtOneNode(lease, last, refusal)
-        : findProblemAtTwoNodes(context, lease);
-    if (problem !== undefined) server.observer.redlockDetected(key, problem);
+    const last = this.#repeats.find(name);
+    this.#repeats.set(name, repeat, 1);
+    if (last === undefined || !areOneAttempt(last, repeat)) return;
+    // A pool of connections may extend a lock through several nodes, but not right after the grant.
+    if (!isRefused && !followsGrant(lease, repeat)) return;
+    if (last.nodeId !== nodeId) {
+      const problem = findProblem(context, lease, owner);
+      if (problem !== undefined) server.observer.redlockDetected(key, problem);
+    } else if (isRefused && mayBeUnique(owner) && isListedAgain(lease, last, repeat)) {
+      server.observer.redlockDetected(key, 'same-node');
+    }
   }
 }
 
@@ -70,36 +83,45 @@ const keyPositions: ReadonlyMap<ByteString, number> = new Map([
 /** A library sends the requests of one attempt at the same time, or one right after the other. */
 const sameAttemptMs = 1_000;
 
-function areOneAttempt(first: Refusal, second: Refusal): boolean {
+function mayBeRefusal(reply: Reply): boolean {
+  return reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0);
+}
+
+/** Returns whether a command has extended a lease that another connection had acquired. */
+function mayBeRepeat({ keyspace: { effects }, nodeId }: PartitionContext, start: number): boolean {
+  const last = effects.at(-1);
+  if (nodeId === 0 || last === undefined || !isKeyEffect(last) || !isExtension(last)) return false;
+  return effects.slice(start).some(({ kind }) => kind === 'actor');
+}
+
+function areOneAttempt(first: Repeat, second: Repeat): boolean {
   if (first.owner !== second.owner || second.atMs - first.atMs > sameAttemptMs) return false;
   return hostOf(first) === hostOf(second);
 }
 
-/** Ignores clients that poll: their refusals share a connection, or come long after the grant. */
-function findProblemAtOneNode(
-  lease: Lease,
-  first: Refusal,
-  second: Refusal,
-): RedlockProblem | undefined {
+function followsGrant(lease: Lease, repeat: Repeat): boolean {
   const holder = holderOf(lease);
-  if (holder === undefined || !mayBeUnique(lease.value)) return undefined;
-  if (hostOf(holder) !== hostOf(second) || second.atMs - holder.sinceMs > sameAttemptMs) {
-    return undefined;
-  }
-  const isPolling = first.peerAddress === second.peerAddress && second.atMs > holder.sinceMs;
-  return isPolling ? undefined : 'same-node';
+  if (holder === undefined || repeat.atMs - holder.sinceMs > sameAttemptMs) return false;
+  return hostOf(holder) === hostOf(repeat);
 }
 
-function findProblemAtTwoNodes(
+/** Ignores clients that poll: their refusals share a connection, or come long after the grant. */
+function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
+  const isPolling = first.peerAddress === second.peerAddress && second.atMs > grantedAtMs(lease);
+  return !isPolling && followsGrant(lease, second);
+}
+
+function findProblem(
   { keyspace, protocolVersion }: PartitionContext,
-  { db, key, value: owner }: Lease,
+  { db, key }: Lease,
+  owner: ByteString,
 ): RedlockProblem | undefined {
   if (!mayBeUnique(owner)) return 'short-owner';
-  // Both nodes already have a vote, from an earlier attempt.
+  // Both nodes have a vote, perhaps from an earlier attempt.
   if (keyspace.findVotes({ db, key, owner }) !== undefined) return undefined;
   return protocolVersion < votesVersion ? 'old-members' : 'no-setting';
 }
 
-function hostOf({ peerAddress }: Pick<Refusal, 'peerAddress'>): string {
+function hostOf({ peerAddress }: Pick<Repeat, 'peerAddress'>): string {
   return peerAddress.replace(/:[0-9]+$/, '');
 }

@@ -48,11 +48,12 @@ import type { ScanRequest, ScanStep } from './overlay.ts';
 import { reserveUseOf } from './reserve.ts';
 import {
   type Claim,
+  claimOfRecord,
   decodeVotes,
   dueMsOf,
   encodeVotes,
+  isHeldBy,
   isVoteRecord,
-  keyOfRecord,
   recordNameOf,
   type Votes,
 } from './votes.ts';
@@ -588,10 +589,9 @@ export class Keyspace extends EffectRecorder {
   /** Votes last as long as the lease of their owner, however that has been extended. */
   #renewOrExpireVotes(record: Lease): Lease | undefined {
     const { db, key: name, token } = record;
-    const key = keyOfRecord(record);
-    const lock = this.overlay.find(db - this.committed.databaseCount, key);
-    const isHeld = lock?.type === 'string' && recordNameOf({ key, owner: lock.value }) === name;
-    if (!isHeld) {
+    const claim = claimOfRecord(this.committed, record);
+    const lock = this.overlay.find(claim.db, claim.key);
+    if (lock === undefined || !isHeldBy(lock, claim.owner)) {
       this.add({ kind: 'expire', db, key: name, token }, true);
       return undefined;
     }

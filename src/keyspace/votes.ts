@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { collectionOf } from './collections/packed.ts';
 import type { CommittedState } from './committed-state.ts';
 import { type Lease, NEVER } from './lease.ts';
 
@@ -14,7 +15,7 @@ import { type Lease, NEVER } from './lease.ts';
  * a lease, and can outlive one:
  *
  *   name    votes <owner, with % and : escaped>:<key>
- *   value   <held> <withdrawn> <keptUntilMs> <1 if isReleased, or 0>
+ *   value   <held> <withdrawn> <kept> <keptUntilMs> <1 if isReleased, or 0>
  */
 
 export interface Votes {
@@ -22,13 +23,21 @@ export interface Votes {
   readonly held: readonly number[];
   /** The other nodes that the owner has used for the key. */
   readonly withdrawn: readonly number[];
-  /** Without a lease, the votes count until this log time. */
+  /** The part of `held` that has outlived a released lease. The rest ends with its lease. */
+  readonly kept: readonly number[];
+  /** The log time at which that lease would have expired. */
   readonly keptUntilMs: number;
   /** Whether the owner's last lease ended because the owner released it. */
   readonly isReleased: boolean;
 }
 
-export const NO_VOTES: Votes = { held: [], withdrawn: [], keptUntilMs: 0, isReleased: false };
+export const NO_VOTES: Votes = {
+  held: [],
+  withdrawn: [],
+  kept: [],
+  keptUntilMs: 0,
+  isReleased: false,
+};
 
 /** Identifies a record. `db` is a database for SELECT. */
 export interface Claim extends Pick<Lease, 'db' | 'key'> {
@@ -40,10 +49,17 @@ export function mayBeUnique(value: ByteString): boolean {
   return value.length >= limits.uniqueOwnerBytesMin && value.length <= limits.uniqueOwnerBytesMax;
 }
 
+/** Returns whether the owner is the value of the key, or a member of its sorted set. */
+export function isHeldBy(lease: Lease | undefined, owner: ByteString): boolean {
+  if (lease?.type === 'zset') return collectionOf(lease).find(owner) !== undefined;
+  return lease?.type === 'string' && lease.value === owner;
+}
+
 /** Returns the votes with which a new lease starts, before the vote that creates it. */
 export function votesOfNewLease(votes: Votes, nowMs: number): Votes {
-  if (nowMs <= votes.keptUntilMs) return { ...votes, isReleased: false };
-  return { ...NO_VOTES, withdrawn: [...votes.withdrawn, ...votes.held] };
+  const kept = nowMs <= votes.keptUntilMs ? votes.kept : [];
+  const withdrawn = usedNodesOf(votes).filter((nodeId) => !kept.includes(nodeId));
+  return { ...votes, held: kept, withdrawn, kept, isReleased: false };
 }
 
 export function withVote(votes: Votes, nodeId: number): Votes {
@@ -53,20 +69,28 @@ export function withVote(votes: Votes, nodeId: number): Votes {
 
 export function withoutVote(votes: Votes, nodeId: number): Votes {
   const withdrawn = [...without(votes.withdrawn, nodeId), nodeId];
-  return { ...votes, held: without(votes.held, nodeId), withdrawn };
+  return {
+    ...votes,
+    held: without(votes.held, nodeId),
+    withdrawn,
+    kept: without(votes.kept, nodeId),
+  };
 }
 
 /** Returns the votes after a release has ended the lease. */
 export function votesAfterLease(votes: Votes, { serverExpiresAtMs }: Lease): Votes {
   const keptUntilMs = Math.max(votes.keptUntilMs, serverExpiresAtMs);
-  return { ...votes, keptUntilMs, isReleased: true };
+  return { ...votes, kept: votes.held, keptUntilMs, isReleased: true };
 }
 
 /**
- * Returns whether the owner may have a quorum. Its list contains at least the nodes that it has
- * used, so its quorum is at least a majority of those.
+ * Returns whether the lease survives a release that leaves these votes, because the owner may have
+ * a quorum. Its list contains the nodes that it has used, so its quorum is a majority of at least
+ * those.
  */
-export function hasMajority({ held, withdrawn }: Votes): boolean {
+export function survives({ expiresAtMs }: Lease, { held, withdrawn }: Votes): boolean {
+  // The votes of dead nodes would keep the lock for ever.
+  if (expiresAtMs === NEVER) return false;
   return held.length > withdrawn.length;
 }
 
@@ -81,7 +105,7 @@ export function usedNodesOf({ held, withdrawn }: Votes): readonly number[] {
  * @param ageMs how long the owner has held the lock; renewals become rarer with it
  */
 export function dueMsOf(votes: Votes, nowMs: number, ageMs = 0): number {
-  const keptUntilMs = votes.held.length > 0 ? votes.keptUntilMs : NEVER;
+  const keptUntilMs = votes.kept.length > 0 ? votes.keptUntilMs : NEVER;
   return Math.max(keptUntilMs, nowMs + Math.max(limits.votesMsMin, ageMs));
 }
 
@@ -91,24 +115,26 @@ export function recordNameOf({ key, owner }: Omit<Claim, 'db'>): ByteString {
   return `${namePrefix}${owner.replace(/[%:]/g, encodeURIComponent)}:${key}`;
 }
 
-/** Returns the key that a record belongs to. */
-export function keyOfRecord({ key: name }: Lease): ByteString {
-  return name.slice(name.indexOf(':') + 1);
+export function claimOfRecord(committed: CommittedState, { db, key: name }: Lease): Claim {
+  const end = name.indexOf(':');
+  const owner = name.slice(namePrefix.length, end).replace(/%../g, decodeURIComponent);
+  return { db: db - committed.databaseCount, key: name.slice(end + 1), owner };
 }
 
 export function isVoteRecord(committed: CommittedState, at: Pick<Lease, 'db' | 'key'>): boolean {
   return committed.isHidden(at.db) && at.key.startsWith(namePrefix);
 }
 
-export function encodeVotes({ held, withdrawn, keptUntilMs, isReleased }: Votes): ByteString {
-  return `${held.join()} ${withdrawn.join()} ${keptUntilMs} ${isReleased ? 1 : 0}`;
+export function encodeVotes({ held, withdrawn, kept, keptUntilMs, isReleased }: Votes): ByteString {
+  return `${held.join()} ${withdrawn.join()} ${kept.join()} ${keptUntilMs} ${isReleased ? 1 : 0}`;
 }
 
 export function decodeVotes(value: ByteString): Votes {
-  const [held = '', withdrawn = '', keptUntilMs, isReleased] = value.split(' ');
+  const [held = '', withdrawn = '', kept = '', keptUntilMs, isReleased] = value.split(' ');
   return {
     held: decodeNodes(held),
     withdrawn: decodeNodes(withdrawn),
+    kept: decodeNodes(kept),
     keptUntilMs: Number(keptUntilMs),
     isReleased: isReleased === '1',
   };

@@ -19,19 +19,17 @@ import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { type Statistics, sampleMs } from './info.ts';
 import type { Slowlog } from './slowlog.ts';
 
-const refusedAtSeveralNodes =
-  'clients requested a lock through several nodes with the same owner, and only one request can ' +
-  'succeed. If they use a Redlock library,';
+const atSeveralNodes =
+  'clients requested a lock through several nodes with the same owner. If they use a Redlock ' +
+  'library, it gets no lock or may lose it, so';
 
 const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
-  'no-setting':
-    `${refusedAtSeveralNodes} set --unique-owners on all nodes to a pattern that ` +
-    'matches the key',
+  'no-setting': `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys`,
   'short-owner':
-    `${refusedAtSeveralNodes} give it random owners: --unique-owners ignores those of fewer ` +
+    `${atSeveralNodes} give it random owners: --unique-owners ignores those of fewer ` +
     `than ${limits.uniqueOwnerBytesMin} bytes`,
   'old-members':
-    `${refusedAtSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
+    `${atSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
     'effect until then',
   'same-node':
     'clients requested a lock several times through one node with the same owner, and only one ' +

@@ -59,6 +59,34 @@ test('a library that selects one database on all nodes is reported', () => {
   expect(reportsOf(cluster)).toEqual(['redlock: k no-setting']);
 });
 
+describe.each([
+  ['a string', "return redis.call('set', KEYS[1], ARGV[1], 'PX', 9000)"],
+  ['a sorted set', "redis.call('zadd', KEYS[1], 1, ARGV[1]) redis.call('pexpire', KEYS[1], 9000)"],
+])('a script that accepts its own owner in %s', (_, accepting) => {
+  function sendThroughAll(cluster: SmallCluster, pauseMs = 0): readonly string[] {
+    cluster.lead(2);
+    for (const id of [1, 2, 3]) {
+      cluster.node(id).open().run('EVAL', accepting, '1', 'k', owner);
+      cluster.settle().run(id === 1 ? pauseMs : 0);
+    }
+    return reportsOf(cluster);
+  }
+
+  test('is reported, because an old release could end its lease', () => {
+    expect(sendThroughAll(new SmallCluster())).toEqual(['redlock: k no-setting']);
+  });
+
+  test('is not reported if it gets votes', () => {
+    const cluster = new SmallCluster();
+    cluster.uniqueOwners = () => true;
+    expect(sendThroughAll(cluster)).toEqual([]);
+  });
+
+  test('is not reported if it only extends the lock later', () => {
+    expect(sendThroughAll(new SmallCluster(), 2_000)).toEqual([]);
+  });
+});
+
 describe('the report names the cause', () => {
   function sendTo(cluster: SmallCluster, ids: readonly number[], value = owner) {
     cluster.lead(2);

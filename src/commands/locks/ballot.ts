@@ -3,14 +3,16 @@ import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { votesVersion } from '../../base/versions.ts';
 import { type Effect, isKeyEffect, keyOf } from '../../keyspace/effect.ts';
+import type { Savepoint } from '../../keyspace/effect-recorder.ts';
 import type { KeyMask, Keyspace } from '../../keyspace/keyspace.ts';
-import { type Lease, leaseOf, NEVER } from '../../keyspace/lease.ts';
+import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import {
   type Claim,
-  hasMajority,
+  isHeldBy,
   isVoteRecord,
   mayBeUnique,
   NO_VOTES,
+  survives,
   usedNodesOf,
   type Votes,
   votesAfterLease,
@@ -33,6 +35,9 @@ import type { KeyContext } from '../context.ts';
  *
  * If the request then acquires the key that appears free, or releases the one that appears held, it
  * counts. Otherwise it is rolled back, and runs again on the real key.
+ *
+ * Symfony keeps its owner in a sorted set. Its scripts accept their own owner and ignore the reply
+ * to a release, so they run on the real key, and a release that comes too early is rolled back.
  */
 
 /** A command or script that may acquire, extend or release locks. */
@@ -81,7 +86,7 @@ export function runCountingVotes(
     const effects = keyspace.effects.slice(savepoint.effectCount);
     const unsuitable = ballot.findUnsuitable(effects);
     if (unsuitable === undefined) {
-      ballot.countAcquisitions(effects);
+      ballot.count(effects, savepoint);
       return reply;
     }
     keyspace.rollback(savepoint);
@@ -174,8 +179,7 @@ class Ballot implements KeyMask {
     const votes = withoutVote(earlier, this.#options.nodeId);
     const isShown = lease === used.shown;
     if (isShown) used.isSettled = true;
-    // Without an expiry, the votes of dead nodes would keep the lock for ever.
-    const isAbsorbed = isShown || (hasMajority(votes) && lease.expiresAtMs !== NEVER);
+    const isAbsorbed = isShown || survives(lease, votes);
     this.#keyspace.putVotes(claim, isAbsorbed ? votes : votesAfterLease(votes, lease));
     return isAbsorbed;
   }
@@ -192,19 +196,23 @@ class Ballot implements KeyMask {
     return undefined;
   }
 
-  /** Adds the votes for the leases that the request has acquired or extended. */
-  countAcquisitions(effects: readonly Effect[]): void {
+  /** Updates the votes for the keys that the request has changed since the savepoint. */
+  count(effects: readonly Effect[], savepoint: Savepoint): void {
     for (const effect of effects) {
-      if (effect.kind !== 'put' && effect.kind !== 'set-expiry') continue;
-      const used = this.#used.get(idOf(effect.lease));
+      if (!isKeyEffect(effect) || effect.kind === 'expire') continue;
+      const { db, key } = keyOf(effect);
+      const used = this.#used.get(idOf({ db, key }));
       if (used === undefined) continue;
-      this.#used.delete(idOf(effect.lease));
-      const lease = this.#keyspace.peek(effect.lease.db, effect.lease.key);
-      if (lease !== undefined && this.#isNamed(lease)) this.#count(lease, used);
+      this.#used.delete(idOf({ db, key }));
+      const lease = this.#keyspace.peek(db, key);
+      if (lease !== undefined && this.#isNamed(lease)) this.#countOwner(lease, used);
+      else if (this.#writesOnly(effects, { db, key })) {
+        this.#countMember(used.before, lease, savepoint);
+      }
     }
   }
 
-  #count(lease: Lease, { before, appearance }: UsedKey): void {
+  #countOwner(lease: Lease, { before, appearance }: UsedKey): void {
     const { nodeId } = this.#options;
     const keyspace = this.#keyspace;
     const claim = claimOf(lease);
@@ -220,6 +228,31 @@ class Ballot implements KeyMask {
     if (isVote && !votes.held.includes(nodeId)) keyspace.putVotes(claim, withVote(votes, nodeId));
     // Only the requests through one node arrive in order.
     if (usedNodes.some((each) => each !== nodeId)) keyspace.undoShortening(lease, before);
+  }
+
+  /** The request may be rolled back although it succeeds, so it must have changed no other key. */
+  #countMember(before: Lease | undefined, after: Lease | undefined, savepoint: Savepoint): void {
+    const { nodeId, owners } = this.#options;
+    const keyspace = this.#keyspace;
+    const set = after ?? before;
+    if (set?.type !== 'zset') return;
+    const owner = owners.findLast((each) => isHeldBy(before, each) || isHeldBy(after, each));
+    if (owner === undefined) return;
+    const claim = { db: set.db, key: set.key, owner };
+    const votes = this.#findVotes(claim);
+    if (votes === undefined) return;
+    const wasHeld = before !== undefined && isHeldBy(before, owner);
+    if (!wasHeld || isHeldBy(after, owner)) {
+      const earlier = wasHeld ? votes : votesOfNewLease(votes, keyspace.nowMs);
+      return keyspace.putVotes(claim, withVote(earlier, nodeId));
+    }
+    const left = withoutVote(votes, nodeId);
+    const isEarly = survives(before, left);
+    if (isEarly) keyspace.rollback(savepoint);
+    keyspace.putVotes(
+      claim,
+      isEarly ? left : { ...votesAfterLease(left, before), isReleased: false },
+    );
   }
 
   #use(db: number, key: ByteString, lease: Lease | undefined): UsedKey {
@@ -262,6 +295,12 @@ class Ballot implements KeyMask {
 
   #isNamed({ type, value }: Lease): boolean {
     return type === 'string' && this.#options.owners.includes(value);
+  }
+
+  #writesOnly(effects: readonly Effect[], at: Pick<Lease, 'db' | 'key'>): boolean {
+    return effects.every((effect) => {
+      return !this.#isWrite(effect) || (isKeyEffect(effect) && idOf(keyOf(effect)) === idOf(at));
+    });
   }
 
   #isWrite(effect: Effect): boolean {

@@ -209,6 +209,17 @@ describe('a lock is free after its release', () => {
     expect(holder()).toBe(null);
   });
 
+  test('although the owner had votes for a lease that has expired', () => {
+    const { cluster, acquire, release, holder } = start();
+    acquire([1], { ttlMs: 60_000 });
+    release([1]);
+    acquire([1, 2], { ttlMs: 100 });
+    cluster.run(2_000);
+    acquire([3]);
+    release([3]);
+    expect(holder()).toBe(null);
+  });
+
   test('through any node, if it has no expiry', () => {
     const { through, release, holder } = start();
     through([1, 2], 'SETNX', 'k', owner);
@@ -287,6 +298,49 @@ describe('expiry', () => {
     ask(1, 'DEL', 'k');
     cluster.run(limits.votesMsMin + 1_000);
     expect(recordCount()).toBe(0);
+  });
+});
+
+describe('an owner in a sorted set', () => {
+  const add = `if redis.call('zcard', KEYS[1]) > 0 and not redis.call('zscore', KEYS[1], ARGV[1])
+    then return 0 end
+    redis.call('zadd', KEYS[1], 1, ARGV[1], 1, 'marker')
+    return redis.call('pexpire', KEYS[1], 90000)`;
+  const remove = `if not redis.call('zscore', KEYS[1], ARGV[1]) then return 0 end
+    redis.call('zrem', KEYS[1], ARGV[1]) return redis.call('zrem', KEYS[1], 'marker')`;
+
+  function startWithSet() {
+    const { cluster, ask, through } = start();
+    return {
+      cluster,
+      ask,
+      acquire: (ids: readonly number[]) => through(ids, 'EVAL', add, '1', 'k', owner),
+      release: (ids: readonly number[]) => through(ids, 'EVAL', remove, '1', 'k', owner),
+      size: () => ask(1, 'ZCARD', 'k'),
+    };
+  }
+
+  test('keeps its lease until a majority has released it', () => {
+    const { cluster, acquire, release, size } = startWithSet();
+    expect(acquire([1, 2, 3])).toEqual([1, 1, 1]);
+    cluster.run(2 * limits.votesMsMin);
+    expect([release([3]), size()]).toEqual([[1], 2]);
+    expect([release([1]), size()]).toEqual([[1], 0]);
+  });
+
+  test('is removed at once by a script that also changes another key', () => {
+    const { ask, acquire, size } = startWithSet();
+    acquire([1, 2, 3]);
+    ask(3, 'EVAL', `redis.call('incr', 'plain') ${remove}`, '1', 'k', owner);
+    expect([size(), ask(1, 'GET', 'plain')]).toEqual([0, '1']);
+  });
+
+  test('keeps a vote that is older than its lease', () => {
+    const { acquire, release, size } = startWithSet();
+    acquire([1]);
+    expect([release([3]), size()]).toEqual([[1], 0]);
+    acquire([2]);
+    expect([release([3]), size()]).toEqual([[1], 2]);
   });
 });
 
