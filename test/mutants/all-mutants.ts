@@ -6,6 +6,7 @@ import { logMutants } from './log-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
+import { voteMutants } from './vote-mutants.ts';
 
 export const mutants: readonly Mutant[] = [
   ...electionMutants,
@@ -14,6 +15,7 @@ export const mutants: readonly Mutant[] = [
   ...leaseMutants,
   ...nodeMutants,
   ...forwardingMutants,
+  ...voteMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

@@ -13,14 +13,15 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
 
-async function openSimulator({ nodes, needs = [] }: CatcherOptions): Promise<RunSeed> {
+async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Promise<RunSeed> {
   const { runSeed } = await import('../sim/run.ts');
   const { drawProfile } = await import('../sim/profile.ts');
   const { Prng } = await import('../../src/base/prng.ts');
+  const options = { nodeCount: nodes, isRedlock: catcher === 'redlock' };
   return async (seed) => {
-    const { faults } = drawProfile(new Prng(seed), { nodeCount: nodes });
+    const { faults } = drawProfile(new Prng(seed), options);
     if (!needs.every((kind) => faults.includes(kind))) return undefined;
-    const { violation, counts } = await runSeed({ seed, nodeCount: nodes, trace: undefined });
+    const { violation, counts } = await runSeed({ seed, ...options, trace: undefined });
     const { simulatedMs } = counts;
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };
     const { invariant, message } = violation;

@@ -55,10 +55,10 @@ export class ClientConnection {
     return this.#session.id;
   }
 
-  /** Returns false if no node accepts connections. */
-  connect(): boolean {
+  /** Returns false if no node accepts connections. By default, the node is a random one. */
+  connect(nodeId?: number): boolean {
     const { prng, port } = this.#options;
-    this.#nodeId ??= port.pickNode(prng);
+    this.#nodeId ??= nodeId ?? port.pickNode(prng);
     return this.#nodeId !== undefined;
   }
 

@@ -85,6 +85,7 @@ function profileOf(nodeCount: number, roundTripMs: number): Profile {
     collectionClientCount: 0,
     ephemeralClientCount: 0,
     pipelineClientCount: 0,
+    redlockClientCount: 0,
     upgradeAtMs: 0,
     network: { ...reliable, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
     disk: { onLoop: false, syncMicrosMax: 1_000 },

@@ -143,8 +143,11 @@ export class LeaseBook {
   #apply(group: GroupBook, effect: AppliedEffect, made: Omit<Version, 'lease'>): void {
     switch (effect.kind) {
       case 'put':
-        if (!effect.minted) return this.#changeCollection(effect.lease, made);
-        return this.#grant(group, effect.lease, made);
+        if (effect.minted) return this.#grant(group, effect.lease, made);
+        if (effect.lease.db < limits.databaseCount)
+          return this.#changeCollection(effect.lease, made);
+        // The votes of an owner change without a new token.
+        return this.#add(effect.lease.db, effect.lease.key, { ...made, lease: effect.lease });
       case 'set-expiry':
         return this.#setExpiry(effect.lease, made);
       case 'delete':

@@ -7,6 +7,8 @@ export interface SimOptions {
   readonly seconds: number;
   /** The number of nodes; undefined to choose it at random for each seed. */
   readonly nodes: number | undefined;
+  /** See `ProfileOptions.isRedlock`. */
+  readonly redlock: boolean;
   /** The number of threads that run seeds. */
   readonly jobs: number;
   /** Whether to continue after a violation, and list all violations at the end. */
@@ -22,6 +24,7 @@ export const usage = `usage: npm run sim -- [options]
   --seeds N     how many seeds to run, one after the other
   --seconds S   start no further seed after this time (60 without --seed or --seeds)
   --nodes N     the number of nodes: 1, 3 or 5 (by default each seed draws it)
+  --redlock     almost all requests come from Redlock clients
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
   --verbose     one line for each seed
@@ -43,6 +46,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       seeds: { type: 'string' },
       seconds: { type: 'string' },
       nodes: { type: 'string' },
+      redlock: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
@@ -63,6 +67,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     seeds: seeds ?? (one ? 1 : unlimited),
     seconds: seconds ?? (seed === undefined && seeds === undefined ? 60 : unlimited),
     nodes: numberOf(values.nodes, 'nodes'),
+    redlock: values.redlock,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
     verbose: values.verbose,

@@ -21,7 +21,12 @@ export async function runSeeds(options: SimOptions, schedule: Schedule): Promise
   }
   const trace = options.trace ? console.log : undefined;
   for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
-    const result = await runSeed({ seed, nodeCount: options.nodes, trace });
+    const result = await runSeed({
+      seed,
+      nodeCount: options.nodes,
+      isRedlock: options.redlock,
+      trace,
+    });
     if (!schedule.done(result)) return;
   }
 }
@@ -30,7 +35,7 @@ async function runLane(options: SimOptions, schedule: Schedule): Promise<void> {
   const worker = new Worker(new URL('./worker.js', import.meta.url));
   try {
     for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
-      const request: WorkerRequest = { seed, nodeCount: options.nodes };
+      const request: WorkerRequest = { seed, nodeCount: options.nodes, isRedlock: options.redlock };
       worker.postMessage(request);
       // The cast is safe: the worker replies with the result of a run.
       const [result] = (await once(worker, 'message')) as [RunResult];

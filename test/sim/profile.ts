@@ -50,6 +50,8 @@ export interface Profile {
   readonly ephemeralClientCount: number;
   /** The number of clients that send several commands without waiting for the replies. */
   readonly pipelineClientCount: number;
+  /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
+  readonly redlockClientCount: number;
   /** The nodes announce protocol 10 until this time, as before a rolling upgrade. */
   readonly upgradeAtMs: number;
   readonly keyCount: number;
@@ -102,10 +104,13 @@ export interface Knobs {
   readonly earlyTokenCount: number;
   readonly packedElementCountMax?: number;
   readonly checkpointKeyCountMax?: number;
+  readonly votesMsMin?: number;
 }
 
 export interface ProfileOptions {
   readonly nodeCount: number | undefined;
+  /** Whether almost all requests come from Redlock clients, which then hardly pause. */
+  readonly isRedlock?: boolean;
 }
 
 /** The last peer protocol without receipts. */
@@ -115,7 +120,7 @@ export const legacyProtocol = 10;
 const driftMax = 0.08;
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
-  const nodeCount = options.nodeCount ?? prng.pick([1, 3, 3, 3, 5]);
+  const nodeCount = options.nodeCount ?? prng.pick([options.isRedlock ? 5 : 1, 3, 3, 3, 5]);
   const faults = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   const thinkMs = prng.pick([400, 2_000, 5_000, 20_000]);
   const drawn: Profile = {
@@ -132,6 +137,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     collectionClientCount: 0,
     ephemeralClientCount: 0,
     pipelineClientCount: 0,
+    redlockClientCount: 0,
     upgradeAtMs: 0,
     keyCount: prng.between(1, 8),
     thinkMs,
@@ -148,12 +154,18 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     knobs: drawKnobs(prng),
   };
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
+  if (options.isRedlock) {
+    const knobs = { ...drawn.knobs, votesMsMin: 1_000 };
+    const clients = { clientCount: 1, redlockClientCount: 3, thinkMs: 400, ttlMsMax: 300 };
+    return { ...drawn, ...clients, knobs, faults: [...faults, ...changes], safetyMs: 600_000 };
+  }
   return {
     ...drawn,
     knobs: {
       ...drawn.knobs,
       checkpointKeyCountMax: drawn.knobs.checkpointKeyCount,
       packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0,
+      votesMsMin: drawn.clientCount % 2 === 0 ? 1_000 : 30_000,
     },
     faults: [...faults, ...changes],
     transactionClientCount: prng.pick([0, 0, 0, 1, 2]),
@@ -162,6 +174,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     collectionClientCount: prng.pick([0, 0, 1, 2, 3]),
     // Not drawn, so that the runs without these clients stay as they were.
     ephemeralClientCount: drawn.clientCount === 2 ? 3 : 0,
+    redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
   };

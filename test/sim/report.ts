@@ -29,14 +29,20 @@ export async function reportFailure(
       lines.push(line);
       if (lines.length > 2 * tracedLines) lines.splice(0, tracedLines);
     };
-    const again = await runSeed({ seed, nodeCount: options.nodes, trace });
+    const again = await runSeed({
+      seed,
+      nodeCount: options.nodes,
+      isRedlock: options.redlock,
+      trace,
+    });
     if (again.hash !== hash)
       lines.push(`the repeated run has another hash: ${again.hash}, not ${hash}`);
   }
   for (const line of lines.slice(-tracedLines)) print(line);
   print(`\nseed ${seed} fails: ${violation?.message ?? 'nothing'}`);
   const nodes = options.nodes === undefined ? '' : ` --nodes ${options.nodes}`;
-  print(`repeat with: npm run sim -- --seed ${seed}${nodes} --trace`);
+  const redlock = options.redlock ? ' --redlock' : '';
+  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${redlock} --trace`);
 }
 
 /** Adds up the results of all seeds. */

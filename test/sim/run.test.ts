@@ -76,6 +76,7 @@ describe('gapsOf', () => {
     left: 0,
     ephemeral: 0,
     pipelined: 0,
+    quorums: 0,
   };
 
   test('returns nothing if all kinds of events occurred', () => {

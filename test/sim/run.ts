@@ -47,6 +47,8 @@ export interface RunCounts {
   readonly ephemeral: number;
   /** Checked replies to pipelined commands. */
   readonly pipelined: number;
+  /** Acquisitions and extensions that a majority of a Redlock list has confirmed. */
+  readonly quorums: number;
 }
 
 /** The violated invariant and the details. */
@@ -157,6 +159,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     served: queues.servedCount,
     ephemeral: world.ephemeral.doneCount,
     pipelined: world.pipelines.checkedCount,
+    quorums: world.votes.quorumCount,
     left: queues.leftCount,
   };
   const faultsByKind = nemesis.counts;

@@ -12,6 +12,7 @@ import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
 import type { SessionHome, SimSession } from './sim-session.ts';
+import { redlockKeys } from './vote-checker.ts';
 
 export const commands = createCommandTable(allCommands);
 
@@ -68,6 +69,7 @@ export class SimServer implements SessionHome {
       subscriptions,
       tracking: { setMode: () => undefined },
       users: { isCurrent: true },
+      uniqueOwners: (key: string) => redlockKeys.some((each) => each === key),
       sessions,
       get administer() {
         return administer();

@@ -10,16 +10,18 @@ import type { MessageChecker } from './message-checker.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { PipelineClient } from './pipeline-client.ts';
 import type { Profile } from './profile.ts';
+import { RedlockClient } from './redlock-client.ts';
 import type { ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
 import type { TransactionChecker } from './transaction-checker.ts';
 import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
+import type { VoteChecker } from './vote-checker.ts';
 
 /**
- * A client that runs transactions or pipelines, uses channels, collections or ephemeral locks, or
- * flushes a database.
+ * A client that runs transactions or pipelines, uses channels, collections, ephemeral locks or
+ * Redlock, or flushes a database.
  */
 export interface OtherClient {
   start(): void;
@@ -37,6 +39,7 @@ export interface TrafficOptions {
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
   readonly pipelines: PipelineChecker;
+  readonly votes: VoteChecker;
   readonly strikeNow: () => void;
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
@@ -88,6 +91,11 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   for (let at = 0; at < profile.pipelineClientCount; at += 1) {
     const own = { checker: options.pipelines, strikeNow: options.strikeNow };
     clients.push(new PipelineClient({ ...connection(clients.length), ...own }));
+  }
+  for (let at = 0; at < profile.redlockClientCount; at += 1) {
+    const { votes: checker, strikeNow, trust } = options;
+    const own = { checker, strikeNow, trust, nodeCount: profile.nodeCount };
+    clients.push(new RedlockClient({ ...connection(clients.length), ...own }));
   }
   return clients;
 }

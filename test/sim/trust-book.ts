@@ -110,6 +110,7 @@ export class TrustBook {
   }
 }
 
-function untilOf(ttlMs: number, sentAtMicros: number): number {
+/** Returns the real time until which a client trusts a lease. */
+export function untilOf(ttlMs: number, sentAtMicros: number): number {
   return sentAtMicros + (ttlMs * trustedShare - roundingMs) * 1_000;
 }

@@ -5,10 +5,11 @@ import { runSeed } from './run.ts';
 export interface WorkerRequest {
   readonly seed: number;
   readonly nodeCount: number | undefined;
+  readonly isRedlock: boolean;
 }
 
-parentPort?.on('message', ({ seed, nodeCount }: WorkerRequest) => {
-  void runSeed({ seed, nodeCount, trace: undefined }).then((result) => {
+parentPort?.on('message', (request: WorkerRequest) => {
+  void runSeed({ ...request, trace: undefined }).then((result) => {
     parentPort?.postMessage(result);
   });
 });

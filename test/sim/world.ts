@@ -17,6 +17,7 @@ import { Operator } from './operator.ts';
 import { PipelineChecker } from './pipeline-checker.ts';
 import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
 import { QueueChecker } from './queue-checker.ts';
+import { inFlightMax } from './redlock-client.ts';
 import { ReplyChecker } from './reply-checker.ts';
 import { Roster } from './roster.ts';
 import { Scheduler } from './scheduler.ts';
@@ -34,6 +35,7 @@ import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
 import { TrustBook } from './trust-book.ts';
 import { check } from './violation.ts';
+import { redlockKeys, VoteChecker } from './vote-checker.ts';
 
 export interface WorldOptions extends ProfileOptions {
   readonly seed: number;
@@ -79,6 +81,7 @@ export class World {
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
   readonly pipelines = new PipelineChecker();
+  readonly votes: VoteChecker;
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -124,6 +127,7 @@ export class World {
     this.ephemeral = new EphemeralChecker();
     this.messages = new MessageChecker(() => scheduler.nowMicros);
     this.queues = new QueueChecker(this.book);
+    this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -187,6 +191,8 @@ export class World {
   /** Checks the replicas that the last event may have changed. */
   observe(): void {
     if (this.#touched.size === 0) return;
+    const { redlockClientCount, nodeCount } = this.profile;
+    const countMax = waitingMax + redlockClientCount * nodeCount * inFlightMax;
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
@@ -197,7 +203,7 @@ export class World {
         const { nowMs } = partition.keyspace;
         this.queues.observe(`${nodeId}:${partition.id}`, { waiting, nowMs });
         this.#trace?.look(nodeId, partition);
-        check(partition.waitingCount <= waitingMax, 'queues stay within their limits', () => {
+        check(partition.waitingCount <= countMax, 'queues stay within their limits', () => {
           return `${partition.waitingCount} outcomes wait in partition ${partition.id}`;
         });
       }
@@ -241,6 +247,7 @@ export class World {
     const founders = [...foundersOf(profile).keys()].map((id) => replicaOf(id, firstIncarnation));
     return Array.from({ length: profile.partitionCount + 1 }, (_, partition) => {
       const onCommitted: OnCommitted = (entry, effects) => {
+        this.votes.committed(effects);
         for (const each of effects) {
           this.pipelines.committed(each);
           if (each.kind === 'put') {
@@ -266,6 +273,7 @@ export class World {
       collections,
       ephemeral,
       pipelines: this.pipelines,
+      votes: this.votes,
       strikeNow: () => this.nemesis.strikeNow(),
       replies,
       trust: this.#trust,
@@ -279,6 +287,7 @@ export class World {
     const { profile, scheduler } = this;
     const locks = Array.from({ length: profile.keyCount }, (_, at) => `lock:${at}`);
     const keys = [...locks, sharedKey, permitsKey];
+    if (profile.redlockClientCount > 0) keys.push(redlockKeys[0]);
     const port = this.#clientPort();
     return Array.from({ length: profile.clientCount }, (_, at) => {
       return new SimClient({

@@ -1,0 +1,105 @@
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import type { Lease } from '../../src/keyspace/lease.ts';
+import { recordNameOf } from '../../src/keyspace/votes.ts';
+import { stringsOf } from './collection-request.ts';
+import type { LeaseBook } from './lease-book.ts';
+import type { Span } from './reply-checker.ts';
+import { check } from './violation.ts';
+
+/** A lock whose owner is the member of a sorted set. */
+export const setKey = 'redlock:set';
+
+/** The keys with unique owners. Clients that use `KLOCK` compete for the first one. */
+export const redlockKeys = ['redlock:0', 'redlock:1', setKey] as const;
+
+export interface Claim {
+  readonly key: string;
+  readonly owner: string;
+}
+
+/**
+ * Checks what clients with unique owners are told (docs/design/votes.md) against the committed log.
+ * It knows nothing about the rule, except whether it was in force when an owner got its lease.
+ */
+export class VoteChecker {
+  readonly #book: LeaseBook;
+  readonly #nowMicros: () => number;
+  /** For each key, the last client that was told that it holds the lock. */
+  readonly #holders = new Map<string, { readonly owner: string; readonly untilMicros: number }>();
+  /** Owners that got a lease without votes, because a member was too old. */
+  readonly #uncounted = new Set<string>();
+  quorumCount = 0;
+
+  constructor(book: LeaseBook, nowMicros: () => number) {
+    this.#book = book;
+    this.#nowMicros = nowMicros;
+  }
+
+  committed(effects: readonly AppliedEffect[]): void {
+    for (const effect of effects) {
+      if (effect.kind === 'delete' || effect.kind === 'expire') {
+        const holder = this.#holders.get(effect.key);
+        const isTrusted = holder !== undefined && holder.untilMicros > this.#nowMicros();
+        check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder?.owner}`);
+      } else if (effect.kind === 'put' && redlockKeys.some((key) => key === effect.lease.key)) {
+        const { key } = effect.lease;
+        const owner = ownerOf(effect.lease);
+        const name = recordNameOf({ key, owner });
+        const hasVotes = effects.some((each) => each.kind === 'put' && each.lease.key === name);
+        if (!hasVotes) this.#uncounted.add(owner);
+      }
+    }
+  }
+
+  /** Records that a client relies on its lock from now on. */
+  holds({ key, owner }: Claim, untilMicros: number): void {
+    check(this.#ownerOf(key) === owner, 'a quorum keeps its lease', () => {
+      return `${owner} has a quorum for ${key}, but the owner is ${this.#ownerOf(key)}`;
+    });
+    this.#holders.set(key, { owner, untilMicros });
+  }
+
+  /** Records that a client no longer relies on its lock. */
+  leaves({ key, owner }: Claim): void {
+    if (this.#holders.get(key)?.owner === owner) this.#holders.delete(key);
+  }
+
+  /** Checks the refusal of an owner's first request through a node. */
+  refused({ key, owner }: Claim, span: Span): void {
+    const hasRival = this.#leasesIn(key, span).some((lease) => ownerOf(lease) !== owner);
+    check(hasRival || this.#uncounted.has(owner), 'only a rival refuses a first vote', () => owner);
+  }
+
+  /** Checks two grants through one node, without a release between them. */
+  grantedTwice({ key, owner }: Claim, span: Span): void {
+    const own = this.#leasesIn(key, span).filter(({ value }) => value === owner);
+    const tokens = new Set(own.map(({ token }) => token));
+    check(tokens.size > 1, 'a node grants a lease only once', () => owner);
+  }
+
+  /** Checks the reply to a release that a separate Redis server would confirm. */
+  released({ owner }: Claim, isConfirmed: boolean): void {
+    const isRight = isConfirmed || this.#uncounted.has(owner);
+    check(isRight, 'the release of a holder succeeds', () => owner);
+  }
+
+  /** Checks that the lease has ended, after the client has released all that it needs to. */
+  isFree({ key, owner }: Claim): void {
+    check(this.#ownerOf(key) !== owner, 'a released lock is free', () => owner);
+  }
+
+  #ownerOf(key: string): string | undefined {
+    const nowMicros = this.#nowMicros();
+    const lease = this.#book.versionsBetween(key, nowMicros, nowMicros).at(-1)?.lease;
+    return lease && ownerOf(lease);
+  }
+
+  #leasesIn(key: string, { readAtMicros, answeredAtMicros }: Span): readonly Lease[] {
+    const versions = this.#book.versionsBetween(key, readAtMicros, answeredAtMicros);
+    return versions.flatMap(({ lease }) => lease ?? []);
+  }
+}
+
+function ownerOf(lease: Lease): string {
+  return stringsOf(lease)[0] ?? '';
+}
