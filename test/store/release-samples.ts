@@ -31,6 +31,9 @@ export const samples: readonly Sample[] = [
   { release: '16c10793', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
   { release: '16c10793', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
   { release: '16c10793', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
+  { release: '08eebd17', nodeCount: 1, partitionCount: 1, signal: 'SIGTERM' },
+  { release: '08eebd17', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
+  { release: '08eebd17', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
 ];
 
 export function archiveOf({ release, nodeCount, signal }: Sample): URL {
@@ -147,6 +150,8 @@ export async function readKeys(site: Site, id = 1): Promise<readonly StoredKey[]
   return found;
 }
 
+const manyMembers = Array.from({ length: 300 }, (_, at) => [`${at}`, `member ${at}`]).flat();
+
 const scriptOf = (prefix: string): string => `return '${prefix}'`;
 
 function writesOf(release: Release, prefix: string): readonly Request[] {
@@ -177,6 +182,8 @@ function writesOf(release: Release, prefix: string): readonly Request[] {
       ['KLOCK', `${prefix}:readers`, owner, day, 'SHARED'],
       ['KLOCK', `${prefix}:permits`, owner, day, 'LIMIT', '2'],
     ]),
+    // 08eebd17 stores the elements of a large collection in rows: keyspace format 4, leases 3.
+    ...(release === '08eebd17' ? [['ZADD', `${prefix}:zset`, ...manyMembers]] : []),
     ['KFENCE', `${prefix}:fence`, '7'],
     ['KWRITE', `${prefix}:value`, 'written'],
     ['ACL', 'SETUSER', userOf(prefix), 'on', '>secret', `~${prefix}:*`, '+@read'],
