@@ -238,6 +238,12 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     ['locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
     [
+      'owner that counts as [unique](../clients.md#redlock-libraries)',
+      `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes, among ` +
+        `the last ${count(limits.ownerArgumentCountMax)} arguments`,
+      'a second node refuses it, as any owner',
+    ],
+    [
       'events in `KHISTORY`',
       `${count(limits.lockEventCountMax)} per lock, ` +
         `${bytes(limits.lockHistoryBytesMax)} for all locks of a node`,
