@@ -8,6 +8,8 @@ export interface Endpoint {
   readonly port: number;
   /** The database number; 0 by default. */
   readonly db?: number;
+  /** How long a Redlock library waits for this server's reply, if it has such an option. */
+  readonly timeoutMs?: number;
 }
 
 export interface LockClient {
@@ -39,8 +41,12 @@ export interface LockClient {
 export interface LockSession {
   /** Tries once. Returns undefined if the lock is held. */
   tryAcquire(name: string, ttlMs: number): Promise<HeldLock | undefined>;
+  /** Tries once to acquire all of the locks, if the library can do that. */
+  tryAcquireAll?(names: readonly string[], ttlMs: number): Promise<HeldLock | undefined>;
   /** Waits for the lock with the library's own mechanism. Rejects after `waitMs`. */
   acquire(name: string, options: WaitOptions): Promise<HeldLock>;
+  /** Waits for the requests in flight, if the library returns once a majority has replied. */
+  settle?(): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -54,6 +60,11 @@ export interface HeldLock {
   extend(ttlMs: number): Promise<boolean>;
   /** Returns false if the lock was lost, or undefined if the library doesn't report it. */
   release(): Promise<boolean | undefined>;
+  /**
+   * Asks the first server for the token, with the line that docs/clients.md gives for a Redlock
+   * library. Returns undefined if the lock was lost.
+   */
+  readToken?(): Promise<number | undefined>;
 }
 
 /** The polling interval, if the library has such an option. */

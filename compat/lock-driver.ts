@@ -14,10 +14,13 @@ import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.
  *   acquire  session, name, ttlMs, waitMs   the ID of the lock, or null
  *   extend   lock, ttlMs                    whether the lock was still held
  *   release  lock                           the same, or null if the library doesn't report it
+ *   token    lock                           the token, or null; only for Redlock libraries
+ *   settle   session                        null, once no request is in flight; only for pottery
  *   close    session                        null
  *
  * `db` is a database number. `others` lists additional servers, each with `host`, `port` and `db`,
- * for Redlock libraries that request a lock from each server. Both are absent by default.
+ * for Redlock libraries that request a lock from each server. Both are absent by default, and
+ * so is `timeoutMs`, the time for which such a library waits for a reply from that server.
  *
  * Drivers of libraries that can send any command support more calls:
  *
@@ -36,7 +39,7 @@ export function drivenClient({ command, ...client }: DrivenLibrary): LockClient 
   let driver: LockDriver | undefined;
   return {
     ...client,
-    open: async ({ host, port, db }, ...others) => {
+    open: async ({ host, port, db, timeoutMs }, ...others) => {
       driver ??= new LockDriver(command);
       const session = readHandle(
         await driver.call({
@@ -44,6 +47,7 @@ export function drivenClient({ command, ...client }: DrivenLibrary): LockClient 
           host,
           port,
           ...(db !== undefined && { db }),
+          ...(timeoutMs !== undefined && { timeoutMs }),
           ...(others.length > 0 && { others }),
         }),
       );
@@ -58,6 +62,8 @@ interface DriverRequest {
     | 'acquire'
     | 'extend'
     | 'release'
+    | 'token'
+    | 'settle'
     | 'close'
     | 'pipeline'
     | 'transaction'
@@ -66,6 +72,7 @@ interface DriverRequest {
   readonly host?: string;
   readonly port?: number;
   readonly db?: number;
+  readonly timeoutMs?: number;
   readonly others?: readonly Endpoint[];
   readonly session?: number;
   readonly lock?: number;
@@ -145,6 +152,9 @@ function openSession(driver: LockDriver, session: number): LockSession {
       }
       return held;
     },
+    settle: async () => {
+      await driver.call({ call: 'settle', session });
+    },
     close: async () => {
       await driver.call({ call: 'close', session });
     },
@@ -157,6 +167,10 @@ function heldLock(driver: LockDriver, lock: number): HeldLock {
     release: async () => {
       const released = await driver.call({ call: 'release', lock });
       return typeof released === 'boolean' ? released : undefined;
+    },
+    readToken: async () => {
+      const token = await driver.call({ call: 'token', lock });
+      return typeof token === 'number' ? token : undefined;
     },
   };
 }

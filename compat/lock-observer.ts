@@ -61,7 +61,7 @@ async function observe(redis: Redis, key: string): Promise<ObservedLock> {
   const [owner, ttlMs, token] = await Promise.all([
     readOwner(redis, key),
     redis.pttl(key),
-    targetHasTokens ? readToken(redis, key) : undefined,
+    targetHasTokens ? redis.call('KGET', key).then(findToken) : undefined,
   ]);
   return { owner, ttlMs, token };
 }
@@ -93,9 +93,8 @@ async function readOwner(redis: Redis, key: string): Promise<string | null> {
   }
 }
 
-/** Over RESP2, KGET returns alternating names and values (design/locks.md). */
-async function readToken(redis: Redis, key: string): Promise<number | undefined> {
-  const reply = await redis.call('KGET', key);
+/** Returns the token in a reply to KGET. Over RESP2, names and values alternate. */
+export function findToken(reply: unknown): number | undefined {
   if (reply === null) {
     return undefined;
   }

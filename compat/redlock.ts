@@ -7,6 +7,7 @@ import {
   refusedBy,
   triesWithin,
 } from './lock-client.ts';
+import { findToken } from './lock-observer.ts';
 
 /** The methods that redlock 5 and its fork have in common. */
 interface Redlock {
@@ -15,6 +16,8 @@ interface Redlock {
 }
 
 interface Lock {
+  readonly resources: readonly string[];
+  readonly value: string;
   extend(ttlMs: number): Promise<Lock>;
   release(): Promise<unknown>;
 }
@@ -34,6 +37,7 @@ interface RedlockLibrary<Redis> {
 interface RedisConnection {
   on(event: 'error', listener: () => void): unknown;
   connect(): Promise<void>;
+  call(name: string, ...args: string[]): Promise<unknown>;
   quit(): Promise<unknown>;
   disconnect(): void;
 }
@@ -43,7 +47,12 @@ const redlockSettings = { retryDelay: pollMs, retryJitter: pollMs };
 /** Redlock needs short timeouts, so that a crashed server counts as a refusal. */
 const redisOptions = { lazyConnect: true, maxRetriesPerRequest: 0, retryStrategy: () => 100 };
 
-type RedisOptions = Required<Endpoint> & typeof redisOptions;
+type RedisOptions = typeof redisOptions & {
+  readonly host: string;
+  readonly port: number;
+  readonly db: number;
+  readonly commandTimeout?: number;
+};
 
 export function redlockClient<Redis extends RedisConnection>(
   library: RedlockLibrary<Redis>,
@@ -62,22 +71,29 @@ export function redlockClient<Redis extends RedisConnection>(
       // The library also emits an event for every refused lock. The call rejects anyway.
       redlock.on('error', () => {});
       const acquire = async (
-        name: string,
+        names: readonly string[],
         ttlMs: number,
         retryCount: number,
       ): Promise<HeldLock> => {
-        let lock = await redlock.acquire([name], ttlMs, { retryCount });
+        let lock = await redlock.acquire([...names], ttlMs, { retryCount });
         return {
           extend: async (newTtlMs) =>
             !(await refusedBy(isRefusal, async () => {
               lock = await lock.extend(newTtlMs);
             })),
           release: async () => !(await refusedBy(isRefusal, () => lock.release())),
+          readToken: () => readToken(servers, lock.resources[0] ?? '', lock.value),
         };
       };
       return {
-        tryAcquire: (name, ttlMs) => acquireOnce(isRefusal, () => acquire(name, ttlMs, 0)),
-        acquire: (name, { ttlMs, waitMs }) => acquire(name, ttlMs, triesWithin(waitMs)),
+        tryAcquire: (name, ttlMs) => acquireOnce(isRefusal, () => acquire([name], ttlMs, 0)),
+        tryAcquireAll: (names, ttlMs) => acquireOnce(isRefusal, () => acquire(names, ttlMs, 0)),
+        acquire: (name, { ttlMs, waitMs }) => acquire([name], ttlMs, triesWithin(waitMs)),
+        settle: async () => {
+          // Replies arrive in order, but the library sends its script again after NOSCRIPT.
+          await Promise.allSettled(servers.map((server) => server.call('PING')));
+          await Promise.allSettled(servers.map((server) => server.call('PING')));
+        },
         close: () => quitAll(servers),
       };
     },
@@ -89,8 +105,8 @@ export async function connectToAll<Redis extends RedisConnection>(
   connect: (options: RedisOptions) => Redis,
   endpoints: readonly Endpoint[],
 ): Promise<Redis[]> {
-  const servers = endpoints.map(({ host, port, db = 0 }) =>
-    connect({ host, port, db, ...redisOptions }),
+  const servers = endpoints.map(({ host, port, db = 0, timeoutMs }) =>
+    connect({ host, port, db, ...redisOptions, ...(timeoutMs && { commandTimeout: timeoutMs }) }),
   );
   for (const server of servers) {
     // Without a listener, ioredis prints the error. Pending calls reject anyway.
@@ -98,6 +114,15 @@ export async function connectToAll<Redis extends RedisConnection>(
     await server.connect();
   }
   return servers;
+}
+
+/** Asks the first server for the token of this owner. */
+export async function readToken(
+  [redis]: readonly RedisConnection[],
+  key: string,
+  owner: string,
+): Promise<number | undefined> {
+  return findToken(await redis?.call('KGET', key, 'OWNER', owner));
 }
 
 /** Closes the connections, even if a server has crashed. */

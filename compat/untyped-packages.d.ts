@@ -4,6 +4,8 @@ declare module 'redlock4' {
   import type { Redis } from 'ioredis5';
 
   interface Lock {
+    readonly resource: readonly string[];
+    readonly value: string;
     extend(ttlMs: number): Promise<Lock>;
     unlock(): Promise<void>;
   }
@@ -19,7 +21,7 @@ declare module 'redlock4' {
       message?: string,
     ) => Error;
     constructor(clients: readonly Redis[], settings?: Settings);
-    lock(resource: string, ttlMs: number): Promise<Lock>;
+    lock(resource: string | readonly string[], ttlMs: number): Promise<Lock>;
   }
 
   export { Redlock as default };
@@ -36,6 +38,8 @@ declare module 'redlock5' {
   }
 
   interface Lock {
+    readonly resources: readonly string[];
+    readonly value: string;
     extend(ttlMs: number): Promise<Lock>;
     release(): Promise<unknown>;
   }

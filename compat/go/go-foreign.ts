@@ -9,6 +9,7 @@ import { describeLockClient } from '../contract-suite.ts';
 import { buildDriver } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /* Tests lock libraries for Go. */
 
@@ -26,7 +27,9 @@ if (isBuilt) {
 
   // With go-redis' ClusterClient, redsync can take a minute to recover from a crashed leader: its
   // short timeouts interrupt the attempts to connect after which go-redis reloads the slot map.
-  describeRedlock(describeGo('redsync', 'github.com/go-redsync/redsync/v4'));
+  const redsync = describeGo('redsync', 'github.com/go-redsync/redsync/v4');
+  describeRedlock(redsync);
+  describeRedlockList(redsync);
 
   const redislock = describeGo('redislock', 'github.com/bsm/redislock');
   describeClusterClient(inClusterMode(redislock));

@@ -29,6 +29,7 @@ func connect(server endpoint) (redis.UniversalClient, error) {
 	client := redis.NewUniversalClient(&redis.UniversalOptions{
 		Addrs:         []string{server.address()},
 		DB:            server.DB,
+		ReadTimeout:   time.Duration(server.TimeoutMs) * time.Millisecond,
 		IsClusterMode: isCluster,
 	})
 	return client, client.Ping(context.Background()).Err()

@@ -29,10 +29,18 @@ type lock interface {
 	release() (bool, error)
 }
 
+// tokenReader is a lock of a Redlock library.
+type tokenReader interface {
+	// token returns nil if the lock was lost.
+	token() (any, error)
+}
+
 type endpoint struct {
 	Host string
 	Port int
 	DB   int
+	// TimeoutMs limits the wait for a reply. Zero selects the library's default.
+	TimeoutMs int
 }
 
 func (e endpoint) address() string { return fmt.Sprintf("%s:%d", e.Host, e.Port) }
@@ -110,6 +118,8 @@ func run(request request, open func([]endpoint) (session, error)) (any, error) {
 		return find(&locks, request.Lock).extend(ttl)
 	case "release":
 		return find(&locks, request.Lock).release()
+	case "token":
+		return find(&locks, request.Lock).(tokenReader).token()
 	case "close":
 		return nil, find(&sessions, request.Session).close()
 	}

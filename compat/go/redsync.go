@@ -1,31 +1,33 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"time"
 
 	"github.com/go-redsync/redsync/v4"
 	"github.com/go-redsync/redsync/v4/redis"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	driver "github.com/redis/go-redis/v9"
 )
 
 type redsyncSession struct {
 	*redsync.Redsync
-	closers []func() error
+	clients []driver.UniversalClient
 }
 
 func openRedsync(servers []endpoint) (session, error) {
 	var pools []redis.Pool
-	var closers []func() error
+	var clients []driver.UniversalClient
 	for _, server := range servers {
 		client, err := connect(server)
 		if err != nil {
 			return nil, err
 		}
 		pools = append(pools, goredis.NewPool(client))
-		closers = append(closers, client.Close)
+		clients = append(clients, client)
 	}
-	return redsyncSession{redsync.New(pools...), closers}, nil
+	return redsyncSession{redsync.New(pools...), clients}, nil
 }
 
 func (s redsyncSession) acquire(name string, ttl, wait time.Duration) (lock, error) {
@@ -38,13 +40,13 @@ func (s redsyncSession) acquire(name string, ttl, wait time.Duration) (lock, err
 	if taken, err := isHeld(true, mutex.Lock()); !taken {
 		return nil, err
 	}
-	return redsyncLock{s.Redsync, mutex}, nil
+	return redsyncLock{s.Redsync, mutex, s.clients[0]}, nil
 }
 
 func (s redsyncSession) close() error {
 	var failures error
-	for _, closeClient := range s.closers {
-		failures = errors.Join(failures, closeClient())
+	for _, client := range s.clients {
+		failures = errors.Join(failures, client.Close())
 	}
 	return failures
 }
@@ -52,6 +54,7 @@ func (s redsyncSession) close() error {
 type redsyncLock struct {
 	redsync *redsync.Redsync
 	mutex   *redsync.Mutex
+	client  driver.UniversalClient
 }
 
 // A mutex has a fixed expiry, so another one with the same value extends the lock.
@@ -62,6 +65,18 @@ func (l redsyncLock) extend(ttl time.Duration) (bool, error) {
 
 func (l redsyncLock) release() (bool, error) {
 	return isHeld(l.mutex.Unlock())
+}
+
+func (l redsyncLock) token() (any, error) {
+	ctx := context.Background()
+	reply, err := l.client.Do(ctx, "KGET", l.mutex.Name(), "OWNER", l.mutex.Value()).Result()
+	if errors.Is(err, driver.Nil) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return reply.(map[any]any)["token"], nil
 }
 
 // isHeld returns false without an error if the servers reported that the lock isn't held by the

@@ -78,7 +78,15 @@ class Redlock:
 
     def __init__(self, servers):
         retry = Retry(NoBackoff(), 0)
-        self.clients = [redis.Redis(**server, retry=retry) for server in servers]
+        self.clients = []
+        for server in map(dict, servers):
+            if "timeoutMs" in server:
+                server["socket_timeout"] = server.pop("timeoutMs") / 1000
+            self.clients.append(redis.Redis(**server, retry=retry))
+
+    def read_token(self, key, owner):
+        reply = self.clients[0].execute_command("KGET", key, "OWNER", owner)
+        return reply and reply[b"token"]
 
     def close(self):
         for client in self.clients:
@@ -105,6 +113,16 @@ class Pottery(Redlock):
     def release(self, lock):
         lock.release()
 
+    def token(self, lock):
+        # pottery has no public name for the owner.
+        return self.read_token(lock.key, lock._uuid)
+
+    def settle(self):
+        """Waits for the threads in which pottery sends its requests."""
+        for thread in threading.enumerate():
+            if thread.name.startswith("ThreadPoolExecutor") and thread.is_alive():
+                thread.join()
+
 
 class RedlockPy(Redlock):
     """redlock-py can't extend a lock, and doesn't report whether a released lock was held."""
@@ -122,6 +140,45 @@ class RedlockPy(Redlock):
     def release(self, held):
         manager, lock = held
         manager.unlock(lock)
+
+    def token(self, held):
+        _, lock = held
+        return self.read_token(lock.resource, lock.key)
+
+
+class Aioredlock(Redlock):
+    """aioredlock has its own connections, without a timeout. redis-py only reads the token."""
+
+    def __init__(self, servers):
+        import aioredlock
+
+        super().__init__(servers)
+        addresses = [f"redis://{it['host']}:{it['port']}/{it.get('db', 0)}" for it in servers]
+        self.manager = aioredlock.Aioredlock(
+            addresses, retry_delay_min=POLL_SECONDS, retry_delay_max=2 * POLL_SECONDS
+        )
+        self.lost = aioredlock.LockError
+
+    def acquire(self, name, ttl, wait):
+        self.manager.retry_count = math.ceil(wait / POLL_SECONDS) or 1
+        try:
+            return resolve(self.manager.lock(name, lock_timeout=ttl))
+        except self.lost:
+            return None
+
+    def extend(self, lock, ttl):
+        resolve(self.manager.extend(lock, lock_timeout=ttl))
+
+    def release(self, lock):
+        resolve(self.manager.unlock(lock))
+
+    def token(self, lock):
+        return self.read_token(lock.resource, lock.id)
+
+    def close(self):
+        super().close()
+        # destroy() would also release the locks.
+        resolve(self.manager.redis.clear_connections())
 
 
 class PythonRedisLock(RedisPy):
@@ -157,6 +214,7 @@ LIBRARIES = {
     "redis-py-without-timeout": partial(RedisPyWithoutTimeout, redis.Redis),
     "pottery": Pottery,
     "redlock-py": RedlockPy,
+    "aioredlock": Aioredlock,
     "python-redis-lock": PythonRedisLock,
     "python-redis-lock-auto-renewal": partial(PythonRedisLock, auto_renewal=True),
 }
@@ -177,15 +235,20 @@ def keep(table, value):
 def run(request):
     call = request["call"]
     if call == "open":
-        server = {key: request[key] for key in ("host", "port", "db") if key in request}
+        fields = ("host", "port", "db", "timeoutMs")
+        server = {key: request[key] for key in fields if key in request}
         return keep(sessions, open_session([server, *request.get("others", [])]))
     if call == "acquire":
         session = sessions[request["session"]]
         lock = session.acquire(request["name"], request["ttlMs"] / 1000, request["waitMs"] / 1000)
         return None if lock is None else keep(locks, (session, lock))
+    if call == "settle":
+        return sessions[request["session"]].settle()
     if call == "close":
         return sessions.pop(request["session"]).close()
     session, lock = locks[request["lock"]]
+    if call == "token":
+        return session.token(lock)
     try:
         if call == "extend":
             session.extend(lock, request["ttlMs"] / 1000)

@@ -11,6 +11,7 @@ import {
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /*
  * Tests lock libraries for Python. Each version of redis-py has its own virtual environment, which
@@ -38,11 +39,13 @@ if (redisPy8 !== undefined) {
   const pottery = pythonClient(redisPy8, 'pottery', { storedKey: potteryKey });
   describeOneAddress(pottery, 'pottery');
   describeRedlock(pottery);
+  describeRedlockList(pottery, { returnsAtMajority: true });
 
   const redlockPy = pythonClient(redisPy8, 'redlock-py', { lacksExtension: true });
   describeOneAddress(redlockPy, 'redlock-py');
   // While a server is down, redlock-py throws an error even if it has a majority.
   describeRedlock(redlockPy, []);
+  describeRedlockList(redlockPy, { needsAllServers: true });
 
   const redisLockKey = (name: string): string => `lock:{${name}}`;
   const pythonRedisLock = pythonClient(redisPy8, 'python-redis-lock', { storedKey: redisLockKey });
@@ -51,6 +54,12 @@ if (redisPy8 !== undefined) {
   const renewing = { storedKey: redisLockKey, extendsAutomatically: true };
   describeFailover(pythonClient(redisPy8, 'python-redis-lock-auto-renewal', renewing));
   describeFailover(pythonClient(redisPy8, 'redis-py-without-timeout', { lacksExtension: true }));
+}
+
+// aioredlock installs hiredis, which would replace the parser of redis-py in the other tests.
+const withAioredlock = prepareEnvironment('aioredlock', { protocol: 2 });
+if (withAioredlock !== undefined) {
+  describeRedlockList(pythonClient(withAioredlock, 'aioredlock'), { lacksTimeout: true });
 }
 
 /**

@@ -1,5 +1,7 @@
+import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import { type LockOptions, Mutex, RedlockMutex } from 'redis-semaphore';
+import { expect, onTestFinished } from 'vitest';
 import {
   describeFailover,
   describeForwardedClient,
@@ -10,7 +12,8 @@ import {
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
-import { connectToAll, quitAll } from '../redlock.ts';
+import { connectToAll, quitAll, readToken } from '../redlock.ts';
+import { describeRedlockList, type ListContext } from '../redlock-list-suite.ts';
 
 /** With a refresh interval of 0, the caller has to extend locks. */
 const redisSemaphore: LockClient = mutexClient('redis-semaphore (Mutex)', false);
@@ -89,7 +92,27 @@ function heldMutex(servers: Redis[], name: string, mutex: AnyMutex): HeldLock {
       await mutex.release();
       return undefined;
     },
+    readToken: () => readToken(servers, `mutex:${name}`, mutex.identifier),
   };
+}
+
+/** A mutex keeps its owner for life, so the server still remembers that owner's last release. */
+async function reusesMutex({ endpoints }: ListContext): Promise<void> {
+  const servers = await connectToAll((options) => new Redis(options), endpoints);
+  onTestFinished(() => quitAll(servers));
+  const name = `compat:${randomUUID()}`;
+  const options = { lockTimeout: 300_000, refreshInterval: 0, acquireAttemptsLimit: 1 };
+  const mutex = new RedlockMutex(servers, name, options);
+  const findOwnToken = () => readToken(servers, `mutex:${name}`, mutex.identifier);
+  let lastToken = 0;
+  for (let round = 1; round <= 3; round += 1) {
+    expect(await mutex.tryAcquire()).toBe(true);
+    const token = (await findOwnToken()) ?? 0;
+    expect(token).toBeGreaterThan(lastToken);
+    lastToken = token;
+    await mutex.release();
+    expect(await findOwnToken()).toBeUndefined();
+  }
 }
 
 describeLockClient(redisSemaphore, import.meta.url);
@@ -98,4 +121,9 @@ describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
 });
 describeForwardedClient(redisSemaphore, leaderFaults);
 if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
-describeRedlock({ ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' });
+
+const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };
+describeRedlock(redlockMutex);
+describeRedlockList(redlockMutex, {
+  checks: [{ name: 'a mutex that is used again gets a new token each time', run: reusesMutex }],
+});

@@ -16,6 +16,7 @@ import {
   pollMs,
   triesWithin,
 } from '../lock-client.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /** Uses node-redis 6, so that a lock library is also tested over RESP3. */
 const redlockUniversal: LockClient = {
@@ -24,10 +25,13 @@ const redlockUniversal: LockClient = {
   protocol: 3,
   open: async (...endpoints) => {
     const servers = await Promise.all(endpoints.map(connect));
-    const adapters = servers.map((server) => NodeRedisAdapter.from(server));
+    const { timeoutMs } = endpoints[0];
+    const options = timeoutMs === undefined ? {} : { timeout: timeoutMs };
+    const adapters = servers.map((server) => NodeRedisAdapter.from(server, options));
+    const list = { adapters, redis: servers[0] };
     return {
-      tryAcquire: (name, ttlMs) => acquireOnce(isRefusal, () => acquire(adapters, name, ttlMs, 0)),
-      acquire: (name, { ttlMs, waitMs }) => acquire(adapters, name, ttlMs, triesWithin(waitMs)),
+      tryAcquire: (name, ttlMs) => acquireOnce(isRefusal, () => acquire(list, name, ttlMs, 0)),
+      acquire: (name, { ttlMs, waitMs }) => acquire(list, name, ttlMs, triesWithin(waitMs)),
       close: async () => {
         // A QUIT to a crashed server would never return.
         for (const server of servers) await (server.isReady ? server.quit() : server.destroy());
@@ -49,8 +53,14 @@ async function connect({ host, port, db = 0 }: Endpoint) {
   return redis;
 }
 
+interface ServerList {
+  readonly adapters: readonly NodeRedisAdapter[];
+  /** The connection to the first server. */
+  readonly redis: Awaited<ReturnType<typeof connect>> | undefined;
+}
+
 async function acquire(
-  adapters: readonly NodeRedisAdapter[],
+  { adapters, redis }: ServerList,
   key: string,
   ttlMs: number,
   retryAttempts: number,
@@ -66,6 +76,10 @@ async function acquire(
   return {
     extend: (newTtlMs) => lock.extend(handle, newTtlMs),
     release: () => lock.release(handle),
+    readToken: async () => {
+      const command = ['KGET', handle.key, 'OWNER', handle.value];
+      return (await redis?.sendCommand<{ token: number } | null>(command))?.token;
+    },
   };
 }
 
@@ -76,3 +90,4 @@ function isRefusal(error: unknown): boolean {
 describeLockClient(redlockUniversal, import.meta.url);
 describeForwardedClient(redlockUniversal);
 describeRedlock(redlockUniversal);
+describeRedlockList(redlockUniversal);

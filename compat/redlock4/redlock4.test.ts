@@ -11,7 +11,8 @@ import {
   refusedBy,
   triesWithin,
 } from '../lock-client.ts';
-import { connectToAll, quitAll } from '../redlock.ts';
+import { connectToAll, quitAll, readToken } from '../redlock.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 const redlock4: LockClient = {
   name: 'redlock',
@@ -21,6 +22,8 @@ const redlock4: LockClient = {
     const servers = await connectToAll((options) => new Redis(options), endpoints);
     return {
       tryAcquire: (name, ttlMs) => acquireOnce(isLockError, () => acquire(servers, name, ttlMs, 0)),
+      tryAcquireAll: (names, ttlMs) =>
+        acquireOnce(isLockError, () => acquire(servers, names, ttlMs, 0)),
       acquire: (name, { ttlMs, waitMs }) => acquire(servers, name, ttlMs, triesWithin(waitMs)),
       close: () => quitAll(servers),
     };
@@ -29,18 +32,19 @@ const redlock4: LockClient = {
 
 async function acquire(
   servers: readonly Redis[],
-  name: string,
+  resource: string | readonly string[],
   ttlMs: number,
   retryCount: number,
 ): Promise<HeldLock> {
   const redlock = new Redlock(servers, { retryCount, retryDelay: pollMs, retryJitter: pollMs });
-  let lock = await redlock.lock(name, ttlMs);
+  let lock = await redlock.lock(resource, ttlMs);
   return {
     extend: async (newTtlMs) =>
       !(await refusedBy(isLockError, async () => {
         lock = await lock.extend(newTtlMs);
       })),
     release: async () => !(await refusedBy(isLockError, () => lock.unlock())),
+    readToken: () => readToken(servers, lock.resource[0] ?? '', lock.value),
   };
 }
 
@@ -51,3 +55,4 @@ function isLockError(error: unknown): boolean {
 describeLockClient(redlock4, import.meta.url);
 describeForwardedClient(redlock4);
 describeRedlock(redlock4);
+describeRedlockList(redlock4, { needsNoSetting: true, takesSeveralKeys: true });

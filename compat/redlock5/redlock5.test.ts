@@ -4,6 +4,7 @@ import { describeForwardedClient, describeRedlock, leaderFaults } from '../clust
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { redlockClient } from '../redlock.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 const redlock5 = redlockClient({
   name: 'redlock',
@@ -16,3 +17,8 @@ const redlock5 = redlockClient({
 describeLockClient(redlock5, import.meta.url);
 describeForwardedClient(redlock5, leaderFaults);
 describeRedlock(redlock5);
+describeRedlockList(redlock5, {
+  needsNoSetting: true,
+  takesSeveralKeys: true,
+  returnsAtMajority: true,
+});

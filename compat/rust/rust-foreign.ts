@@ -10,6 +10,7 @@ import { describeLockClient } from '../contract-suite.ts';
 import { buildDriver } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /* Tests lock libraries for Rust. */
 
@@ -35,6 +36,7 @@ if (isBuilt) {
   const command = [program, 'rslock', '--cluster'];
   describeClusterClient(drivenClient({ ...rslock, name: 'rslock (cluster)', command }));
   describeRedlock(rslock);
+  describeRedlockList(rslock);
 }
 
 /** Tests a library with one address: first of a single node, then of a cluster. */

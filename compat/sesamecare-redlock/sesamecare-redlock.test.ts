@@ -4,6 +4,7 @@ import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { redlockClient } from '../redlock.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /** Its scripts select the same database on every server, so it can't use a database per node. */
 const sesamecareRedlock = redlockClient({
@@ -16,3 +17,8 @@ const sesamecareRedlock = redlockClient({
 
 describeLockClient(sesamecareRedlock, import.meta.url);
 describeForwardedClient(sesamecareRedlock);
+describeRedlockList(sesamecareRedlock, {
+  needsNoSetting: true,
+  takesSeveralKeys: true,
+  returnsAtMajority: true,
+});

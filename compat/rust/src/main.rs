@@ -29,6 +29,10 @@ trait Lock: Send + Sync {
     fn extend(&self, ttl: Duration) -> Result<bool>;
     /// Returns false if the lock was lost, or None if the library doesn't report it.
     fn release(&self) -> Result<Option<bool>>;
+    /// Returns None if the lock was lost.
+    fn token(&self) -> Result<Option<u64>> {
+        Err("only Redlock libraries read the token".into())
+    }
 }
 
 #[derive(Deserialize)]
@@ -66,6 +70,9 @@ enum Call {
         ttl_ms: u64,
     },
     Release {
+        lock: usize,
+    },
+    Token {
         lock: usize,
     },
     Close {
@@ -125,6 +132,7 @@ impl Driver {
                 Ok(json!(self.find_lock(lock).extend(Duration::from_millis(ttl_ms))?))
             }
             Call::Release { lock } => Ok(json!(self.find_lock(lock).release()?)),
+            Call::Token { lock } => Ok(json!(self.find_lock(lock).token()?)),
             Call::Close { session } => {
                 // The connection closes once nothing refers to it.
                 self.locks.lock().unwrap().retain(|_, (owner, _)| *owner != session);

@@ -1,0 +1,350 @@
+import { randomUUID } from 'node:crypto';
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
+import { NodeGroup } from '../test/harness/node-group.ts';
+import { runsAllFaults } from './cluster-suite.ts';
+import { contractOf } from './contract.ts';
+import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.ts';
+import { type LockObserver, openObserver } from './lock-observer.ts';
+import { Rivals, rivalTtlMs } from './rivals.ts';
+import { targetKind } from './target.ts';
+
+/*
+ * Tests a Redlock library that is given every node of one cluster, all with the same database. Its
+ * requests to the nodes must add up to one lease with one token. Node 1 never fails, because the
+ * observer and `readToken` use it.
+ */
+
+export interface ListOptions {
+  /** Set if the server recognises the library's scripts, and needs no `--unique-owners`. */
+  readonly needsNoSetting?: boolean;
+  /** Set if `tryAcquireAll` is available. */
+  readonly takesSeveralKeys?: boolean;
+  /** Set if the library doesn't wait for the other replies once it has a majority. */
+  readonly returnsAtMajority?: boolean;
+  /** Set if the library fails while any server is down, as it does with Redis. */
+  readonly needsAllServers?: boolean;
+  /** Set if the library waits for every reply without a time limit, as it does with Redis. */
+  readonly lacksTimeout?: boolean;
+  /** Checks that apply only to this library. */
+  readonly checks?: readonly ListCheck[];
+}
+
+export interface ListCheck {
+  readonly name: string;
+  run(context: ListContext): Promise<void>;
+}
+
+export interface ListContext {
+  readonly client: LockClient;
+  readonly options: ListOptions;
+  readonly group: NodeGroup;
+  readonly endpoints: readonly [Endpoint, ...Endpoint[]];
+  readonly observer: LockObserver;
+}
+
+interface Fault {
+  readonly name: string;
+  readonly kind: 'killed' | 'frozen';
+  readonly nodeIds: readonly number[];
+  readonly leader: number;
+}
+
+const killedLeader: Fault = { name: 'the leader', kind: 'killed', nodeIds: [2], leader: 2 };
+const frozenFollower: Fault = { name: 'a follower', kind: 'frozen', nodeIds: [2], leader: 3 };
+const faultsOfOneNode: readonly Fault[] = [
+  frozenFollower,
+  { ...killedLeader, kind: 'frozen' },
+  { ...frozenFollower, kind: 'killed' },
+  killedLeader,
+];
+const twoKilled: Fault = { ...killedLeader, name: 'a follower and the leader', nodeIds: [2, 4] };
+
+/** Never expires during a check. */
+const longTtlMs = 300_000;
+const checkMsMax = 240_000;
+const waitMs = 60_000;
+/** Libraries give up on a frozen node after this time. It runs their requests when it resumes. */
+const timeoutMs = 300;
+
+/** Without `npm run compat`, only three nodes, and neither the shared contract nor all faults. */
+export function describeRedlockList(client: LockClient, options: ListOptions = {}): void {
+  if (runsAllFaults) {
+    describeList(client, options, { nodeCount: 3, faults: faultsOfOneNode });
+    describeList(client, options, { nodeCount: 5, faults: [...faultsOfOneNode, twoKilled] });
+  } else {
+    describeList(client, options, { nodeCount: 3, faults: [frozenFollower, killedLeader] });
+  }
+}
+
+function describeList(
+  client: LockClient,
+  options: ListOptions,
+  { nodeCount, faults }: { readonly nodeCount: number; readonly faults: readonly Fault[] },
+): void {
+  const title = `${client.name} with a list of ${nodeCount} nodes, ${client.version}`;
+  const checks = [
+    ...listChecks,
+    ...(options.takesSeveralKeys === true ? [severalKeysCheck] : []),
+    ...(options.checks ?? []),
+    ...(runsAllFaults ? contractChecks(client) : []),
+    ...faults
+      .filter(({ kind }) => kind !== 'killed' || options.needsAllServers !== true)
+      .map(faultCheck),
+  ];
+  describe.skipIf(targetKind !== 'fencepost')(title, () => {
+    let group: NodeGroup | undefined;
+    let context: ListContext;
+
+    beforeAll(async () => {
+      const args = options.needsNoSetting === true ? [] : ['--unique-owners', '*compat:*'];
+      group = await NodeGroup.start({ nodeCount, partitionCount: 1, args });
+      const host = '127.0.0.1';
+      const first = { host, port: group.place(1).port };
+      const others = [...group.places.values()].slice(1).map(({ port }) => ({ host, port }));
+      const observer = await openObserver(first);
+      context = { client, options, group, endpoints: [first, ...others], observer };
+    });
+
+    beforeEach(() => restartKilled(context.group));
+
+    afterAll(async () => {
+      await context?.observer.close();
+      await group?.stop();
+    });
+
+    for (const { name, run } of checks) {
+      test(name, () => context.group.server(1).whileServing(() => run(context)), checkMsMax);
+    }
+  });
+}
+
+async function restartKilled(group: NodeGroup): Promise<void> {
+  const killed = [...group.places.keys()].filter((id) => !group.running.includes(id));
+  await Promise.all(killed.map((id) => group.start(id)));
+  await group.leaders();
+}
+
+const listChecks: readonly ListCheck[] = [
+  {
+    name: 'acquires, extends and releases one lease with one token',
+    run: async (context) => holdsOneLease(context, await open(context)),
+  },
+  { name: 'excludes a client with one address, and is excluded by it', run: excludesOneAddress },
+  { name: 'excludes KLOCK, and is excluded by it', run: excludesKlock },
+  { name: 'rivals take turns, and none of them notices a failure', run: takesTurns },
+];
+
+const severalKeysCheck: ListCheck = { name: 'takes several keys, or none', run: takesSeveralKeys };
+
+function contractChecks(client: LockClient): readonly ListCheck[] {
+  return contractOf(client).map(({ name, run }) => ({
+    name,
+    run: ({ endpoints, observer, options }) =>
+      run({
+        client: { ...client, open: async () => settling(await client.open(...endpoints), options) },
+        endpoint: endpoints[0],
+        observer,
+        isRedlock: true,
+      }),
+  }));
+}
+
+function faultCheck(fault: Fault): ListCheck {
+  const what = fault.kind === 'frozen' ? 'frozen and resumed' : 'killed';
+  return {
+    name: `rivals take turns with ${fault.name} ${what}`,
+    run: (context) => survivesFault(context, fault),
+  };
+}
+
+async function holdsOneLease(context: ListContext, session: LockSession): Promise<void> {
+  const { observer } = context;
+  const { name, key } = newLock(context);
+  const held = await takeFree(session, name);
+  const { token } = await observer.observe(key);
+  expect(token).toBeGreaterThan(0);
+  expect(await held.readToken?.()).toBe(token);
+  await expectExtension(context, held, key);
+  expect(await observer.call('KLOCKS', '0', 'MATCH', key, 'COUNT', '1000')).toEqual([
+    '0',
+    [expect.arrayContaining([key, token])],
+  ]);
+  expect(await held.release(), 'the release').not.toBe(false);
+  expect((await observer.observe(key)).owner).toBeNull();
+  expect(await held.readToken?.()).toBeUndefined();
+  const history = [await observer.call('KHISTORY', key)].flat(2);
+  expect(history.filter((field) => field === 'granted')).toHaveLength(1);
+}
+
+async function expectExtension(context: ListContext, held: HeldLock, key: string): Promise<void> {
+  if (context.client.lacksExtension === true) return;
+  const before = await context.observer.observe(key);
+  expect(await held.extend(2 * longTtlMs), 'the extension').toBe(true);
+  const after = await context.observer.observe(key);
+  expect(after.token).toBe(before.token);
+  expect(after.ttlMs).toBeGreaterThan(longTtlMs);
+  expect(after.ttlMs).toBeLessThanOrEqual(2 * longTtlMs);
+}
+
+async function excludesOneAddress(context: ListContext): Promise<void> {
+  const { name } = newLock(context);
+  const list = await open(context);
+  let lastToken = 0;
+  for (const endpoint of context.endpoints) {
+    const single = await open({ ...context, endpoints: [endpoint] });
+    for (const [holder, other] of [
+      [list, single],
+      [single, list],
+    ] as const) {
+      const held = await takeFree(holder, name);
+      expect(await other.tryAcquire(name, longTtlMs)).toBeUndefined();
+      const token = (await held.readToken?.()) ?? 0;
+      expect(token).toBeGreaterThan(lastToken);
+      lastToken = token;
+      expect(await held.release()).not.toBe(false);
+    }
+  }
+}
+
+async function excludesKlock(context: ListContext): Promise<void> {
+  const { observer } = context;
+  const { name, key } = newLock(context);
+  const owner = randomUUID();
+  const session = await open(context);
+  const held = await takeFree(session, name);
+  const listToken = await held.readToken?.();
+  expect(await observer.call('KLOCK', key, owner, String(longTtlMs))).toBeNull();
+  expect(await held.release()).not.toBe(false);
+  const token = await observer.call('KLOCK', key, owner, String(longTtlMs));
+  expect(token).toBeGreaterThan(Number(listToken));
+  expect(await session.tryAcquire(name, longTtlMs)).toBeUndefined();
+  expect(await observer.observe(key)).toMatchObject({ owner, token });
+  expect(await observer.call('KUNLOCK', key, owner)).toBe(1);
+}
+
+async function takesSeveralKeys(context: ListContext): Promise<void> {
+  const [a = '', b = '', c = ''] = [1, 2, 3].map(() => newLock(context).key);
+  const observeAll = () => Promise.all([a, b, c].map((key) => context.observer.observe(key)));
+  const [first, second] = [await open(context), await open(context)];
+  const held = await first.tryAcquireAll?.([a, b], longTtlMs);
+  const before = await observeAll();
+  const owner = expect.any(String);
+  expect(before).toMatchObject([{ owner }, { owner: before[0]?.owner }, { owner: null }]);
+  expect(await second.tryAcquireAll?.([c, b], longTtlMs)).toBeUndefined();
+  expect(await held?.extend(2 * longTtlMs)).toBe(true);
+  const after = await observeAll();
+  expect(after.map(({ token }) => token)).toEqual(before.map(({ token }) => token));
+  expect(after.map(({ ttlMs }) => ttlMs > longTtlMs)).toEqual([true, true, false]);
+  expect(await held?.release()).toBe(true);
+  expect((await observeAll()).map((lock) => lock.owner)).toEqual([null, null, null]);
+  expect(await (await second.tryAcquireAll?.([c, b], longTtlMs))?.release()).toBe(true);
+}
+
+async function takesTurns(context: ListContext): Promise<void> {
+  const { name, key } = newLock(context);
+  const rivals = await startRivals(context, name);
+  await rivals.untilServed(runsAllFaults ? 20 : 8);
+  await rivals.stop();
+  expect(rivals.violations).toEqual([]);
+  expect(rivals.failures).toEqual([]);
+  await expectExpiry(context, key, rivalTtlMs);
+}
+
+/** One client holds a lock throughout the fault, while rivals compete for another one. */
+async function survivesFault(context: ListContext, fault: Fault): Promise<void> {
+  const { group, observer } = context;
+  expect(await observer.call('FENCEPOST', 'TRANSFER', 'ALL', String(fault.leader))).toBe('OK');
+  const [kept, contended] = [newLock(context), newLock(context)];
+  const session = await open(context);
+  const held = await takeFree(session, kept.name);
+  const { token } = await observer.observe(kept.key);
+  const rivals = await startRivals(context, contended.name, fault);
+  await rivals.untilServed();
+  if (fault.kind === 'killed') {
+    await Promise.all(fault.nodeIds.map((id) => group.end(id, 'SIGKILL')));
+    await rivals.untilServed();
+    await group.leaders();
+    await holdsOneLease(context, session);
+  } else {
+    await whileFrozen(context, fault, rivals);
+    await rivals.untilServed(runsAllFaults ? 10 : 4);
+  }
+  await rivals.stop();
+  expect(rivals.violations).toEqual([]);
+  await expectExpiry(context, contended.key, rivalTtlMs);
+
+  expect(await held.readToken?.()).toBe(token);
+  await expectExtension(context, held, kept.key);
+  expect(await held.release(), 'the release').not.toBe(false);
+  expect((await observer.observe(kept.key)).owner).toBeNull();
+}
+
+async function whileFrozen(context: ListContext, fault: Fault, rivals: Rivals): Promise<void> {
+  const { group, options } = context;
+  for (const id of fault.nodeIds) group.server(id).signal('SIGSTOP');
+  try {
+    const isBlocked = options.needsAllServers === true || options.lacksTimeout === true;
+    await (isBlocked ? rivals.untilOneAddressIsServed() : rivals.untilServed());
+  } finally {
+    for (const id of fault.nodeIds) group.server(id).signal('SIGCONT');
+  }
+}
+
+async function startRivals(context: ListContext, name: string, fault?: Fault): Promise<Rivals> {
+  const [first, ...others] = context.endpoints;
+  const limit = (endpoint: Endpoint): Endpoint =>
+    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint;
+  const endpoints = [limit(first), ...others.map(limit)] as const;
+  const rival = { ...context, options: { ...context.options, returnsAtMajority: false } };
+  const rivals = new Rivals({
+    name,
+    lists: await Promise.all([1, 2, 3].map(() => open({ ...rival, endpoints }))),
+    oneAddress: await open({ ...rival, endpoints: [first] }),
+    extendsLocks: context.client.lacksExtension !== true,
+  });
+  onTestFinished(() => rivals.stop());
+  return rivals;
+}
+
+/** Requests that were lost or late may keep a lock, but only for its time to live. */
+async function expectExpiry({ observer }: ListContext, key: string, ttlMs: number): Promise<void> {
+  const lock = await observer.observe(key);
+  expect(lock.ttlMs).not.toBe(-1);
+  expect(lock.ttlMs).toBeLessThanOrEqual(ttlMs);
+  const token = await observer.call('KLOCK', key, randomUUID(), '1', 'WAIT', String(waitMs));
+  expect(token).toBeGreaterThan(lock.token ?? 0);
+}
+
+/** Opens a session that closes when the test ends. */
+async function open({ client, endpoints, options }: ListContext): Promise<LockSession> {
+  const session = await client.open(...endpoints);
+  onTestFinished(() => session.close());
+  return settling(session, options);
+}
+
+/**
+ * On a busy machine, the last request of an acquisition can arrive after the release, and take the
+ * lock again. Checks that expect a free lock therefore wait for that request. Rivals don't.
+ */
+function settling(session: LockSession, { returnsAtMajority }: ListOptions): LockSession {
+  if (returnsAtMajority !== true) return session;
+  const settle = () => session.settle?.();
+  return {
+    tryAcquire: (name, ttlMs) => session.tryAcquire(name, ttlMs).finally(settle),
+    tryAcquireAll: async (names, ttlMs) =>
+      await session.tryAcquireAll?.(names, ttlMs).finally(settle),
+    acquire: (name, options) => session.acquire(name, options).finally(settle),
+    close: () => session.close(),
+  };
+}
+
+function newLock({ client }: ListContext): { readonly name: string; readonly key: string } {
+  const name = `compat:${randomUUID()}`;
+  return { name, key: client.storedKey?.(name) ?? name };
+}
+
+async function takeFree(session: LockSession, name: string): Promise<HeldLock> {
+  const held = await session.tryAcquire(name, longTtlMs);
+  if (held === undefined) throw new Error(`${name} is free but could not be acquired`);
+  return held;
+}
