@@ -16,6 +16,7 @@ use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Redis\RedisManager;
 use Symfony\Component\Lock\Exception\LockConflictedException;
+use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Lock\PersistingStoreInterface;
 use Symfony\Component\Lock\Store\CombinedStore;
@@ -52,10 +53,12 @@ final class HeldLock
      * @param ?Closure(): ?bool $release returns whether the lock was still held, if the library
      *                                   reports it
      * @param ?Closure(int): bool $extend
+     * @param ?Closure(): ?int $token
      */
     public function __construct(
         public readonly ?Closure $release = null,
         public readonly ?Closure $extend = null,
+        public readonly ?Closure $token = null,
     ) {
     }
 }
@@ -72,8 +75,9 @@ final class SymfonySession implements Session
     {
         $ttl = $ttlMs / 1000;
         $factory = new LockFactory($this->store($ttl));
+        $key = new Key($name);
         // By default, Symfony releases a lock when the object that represents it is destroyed.
-        $lock = $factory->createLock($name, $ttl, autoRelease: false);
+        $lock = $factory->createLockFromKey($key, $ttl, autoRelease: false);
         // Symfony waits without a time limit.
         $acquire = $this->isShared ? $lock->acquireRead(...) : $lock->acquire(...);
         $isAcquired = $acquire(blocking: $waitMs > 0);
@@ -96,7 +100,18 @@ final class SymfonySession implements Session
                     return false;
                 }
             },
+            token: fn () => $this->findToken($key),
         );
+    }
+
+    /** KGET doesn't know the owners in a sorted set, so a script checks them. Needs Predis. */
+    private function findToken(Key $key): ?int
+    {
+        $script = "return redis.call('ZSCORE', KEYS[1], ARGV[1])
+            and redis.call('KGET', KEYS[1])[4]";
+        $owner = $key->getState(SymfonyStore::class);
+
+        return $this->connections[0]->eval($script, 1, (string) $key, $owner);
     }
 
     /**
@@ -207,6 +222,9 @@ function connect(array $server): Redis|RedisCluster|Predis\Client
     ['host' => $host, 'port' => $port] = $server;
     if (CLIENT === 'predis') {
         $parameters = ['host' => $host, 'port' => $port, 'database' => $server['db'] ?? null];
+        if (isset($server['timeoutMs'])) {
+            $parameters['read_write_timeout'] = $server['timeoutMs'] / 1000;
+        }
 
         return IS_CLUSTER
             ? new Predis\Client([$parameters], ['cluster' => 'redis'])
@@ -273,6 +291,8 @@ function serve(int $sessionId, $requests): void
                 $reply['result'] = ($locks[$request['lock']]->extend)($request['ttlMs']);
             } elseif ($request['call'] === 'release') {
                 $reply['result'] = ($locks[$request['lock']]->release)();
+            } elseif ($request['call'] === 'token') {
+                $reply['result'] = ($locks[$request['lock']]->token)();
             }
         } catch (Throwable $error) { // The test decides whether this is a failure.
             $reply['error'] = $error::class . ': ' . $error->getMessage();

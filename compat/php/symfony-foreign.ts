@@ -5,6 +5,7 @@ import type { ServerProcess } from '../../test/harness/server-process.ts';
 import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
+import { describeRedlockList } from '../redlock-list-suite.ts';
 import { startTarget, targetKind } from '../target.ts';
 import { describePhp } from './php-client.ts';
 
@@ -31,6 +32,8 @@ describePhp({ name, debianPackages: ['php-symfony-lock'] }, (clientOf) => {
   describeForwardedClient(onPhpredis);
   // With several servers, the driver uses a CombinedStore that requires a majority.
   describeRedlock(onPhpredis);
+  // After a timeout, phpredis mistakes the late reply for the next one. Predis reconnects.
+  describeRedlockList(onPredis);
   describeSharedLocks(shared, onPhpredis);
 });
 
