@@ -177,6 +177,10 @@ export interface SessionPort {
   clientLibraryVersion: ByteString;
   /** Only `followHandshake` changes it. Absent in sessions of other nodes. */
   handshake?: Handshake;
+  /** When StackExchange.Redis last used a key on this connection, by the wall clock. */
+  usedKeysAtMicros?: number;
+  /** The role that its next `INFO replication` returns; see `server/peer-loss.ts`. */
+  stagedRole?: 'slave' | 'master' | undefined;
   noEvict: boolean;
   noTouch: boolean;
   /** Undefined unless the client tracks keys. Only `ServerPort.tracking` changes it. */

@@ -99,9 +99,10 @@ export class Dispatcher {
     }
     const { command } = entry;
     const { monitors } = this.#observer;
-    const refusal =
+    const early =
       session.handshake === 'other' ? undefined : followHandshake(session.context, command, args);
-    let rejection = findRejection(session, entry, args) ?? refusal;
+    if (early !== undefined && early.kind !== 'error') return session.reply(early);
+    let rejection = findRejection(session, entry, args) ?? early;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
     if (rejection !== undefined) return this.#reject(session, command, rejection);
     const { transaction } = session;

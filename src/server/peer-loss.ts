@@ -18,20 +18,62 @@ export class PeerLossAnnouncer {
   #aliveIds: ReadonlySet<number> = new Set();
   /** The monotonic times of the remaining announcements, the earliest first. */
   #dueMs: readonly number[] = [];
+  /** Until this monotonic time, connections with a staged role cause further announcements. */
+  #stagedUntilMs = 0;
 
-  check(view: ClusterView, sessions: Iterable<SessionPort>, nowMs: number): void {
+  check(view: ClusterView, sessions: Iterable<SessionPort>, now: Times): void {
+    const { monotonicMs: nowMs } = now;
     const nodes = view.nodes().filter(({ alive }) => alive);
     const aliveIds = new Set(nodes.map(({ nodeId }) => nodeId));
     if ([...this.#aliveIds].some((nodeId) => !aliveIds.has(nodeId))) {
       this.#dueMs = announceDelaysMs.map((delayMs) => nowMs + delayMs);
     }
     this.#aliveIds = aliveIds;
-    if (nowMs < (this.#dueMs[0] ?? Number.POSITIVE_INFINITY)) return;
     // The library's check reads a key. During an election, this node could seem too slow as well.
-    if (!view.groups().every(({ leader }) => aliveIds.has(leader))) return;
-    this.#dueMs = this.#dueMs.filter((dueMs) => dueMs > nowMs);
-    for (const session of sessions) if (isListening(session)) announceTo(session);
+    const isDue =
+      nowMs >= (this.#dueMs[0] ?? Number.POSITIVE_INFINITY) &&
+      view.groups().every(({ leader }) => aliveIds.has(leader));
+    if (isDue) {
+      this.#dueMs = this.#dueMs.filter((dueMs) => dueMs > nowMs);
+      this.#stagedUntilMs = nowMs + stagingMsMax;
+      for (const session of sessions) {
+        if (isPassedOver(session, now)) session.stagedRole ??= 'slave';
+        if (isListening(session)) announceTo(session);
+      }
+    } else if (nowMs < this.#stagedUntilMs) {
+      // The subscription may be on another connection than the role.
+      const affected = [...sessions].filter(neverReconsiders);
+      if (!affected.some(({ stagedRole }) => stagedRole === 'master')) return;
+      for (const session of affected) if (isListening(session)) announceTo(session);
+    }
   }
+}
+
+interface Times {
+  readonly monotonicMs: number;
+  readonly wallMicros: number;
+}
+
+/** Two checks of the library, each of which may wait five seconds for the failed node. */
+const stagingMsMax = 15_000;
+
+/** A connection that has used no key for this long probably isn't the library's choice. */
+export const unusedMs = 60_000;
+
+/**
+ * Because of a bug (StackExchange.Redis#2951), three releases never use a master that they have
+ * once passed over, unless they have seen it as a replica since. So their unused connections get
+ * the role `slave` in one check, and `master` in the next.
+ */
+function neverReconsiders({ name, clientLibraryVersion }: SessionPort): boolean {
+  const version = clientLibraryVersion || name.split('(SE.Redis-v')[1] || '';
+  return /^2\.(8\.58|9\.11|9\.17)\b/.test(version);
+}
+
+function isPassedOver(session: SessionPort, { wallMicros }: Times): boolean {
+  if (session.handshake !== 'StackExchange.Redis' || !session.authenticated) return false;
+  const isUnused = wallMicros - (session.usedKeysAtMicros ?? 0) > 1_000 * unusedMs;
+  return isUnused && neverReconsiders(session);
 }
 
 /** With RESP3, some versions handle the message without having subscribed. */

@@ -487,7 +487,8 @@ async function listen(
   const announcer = new PeerLossAnnouncer();
   const timer = setInterval(() => {
     services.server.discovery.check(clients);
-    announcer.check(services.server.cluster, services.registry.all(), performance.now());
+    const now = { monotonicMs: performance.now(), wallMicros: services.server.wallMicros() };
+    announcer.check(services.server.cluster, services.registry.all(), now);
   }, checkMs).unref();
   const stop = (): Promise<unknown> => {
     clearInterval(timer);

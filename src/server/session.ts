@@ -72,6 +72,8 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   passwordHash: ByteString = '';
   name: ByteString = '';
   handshake: Handshake = 'started';
+  usedKeysAtMicros = 0;
+  stagedRole: SessionPort['stagedRole'];
   noEvict = false;
   noTouch = false;
   tracking: TrackingMode | undefined;

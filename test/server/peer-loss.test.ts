@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { announceDelaysMs, PeerLossAnnouncer } from '../../src/server/peer-loss.ts';
+import { announceDelaysMs, PeerLossAnnouncer, unusedMs } from '../../src/server/peer-loss.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
 import type { TestClient } from './test-server.ts';
 
@@ -18,11 +18,19 @@ class Observed {
     await exchange(client, lines);
   }
 
+  /** Returns the role that each connection but the first reports. */
+  async roles(): Promise<readonly unknown[]> {
+    const texts = this.#clients.slice(1).map((client) => exchange(client, ['INFO replication']));
+    return (await Promise.all(texts)).map((text) => /role:(\w+)/.exec(text)?.[1]);
+  }
+
   /** Returns the channels on which each client gets a message. */
   check(nowMs: number, leader: number, isLost = true): Promise<readonly (readonly string[])[]> {
     const nodes = [nodeOf(1), nodeOf(2, { alive: !isLost }), nodeOf(3)];
     const sessions = this.#clients.map(({ session }) => session);
-    this.#announcer.check(viewOf(groupsOf([leader, leader]), { nodes }), sessions, nowMs);
+    const wallMicros = (sessions[0]?.context.server.wallMicros() ?? 0) + 1_000 * nowMs;
+    const now = { monotonicMs: nowMs, wallMicros };
+    this.#announcer.check(viewOf(groupsOf([leader, leader]), { nodes }), sessions, now);
     const channelsOf = async (client: TestClient): Promise<readonly string[]> =>
       (await exchange(client, [])).match(/(?<=message\r\n\$\d+\r\n).*/g) ?? [];
     return Promise.all(this.#clients.map(channelsOf));
@@ -56,4 +64,22 @@ test('only the connections of StackExchange.Redis that accept messages get it', 
   await node.connect('HELLO 3');
   await node.check(0, 3, false);
   expect(await node.check(0, 3)).toEqual([[channel], [channel, `app:${channel}`], [], []]);
+});
+
+test('an unused connection of 2.8.58 is a replica for one check, and then a master', async () => {
+  const affected = [library, 'CLIENT SETINFO lib-ver 2.8.58.30888'];
+  const node = new Observed();
+  await node.connect(...affected, `SUBSCRIBE ${channel}`);
+  await node.connect(...affected, 'GET __Booksleeve_TieBreak');
+  await node.connect(...affected, 'GET lock');
+  await node.connect(library, 'CLIENT SETINFO lib-ver 2.9.24.1');
+  await node.check(0, 3, false);
+  expect((await node.check(0, 3))[0]).toEqual([channel]);
+  expect((await node.check(100, 3))[0]).toEqual([]);
+  expect(await node.roles()).toEqual(['slave', 'master', 'master']);
+  expect((await node.check(200, 3))[0]).toEqual([channel]);
+  expect(await node.roles()).toEqual(['master', 'master', 'master']);
+  expect((await node.check(300, 3))[0]).toEqual([]);
+  await node.check(2 * unusedMs, 3);
+  expect(await node.roles()).toEqual(['slave', 'slave', 'master']);
 });

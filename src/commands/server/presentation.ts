@@ -1,5 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
-import type { ErrorReply } from '../../resp/reply.ts';
+import { bulk, type Reply } from '../../resp/reply.ts';
 import type { Command } from '../command.ts';
 import type { SessionContext, SessionPort } from '../context.ts';
 import { clusterOf } from './cluster-view.ts';
@@ -46,18 +46,9 @@ export function modeOf({ server, session }: SessionContext): RedisMode {
   if (server.isSentinel === true) return 'sentinel';
   if (!clusterOf(server).enabled || server.clusterEnabled === 'no') return 'standalone';
   if (session.handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
-  if (session.handshake !== 'StackExchange.Redis' || server.clusterEnabled === 'yes')
-    return 'cluster';
-  return failsOverOnlyInCluster(session) ? 'cluster' : 'standalone';
-}
-
-/**
- * Because of a bug (StackExchange.Redis#2951), three releases never leave the first of several
- * standalone servers, even if it is dead. That is worse than the restrictions of a cluster.
- */
-function failsOverOnlyInCluster({ name, clientLibraryVersion }: SessionPort): boolean {
-  const version = clientLibraryVersion || name.split('(SE.Redis-v')[1] || '';
-  return /^2\.(8\.58|9\.11|9\.17)\b/.test(version);
+  const isStandalone =
+    session.handshake === 'StackExchange.Redis' && server.clusterEnabled !== 'yes';
+  return isStandalone ? 'standalone' : 'cluster';
 }
 
 /**
@@ -84,22 +75,31 @@ export function isStackExchange({ handshake }: SessionPort): boolean {
  * StackExchange.Redis uses the first of its addresses that passes its health check, and ignores
  * the errors of other commands. So a node that reaches no leader fails that check.
  *
- * @returns the error with which to reject the request, if any
+ * @returns the reply that replaces the command, if any
  */
 export function followHandshake(
   { session, server }: SessionContext,
   command: Command,
   args: readonly ByteString[],
-): ErrorReply | undefined {
+): Reply | undefined {
   if (!isStackExchange(session)) {
     session.handshake = nextStep(session.handshake ?? 'started', command.name, args.at(-1) ?? '');
     return undefined;
   }
-  const discovery = discoveryOf(server);
-  if (!discovery.isStranded) return undefined;
+  if (command.name === 'info' && args[1] === 'replication') return findStagedRole(session);
   // The tiebreaker precedes the check, and would delay it by waiting for a leader.
   const isCheck = command.name === 'ping' || command.name === 'echo' || args[1] === tieBreakerKey;
-  return isCheck ? discovery.findRefusal() : undefined;
+  if (!isCheck && command.runs === 'keys') session.usedKeysAtMicros = server.wallMicros();
+  const discovery = discoveryOf(server);
+  return isCheck && discovery.isStranded ? discovery.findRefusal() : undefined;
+}
+
+/** Plays the next step of `server/peer-loss.ts`, also for users that may not run INFO. */
+function findStagedRole(session: SessionPort): Reply | undefined {
+  const role = session.stagedRole;
+  if (role === undefined || session.transaction !== undefined) return undefined;
+  session.stagedRole = role === 'slave' ? 'master' : undefined;
+  return bulk(`# Replication\r\nrole:${role}\r\n`);
 }
 
 const tieBreakerKey = '__Booksleeve_TieBreak';
