@@ -56,12 +56,28 @@ export function modeOf({ server, session }: SessionContext): RedisMode {
  * corrects the mode later, unless the user may not run it. Cluster clients ignore this field.
  */
 export function helloModeOf(context: SessionContext): RedisMode {
-  const { server, session, commands, meter } = context;
   const mode = modeOf(context);
+  if (mode !== 'cluster' || context.server.clusterEnabled === 'yes') return mode;
+  return mayRunInfo(context) ? mode : 'standalone';
+}
+
+/**
+ * Returns whether a reply to SENTINEL MASTERS could mislead the client. Version 2 of
+ * StackExchange.Redis asks every server, and takes one that answers for a Sentinel unless INFO
+ * corrects that. Its options can hide it until then. Only redis-py and its forks need the reply.
+ */
+export function mayTakeForSentinel(context: SessionContext): boolean {
+  const { session } = context;
+  if (modeOf(context) === 'sentinel') return false;
+  if (isStackExchange(session)) return true;
+  if (session.handshake !== 'configured, asked for masters') return false;
+  return !mayRunInfo(context) && !session.clientLibraryName.includes('-py');
+}
+
+function mayRunInfo({ session, commands, meter }: SessionContext): boolean {
   const info = commands.find(['info']);
-  if (mode !== 'cluster' || server.clusterEnabled === 'yes' || info === undefined) return mode;
-  const denial = session.account.permissions?.findDenial(info, ['info', 'server'], meter);
-  return denial === undefined ? mode : 'standalone';
+  const { permissions } = session.account;
+  return info === undefined || !permissions?.findDenial(info, ['info', 'server'], meter);
 }
 
 export function isStackExchange({ handshake }: SessionPort): boolean {

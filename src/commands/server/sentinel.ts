@@ -6,7 +6,7 @@ import type { SessionContext, SessionPort } from '../context.ts';
 import { redisNodeId } from './cluster.ts';
 import { type ClusterNode, type ClusterView, clusterOf } from './cluster-view.ts';
 import { type ClientAddress, discoveryOf, isLettuce } from './discovery.ts';
-import { isStackExchange, modeOf } from './presentation.ts';
+import { isStackExchange, mayTakeForSentinel } from './presentation.ts';
 
 /*
  * Every node acts as a Redis Sentinel (redis.io/docs/reference/sentinel-clients). Under any name,
@@ -64,8 +64,7 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
     takesName: false,
     reply: (topology) => {
       const { context } = topology;
-      // Version 2 asks every server this, and takes one that answers for a Sentinel.
-      if (isStackExchange(context.session) && modeOf(context) !== 'sentinel') return NO_SENTINEL;
+      if (mayTakeForSentinel(context)) return NO_SENTINEL;
       const { masterNames } = discoveryOf(context.server);
       return array(masterNames.map((name) => masterReply(topology, name)));
     },

@@ -170,3 +170,14 @@ test('a single node counts itself as a Sentinel', async () => {
   const ask = await connect(new ClusterServer());
   expect(await ask('SENTINEL CKQUORUM any')).toMatch(/^OK 1 usable/);
 });
+
+test.each([
+  ['CLIENT SETNAME mine', false],
+  ['CLIENT SETINFO lib-name redis-py', true],
+  ['PING', true],
+])('a user without INFO gets SENTINEL MASTERS after %s: %s', async (first, isAnswered) => {
+  const server = new ClusterServer(member);
+  await connect(server, 'ACL SETUSER app on >secret +@all -@dangerous');
+  const replies = await server.connect().ask(`AUTH app secret\r\n${first}\r\nSENTINEL MASTERS`);
+  expect(replies).toContain(isAnswered ? 'mymaster' : '-ERR this connection is for data');
+});
