@@ -1,5 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import { createCommandTable } from '../../../src/commands/command.ts';
 import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
+import { allCommands } from '../../../src/commands/table.ts';
+import { parseAclLines } from '../../../src/commands/users/users.ts';
 import { type PlainReply, parseReply } from '../../harness/connection.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
 
@@ -177,7 +180,12 @@ test.each([
   ['PING', true],
 ])('a user without INFO gets SENTINEL MASTERS after %s: %s', async (first, isAnswered) => {
   const server = new ClusterServer(member);
-  await connect(server, 'ACL SETUSER app on >secret +@all -@dangerous');
+  const { users } = server.server;
+  const commands = createCommandTable(allCommands);
+  const context = { commands, sha256Hex: users.sha256Hex, meter: { step: () => undefined } };
+  const rules = 'user app on >secret +@all -@dangerous';
+  users.setFirst(parseAclLines(rules, 'users.acl', context).users);
   const replies = await server.connect().ask(`AUTH app secret\r\n${first}\r\nSENTINEL MASTERS`);
+  expect(replies).toMatch(/^\+OK/);
   expect(replies).toContain(isAnswered ? 'mymaster' : '-ERR this connection is for data');
 });
