@@ -186,12 +186,15 @@ export class RedlockClient {
     const { checker, scheduler } = this.#options;
     this.#leave(job);
     const isUnanimous = job.voters.size === job.list.length;
+    const sentAtMicros = scheduler.nowMicros;
+    // Voters that reply later got their vote for another lease.
+    const voters = new Set(job.key === setKey ? [] : job.voters);
     let answerCount = 0;
     for (const nodeId of job.list) {
       this.#send(job, nodeId, 'release', 0, (isDone) => {
         if (isDone === undefined) return;
         const isValid = scheduler.nowMicros < job.untilMicros;
-        if (isValid && job.voters.has(nodeId) && job.key !== setKey) checker.released(job, isDone);
+        if (isValid && voters.has(nodeId)) checker.released(job, isDone, sentAtMicros);
         answerCount += 1;
         const isEnough = isUnanimous && 2 * answerCount > job.list.length;
         if (isEnough || answerCount === job.list.length) checker.isFree(job);
@@ -224,13 +227,13 @@ export class RedlockClient {
       return this.#send(job, next, 'extend', Math.max(...ttlsMs), goOn);
     }
     this.#leave(job);
-    const rememberedUntilMicros = untilOf(limits.votesMsMin, scheduler.nowMicros);
+    const sentAtMicros = scheduler.nowMicros;
     this.#send(job, lastNode, 'release', 0, (isDone) => {
       if (!isDone) return;
       checker.isFree(job);
       this.#send(job, job.list.find((each) => each !== lastNode) ?? 1, 'release', 0, (isRight) => {
-        const isInTime = scheduler.nowMicros < rememberedUntilMicros;
-        if (isRight !== undefined && isInTime) checker.released(job, isRight);
+        const isInTime = scheduler.nowMicros < untilOf(limits.votesMsMin, sentAtMicros);
+        if (isRight !== undefined && isInTime) checker.released(job, isRight, sentAtMicros);
       });
     });
   }
@@ -240,7 +243,7 @@ export class RedlockClient {
     const { checker, trust, scheduler } = this.#options;
     const { ttlMs, sentAtMicros } = request;
     const untilMicros = untilOf(ttlMs, sentAtMicros);
-    if (untilMicros <= scheduler.nowMicros) return false;
+    if (untilMicros <= scheduler.nowMicros || !checker.mayTrust(job)) return false;
     job.untilMicros = untilMicros;
     checker.holds(job, untilMicros);
     trust.done({ kind: 'extend', key: job.key, owner: job.owner, ttlMs }, sentAtMicros);

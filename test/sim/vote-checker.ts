@@ -28,6 +28,8 @@ export class VoteChecker {
   readonly #holders = new Map<string, { readonly owner: string; readonly untilMicros: number }>();
   /** Owners that got a lease without votes, because a member was too old. */
   readonly #uncounted = new Set<string>();
+  /** For each key, when a lease last expired. */
+  readonly #expiredAtMicros = new Map<string, number>();
   quorumCount = 0;
 
   constructor(book: LeaseBook, nowMicros: () => number) {
@@ -38,10 +40,15 @@ export class VoteChecker {
   committed(effects: readonly AppliedEffect[]): void {
     for (const effect of effects) {
       if (effect.kind === 'delete' || effect.kind === 'expire') {
+        if (effect.kind === 'expire') this.#expiredAtMicros.set(effect.key, this.#nowMicros());
         const holder = this.#holders.get(effect.key);
         const isTrusted = holder !== undefined && holder.untilMicros > this.#nowMicros();
         check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder?.owner}`);
-      } else if (effect.kind === 'put' && redlockKeys.some((key) => key === effect.lease.key)) {
+      } else if (
+        effect.kind === 'put' &&
+        effect.minted &&
+        redlockKeys.some((key) => key === effect.lease.key)
+      ) {
         const { key } = effect.lease;
         const owner = ownerOf(effect.lease);
         const name = recordNameOf({ key, owner });
@@ -49,6 +56,11 @@ export class VoteChecker {
         if (!hasVotes) this.#uncounted.add(owner);
       }
     }
+  }
+
+  /** Returns false if a quorum means nothing: a sorted set accepts its owner without votes, too. */
+  mayTrust({ key, owner }: Claim): boolean {
+    return key !== setKey || !this.#uncounted.has(owner);
   }
 
   /** Records that a client relies on its lock from now on. */
@@ -77,9 +89,10 @@ export class VoteChecker {
     check(tokens.size > 1, 'a node grants a lease only once', () => owner);
   }
 
-  /** Checks the reply to a release that a separate Redis server would confirm. */
-  released({ owner }: Claim, isConfirmed: boolean): void {
-    const isRight = isConfirmed || this.#uncounted.has(owner);
+  /** Checks the reply to a holder's release. A late acquisition may have expired meanwhile. */
+  released({ key, owner }: Claim, isConfirmed: boolean, sentAtMicros: number): void {
+    const hasExpired = (this.#expiredAtMicros.get(key) ?? 0) >= sentAtMicros;
+    const isRight = isConfirmed || hasExpired || this.#uncounted.has(owner);
     check(isRight, 'the release of a holder succeeds', () => owner);
   }
 
