@@ -439,6 +439,8 @@ export const limits = {
   uniqueOwnerBytesMin: 13,
   /** Longer values don't count either, because the owner is part of the name of its votes. */
   uniqueOwnerBytesMax: 1_024,
+  /** Longer keys get no votes, so that this name stays below the length that V8 hashes. */
+  uniqueKeyBytesMax: 13_000,
   /** A unique owner must be among this many last arguments of a command or script. */
   ownerArgumentCountMax: 16,
   /** Minimum time for which votes are kept, so that a release that is sent again still succeeds. */

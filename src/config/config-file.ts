@@ -198,8 +198,9 @@ export function rewriteConfig(
 
 function lineOf(name: string, value: string): string {
   if (findSetting(name)?.kind !== 'patterns') return `${name} ${quote(value)}`;
-  // The empty value cancels the patterns of included files.
-  return [name, ...['', ...splitPatterns(value)].map(quote)].join(' ');
+  // The empty value cancels the patterns of included files. A leading # would start a comment.
+  const patterns = splitPatterns(value).map((pattern) => pattern.replace(/^#/, '\\#'));
+  return [name, ...['', ...patterns].map(quote)].join(' ');
 }
 
 function quote(value: string): string {

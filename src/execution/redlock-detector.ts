@@ -1,3 +1,4 @@
+import { splitAddress } from '../base/address.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
@@ -123,5 +124,5 @@ function findProblem(
 }
 
 function hostOf({ peerAddress }: Pick<Repeat, 'peerAddress'>): string {
-  return peerAddress.replace(/:[0-9]+$/, '');
+  return splitAddress(peerAddress).host;
 }

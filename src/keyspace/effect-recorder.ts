@@ -129,6 +129,11 @@ export abstract class EffectRecorder {
     return this.#grownBytes > this.#growthLimit.bytes;
   }
 
+  /** Whether at least as much memory is left as the keyspace uses. */
+  protected get hasSpareMemory(): boolean {
+    return this.#growthLimit.bytes - this.#grownBytes >= this.byteCount;
+  }
+
   /** Whether the reserve for locks has room left. */
   protected get hasRoomForLocks(): boolean {
     return this.#grownBytes <= this.#growthLimit.lockBytes;

@@ -56,6 +56,7 @@ import {
   isVoteRecord,
   recordNameOf,
   type Votes,
+  votesOfNewLease,
 } from './votes.ts';
 
 export type KeyspaceOptions = ExpiryOptions & RecorderOptions;
@@ -189,12 +190,13 @@ export class Keyspace extends EffectRecorder {
   putVotes(claim: Claim, votes: Votes): void {
     const db = this.committed.hiddenDatabaseOf(claim.db);
     const key = recordNameOf(claim);
-    const source = this.peek(db, key);
-    const dueMs = dueMsOf(votes, this.#nowMs);
-    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
-    const fields = { db, key, type: 'string', value: encodeVotes(votes), ...expiry } as const;
-    if (source === undefined) this.#grant(fields, undefined, '');
-    else this.add({ kind: 'put', lease: leaseOf({ ...source, ...fields }), minted: false }, true);
+    const record = this.peek(db, key);
+    // After a release through the only node, the record just answers a release that is sent again.
+    if (votes.held.length === 0 && votes.withdrawn.length === 1 && !this.hasSpareMemory) {
+      if (record !== undefined) this.add({ kind: 'delete', db, key }, true);
+    } else {
+      this.#storeVotes({ db, key }, record, votes);
+    }
   }
 
   /** Returns whether an earlier attempt of the current request created the lease. */
@@ -299,9 +301,9 @@ export class Keyspace extends EffectRecorder {
     return moved;
   }
 
-  /** Gives a lease the expiry back that it had `before`, if that was later. */
-  undoShortening(lease: Lease, { expiresAtMs, serverExpiresAtMs }: Lease): void {
-    if (lease.expiresAtMs === NEVER || lease.expiresAtMs >= expiresAtMs) return;
+  /** Gives a lease the expiry back that it had before, if that was later, or has been removed. */
+  restoreExpiry(lease: Lease, { expiresAtMs, serverExpiresAtMs }: Lease): void {
+    if (expiresAtMs === NEVER || lease.expiresAtMs >= expiresAtMs) return;
     const restored = leaseOf({ ...lease, expiresAtMs, serverExpiresAtMs });
     this.add({ kind: 'set-expiry', lease: restored }, true);
   }
@@ -588,16 +590,34 @@ export class Keyspace extends EffectRecorder {
 
   /** Votes last as long as the lease of their owner, however that has been extended. */
   #renewOrExpireVotes(record: Lease): Lease | undefined {
-    const { db, key: name, token } = record;
+    const { db, key, token } = record;
     const claim = claimOfRecord(this.committed, record);
+    const votes = decodeVotes(record.value);
     const lock = this.overlay.find(claim.db, claim.key);
-    if (lock === undefined || !isHeldBy(lock, claim.owner)) {
-      this.add({ kind: 'expire', db, key: name, token }, true);
-      return undefined;
+    if (lock !== undefined && isHeldBy(lock, claim.owner)) {
+      return this.#storeVotes(record, record, votes, this.#nowMs - grantedAtMs(lock));
     }
-    const dueMs = dueMsOf(decodeVotes(record.value), this.#nowMs, this.#nowMs - grantedAtMs(lock));
-    const lease = leaseOf({ ...record, expiresAtMs: dueMs, serverExpiresAtMs: dueMs });
-    this.add({ kind: 'set-expiry', lease }, true);
+    // The lease may have ended only just now, and its owner may not know that yet.
+    if (!votes.isReleased && votes.held.length > 1) {
+      return this.#storeVotes(record, record, votesOfNewLease(votes, this.#nowMs));
+    }
+    this.add({ kind: 'expire', db, key, token }, true);
+    return undefined;
+  }
+
+  /** @param ageMs see `dueMsOf` */
+  #storeVotes(
+    { db, key }: Pick<Lease, 'db' | 'key'>,
+    record: Lease | undefined,
+    votes: Votes,
+    ageMs = 0,
+  ): Lease {
+    const dueMs = dueMsOf(votes, this.#nowMs, ageMs);
+    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
+    const fields = { db, key, type: 'string', value: encodeVotes(votes), ...expiry } as const;
+    if (record === undefined) return this.#grant(fields, undefined, '');
+    const lease = leaseOf({ ...record, ...fields });
+    this.add({ kind: 'put', lease, minted: false }, true);
     return lease;
   }
 

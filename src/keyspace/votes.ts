@@ -44,9 +44,11 @@ export interface Claim extends Pick<Lease, 'db' | 'key'> {
   readonly owner: ByteString;
 }
 
-/** Returns whether a value can be a unique owner. */
+/** Returns whether a value can be a unique owner. A number is often the time, which isn't. */
 export function mayBeUnique(value: ByteString): boolean {
-  return value.length >= limits.uniqueOwnerBytesMin && value.length <= limits.uniqueOwnerBytesMax;
+  const { length } = value;
+  if (length < limits.uniqueOwnerBytesMin || length > limits.uniqueOwnerBytesMax) return false;
+  return !/^[0-9.]{1,20}$/.test(value);
 }
 
 /** Returns whether the owner is the value of the key, or a member of its sorted set. */
@@ -78,20 +80,26 @@ export function withoutVote(votes: Votes, nodeId: number): Votes {
 }
 
 /** Returns the votes after a release has ended the lease. */
-export function votesAfterLease(votes: Votes, { serverExpiresAtMs }: Lease): Votes {
-  const keptUntilMs = Math.max(votes.keptUntilMs, serverExpiresAtMs);
+export function votesAfterLease(votes: Votes, { serverExpiresAtMs }: Lease, nowMs: number): Votes {
+  const endMs = serverExpiresAtMs === NEVER ? nowMs + limits.votesMsMin : serverExpiresAtMs;
+  const keptUntilMs = Math.max(votes.keptUntilMs, endMs);
   return { ...votes, kept: votes.held, keptUntilMs, isReleased: true };
 }
 
 /**
- * Returns whether the lease survives a release that leaves these votes, because the owner may have
- * a quorum. Its list contains the nodes that it has used, so its quorum is a majority of at least
- * those.
+ * Returns whether the owner may have a quorum. Its list contains the nodes that it has used, so its
+ * quorum is a majority of at least those.
  */
-export function survives({ expiresAtMs }: Lease, { held, withdrawn }: Votes): boolean {
-  // The votes of dead nodes would keep the lock for ever.
-  if (expiresAtMs === NEVER) return false;
+export function hasMajority({ held, withdrawn }: Votes): boolean {
   return held.length > withdrawn.length;
+}
+
+/**
+ * Returns whether the owner has lost its vote on this node and on most others. A lease that it
+ * still has comes from a late acquisition, and extending it would hide that loss.
+ */
+export function isOutvoted({ held, withdrawn }: Votes, nodeId: number): boolean {
+  return withdrawn.includes(nodeId) && withdrawn.length > held.length;
 }
 
 export function usedNodesOf({ held, withdrawn }: Votes): readonly number[] {

@@ -26,8 +26,8 @@ const atSeveralNodes =
 const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
   'no-setting': `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys`,
   'short-owner':
-    `${atSeveralNodes} give it random owners: --unique-owners ignores those of fewer ` +
-    `than ${limits.uniqueOwnerBytesMin} bytes`,
+    `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
+    `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,
   'old-members':
     `${atSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
     'effect until then',

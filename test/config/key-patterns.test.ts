@@ -40,6 +40,11 @@ test('the lines of a file add up, and an empty value cancels the earlier ones', 
   expect(matchedIn(read({ main: `${lines}unique-owners ""` }))).toEqual([]);
 });
 
+test('CONFIG REWRITE stores a pattern that starts like a comment', () => {
+  const main = rewriteConfig('', new Map([['unique-owners', 'a:* #x']]));
+  expect(findMatcher(read({ main }).text('unique-owners'))?.('#x')).toBe(true);
+});
+
 test.each(['', 'lock:*', 'b:* my\\ lock:* end\\\\'])('CONFIG REWRITE stores %j', (text) => {
   const main = 'include other\nunique-owners größe:*\nunique-owners x,y\n';
   const rewritten = rewriteConfig(main, new Map([['unique-owners', text]]));

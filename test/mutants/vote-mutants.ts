@@ -53,8 +53,8 @@ export const voteMutants: readonly Mutant[] = [
   }),
   mutant('votes-not-renewed', 'the votes end although their lease has been extended', {
     file: keyspace,
-    from: '!isHeldBy(lock, claim.owner)',
-    to: 'true',
+    from: 'isHeldBy(lock, claim.owner)',
+    to: 'false',
   }),
   mutant('vote-keeps-expiry', 'a further vote does not extend the lease', {
     file: ballot,
@@ -65,7 +65,7 @@ export const voteMutants: readonly Mutant[] = [
   }),
   mutant('late-request-shortens', 'a late acquisition or extension shortens the lease', {
     file: ballot,
-    from: 'keyspace.undoShortening(lease, before);',
+    from: 'keyspace.restoreExpiry(lease, before);',
     to: ';',
   }),
   mutant('extension-never-votes', 'an extension by a list of nodes adds no vote', {
@@ -80,8 +80,13 @@ export const voteMutants: readonly Mutant[] = [
   }),
   mutant('any-member-release-ends', 'any release removes an owner from a sorted set', {
     file: ballot,
-    from: 'const isEarly = survives(before, left);',
-    to: 'const isEarly = false;',
+    from: 'const isEarly = hasMajority(left) &&',
+    to: 'const isEarly = false &&',
+  }),
+  mutant('lost-lock-extended', 'an extension succeeds on the lease of a late acquisition', {
+    file: votes,
+    from: 'return withdrawn.includes(nodeId) &&',
+    to: 'return false &&',
   }),
   mutant('later-release-fails', 'a release fails once another one has ended the lease', {
     file: votes,

@@ -26,6 +26,8 @@ interface Job extends Claim {
   readonly list: readonly number[];
   /** Whether it releases after each failed attempt, as all libraries but node-redlock 5 do. */
   readonly cleansUp: boolean;
+  /** If set, it always asks for this time to live, and pauses until its lease is about to end. */
+  readonly sleeperTtlMs: number | undefined;
   /** Requests through this node are often delayed. */
   readonly slowNode: number;
   /** The nodes that it has sent a request to. */
@@ -104,6 +106,7 @@ export class RedlockClient {
       owner: `unique-owner.${id}.${this.#ownerCount}`,
       list,
       cleansUp: !prng.oneIn(4),
+      sleeperTtlMs: key !== setKey && prng.oneIn(5) ? prng.pick([150, 400]) : undefined,
       slowNode: hasOneAddress ? 0 : prng.pick(list),
       used: new Set(),
       broken: new Set(),
@@ -121,7 +124,7 @@ export class RedlockClient {
     this.#seekQuorum(job, 'acquire', (voters) => {
       if (voters !== undefined) {
         job.voters = voters;
-        return this.#work(job);
+        return job.sleeperTtlMs === undefined ? this.#work(job) : this.#oversleep(job);
       }
       if (attemptCount === attemptCountMax) return this.#release(job);
       if (job.cleansUp) for (const nodeId of job.list) this.#send(job, nodeId, 'release');
@@ -137,6 +140,25 @@ export class RedlockClient {
       if (prng.oneIn(3)) return this.#release(job);
       if (prng.oneIn(4)) this.#giveUpBriefly(job);
       this.#seekQuorum(job, 'extend', (voters) => (voters ? this.#work(job) : this.#release(job)));
+    });
+  }
+
+  /** Extends a lock that may have expired, and that a late acquisition may have taken again. */
+  #oversleep(job: Job): void {
+    const { prng, scheduler, checker } = this.#options;
+    const sinceMicros = scheduler.nowMicros + 1;
+    const rememberedUntilMicros = untilOf(limits.votesMsMin, job.untilMicros);
+    this.#after(job.untilMicros - sinceMicros + prng.between(1, 700_000), () => {
+      let count = 0;
+      for (const nodeId of job.list) {
+        this.#send(job, nodeId, 'extend', job.sleeperTtlMs, (isDone) => {
+          count += isDone ? 1 : 0;
+          const isRemembered = scheduler.nowMicros < rememberedUntilMicros;
+          if (2 * count > job.list.length && isRemembered) checker.extended(job, sinceMicros);
+        });
+      }
+      job.voters = new Set();
+      this.#after(300_000, () => this.#release(job));
     });
   }
 
@@ -158,7 +180,7 @@ export class RedlockClient {
     decided: (voters: ReadonlySet<number> | undefined) => void,
   ): void {
     const { prng, scheduler, checker } = this.#options;
-    const ttlMs = prng.pick(ttlsMs);
+    const ttlMs = job.sleeperTtlMs ?? prng.pick(ttlsMs);
     const sentAtMicros = scheduler.nowMicros;
     const voters = new Set<number>();
     let isOpen = true;

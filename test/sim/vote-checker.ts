@@ -89,6 +89,13 @@ export class VoteChecker {
     check(tokens.size > 1, 'a node grants a lease only once', () => owner);
   }
 
+  /** Checks an extension by a majority: the owner must have had one lease since `sinceMicros`. */
+  extended({ key, owner }: Claim, sinceMicros: number): void {
+    const versions = this.#book.versionsBetween(key, sinceMicros, this.#nowMicros());
+    const own = versions.flatMap(({ lease }) => (lease?.value === owner ? [lease.token] : []));
+    check(new Set(own).size === 1, 'a lock that was lost is never extended', () => owner);
+  }
+
   /** Checks the reply to a holder's release. A late acquisition may have expired meanwhile. */
   released({ key, owner }: Claim, isConfirmed: boolean, sentAtMicros: number): void {
     const hasExpired = (this.#expiredAtMicros.get(key) ?? 0) >= sentAtMicros;

@@ -683,7 +683,7 @@ const delifeq: KeyCommand = {
 };
 
 export const stringCommands: readonly Command[] = [
-  countingVotes(set),
+  countingVotes(set, ['NX', 'IFEQ']),
   countingVotes(setnx),
   setex,
   psetex,
@@ -694,7 +694,7 @@ export const stringCommands: readonly Command[] = [
   mget,
   mset,
   countingVotes(msetnx),
-  countingVotes(msetex),
+  countingVotes(msetex, ['NX']),
   strlen,
   append,
   getrange,

@@ -1,18 +1,20 @@
-import type { ByteString } from '../../base/byte-string.ts';
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { stepsPerKey } from '../../base/meter.ts';
+import { type Meter, stepsPerKey } from '../../base/meter.ts';
 import { votesVersion } from '../../base/versions.ts';
+import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { type Effect, isKeyEffect, keyOf } from '../../keyspace/effect.ts';
 import type { Savepoint } from '../../keyspace/effect-recorder.ts';
 import type { KeyMask, Keyspace } from '../../keyspace/keyspace.ts';
-import { type Lease, leaseOf } from '../../keyspace/lease.ts';
+import { type Lease, leaseOf, tokenOf } from '../../keyspace/lease.ts';
 import {
   type Claim,
+  hasMajority,
   isHeldBy,
+  isOutvoted,
   isVoteRecord,
   mayBeUnique,
   NO_VOTES,
-  survives,
   usedNodesOf,
   type Votes,
   votesAfterLease,
@@ -50,13 +52,20 @@ export interface LockRequest {
   readonly hasUniqueOwner?: boolean;
 }
 
-/** Returns the command with the rule applied to it. */
-export function countingVotes(command: KeyCommand): KeyCommand {
+/**
+ * Returns the command with the rule applied to it.
+ *
+ * @param conditions the options that make it a lock command, if it needs one
+ */
+export function countingVotes(command: KeyCommand, conditions?: readonly string[]): KeyCommand {
   const { execute } = command;
   return {
     ...command,
     execute(context, args) {
       if (!mayCountVotes(context)) return execute(context, args);
+      const isCondition = (arg: ByteString): boolean =>
+        conditions?.some((word) => arg.length === word.length && asciiUpper(arg) === word) ?? true;
+      if (!args.some(isCondition)) return execute(context, args);
       const request = { keys: keysOf(command, args) ?? [], values: args.slice(2) };
       return runCountingVotes(context, request, () => execute(context, args));
     },
@@ -79,23 +88,31 @@ export function runCountingVotes(
   const owners = request.values.slice(-limits.ownerArgumentCountMax).filter(mayBeUnique);
   if (!nodeId || !isAffected(context, request, owners)) return run();
   const allowed = new Set<Appearance>(['free', 'held']);
+  /** The reply that a separate server gives if the key is free. */
+  let replyIfFree: Reply | undefined;
   for (;;) {
     const savepoint = keyspace.savepoint();
     const ballot = new Ballot({ context, nodeId, request, owners, allowed });
     const reply = keyspace.withMask(ballot, run);
     const effects = keyspace.effects.slice(savepoint.effectCount);
     const unsuitable = ballot.findUnsuitable(effects);
-    if (unsuitable === undefined) {
+    if (unsuitable !== undefined) {
+      keyspace.rollback(savepoint);
+      allowed.delete(unsuitable);
+      if (unsuitable === 'free') replyIfFree = reply;
+    } else if (replyIfFree !== undefined && ballot.extendsLostLock(effects)) {
+      keyspace.rollback(savepoint);
+      return replyIfFree;
+    } else {
       ballot.count(effects, savepoint);
       return reply;
     }
-    keyspace.rollback(savepoint);
-    allowed.delete(unsuitable);
   }
 }
 
 /** Returns whether the owners of a key are unique, and every member knows the rule. */
-export function startsVotes(context: KeyContext, request: LockRequest, key: ByteString): boolean {
+function startsVotes(context: KeyContext, request: LockRequest, key: ByteString): boolean {
+  if (key.length > limits.uniqueKeyBytesMax) return false;
   const isUnique = request.hasUniqueOwner || context.server.uniqueOwners?.(key, context.meter);
   return isUnique === true && (context.protocolVersion ?? 0) >= votesVersion;
 }
@@ -179,8 +196,9 @@ class Ballot implements KeyMask {
     const votes = withoutVote(earlier, this.#options.nodeId);
     const isShown = lease === used.shown;
     if (isShown) used.isSettled = true;
-    const isAbsorbed = isShown || survives(lease, votes);
-    this.#keyspace.putVotes(claim, isAbsorbed ? votes : votesAfterLease(votes, lease));
+    const isAbsorbed = isShown || hasMajority(votes);
+    const { nowMs } = this.#keyspace;
+    this.#keyspace.putVotes(claim, isAbsorbed ? votes : votesAfterLease(votes, lease, nowMs));
     return isAbsorbed;
   }
 
@@ -194,6 +212,14 @@ class Ballot implements KeyMask {
       if (!isSettled || (appearance === 'held' && hasWritten)) return appearance;
     }
     return undefined;
+  }
+
+  extendsLostLock(effects: readonly Effect[]): boolean {
+    return effects.some((effect) => {
+      if (effect.kind !== 'set-expiry' || !this.#isNamed(effect.lease)) return false;
+      const votes = this.#keyspace.findVotes(claimOf(effect.lease)) ?? NO_VOTES;
+      return isOutvoted(votes, this.#options.nodeId);
+    });
   }
 
   /** Updates the votes for the keys that the request has changed since the savepoint. */
@@ -227,12 +253,12 @@ class Ballot implements KeyMask {
     const isVote = appearance === 'free' || usedNodes.length > 1;
     if (isVote && !votes.held.includes(nodeId)) keyspace.putVotes(claim, withVote(votes, nodeId));
     // Only the requests through one node arrive in order.
-    if (usedNodes.some((each) => each !== nodeId)) keyspace.undoShortening(lease, before);
+    if (usedNodes.some((each) => each !== nodeId)) keyspace.restoreExpiry(lease, before);
   }
 
   /** The request may be rolled back although it succeeds, so it must have changed no other key. */
   #countMember(before: Lease | undefined, after: Lease | undefined, savepoint: Savepoint): void {
-    const { nodeId, owners } = this.#options;
+    const { nodeId, owners, context } = this.#options;
     const keyspace = this.#keyspace;
     const set = after ?? before;
     if (set?.type !== 'zset') return;
@@ -247,12 +273,10 @@ class Ballot implements KeyMask {
       return keyspace.putVotes(claim, withVote(earlier, nodeId));
     }
     const left = withoutVote(votes, nodeId);
-    const isEarly = survives(before, left);
+    const isEarly = hasMajority(left) && hasOnlyShrunk(before, after, context.meter);
     if (isEarly) keyspace.rollback(savepoint);
-    keyspace.putVotes(
-      claim,
-      isEarly ? left : { ...votesAfterLease(left, before), isReleased: false },
-    );
+    const ended = { ...votesAfterLease(left, before, keyspace.nowMs), isReleased: false };
+    keyspace.putVotes(claim, isEarly ? left : ended);
   }
 
   #use(db: number, key: ByteString, lease: Lease | undefined): UsedKey {
@@ -276,14 +300,14 @@ class Ballot implements KeyMask {
 
   /** Returns a stand-in for a lease that its owner has released, but not through this node. */
   #findReleased(db: number, key: ByteString): Lease | undefined {
-    const { lastToken: token, nowMs } = this.#keyspace;
+    const { nowMs } = this.#keyspace;
     const value = this.#options.owners.findLast((owner) => {
       const votes = this.#keyspace.findVotes({ db, key, owner });
       return votes?.isReleased === true && !votes.withdrawn.includes(this.#options.nodeId);
     });
     if (value === undefined) return undefined;
     const expiry = { expiresAtMs: nowMs + 1, serverExpiresAtMs: nowMs + 1 };
-    return leaseOf({ db, key, type: 'string', value, token, ...expiry, grant: '' });
+    return leaseOf({ db, key, type: 'string', value, token: tokenOf(0), ...expiry, grant: '' });
   }
 
   /** Returns undefined if the rule doesn't apply to the key. */
@@ -307,6 +331,15 @@ class Ballot implements KeyMask {
     if (!isKeyEffect(effect)) return effect.kind === 'flush';
     return effect.kind !== 'expire' && !isVoteRecord(this.#keyspace.committed, keyOf(effect));
   }
+}
+
+/** Returns whether a sorted set has only lost members, so that a rollback discards no write. */
+function hasOnlyShrunk(before: Lease, after: Lease | undefined, meter: Meter): boolean {
+  if (after === undefined) return true;
+  const earlier = collectionOf(before);
+  const members = collectionOf(after).slice();
+  meter.step(members.length);
+  return members.every(({ name, score }) => earlier.find(name)?.score === score);
 }
 
 function claimOf({ db, key, value }: Lease): Claim {

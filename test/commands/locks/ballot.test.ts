@@ -98,12 +98,23 @@ describe('the rule does not apply', () => {
   test.each([
     ['to other keys', 'plain', owner],
     ['to short owners', 'k', 'x'.repeat(limits.uniqueOwnerBytesMin - 1)],
+    ['to timestamps', 'k', '1798283623685'],
+    ['to very long keys', 'k'.repeat(limits.uniqueKeyBytesMax + 1), owner],
     ['to very long values', 'k', 'x'.repeat(limits.uniqueOwnerBytesMax + 1)],
   ])('%s', (_, key, value) => {
     const { through, recordCount } = start();
     expect(through([1, 2, 3], 'SET', key, value, 'NX', 'PX', '9000')).toEqual(['OK', null, null]);
     expect(through([3, 2, 1], 'DELIFEQ', key, value)).toEqual([1, 0, 0]);
     expect(recordCount()).toBe(0);
+  });
+
+  test('to a SET without a condition', () => {
+    const { ask, through, acquire, release, holder } = start();
+    acquire([1]);
+    expect(through([2, 3], 'SET', 'k', owner, 'KEEPTTL', 'GET')).toEqual([owner, owner]);
+    expect(ask(1, 'PTTL', 'k')).toBe(10_000);
+    release([1]);
+    expect(holder()).toBe(null);
   });
 
   test('until all members support it, and not to a lease from before', () => {
@@ -179,6 +190,16 @@ describe('an old release does not end the lease', () => {
     expect(holder()).toBe(owner);
   });
 
+  test('that gets its expiry from a second command', () => {
+    const { ask, through, release, holder } = start();
+    through([1, 2], 'SETNX', 'k', owner);
+    release([3]);
+    ask(1, 'PEXPIRE', 'k', '9000');
+    expect([ask(3, 'SETNX', 'k', owner), ask(1, 'PTTL', 'k')]).toEqual([1, 9_000]);
+    release([3]);
+    expect(holder()).toBe(owner);
+  });
+
   test('on a leader without the setting', () => {
     const { cluster, acquire, release, holder } = start();
     cluster.uniqueOwners = (_, nodeId) => nodeId === 2;
@@ -220,13 +241,6 @@ describe('a lock is free after its release', () => {
     expect(holder()).toBe(null);
   });
 
-  test('through any node, if it has no expiry', () => {
-    const { through, release, holder } = start();
-    through([1, 2], 'SETNX', 'k', owner);
-    release([3]);
-    expect(holder()).toBe(null);
-  });
-
   test('when memory is full', () => {
     const { cluster, acquire, release, holder } = start();
     acquire([1, 2, 3], { ttlMs: 2 * limits.lockMsMax });
@@ -257,7 +271,29 @@ describe('a request that is sent again through another node', () => {
   });
 });
 
+test('released locks of a client with one address leave nothing if memory is short', () => {
+  const { cluster, acquire, release, recordCount } = start();
+  acquire([1]);
+  cluster.node(2).partition(1).keyspace.setGrowthLimit({ bytes: 100, lockBytes: 10_000 });
+  expect(release([1])).toEqual([1]);
+  cluster.run(500);
+  expect(recordCount()).toBe(0);
+});
+
 describe('expiry', () => {
+  test.each([500, limits.votesMsMin - 500])(
+    'a late acquisition does not hide that a lease of %i ms was lost',
+    (ttlMs) => {
+      const { cluster, acquire, extend, release, holder } = start();
+      acquire([1, 2], { ttlMs });
+      cluster.run(ttlMs + 5_000);
+      expect(acquire([3])).toEqual(['OK']);
+      expect(extend([3, 2, 1])).toEqual([1, 0, 0]);
+      release([1]);
+      expect(holder()).toBe(null);
+    },
+  );
+
   test('a further vote extends the lease to its own time, and keeps the token', () => {
     const { cluster, ask, acquire } = start();
     acquire([1]);
@@ -288,7 +324,7 @@ describe('expiry', () => {
     release([2]);
     cluster.run(11_000);
     expect(holder()).toBe(null);
-    cluster.run(limits.votesMsMin);
+    cluster.run(2 * limits.votesMsMin);
     expect(recordCount()).toBe(0);
   });
 
@@ -333,6 +369,13 @@ describe('an owner in a sorted set', () => {
     acquire([1, 2, 3]);
     ask(3, 'EVAL', `redis.call('incr', 'plain') ${remove}`, '1', 'k', owner);
     expect([size(), ask(1, 'GET', 'plain')]).toEqual([0, '1']);
+  });
+
+  test('is removed at once by a script that also adds a member', () => {
+    const { ask, acquire } = startWithSet();
+    acquire([1, 2, 3]);
+    ask(3, 'EVAL', `redis.call('zadd', KEYS[1], 2, 'next') ${remove}`, '1', 'k', owner);
+    expect(ask(1, 'ZRANGE', 'k', '0', '-1')).toEqual(['next']);
   });
 
   test('keeps a vote that is older than its lease', () => {
