@@ -1,3 +1,4 @@
+import { splitAddress } from '../base/address.ts';
 import { type SessionPort, subscriptionCount } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
 import { configurationChannel, isStackExchange } from '../commands/server/presentation.ts';
@@ -36,13 +37,16 @@ export class PeerLossAnnouncer {
     if (isDue) {
       this.#dueMs = this.#dueMs.filter((dueMs) => dueMs > nowMs);
       this.#stagedUntilMs = nowMs + stagingMsMax;
-      for (const session of sessions) {
-        if (isPassedOver(session, now)) session.stagedRole ??= 'slave';
-        if (isListening(session)) announceTo(session);
-      }
-    } else if (nowMs < this.#stagedUntilMs) {
-      // The subscription may be on another connection than the role.
+      const all = [...sessions];
+      for (const session of all) if (isListening(session)) announceTo(session);
+      stageReplicas(all.filter(neverReconsiders), now);
+    } else if (this.#stagedUntilMs > 0) {
       const affected = [...sessions].filter(neverReconsiders);
+      if (nowMs >= this.#stagedUntilMs) {
+        // Without an announcement after it, a later check would keep the role for a minute.
+        for (const each of affected) if (each.stagedRole === 'slave') each.stagedRole = undefined;
+        this.#stagedUntilMs = 0;
+      }
       if (!affected.some(({ stagedRole }) => stagedRole === 'master')) return;
       for (const session of affected) if (isListening(session)) announceTo(session);
     }
@@ -70,10 +74,18 @@ function neverReconsiders({ name, clientLibraryVersion }: SessionPort): boolean 
   return /^2\.(8\.58|9\.11|9\.17)\b/.test(version);
 }
 
-function isPassedOver(session: SessionPort, { wallMicros }: Times): boolean {
-  if (session.handshake !== 'StackExchange.Redis' || !session.authenticated) return false;
-  const isUnused = wallMicros - (session.usedKeysAtMicros ?? 0) > 1_000 * unusedMs;
-  return isUnused && neverReconsiders(session);
+/** Skips clients that no announcement reaches. With RESP2, it arrives on a second connection. */
+function stageReplicas(sessions: readonly SessionPort[], { wallMicros }: Times): void {
+  const clientOf = ({ peerAddress, name }: SessionPort): string =>
+    `${splitAddress(peerAddress).host} ${name}`;
+  const isReached = ({ protocol, channels }: SessionPort): boolean =>
+    protocol === 3 || [...channels].some((name) => name.endsWith(configurationChannel));
+  const reached = new Set(sessions.filter(isReached).map(clientOf));
+  for (const session of sessions) {
+    const isForData = session.handshake === 'StackExchange.Redis' && session.authenticated;
+    const isUnused = wallMicros - (session.usedKeysAtMicros ?? 0) > 1_000 * unusedMs;
+    if (isForData && isUnused && reached.has(clientOf(session))) session.stagedRole ??= 'slave';
+  }
 }
 
 /** With RESP3, some versions handle the message without having subscribed. */

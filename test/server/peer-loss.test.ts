@@ -83,3 +83,17 @@ test('an unused connection of 2.8.58 is a replica for one check, and then a mast
   await node.check(2 * unusedMs, 3);
   expect(await node.roles()).toEqual(['slave', 'slave', 'master']);
 });
+
+test('that role is only for a client that listens, and only for a few seconds', async () => {
+  const affected = [library, 'CLIENT SETINFO lib-ver 2.8.58.30888'];
+  const node = new Observed();
+  await node.connect(...affected, 'CLIENT SETNAME listens', `SUBSCRIBE ${channel}`);
+  await node.connect(...affected, 'CLIENT SETNAME deaf');
+  await node.connect(...affected, 'CLIENT SETNAME listens');
+  await node.check(0, 3, false);
+  await node.check(0, 3);
+  expect(await node.roles()).toEqual(['master', 'slave']);
+  await node.roles();
+  for (const nowMs of [30_000, 60_000]) await node.check(nowMs, 3);
+  expect(await node.roles()).toEqual(['master', 'master']);
+});

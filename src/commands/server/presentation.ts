@@ -45,10 +45,9 @@ export type Handshake =
 export function modeOf({ server, session }: SessionContext): RedisMode {
   if (server.isSentinel === true) return 'sentinel';
   if (!clusterOf(server).enabled || server.clusterEnabled === 'no') return 'standalone';
+  if (server.clusterEnabled === 'yes') return 'cluster';
   if (session.handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
-  const isStandalone =
-    session.handshake === 'StackExchange.Redis' && server.clusterEnabled !== 'yes';
-  return isStandalone ? 'standalone' : 'cluster';
+  return session.handshake === 'StackExchange.Redis' ? 'standalone' : 'cluster';
 }
 
 /**
@@ -102,15 +101,24 @@ export function followHandshake(
     session.handshake = nextStep(session.handshake ?? 'started', command.name, args.at(-1) ?? '');
     return undefined;
   }
+  // With CLIENT and CONFIG disabled, a connection for data begins like one to a Sentinel.
+  const isForData = command.runs === 'keys' || command.name.startsWith('cluster|');
+  if (command.name === 'reset' || (isForData && session.handshake !== 'StackExchange.Redis')) {
+    session.handshake = 'other';
+    return undefined;
+  }
   if (command.name === 'info' && args[1] === 'replication') return findStagedRole(session);
   // The tiebreaker precedes the check, and would delay it by waiting for a leader.
   const isCheck = command.name === 'ping' || command.name === 'echo' || args[1] === tieBreakerKey;
-  if (!isCheck && command.runs === 'keys') session.usedKeysAtMicros = server.wallMicros();
+  if (!isCheck && command.runs === 'keys') {
+    session.usedKeysAtMicros = server.wallMicros();
+    if (session.stagedRole === 'slave') session.stagedRole = undefined;
+  }
   const discovery = discoveryOf(server);
   return isCheck && discovery.isStranded ? discovery.findRefusal() : undefined;
 }
 
-/** Plays the next step of `server/peer-loss.ts`, also for users that may not run INFO. */
+/** Returns the role that `server/peer-loss.ts` has staged, even if the user may not run INFO. */
 function findStagedRole(session: SessionPort): Reply | undefined {
   const role = session.stagedRole;
   if (role === undefined || session.transaction !== undefined) return undefined;
@@ -129,9 +137,9 @@ function nextStep(step: Handshake, name: string, lastArgument: ByteString): Hand
     const sign = name === 'config|get' ? /^(replica|slave)-read-only$/ : /^SE\.Redis|\(SE\.Redis-v/;
     return sign.test(lastArgument) ? 'StackExchange.Redis' : 'configured';
   }
-  // Older versions send INFO without a section.
-  const isProbe = name === 'info' && (lastArgument === 'replication' || lastArgument === 'INFO');
-  if (step === 'other' || !isProbe) return 'other';
   const isForData = step === 'configured, asked for masters';
+  // Older versions send INFO without a section, but so may a script that inspects the node.
+  const isProbe = lastArgument === 'replication' || (isForData && lastArgument === 'INFO');
+  if (step === 'other' || name !== 'info' || !isProbe) return 'other';
   return isForData ? 'StackExchange.Redis' : 'StackExchange.Redis to a Sentinel';
 }

@@ -172,13 +172,13 @@ const configGet: Command = {
   runs: 'session',
   execute: (context, [, , ...patterns]): Reply => {
     // Clients expect yes or no, and the same answer as from INFO.
-    const isCluster = modeOf(context) === 'cluster' ? 'yes' : 'no';
+    const enabled = modeOf(context) === 'cluster' ? 'yes' : 'no';
     const pairs = context.server.config.match(patterns, context.meter);
     return {
       kind: 'map',
       entries: pairs.map(([name, value]) => [
         bulk(name),
-        bulk(asciiLower(name) === 'cluster-enabled' ? isCluster : value),
+        bulk(asciiLower(name) === 'cluster-enabled' ? enabled : value),
       ]),
     };
   },

@@ -47,7 +47,11 @@ describe('the mode of a node', () => {
     ['a member', 'yes', stackExchange, 'cluster'],
     ['a member', 'no', [], 'standalone'],
     ['a member', 'no', toSentinel, 'standalone'],
-    // redis-py as a Sentinel client, and an operator.
+    ['a member', 'yes', toSentinel, 'cluster'],
+    ['a member', 'auto', [...toSentinel, 'CLUSTER NODES'], 'cluster'],
+    ['a member', 'auto', [...stackExchange, 'RESET'], 'cluster'],
+    // redis-py as a Sentinel client, and operators.
+    ['a member', 'auto', ['SENTINEL MASTERS', 'INFO'], 'cluster'],
     ['a member', 'auto', ['CLIENT SETINFO lib-name redis-py', 'SENTINEL MASTERS'], 'cluster'],
     ['a member', 'auto', ['PING', 'CONFIG GET replica-read-only', ...toSentinel], 'cluster'],
     ['a member', 'auto', [...stackExchange, 'CLIENT SETINFO lib-ver 2.8.58.30888'], 'standalone'],
@@ -77,17 +81,14 @@ describe('the mode of a node', () => {
     expect([...roles, listOf(await ask('ROLE'))[0]]).toEqual(['master', 'master', 'master']);
   });
 
-  test.each(['INFO replication', 'INFO'])(
-    'is sentinel after SENTINEL MASTERS and %s',
-    async (info) => {
-      const ask = await connect(new ClusterServer(member), 'SENTINEL MASTERS', info);
-      const hello = await ask('HELLO 2');
-      expect([fieldOf(hello, 'mode'), fieldOf(hello, 'role')]).toEqual(['sentinel', undefined]);
-      expect(await infoField(ask, 'redis_mode')).toBe('sentinel');
-      expect(await infoField(ask, 'role')).toBeUndefined();
-      expect(await ask('ROLE')).toEqual(['sentinel', ['mymaster']]);
-    },
-  );
+  test('is sentinel after SENTINEL MASTERS and INFO replication', async () => {
+    const ask = await connect(new ClusterServer(member), ...toSentinel);
+    const hello = await ask('HELLO 2');
+    expect([fieldOf(hello, 'mode'), fieldOf(hello, 'role')]).toEqual(['sentinel', undefined]);
+    expect(await infoField(ask, 'redis_mode')).toBe('sentinel');
+    expect(await infoField(ask, 'role')).toBeUndefined();
+    expect(await ask('ROLE')).toEqual(['sentinel', ['mymaster']]);
+  });
 });
 
 const fiveNodes = [1, 2, 3, 4, 5].map((id) => nodeOf(id));
