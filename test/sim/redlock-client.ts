@@ -3,7 +3,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import { answerOfError, type Span } from './reply-checker.ts';
 import { type TrustBook, untilOf } from './trust-book.ts';
-import { Violation } from './violation.ts';
+import { check, Violation } from './violation.ts';
 import { type Claim, redlockKeys, setKey, type VoteChecker } from './vote-checker.ts';
 
 export interface RedlockClientOptions extends ConnectionOptions {
@@ -63,6 +63,7 @@ const setScripts: Readonly<Record<Action, string>> = {
 const ttlsMs = [150, 1_000, 4_000, 8_000];
 const attemptCountMax = 6;
 const delayMicrosMax = 3_000_000;
+const extendMicros = 300_000;
 const strikeOneIn = 60;
 /** Further requests to a slow node fail at once, like those that find no free connection. */
 export const inFlightMax = 8;
@@ -146,19 +147,20 @@ export class RedlockClient {
   /** Extends a lock that may have expired, and that a late acquisition may have taken again. */
   #oversleep(job: Job): void {
     const { prng, scheduler, checker } = this.#options;
-    const sinceMicros = scheduler.nowMicros + 1;
+    const token = checker.findToken(job.key);
     const rememberedUntilMicros = untilOf(limits.votesMsMin, job.untilMicros);
-    this.#after(job.untilMicros - sinceMicros + prng.between(1, 700_000), () => {
+    this.#after(job.untilMicros - scheduler.nowMicros + prng.between(1, 700_000), () => {
+      const untilMicros = Math.min(rememberedUntilMicros, scheduler.nowMicros + extendMicros);
       let count = 0;
       for (const nodeId of job.list) {
-        this.#send(job, nodeId, 'extend', job.sleeperTtlMs, (isDone) => {
-          count += isDone ? 1 : 0;
-          const isRemembered = scheduler.nowMicros < rememberedUntilMicros;
-          if (2 * count > job.list.length && isRemembered) checker.extended(job, sinceMicros);
+        this.#send(job, nodeId, 'extend', job.sleeperTtlMs, (isDone, span) => {
+          if (!isDone || scheduler.nowMicros >= untilMicros) return;
+          if (checker.ranAfter(job.key, token, span)) count += 1;
+          check(2 * count <= job.list.length, 'a lost lock is never extended', () => job.owner);
         });
       }
       job.voters = new Set();
-      this.#after(300_000, () => this.#release(job));
+      this.#after(extendMicros, () => this.#release(job));
     });
   }
 

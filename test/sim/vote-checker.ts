@@ -58,9 +58,9 @@ export class VoteChecker {
     }
   }
 
-  /** Returns false if a quorum means nothing: a sorted set accepts its owner without votes, too. */
-  mayTrust({ key, owner }: Claim): boolean {
-    return key !== setKey || !this.#uncounted.has(owner);
+  /** Returns false if a quorum means nothing, because a lease of the owner had no votes. */
+  mayTrust({ owner }: Claim): boolean {
+    return !this.#uncounted.has(owner);
   }
 
   /** Records that a client relies on its lock from now on. */
@@ -89,11 +89,13 @@ export class VoteChecker {
     check(tokens.size > 1, 'a node grants a lease only once', () => owner);
   }
 
-  /** Checks an extension by a majority: the owner must have had one lease since `sinceMicros`. */
-  extended({ key, owner }: Claim, sinceMicros: number): void {
-    const versions = this.#book.versionsBetween(key, sinceMicros, this.#nowMicros());
-    const own = versions.flatMap(({ lease }) => (lease?.value === owner ? [lease.token] : []));
-    check(new Set(own).size === 1, 'a lock that was lost is never extended', () => owner);
+  /** Returns whether a request certainly ran after the end of the lease with this token. */
+  ranAfter(key: string, token: number | undefined, span: Span): boolean {
+    return this.#leasesIn(key, span).every((lease) => lease.token !== token);
+  }
+
+  findToken(key: string): number | undefined {
+    return this.#findLease(key)?.token;
   }
 
   /** Checks the reply to a holder's release. A late acquisition may have expired meanwhile. */
@@ -109,9 +111,13 @@ export class VoteChecker {
   }
 
   #ownerOf(key: string): string | undefined {
-    const nowMicros = this.#nowMicros();
-    const lease = this.#book.versionsBetween(key, nowMicros, nowMicros).at(-1)?.lease;
+    const lease = this.#findLease(key);
     return lease && ownerOf(lease);
+  }
+
+  #findLease(key: string): Lease | undefined {
+    const nowMicros = this.#nowMicros();
+    return this.#book.versionsBetween(key, nowMicros, nowMicros).at(-1)?.lease;
   }
 
   #leasesIn(key: string, { readAtMicros, answeredAtMicros }: Span): readonly Lease[] {
