@@ -11,7 +11,7 @@ import { bulk } from '../resp/reply.ts';
 export const announceDelaysMs: readonly number[] = [0, 10_000, 20_000];
 
 /**
- * Tells StackExchange.Redis to check its addresses again when this node loses a peer. Of several
+ * Prompts StackExchange.Redis to check its addresses again when this node loses a peer. Of several
  * standalone servers, the library uses only one. If that one freezes or its machine fails, the
  * library eventually drops the connection, but never chooses another server without this message.
  */
