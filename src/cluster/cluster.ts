@@ -6,6 +6,7 @@ import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { LinkDirection, TransportOptions } from '../transport/types.ts';
+import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
@@ -34,16 +35,9 @@ import {
   isInAnyConfiguration,
   type MembershipStep,
   nextMembership,
-  peersToDial,
   RecordCheck,
 } from './membership.ts';
 import { Contacts } from './peer-health.ts';
-
-/** A node that has connected to this one, as described by its hello. */
-interface Caller {
-  readonly address: string;
-  readonly incarnation: number;
-}
 
 /**
  * Manages membership and leadership: tracks the peers, changes the members of the partitions that
@@ -55,8 +49,7 @@ interface Caller {
 export class Cluster {
   readonly #options: ClusterDependencies;
   readonly #contacts: Contacts;
-  /** Unknown nodes that have connected to this one. */
-  readonly #callers = new Map<number, Caller>();
+  readonly #addresses: AddressBook;
   readonly #claims: Claims | undefined;
   readonly #recordCheck: RecordCheck | undefined;
   readonly #memories: MemberMemories | undefined;
@@ -65,17 +58,13 @@ export class Cluster {
   readonly #startMs: number;
   /** When the preferred leader last led, by partition. */
   readonly #ledMs = new Map<number, number>();
-  /** The last log index of partition 0 when this process started. */
-  readonly #startIndex: number;
-  #peers: ReadonlyMap<number, string>;
   #draining = false;
 
   constructor(options: ClusterDependencies) {
     this.#options = options;
     this.#contacts = new Contacts(options);
-    this.#peers = options.peers;
+    this.#addresses = new AddressBook(options);
     const [meta] = options.partitions;
-    this.#startIndex = meta?.raft.lastIndex ?? 0;
     this.#startMs = options.monotonicMs();
     if (meta === undefined) return;
     const pass = (request: ControlMessage): void => this.#sendToLeader(meta, request);
@@ -108,7 +97,7 @@ export class Cluster {
   }
 
   get peers(): ReadonlyMap<number, string> {
-    return this.#peers;
+    return this.#addresses.peers;
   }
 
   /** Returns the hello that this node sends to its peers. */
@@ -124,8 +113,8 @@ export class Cluster {
       // Once all members have had a version, the log may contain entries that need it.
       protocolVersions: { oldest: Math.max(oldest, Math.min(recorded, current)), current },
       partitionCount: partitions.length - 1,
-      peers: sortedPeers(this.#peers).slice(0, limits.peerCountMax),
-      clientAddress: options.clientAddress(this.#peers.get(nodeId)),
+      peers: sortedPeers(this.peers).slice(0, limits.peerCountMax),
+      clientAddress: options.clientAddress(this.peers.get(nodeId)),
       clientTlsPort: options.clientTlsPort,
     };
   }
@@ -142,7 +131,7 @@ export class Cluster {
   get protocolVersion(): number {
     const [meta] = this.#options.partitions;
     const recorded = meta === undefined ? undefined : findProtocolVersion(meta.keyspace.committed);
-    const others = [...this.#peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
+    const others = [...this.peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
     const versions = others.map((nodeId) => {
       const { current } = this.helloOf(nodeId)?.protocolVersions ?? {};
       return current ?? recorded ?? protocolVersions.oldest;
@@ -216,17 +205,9 @@ export class Cluster {
     this.#contacts.linkUp(hello);
   }
 
-  /**
-   * Remembers a node that has connected to this one. Its record may be missing here because this
-   * node was down or has just joined. If the caller is a leader, this node can reply to it only
-   * after connecting back.
-   */
-  addCaller({ nodeId, incarnation, peers, waiting }: PeerHello): void {
-    const own = peers.find((peer) => peer.nodeId === nodeId);
-    const isKnown = this.#peers.has(nodeId) && !this.#callers.has(nodeId);
-    if (waiting !== undefined || own === undefined || isKnown) return;
-    if (this.#callers.size >= limits.peerCountMax && !this.#callers.has(nodeId)) return;
-    this.#callers.set(nodeId, { address: own.address, incarnation });
+  /** See `AddressBook.addCaller`. */
+  addCaller(hello: PeerHello): void {
+    this.#addresses.addCaller(hello);
   }
 
   linkDown(nodeId: number, direction: LinkDirection): void {
@@ -240,14 +221,14 @@ export class Cluster {
 
   /** Compares the partitions with the member record. Called about once a second. */
   maintain(): void {
-    this.#updatePeers();
+    this.#addresses.update(this.members);
     const [meta] = this.#options.partitions;
     const incarnationOf = (nodeId: number): number => this.#heardIncarnationOf(nodeId);
     const founders = sortedPeers(this.#options.peers);
     const record = { members: this.members, founders, incarnationOf };
     if (meta?.ready === true) {
       keepRecord(meta.keyspace, record);
-      if (this.#peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
+      if (this.peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
     }
     this.#memories?.check(this.members);
     this.#recordCheck?.check(this.#options.partitions);
@@ -319,7 +300,7 @@ export class Cluster {
   transfer(partition: number, nodeId: number): void {
     this.#pinAndTransfer(partition, nodeId);
     const body = encodeControl({ kind: 'transfer', partition, nodeId });
-    for (const peer of this.#peers.keys()) {
+    for (const peer of this.peers.keys()) {
       if (peer !== this.#options.nodeId) this.#options.sendControl(peer, body);
     }
   }
@@ -364,35 +345,6 @@ export class Cluster {
   #sendToLeader({ raft }: Partition, request: ControlMessage): void {
     const leader = raft.leader === NO_REPLICA ? this.#options.nodeId : nodeOf(raft.leader);
     if (leader !== this.#options.nodeId) this.#options.sendControl(leader, encodeControl(request));
-  }
-
-  #updatePeers(): void {
-    const { partitions } = this.#options;
-    const { members } = this;
-    // Until the log from before the restart is applied, the record is older than the known peers.
-    const isBehind = members.length === 0 || (partitions[0]?.appliedIndex ?? 0) < this.#startIndex;
-    const callers = this.#callersToDial(members);
-    const known = new Map([...this.#peers].filter(([nodeId]) => !this.#callers.has(nodeId)));
-    const peers = peersToDial({ members, known, callers, partitions, isBehind });
-    const same =
-      peers.size === this.#peers.size &&
-      [...peers].every(([nodeId, address]) => this.#peers.get(nodeId) === address);
-    if (same) return;
-    this.#peers = peers;
-    this.#options.onPeers(peers);
-  }
-
-  /**
-   * Returns the addresses of callers that are missing from the member record, or whose incarnation
-   * is newer than the recorded one.
-   */
-  #callersToDial(members: readonly Member[]): ReadonlyMap<number, string> {
-    for (const { nodeId, incarnation } of members) {
-      const caller = this.#callers.get(nodeId);
-      // An outdated record may list a node as removed although it has been added again.
-      if (caller !== undefined && caller.incarnation <= incarnation) this.#callers.delete(nodeId);
-    }
-    return new Map([...this.#callers].map(([nodeId, { address }]) => [nodeId, address]));
   }
 
   #changeMembers(partition: Partition, members: readonly Member[]): void {
@@ -480,13 +432,9 @@ export interface ClusterStart {
 }
 
 /** The dependencies of `Cluster`. */
-export interface ClusterDependencies {
+export interface ClusterDependencies extends AddressBookOptions {
   readonly clusterId: string;
-  readonly nodeId: number;
   readonly incarnation: number;
-  readonly partitions: readonly Partition[];
-  /** The stored `host:port` of each node, including this one. */
-  readonly peers: ReadonlyMap<number, string>;
   /** The `host:port` that clients connect to. */
   readonly clientAddress: (peerAddress?: string) => string;
   readonly clientTlsPort?: number | undefined;
@@ -498,8 +446,6 @@ export interface ClusterDependencies {
   readonly lastHeardMs: (nodeId: number) => number | undefined;
   readonly sendControl: (nodeId: number, body: Buffer) => void;
   readonly catchUpWithMeta: CatchUp;
-  /** Called when the peers or their addresses have changed. */
-  readonly onPeers: (peers: ReadonlyMap<number, string>) => void;
   /** Called after a proposal. */
   readonly onProgress: () => void;
   readonly log: (message: string, details: object) => void;
