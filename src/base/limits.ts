@@ -299,8 +299,11 @@ export const limits = {
   peerHandshakeBytesMax: 64 * 1024,
   /** Maximum number of connections to the peer port that haven't completed the handshake. */
   peerHandshakeCountMax: 64,
-  /** Time that a peer has to complete the handshake. */
+  /** If a step of a handshake takes longer than this, the node also tries a new connection. */
   peerHandshakeMs: 1_000,
+  /** The deadline for connecting to a peer. It doubles after each timeout, up to the maximum. */
+  peerDeadlineMsMin: 4_000,
+  peerDeadlineMsMax: 16_000,
   /** A connection to a peer is closed if no data has arrived for this long. */
   peerTimeoutMs: 2_000,
   /** Time after which a node sends an empty frame over an idle connection. */
@@ -339,6 +342,16 @@ export const limits = {
    * Further ones are only counted.
    */
   logLineCountMax: 256,
+
+  // Host names
+  /** A lookup that takes longer than this is logged. */
+  slowLookupMs: 1_000,
+  /** Ends a lookup process that hangs. The system's resolver gives up much earlier. */
+  lookupMsMax: 120_000,
+  /** Time after which a client ends its unused lookup process. */
+  lookupProcessIdleMs: 30_000,
+  /** Number of host names whose last good addresses a process remembers. */
+  hostNameCountMax: 1_024,
 
   // Discovery
   /**

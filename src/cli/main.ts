@@ -3,6 +3,7 @@ import { FencepostError } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../config/config-table.ts';
 import { addPatterns } from '../config/key-patterns.ts';
+import { setProcessKind } from '../dial/lookup.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
 import { quotedInputOption, readArgument, restoreArguments } from './arguments.ts';
 import {
@@ -32,6 +33,7 @@ import { Output } from './output.ts';
  */
 export async function main(given: readonly string[]): Promise<number> {
   const args = restoreArguments(given);
+  setProcessKind('command');
   // Ignore errors, so that the server keeps running even if it can no longer write its log.
   process.stderr.on('error', () => {});
   let exitCode: number = exitCodes.done;

@@ -1,26 +1,21 @@
 import { randomBytes } from 'node:crypto';
-import { connect, isIP, type Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import type { Duplex } from 'node:stream';
-import { connect as connectTls, TLSSocket } from 'node:tls';
 import { ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
+import { type HostNames, hostNames } from '../dial/host-name.ts';
 import { CrashDetector } from './crash-detector.ts';
+import { Dialler } from './dialler.ts';
 import {
   AcceptorHandshake,
   type AcceptorOptions,
-  DiallerHandshake,
   type HandshakeOptions,
   type HandshakeStep,
-  isLoopbackAddress,
   nonceBytes,
   type Peer,
   type PeerAddress,
-  type PeerHost,
-  parsePeerAddress,
-  type ReceivedRefusal,
   type Refusal,
   refusalCodes,
 } from './handshake.ts';
@@ -33,7 +28,7 @@ import {
   type Packet,
   writeReceived,
 } from './packet.ts';
-import { PacketPieces, PeerConnection, PeerCounts } from './peer-connection.ts';
+import { keyingMaterialOf, PacketPieces, PeerConnection, PeerCounts } from './peer-connection.ts';
 import { SendQueue } from './send-queue.ts';
 import type { LinkTimings, LogLevel, TransportEvents, TransportOptions } from './types.ts';
 
@@ -48,13 +43,6 @@ interface Established {
   probe: { readonly atMs: number; readonly sentBytes: number; isAnswered: boolean };
 }
 
-/** How a dialled connection ended. */
-interface Ending {
-  /** Whether the peer or the network closed it. */
-  readonly isLost: boolean;
-  readonly wasRefused: () => boolean;
-}
-
 /** How often the round trip to a peer is measured. */
 const probeMs = 4_000;
 
@@ -65,22 +53,18 @@ const probeMs = 4_000;
 export class DialledLink {
   readonly peer: PeerAddress;
   readonly #context: LinkContext;
-  #connection: PeerConnection | undefined;
+  readonly #dialler: Dialler;
   #established: Established | undefined;
-  #dialAtMs = 0;
-  #backoffMs: number;
-  #closed = false;
-  /** The number of attempts that failed because the peer didn't know the secret. */
-  #refusedSecretCount = 0;
-  /** Whether to dial without TLS, because the peer didn't complete the last TLS handshake. */
-  #skipsTls = false;
-  /** The state of the link according to the log. */
-  #loggedState: 'up' | 'down' | undefined;
 
   constructor(peer: PeerAddress, context: LinkContext) {
     this.peer = peer;
     this.#context = context;
-    this.#backoffMs = context.timings.backoffMsMin;
+    this.#dialler = new Dialler(peer, context, {
+      onConnected: (connection, answered) => this.#establish(connection, answered),
+      onHeard: (nowMs) => this.#heard(nowMs),
+      onFrame: (body) => this.#receiveItems(body),
+      onEnd: () => this.#down(),
+    });
   }
 
   get up(): boolean {
@@ -95,148 +79,47 @@ export class DialledLink {
     this.#established?.queue.flush();
   }
 
-  /** Dials without waiting for the backoff, because the peer is known to be reachable. */
-  redialNow(): void {
-    this.#backoffMs = this.#context.timings.backoffMsMin;
-    this.#dialAtMs = 0;
-    this.maybeDial(this.#context.monotonicMs());
-  }
-
-  maybeDial(nowMs: number): void {
-    if (this.#closed || this.#connection !== undefined || nowMs < this.#dialAtMs) return;
-    this.#dial();
+  /** See `Dialler.redialNow`. */
+  redialNow(seenAddress?: string): void {
+    this.#dialler.redialNow(seenAddress);
   }
 
   /** Called several times per second to dial, to send pings and to detect timeouts. */
   sweep(nowMs: number, mayTimeOut: boolean): void {
-    this.maybeDial(nowMs);
-    const connection = this.#connection;
-    if (connection === undefined) return;
-    const { handshakeMs, silenceMs, pingMs } = this.#context.timings;
-    if (this.#established !== undefined) {
-      maybeProbe(this.#established, nowMs);
-      connection.maybePing(nowMs, pingMs);
-      const silent = mayTimeOut && nowMs - connection.lastReceivedAtMs > silenceMs;
-      if (silent) connection.end(`no data received for ${silenceMs} ms`);
-    } else if (mayTimeOut && nowMs - connection.startedAtMs > handshakeMs) {
-      connection.end(`no handshake within ${handshakeMs} ms`);
-    }
+    this.#dialler.sweep(nowMs, mayTimeOut);
+    if (this.#established === undefined) return;
+    const { connection } = this.#established;
+    const { silenceMs, pingMs } = this.#context.timings;
+    maybeProbe(this.#established, nowMs);
+    connection.maybePing(nowMs, pingMs);
+    if (mayTimeOut) connection.endIfSilent(nowMs, silenceMs);
   }
 
   /** Stops dialling. Packets in the queue are still sent, and `onLink` reports the link as down. */
   close(): void {
-    if (this.#closed) return;
-    this.#closed = true;
     this.#established?.queue.flush();
-    const connection = this.#connection;
-    const wasUp = this.up;
-    this.#connection = undefined;
-    this.#established = undefined;
-    if (!wasUp) return connection?.end('the node is no longer a peer');
-    connection?.finish();
-    this.#context.events.onLink(this.peer.nodeId, 'down');
-  }
-
-  #dial(): void {
-    const { host, port } = parsePeerAddress(this.peer.address);
-    if (!this.#context.hasSecret && isIP(host) !== 0 && !isLoopbackAddress(host)) {
-      return this.#failed('connections to other machines need a cluster secret');
-    }
-    const socket = this.#connect({ host, port });
-    const wasRefused = watchRefusal(socket);
-    const handshake = new DiallerHandshake({
-      ...this.#context.newHandshake(this.#refusedSecretCount),
-      keyingMaterial: keyingMaterialOf(socket),
-      expectedNodeId: this.peer.nodeId,
-    });
-    const connection: PeerConnection = new PeerConnection(socket, {
-      monotonicMs: this.#context.monotonicMs,
-      counts: this.#context.counts,
-      onHeard: (nowMs) => this.#heard(nowMs),
-      onFrame: (body) => this.#receive(connection, handshake, body),
-      onEnd: (reason, isLost) => this.#ended(connection, reason, { isLost, wasRefused }),
-    });
-    this.#connection = connection;
-    if (!this.#context.hasSecret) refuseForeignAddress(socket, connection);
-    // The socket buffers the greeting until it is connected.
-    connection.send(handshake.start());
-  }
-
-  #connect(address: PeerHost): Socket {
-    const { tls } = this.#context;
-    const skipsTls = this.#skipsTls;
-    this.#skipsTls = false;
-    if (tls === undefined || skipsTls) return connect({ ...address, noDelay: true });
-    const socket = connectTls({
-      ...address,
-      secureContext: tls.certificates.context,
-      // The cluster secret identifies the peer; see `handshake.ts`.
-      checkServerIdentity: () => undefined,
-    });
-    socket.setNoDelay(true);
-    if (tls.allowsPlain) {
-      socket.once('connect', () => {
-        this.#skipsTls = true;
-      });
-      socket.once('secureConnect', () => {
-        this.#skipsTls = false;
-      });
-    }
-    return socket;
+    this.#dialler.close();
+    if (this.#established === undefined) return;
+    this.#established.connection.finish();
+    this.#down();
   }
 
   #heard(nowMs: number): void {
     if (this.up) this.#context.heard(this.peer.nodeId, nowMs);
   }
 
-  #receive(connection: PeerConnection, handshake: DiallerHandshake, body: Buffer): void {
-    if (connection !== this.#connection) return;
-    if (this.#established !== undefined) return this.#receiveItems(this.#established, body);
-    const step = connection.decode(() => handshake.receive(body));
-    if (step !== undefined) this.#take(connection, step);
-  }
-
-  #take(connection: PeerConnection, step: HandshakeStep): void {
-    switch (step.kind) {
-      case 'answer':
-        return connection.send(step.send);
-      case 'invalid':
-        return connection.end(step.text);
-      case 'refused':
-        return this.#refused(connection, step.refusal);
-      case 'done': {
-        const { nodeId, address } = this.peer;
-        const refusal = this.#context.checkDialled(step.peer, nodeId, address);
-        if (refusal === undefined) return this.#establish(connection, step.peer);
-        return this.#refused(connection, { ...refusal, proven: false });
-      }
-      default:
-        return assertNever(step);
-    }
-  }
-
   #establish(connection: PeerConnection, { hello, instance }: Peer): void {
     connection.handshakeDone();
     const probe = { atMs: Number.NEGATIVE_INFINITY, sentBytes: 0, isAnswered: true };
     this.#established = { connection, queue: new SendQueue(connection), probe };
-    this.#backoffMs = this.#context.timings.backoffMsMin;
     this.#heard(this.#context.monotonicMs());
-    this.#logUp();
     this.#context.crashes.linkUp(this.peer.nodeId, instance, 'dialled');
     this.#context.events.onLink(this.peer.nodeId, 'up', hello);
   }
 
-  /**
-   * Logs that the link is up, unless the log already says so. The limiter must not suppress this
-   * line, because it ends a problem. It limits the lines that report the problem.
-   */
-  #logUp(): void {
-    if (this.#loggedState === 'up') return;
-    this.#loggedState = 'up';
-    this.#context.logAlways('info', this.#name, 'link to a peer is up');
-  }
-
-  #receiveItems({ connection, queue, probe }: Established, body: Buffer): void {
+  #receiveItems(body: Buffer): void {
+    if (this.#established === undefined) return;
+    const { connection, queue, probe } = this.#established;
     const items = connection.decode(() => decodeItems(body));
     for (const item of items ?? []) {
       const valid = item.kind === 'received' && queue.acknowledge(item.byteCounts);
@@ -252,74 +135,10 @@ export class DialledLink {
     if (queue.takeWritable()) this.#context.events.onWritable?.(this.peer.nodeId);
   }
 
-  #refused(connection: PeerConnection, refusal: ReceivedRefusal): void {
-    if (refusal.code === refusalCodes.secret) {
-      this.#refusedSecretCount += 1;
-      // The peer may know the other secret.
-      if (this.#refusedSecretCount % this.#context.secretCount !== 0) {
-        return connection.end(refusal.text);
-      }
-    }
-    this.#context.log(
-      'warn',
-      this.#name,
-      `a peer refused this node: ${refusal.code}`,
-      refusal.text,
-    );
-    connection.end(refusal.text);
-    this.#context.events.onRefused(this.peer.nodeId, refusal);
-  }
-
-  #ended(connection: PeerConnection, reason: string, { isLost, wasRefused }: Ending): void {
-    if (connection !== this.#connection) return;
-    const wasUp = this.up;
-    this.#connection = undefined;
+  #down(): void {
     this.#established = undefined;
-    this.#failed(reason);
-    const { crashes, events, monotonicMs, timings } = this.#context;
-    if (!wasUp) return crashes.dialFailed(this.peer.nodeId, isLost && wasRefused());
-    events.onLink(this.peer.nodeId, 'down');
-    // Find out at once whether the peer has crashed, unless its connections keep closing.
-    if (isLost && monotonicMs() - connection.startedAtMs >= timings.pingMs) this.redialNow();
+    this.#context.events.onLink(this.peer.nodeId, 'down');
   }
-
-  /** Schedules the next attempt, with jitter so that nodes don't dial each other in lockstep. */
-  #failed(reason: string): void {
-    const { monotonicMs, timings } = this.#context;
-    this.#dialAtMs = monotonicMs() + this.#backoffMs * (0.5 + Math.random() / 2);
-    this.#backoffMs = Math.min(this.#backoffMs * 2, timings.backoffMsMax);
-    const isLogged = this.#context.log('info', this.#name, 'link to a peer is down', reason);
-    if (isLogged) this.#loggedState = 'down';
-  }
-
-  get #name(): string {
-    return `${this.peer.nodeId}=${this.peer.address}`;
-  }
-}
-
-/**
- * Returns a function that reports whether the socket closed without any sign of a live peer: the
- * port refused it, or a proxy accepted and closed it. A TLS error is such a sign.
- */
-function watchRefusal(socket: Socket): () => boolean {
-  let isRefused = true;
-  const answered = (): void => {
-    isRefused = false;
-  };
-  socket.once('data', answered).once('secureConnect', answered);
-  socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => {
-    isRefused &&= refusalErrors.has(code);
-  });
-  return () => isRefused;
-}
-
-/** A container that has ended takes its address and host name with it. */
-const refusalErrors = new Set(['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'EHOSTUNREACH', 'ENOTFOUND']);
-
-/** Returns the channel binding of a TLS connection (RFC 9266). */
-function keyingMaterialOf(stream: Duplex): HandshakeOptions['keyingMaterial'] {
-  if (!(stream instanceof TLSSocket)) return undefined;
-  return () => stream.exportKeyingMaterial(32, 'EXPORTER-Channel-Binding', Buffer.alloc(0));
 }
 
 function maybeProbe(established: Established, nowMs: number): void {
@@ -329,16 +148,10 @@ function maybeProbe(established: Established, nowMs: number): void {
   connection.ping();
 }
 
-/** Closes the connection if the host name resolves to another machine. */
-function refuseForeignAddress(socket: Socket, connection: PeerConnection): void {
-  socket.on('lookup', (_failure, address) => {
-    if (address === undefined || isLoopbackAddress(address)) return;
-    connection.end(`connecting to ${address} on another machine needs a cluster secret`);
-  });
-}
-
 const defaultTimings: LinkTimings = {
-  handshakeMs: limits.peerHandshakeMs,
+  redialMs: limits.peerHandshakeMs,
+  handshakeMs: limits.peerDeadlineMsMin,
+  handshakeMsMax: limits.peerDeadlineMsMax,
   silenceMs: limits.peerTimeoutMs,
   pingMs: limits.peerPingMs,
   backoffMsMin: limits.peerBackoffMsMin,
@@ -353,6 +166,7 @@ export class LinkContext {
   readonly timings: LinkTimings;
   readonly monotonicMs: () => number;
   readonly hasSecret: boolean;
+  readonly hostNames: HostNames;
   readonly tls: TransportOptions['tls'];
   readonly #options: TransportOptions;
   readonly #secrets: readonly Buffer[];
@@ -369,6 +183,7 @@ export class LinkContext {
       onCrashed: (nodeId) => options.onCrashed?.(nodeId),
     });
     this.hasSecret = options.secret !== undefined;
+    this.hostNames = options.hostNames ?? hostNames;
     this.#options = options;
     this.tls = options.tls;
     this.#secrets = (options.secret ?? Buffer.alloc(0))
@@ -463,15 +278,19 @@ const aliveMs = 2 * limits.peerPingMs;
  */
 export class IncomingLinks {
   readonly #context: LinkContext;
-  readonly #onPeerHeard: (nodeId: number) => void;
+  readonly #onPeerHeard: (nodeId: number, from: string) => void;
   /** Connections that haven't completed their handshake, oldest first. */
   readonly #pendingHandshakes = new Set<IncomingLink>();
   readonly #established = new Map<number, IncomingLink>();
+  /** The time that a handshake may take. It doubles after a timeout, and returns after a while. */
+  #deadlineMs: number;
+  #timedOutAtMs = Number.NEGATIVE_INFINITY;
 
   /** @param onPeerHeard called when a peer has connected, which shows that it is reachable */
-  constructor(context: LinkContext, onPeerHeard: (nodeId: number) => void) {
+  constructor(context: LinkContext, onPeerHeard: (nodeId: number, from: string) => void) {
     this.#context = context;
     this.#onPeerHeard = onPeerHeard;
+    this.#deadlineMs = context.timings.handshakeMs;
   }
 
   add(stream: Duplex, from: string): void {
@@ -490,7 +309,7 @@ export class IncomingLinks {
   }
 
   sweep(nowMs: number, mayTimeOut: boolean): void {
-    for (const link of this.#pendingHandshakes) link.sweep(nowMs, mayTimeOut);
+    if (mayTimeOut) this.#endLateHandshakes(nowMs);
     for (const link of this.#established.values()) link.sweep(nowMs, mayTimeOut);
   }
 
@@ -502,6 +321,18 @@ export class IncomingLinks {
   close(): void {
     for (const link of this.#pendingHandshakes) link.end('this node is stopping');
     for (const link of this.#established.values()) link.end('this node is stopping');
+  }
+
+  #endLateHandshakes(nowMs: number): void {
+    const { handshakeMs, handshakeMsMax } = this.#context.timings;
+    if (nowMs - this.#timedOutAtMs > 4 * handshakeMsMax) this.#deadlineMs = handshakeMs;
+    const deadlineMs = this.#deadlineMs;
+    for (const link of this.#pendingHandshakes) {
+      if (nowMs - link.startedAtMs <= deadlineMs) return;
+      link.end(`no handshake within ${deadlineMs} ms`);
+      this.#deadlineMs = Math.min(2 * deadlineMs, handshakeMsMax);
+      this.#timedOutAtMs = nowMs;
+    }
   }
 
   /**
@@ -534,7 +365,7 @@ export class IncomingLinks {
     this.#context.crashes.linkUp(hello.nodeId, instance, 'incoming');
     this.#established.set(hello.nodeId, link);
     this.#context.events.onIncoming?.(hello, 'up');
-    this.#onPeerHeard(hello.nodeId);
+    this.#onPeerHeard(hello.nodeId, link.from);
   }
 
   #ended(link: IncomingLink): void {
@@ -595,21 +426,19 @@ class IncomingLink {
     return this.#options.from;
   }
 
+  get startedAtMs(): number {
+    return this.#connection.startedAtMs;
+  }
+
   get heardAtMs(): number {
     return this.#connection.lastReceivedAtMs;
   }
 
+  /** Pings the peer after the handshake, and closes the connection if the peer is silent. */
   sweep(nowMs: number, mayTimeOut: boolean): void {
-    const { handshakeMs, silenceMs, pingMs } = this.#options.context.timings;
-    const { lastReceivedAtMs: heardAtMs, startedAtMs } = this.#connection;
-    if (this.#peer !== undefined) {
-      this.#connection.maybePing(nowMs, pingMs);
-      if (mayTimeOut && nowMs - heardAtMs > silenceMs) {
-        this.end(`no data received for ${silenceMs} ms`);
-      }
-    } else if (mayTimeOut && nowMs - startedAtMs > handshakeMs) {
-      this.end(`no handshake within ${handshakeMs} ms`);
-    }
+    const { silenceMs, pingMs } = this.#options.context.timings;
+    this.#connection.maybePing(nowMs, pingMs);
+    if (mayTimeOut) this.#connection.endIfSilent(nowMs, silenceMs);
   }
 
   end(reason: string): void {
@@ -642,8 +471,8 @@ class IncomingLink {
         if (step.send !== undefined) this.#connection.send(step.send);
         return this.#connection.finish();
       case 'done':
-        if (step.send !== undefined) this.#connection.send(step.send);
         this.#connection.handshakeDone();
+        if (step.send !== undefined) this.#connection.send(step.send);
         this.#peer = step.peer;
         this.#heard(this.#connection.lastReceivedAtMs);
         return this.#options.onEstablished(this, step.peer);

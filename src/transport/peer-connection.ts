@@ -1,4 +1,5 @@
 import type { Duplex } from 'node:stream';
+import { TLSSocket } from 'node:tls';
 import { crc32c } from '../base/crc32c.ts';
 import { FencepostError } from '../base/errors.ts';
 import { Histogram } from '../base/histogram.ts';
@@ -48,6 +49,8 @@ export class PeerConnection {
   #heardAtMs: number;
   #sentAtMs: number;
   #sentCount = 0;
+  /** As measured in the handshake. */
+  #roundTripMs = 0;
   #ended = false;
 
   constructor(stream: Duplex, events: ConnectionEvents) {
@@ -76,8 +79,9 @@ export class PeerConnection {
     return this.#stream.writableLength;
   }
 
-  /** Allows large frames after the handshake. */
+  /** Allows large frames. Call it when the last frame of the handshake has just arrived. */
   handshakeDone(): void {
+    this.#roundTripMs = this.#heardAtMs - this.#sentAtMs;
     this.#reader.allow(limits.peerFrameBytesMax);
   }
 
@@ -97,6 +101,12 @@ export class PeerConnection {
   maybePing(nowMs: number, idleMs: number): void {
     if (this.#ended || nowMs - this.#sentAtMs < idleMs) return;
     this.ping();
+  }
+
+  /** Allows for the round trip, which a distant peer needs to answer or to repeat a packet. */
+  endIfSilent(nowMs: number, silenceMs: number): void {
+    const silentMs = nowMs - this.#heardAtMs - Math.min(this.#roundTripMs, silenceMs);
+    if (silentMs > silenceMs) this.end(`no data received for ${silenceMs} ms`);
   }
 
   ping(): void {
@@ -161,6 +171,12 @@ export class PeerConnection {
       if (this.#ended || this.#stream.writableEnded) return;
     }
   }
+}
+
+/** Returns the channel binding of a TLS connection (RFC 9266). */
+export function keyingMaterialOf(stream: Duplex): (() => Buffer) | undefined {
+  if (!(stream instanceof TLSSocket)) return undefined;
+  return () => stream.exportKeyingMaterial(32, 'EXPORTER-Channel-Binding', Buffer.alloc(0));
 }
 
 /*

@@ -1,7 +1,7 @@
-import { lookup } from 'node:dns/promises';
-import { createServer, type Server, type Socket } from 'node:net';
+import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { lookUp } from '../dial/lookup.ts';
 import {
   isLoopbackAddress,
   type PeerAddress,
@@ -41,7 +41,7 @@ export class Transport implements TransportPort {
    */
   static async open(options: TransportOptions): Promise<Transport> {
     const { port } = options.listen;
-    const host = await listenAddressOf(options.listen.host, options.secret !== undefined);
+    const host = await listenAddressOf(options);
     return new Transport(options, await listening({ host, port }));
   }
 
@@ -50,8 +50,8 @@ export class Transport implements TransportPort {
     this.#server = server;
     this.address = addressOf(server);
     this.#context = new LinkContext({ ...options, ...this.#eventsWhileOpen(options) });
-    this.#incoming = new IncomingLinks(this.#context, (nodeId) => {
-      this.#dialled.get(nodeId)?.redialNow();
+    this.#incoming = new IncomingLinks(this.#context, (nodeId, from) => {
+      this.#dialled.get(nodeId)?.redialNow(from);
     });
     if (options.tls !== undefined) this.#handshakes = this.#createHandshakes(options.tls);
     this.#sweepMs = Math.max(1, this.#context.timings.pingMs / 2);
@@ -220,19 +220,32 @@ function addressOf(server: Server): PeerHost {
  *
  * @throws FencepostError `ADDRESS_UNAVAILABLE` or `PEER_SECRET_MISSING`
  */
-async function listenAddressOf(host: string, hasSecret: boolean): Promise<string> {
-  const address = await resolveAddress(host);
-  if (hasSecret || isLoopbackAddress(address)) return address;
+async function listenAddressOf({
+  listen: { host },
+  secret,
+  log,
+}: TransportOptions): Promise<string> {
+  const address = isIP(host) === 0 ? await resolveAddress(host, log) : host;
+  if (secret !== undefined || isLoopbackAddress(address)) return address;
   throw new FencepostError(
     'PEER_SECRET_MISSING',
     `a cluster secret is required to listen for peers on ${host}, which other machines can reach`,
   );
 }
 
-async function resolveAddress(host: string): Promise<string> {
+async function resolveAddress(host: string, log: TransportOptions['log']): Promise<string> {
+  // The timer also keeps the process alive, which a lookup doesn't.
+  let timer = setTimeout(function remind() {
+    log('warn', "the DNS lookup of this node's name is slow", { host });
+    timer = setTimeout(remind, limits.logIntervalMs);
+  }, limits.slowLookupMs);
   try {
-    return (await lookup(host)).address;
+    const [address = host] = await lookUp({ host, family: 0, hints: 0 });
+    return address;
   } catch (failure) {
-    throw new FencepostError('ADDRESS_UNAVAILABLE', `can't resolve the host name ${host}`, failure);
+    const text = `can't resolve the host name ${host} (${messageOf(failure)})`;
+    throw new FencepostError('ADDRESS_UNAVAILABLE', text, failure);
+  } finally {
+    clearTimeout(timer);
   }
 }

@@ -1,3 +1,4 @@
+import type { HostNames } from '../dial/host-name.ts';
 import type { PeerHello, ReceivedRefusal, Refusal } from './handshake.ts';
 import type { Packet } from './packet.ts';
 import type { Certificates } from './tls-acceptor.ts';
@@ -59,12 +60,18 @@ export interface TransportOptions extends TransportEvents {
   log(level: LogLevel, message: string, details: Readonly<Record<string, unknown>>): void;
   /** Replaces the process clock in tests. */
   readonly monotonicMs?: () => number;
+  /** Replaces the system's resolver in tests. */
+  readonly hostNames?: HostNames;
   readonly timings?: Partial<LinkTimings>;
 }
 
 /** Timeouts and intervals of a link. The defaults are in `src/base/limits.ts`. */
 export interface LinkTimings {
+  /** Time without an answer after which a second attempt to connect begins. */
+  readonly redialMs: number;
+  /** The first deadline for connecting. It doubles after each timeout, up to the maximum. */
   readonly handshakeMs: number;
+  readonly handshakeMsMax: number;
   readonly silenceMs: number;
   readonly pingMs: number;
   readonly backoffMsMin: number;

@@ -4,6 +4,7 @@ import { performance } from 'node:perf_hooks';
 import { inspect } from 'node:util';
 import type { Logger } from 'pino';
 import { Config, readSettings, unknownVariables } from '../../config/config.ts';
+import { setProcessKind } from '../../dial/lookup.ts';
 import { type RunningServer, startServer } from '../../server/server.ts';
 import { createLogger } from '../../telemetry/logging.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
@@ -35,6 +36,7 @@ const repeatedSignalMs = 250;
  */
 export async function serve(options: ServeOptions): Promise<number> {
   const { flags, environment, writeLine, createsCluster = false, onStarted } = options;
+  setProcessKind('server');
   const readFile = (path: string) => readFileSync(path);
   const warnings: string[] = [];
   const sources = { flags, environment, readFile, warn: (text: string) => warnings.push(text) };

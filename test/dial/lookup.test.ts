@@ -1,0 +1,57 @@
+import dns from 'node:dns';
+import { afterEach, expect, test, vi } from 'vitest';
+import { lookUp, setProcessKind } from '../../src/dial/lookup.ts';
+
+/** `getaddrinfo` resolves `127.N` without a name server. It also rejects an empty label. */
+const find = (host: string) => lookUp({ host, family: 0, hints: 0 });
+
+const held: (() => void)[] = [];
+
+/** Makes lookups in this process hang, except that of `patched..test`. Returns their names. */
+function holdOwnLookups(): readonly string[] {
+  const asked: string[] = [];
+  vi.spyOn(dns, 'lookup').mockImplementation((...[host, , done]: readonly unknown[]) => {
+    asked.push(String(host));
+    const answer = () => typeof done === 'function' && done(null, [{ address: '127.0.0.9' }]);
+    if (host === 'patched..test') answer();
+    else held.push(answer);
+  });
+  return asked;
+}
+
+afterEach(() => {
+  for (const answer of held.splice(0)) answer();
+  vi.restoreAllMocks();
+  setProcessKind('library');
+});
+
+test('in an application, a lookup that hangs takes one thread and blocks no other', async () => {
+  const asked = holdOwnLookups();
+  void find('dead.test');
+  const numbers = Array.from({ length: 20 }, (_, at) => at + 1);
+  const found = await Promise.all(numbers.map((number) => find(`127.${number}`)));
+  expect(found).toEqual(numbers.map((number) => [`127.0.0.${number}`]));
+  expect(asked).toEqual(['dead.test']);
+});
+
+test('in an application, names that only its own `dns.lookup` knows keep working', async () => {
+  const asked = holdOwnLookups();
+  // The child process counts as quick, however long it takes on this machine.
+  void find('dead.test');
+  const laterMs = performance.now() + 1_000;
+  const found = find('patched..test');
+  vi.spyOn(performance, 'now').mockReturnValue(laterMs);
+  expect(await found).toEqual(['127.0.0.9']);
+  expect(asked).toEqual(['dead.test', 'patched..test']);
+});
+
+test.each(['command', 'server'] as const)('a %s uses none of its own threads', async (kind) => {
+  setProcessKind(kind);
+  const asked = holdOwnLookups();
+  expect(await find('127.1')).toEqual(['127.0.0.1']);
+  await expect(find('no..name')).rejects.toMatchObject({
+    code: 'ENOTFOUND',
+    message: 'getaddrinfo ENOTFOUND no..name',
+  });
+  expect(asked).toEqual([]);
+});
