@@ -48,6 +48,10 @@ export const errorCodes = {
     cause: 'The disk has no space left for the log.',
     remedy: 'Free up some space, then restart the server.',
   },
+  TOO_MANY_OPEN_FILES: {
+    cause: 'The limit of open files is too low for a server, or the system has reached its own.',
+    remedy: "Raise `ulimit -n` (`LimitNOFILE` in systemd) or the system's `fs.file-max`.",
+  },
   NOT_LEADER: {
     cause: 'A replica was asked for a snapshot, but it no longer leads its partition.',
     remedy: 'No action is needed: the new leader sends the snapshot.',

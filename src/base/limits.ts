@@ -109,6 +109,15 @@ export const limits = {
   sessionCountMax: 10_000,
   /** Additional connections reserved for this machine, so that an operator can always connect. */
   operatorSessionCountMax: 8,
+  /**
+   * Descriptors reserved for the server's own files: log segments, folder syncs, the files that
+   * LevelDB writes, the identity file, the audit log, certificates and the configuration file.
+   */
+  ownFileCountMax: 40,
+  /** Maximum number of refused connections that stay open until their error is sent. */
+  refusedConnectionCountMax: 8,
+  /** Maximum number of connections that other ports leave to the Sentinel port. */
+  sentinelKeptCountMax: 1_000,
   /** Time that a client has to complete the TLS handshake. */
   tlsHandshakeMs: 10_000,
   /** Maximum number of TLS handshakes in progress. Each takes about 40 KB. */
@@ -121,6 +130,12 @@ export const limits = {
   httpConnectionCountMax: 3_000,
   httpWaiterCountMax: 1_000,
   httpRequestCountMax: 1_000,
+  /**
+   * However few descriptors are left, this many HTTP requests can run commands at the same time,
+   * and this many further connections are available for health checks and metrics.
+   */
+  httpRequestCountMin: 16,
+  httpSpareConnectionCount: 16,
   /** Maximum size of the URL and headers of an HTTP request. The longest name fits, encoded. */
   httpHeaderBytesMax: 64 * 1024,
   /** Time that an HTTP client has to send the headers of a request, and the whole request. */

@@ -2,7 +2,7 @@ import { OpenAPIHono } from '@hono/zod-openapi';
 import type { Context, MiddlewareHandler } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
 import { limits } from '../base/limits.ts';
-import { Admission } from './admission.ts';
+import { Admission, type KeepConnections } from './admission.ts';
 import { refuseOtherHosts, refuseOtherSites } from './browser-guard.ts';
 import type { Connection } from './connection.ts';
 import { addDashboardRoutes } from './dashboard.ts';
@@ -19,12 +19,15 @@ export interface AppOptions {
   readonly version: string;
   /** Returns the current backend. It changes when the node joins a cluster and when it stops. */
   readonly backend: () => Backend;
+  /** By default, there are enough descriptors. */
+  readonly keepConnections?: KeepConnections;
   /** Called when a request fails because of a bug. */
   readonly onBug: (failure: Error) => void;
 }
 
 /** Creates the routes of the HTTP port. */
-export function createApp({ version, backend, onBug }: AppOptions): App {
+export function createApp(options: AppOptions): App {
+  const { version, backend, keepConnections = () => true, onBug } = options;
   const app = new OpenAPIHono<Env>({
     getPath: pathOf,
     defaultHook: (result) => {
@@ -49,7 +52,7 @@ export function createApp({ version, backend, onBug }: AppOptions): App {
 
   const limitBody = bodyLimit({ maxSize: limits.httpBodyBytesMax });
   app.on(['DELETE', 'PATCH', 'POST', 'PUT'], '*', limitBody);
-  const admission = new Admission();
+  const admission = new Admission(keepConnections);
   app.use(async (c, next) => {
     refuseOtherSites(c);
     if (backend().isOpen()) refuseOtherHosts(c);
@@ -58,8 +61,9 @@ export function createApp({ version, backend, onBug }: AppOptions): App {
   });
   app.use(provideCalls(backend, admission));
   app.get('/metrics', async (c) => {
-    // Checks the login.
-    await c.var.call('PING');
+    // Checks the login. It bypasses `Admission`, because an overloaded node needs its metrics most.
+    const connection = connect(c, backend());
+    await connection.call('PING').finally(() => connection.close());
     return c.text(await backend().metrics(), 200, { 'content-type': 'text/plain; version=0.0.4' });
   });
   addLockRoutes(app);

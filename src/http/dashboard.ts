@@ -1,5 +1,7 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { serveStatic } from '@hono/node-server/serve-static';
+import { getMimeType } from 'hono/utils/mime';
 import { findProblem } from './problem.ts';
 import type { App } from './types.ts';
 
@@ -37,9 +39,22 @@ export function addDashboardRoutes(app: App): void {
     c.header('Referrer-Policy', 'no-referrer');
     await next();
   });
-  app.get('/:file{([a-z-]+\\.(js|css|svg))?}', serveStatic({ root }));
-  for (const [name, file] of Object.entries(packageFiles)) {
-    const path = fileURLToPath(import.meta.resolve(file));
-    app.get(`/packages/${name}`, serveStatic({ path }));
+  addFile(app, '/', join(root, 'index.html'));
+  for (const name of existsSync(root) ? readdirSync(root) : []) {
+    if (/^[a-z-]+\.(js|css|svg)$/.test(name)) addFile(app, `/${name}`, join(root, name));
   }
+  for (const [name, file] of Object.entries(packageFiles)) {
+    addFile(app, `/packages/${name}`, fileURLToPath(import.meta.resolve(file)));
+  }
+}
+
+/**
+ * Serves a file from memory. These requests need no login, so reading the file for each of them
+ * would let anyone use up the descriptors and the thread pool that the store needs.
+ */
+function addFile(app: App, route: string, path: string): void {
+  if (!existsSync(path)) return;
+  const content = new Uint8Array(readFileSync(path));
+  const headers = { 'Content-Type': getMimeType(path) ?? 'application/octet-stream' };
+  app.get(route, (c) => c.body(content, 200, headers));
 }

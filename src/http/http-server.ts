@@ -38,7 +38,7 @@ export class HttpServer extends Server {
   }
 
   #add(socket: Socket): void {
-    if (this.#responses.size >= limits.httpConnectionCountMax && !this.#closeIdlest()) {
+    if (this.#responses.size >= limits.httpConnectionCountMax && !this.closeIdlest()) {
       return void socket.destroy();
     }
     this.#responses.set(socket, []);
@@ -46,12 +46,12 @@ export class HttpServer extends Server {
     refuseBursts(socket);
   }
 
-  /** Returns false if no connection is idle. */
-  #closeIdlest(): boolean {
+  /** Closes the connection that has been idle the longest. Returns false if none is idle. */
+  closeIdlest(): boolean {
     for (const [socket, responses] of this.#responses) {
       // A client that sends its request slowly, waits for the reply to a wrong password, or doesn't
       // read the response counts as idle.
-      if (responses.some(({ req }) => isAdmitted(req))) continue;
+      if (socket.destroyed || responses.some(({ req }) => isAdmitted(req))) continue;
       this.#responses.delete(socket);
       socket.destroy();
       return true;

@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net';
 import type { Logger } from 'pino';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -16,8 +17,17 @@ import {
   TlsAcceptor,
   type TlsAcceptorOptions,
 } from '../transport/tls-acceptor.ts';
+import type { PortShare } from './connection-budget.ts';
 import { addressOf, closed, type Listener, listenAll, textOf } from './listener.ts';
 import { clientCertificatesOf } from './tls.ts';
+
+interface OpenOptions {
+  readonly config: Config;
+  readonly log: Logger;
+  readonly certificates: Certificates | undefined;
+  /** Counts the connections of this port. */
+  readonly share: PortShare;
+}
 
 interface PortParts {
   readonly servers: readonly HttpServer[];
@@ -52,11 +62,8 @@ export class HttpPort {
    *
    * @throws FencepostError if the port that the operator chose can't be used
    */
-  static async open(
-    config: Config,
-    log: Logger,
-    certificates: Certificates | undefined,
-  ): Promise<HttpPort | undefined> {
+  static async open(options: OpenOptions): Promise<HttpPort | undefined> {
+    const { config, log, certificates, share } = options;
     const asked = config.number('http-port');
     if (asked === 0) return undefined;
     const [{ createApp }, { HttpServer }] = await Promise.all([
@@ -67,6 +74,7 @@ export class HttpPort {
     const app = createApp({
       version: fencepostVersion,
       backend: () => port.#backend,
+      keepConnections: (count) => share.keep(count),
       onBug: (failure) => log.error(failure, `an HTTP request failed: ${failure.message}`),
     });
     // With `--tls-cluster` alone, the certificate is only for other nodes.
@@ -74,13 +82,19 @@ export class HttpPort {
     const tls = usesTls ? tlsOptions(config, log, certificates) : undefined;
     const handshakes: TlsAcceptor[] = [];
     const address = asked === -1 ? defaultAddress(config) : { hosts: config.hosts, port: asked };
+    const created: HttpServer[] = [];
+    share.closeSpare = () =>
+      handshakes.some((each) => each.endOldest(limits.loginMs)) ||
+      created.some((server) => server.closeIdlest()) ||
+      handshakes.some((each) => each.endOldest(0));
     let port: HttpPort;
     try {
       const servers = await listenAll(address, () => {
         const server = new HttpServer(app);
         if (tls !== undefined) handshakes.push(requireTls(server, tls));
-        // Otherwise, a waiter whose machine is gone would stay in the queue.
-        server.on('connection', (socket) => {
+        created.push(server);
+        limitConnections(server, share, (socket) => {
+          // Otherwise, a waiter whose machine is gone would stay in the queue.
           const seconds = config.number('tcp-keepalive');
           if (seconds > 0) socket.setKeepAlive(true, seconds * 1000);
         });
@@ -180,6 +194,25 @@ function requireTls(server: HttpServer, tls: Omit<TlsAcceptorOptions, 'onAccepte
     handshakes.add(socket);
   });
   return handshakes;
+}
+
+/**
+ * Makes an HTTP server stay within its share of the open files. A new connection replaces an idle
+ * one, of which `Admission` always leaves some.
+ */
+function limitConnections(
+  server: HttpServer,
+  share: PortShare,
+  onAccepted: (socket: Socket) => void,
+): void {
+  const listeners = server.listeners('connection');
+  server.removeAllListeners('connection');
+  server.on('connection', (socket) => {
+    if (!share.makeRoom() && !share.evict()) return void socket.destroy();
+    share.add(socket);
+    onAccepted(socket);
+    for (const listener of listeners) Reflect.apply(listener, server, [socket]);
+  });
 }
 
 /** How often to close the connections that have become idle during a stop. */

@@ -13,12 +13,15 @@ import { limits } from '../base/limits.ts';
 import { type ErrorReply, encodeReply, error } from '../resp/reply.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
 import { TlsAcceptor, type TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
+import type { PortShare } from './connection-budget.ts';
 import { Session, type SessionServices } from './session.ts';
 import { findCommonName, hasValidCertificate } from './tls.ts';
 
 /** Settings that CONFIG SET can change, so they are read on every use. */
 export interface ListenerSettings {
   readonly maxClients: number;
+  /** Whether `maxClients` is lower than the operator chose, because of the limit of open files. */
+  readonly isMaxClientsLowered?: boolean;
   /** Close connections that have been idle for this long; 0: never. */
   readonly timeoutSeconds: number;
   readonly keepAliveSeconds: number;
@@ -52,6 +55,10 @@ interface TlsPort extends Pick<TlsAcceptorOptions, 'certificates' | 'clientCerti
 export interface ListenerOptions extends ListenerPorts {
   readonly settings: ListenerSettings;
   readonly services: SessionServices;
+  /** Counts the connections of these ports. */
+  readonly share: PortShare;
+  /** Closes an authenticated connection for another port's sake. By default, all stay open. */
+  readonly closeSpare?: () => boolean;
 }
 
 export interface ListenAddress {
@@ -97,6 +104,7 @@ export class Listener {
       ...plain.map((server) => ({ ...addressOf(server), isTls: false })),
       ...secure.map((server) => ({ ...addressOf(server), isTls: true })),
     ];
+    options.share.closeSpare = () => this.#closeUnauthenticated() || !!options.closeSpare?.();
     for (const server of this.#servers) server.removeAllListeners('connection');
     for (const server of plain) server.on('connection', (socket) => this.#accept(socket));
     if (options.tls !== undefined) {
@@ -154,23 +162,26 @@ export class Listener {
   }
 
   #accept(socket: Socket): void {
-    const { services } = this.#options;
+    const { services, share } = this.#options;
     if (!this.#admit(socket, socket)) return;
     this.#keepAlive(socket);
     const addresses = this.#addressesOf(socket);
     const stream = adoptSocket(socket, (buffer, length) => session.read(buffer, length));
+    share.add(stream);
     const session = new Session({ stream, services, ...addresses });
   }
 
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
     const { remoteAddress, remotePort } = socket;
     if (remoteAddress === undefined) return void socket.destroy();
-    if (this.#makeRoomFor(remoteAddress)) {
+    const { services, share } = this.#options;
+    const reason = this.#makeRoomFor(remoteAddress);
+    if (reason === undefined) {
+      share.add(socket);
       this.#keepAlive(socket);
       return handshakes.add(socket);
     }
-    const { observer } = this.#options.services;
-    observer.connectionRefused(textOf(remoteAddress, remotePort), 'maxclients');
+    services.observer.connectionRefused(textOf(remoteAddress, remotePort), reason);
     // The client can't read an error before the handshake.
     socket.destroy();
   }
@@ -216,16 +227,24 @@ export class Listener {
     }
     // HTTP has its own limits. Its holders need a new session for every extension.
     if (stream !== socket) return undefined;
-    return this.#makeRoomFor(remoteAddress) ? undefined : 'maxclients';
+    // A TLS connection has counted since before its handshake.
+    return socket instanceof TLSSocket ? undefined : this.#makeRoomFor(remoteAddress);
   }
 
-  /** Returns false if `maxclients` is reached and no unauthenticated connection can be closed. */
-  #makeRoomFor(remoteAddress: string): boolean {
-    const { services, settings } = this.#options;
-    const { registry, unauthenticated, wallMs } = services;
-    const operatorCount = isLoopbackAddress(remoteAddress) ? limits.operatorSessionCountMax : 0;
-    const count = registry.size + (this.#handshakes?.size ?? 0);
-    if (count < settings.maxClients + operatorCount) return true;
+  /** Returns the limit that is reached, unless a connection can be closed to make room. */
+  #makeRoomFor(remoteAddress: string): 'maxclients' | 'open files' | undefined {
+    const { settings, share } = this.#options;
+    const isLocal = isLoopbackAddress(remoteAddress);
+    const countMax = settings.maxClients + (isLocal ? limits.operatorSessionCountMax : 0);
+    const isFull = share.count >= countMax;
+    if (!isFull && share.makeRoom(isLocal)) return undefined;
+    if (share.evict(() => this.#closeUnauthenticated())) return undefined;
+    return isFull && !settings.isMaxClientsLowered ? 'maxclients' : 'open files';
+  }
+
+  /** Closes the oldest connection that has had enough time to log in, if there is one. */
+  #closeUnauthenticated(): boolean {
+    const { unauthenticated, wallMs } = this.#options.services;
     return this.#handshakes?.endOldest(limits.loginMs) || unauthenticated.makeRoom(wallMs());
   }
 
@@ -242,9 +261,12 @@ export class Listener {
   }
 }
 
+const TOO_MANY_CLIENTS = error('ERR max number of clients reached');
+
 const refusals = {
   'no certificate': error('DENIED A client certificate is required (tls-auth-clients).'),
-  maxclients: error('ERR max number of clients reached'),
+  maxclients: TOO_MANY_CLIENTS,
+  'open files': TOO_MANY_CLIENTS,
   'protected mode': error(
     'DENIED No password is set and protected mode is on, so the server accepts only local ' +
       'connections. To connect from elsewhere, set a password (requirepass). If the port ' +
@@ -352,9 +374,22 @@ async function maybeListen(
   }
 }
 
+/** The number of refused connections of this process that are still open. */
+let refusedCount = 0;
+
+/**
+ * Sends the reason and closes the connection. If many are refused at once, it doesn't wait for the
+ * shutdown, because they have no share of the open files. A short first write is never queued.
+ */
 function refuse(stream: Duplex, reply: ErrorReply): void {
   stream.on('error', () => stream.destroy());
   stream.end(encodeReply(reply, 2), 'latin1', () => stream.destroy());
+  if (!(stream instanceof Socket)) return;
+  if (refusedCount >= limits.refusedConnectionCountMax) return void stream.destroy();
+  refusedCount += 1;
+  stream.once('close', () => {
+    refusedCount -= 1;
+  });
 }
 
 export function closed(server: Server): Promise<void> {

@@ -12,6 +12,7 @@ import type { ListenerOptions, ListenerPorts } from './listener.ts';
 import { type SessionLimits, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
 import { Subscriptions } from './subscriptions.ts';
+import { UnauthenticatedSessions } from './unauthenticated.ts';
 import { createUsers } from './users.ts';
 
 /*
@@ -60,6 +61,12 @@ export function sentinelPortOptions(
   const dispatcher = new Dispatcher({ commands, router, observer, turn });
   return {
     ...ports,
+    // Anyone can open these connections, so they must not keep applications from connecting.
+    closeSpare: () => {
+      const [oldest] = registry.all();
+      oldest?.close('its descriptor is needed for another port');
+      return oldest !== undefined;
+    },
     settings: replacing(settings, {
       passwordRequired: false,
       certificateUsers: false,
@@ -74,6 +81,7 @@ export function sentinelPortOptions(
       registry,
       subscriptions,
       dispatcher,
+      unauthenticated: new UnauthenticatedSessions(),
       limits: smallLimits,
     },
   };

@@ -48,6 +48,7 @@ import {
 } from './listener.ts';
 import { Monitors } from './monitors.ts';
 import { nodeSettingsOf } from './node-settings.ts';
+import { OpenFiles } from './open-files.ts';
 import { PeerLossAnnouncer } from './peer-loss.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
@@ -64,6 +65,7 @@ interface ServerOptions {
   readonly sessions: ServerPort['sessions'];
   readonly subscriptions: ServerPort['subscriptions'];
   readonly certificates?: CertificateFiles | undefined;
+  readonly openFiles?: OpenFiles;
   /** Returns `Turn.deliveries`. */
   readonly deliveries: () => WorkQueue;
   /** Returns the node. Called only when commands run, because the node starts after `Server`. */
@@ -123,7 +125,10 @@ export class Server implements ServerPort {
     this.config = {
       match: (patterns, meter) => config.match(patterns, meter),
       set: (pairs) =>
-        this.#refusePassword(pairs) ?? options.certificates?.reloadFor(pairs) ?? config.set(pairs),
+        this.#refusePassword(pairs) ??
+        options.openFiles?.refuse(pairs) ??
+        options.certificates?.reloadFor(pairs) ??
+        config.set(pairs),
       rewrite: () => config.rewrite(),
       resetStatistics: () => this.statistics.reset(status().keyCounts),
     };
@@ -255,11 +260,12 @@ export interface RunningServer {
  */
 export async function startServer(options: StartOptions): Promise<RunningServer> {
   const { config, log } = options;
+  const openFiles = new OpenFiles({ config, log });
   const certificates = openCertificates(config, log);
   let http: HttpPort | undefined;
   try {
-    http = await HttpPort.open(config, log, certificates);
-    return await start({ ...options, http, certificates });
+    http = await HttpPort.open({ config, log, certificates, share: openFiles.http });
+    return await start({ ...options, http, certificates, openFiles });
   } catch (failure) {
     certificates?.stop();
     await http?.stop(0);
@@ -271,10 +277,11 @@ export async function startServer(options: StartOptions): Promise<RunningServer>
 interface Opened extends StartOptions {
   readonly http: HttpPort | undefined;
   readonly certificates: CertificateFiles | undefined;
+  readonly openFiles: OpenFiles;
 }
 
 async function start(options: Opened): Promise<RunningServer> {
-  const { config, log, http, certificates } = options;
+  const { config, log, http, certificates, openFiles } = options;
   const registry = new SessionRegistry();
   const deliveries = (): WorkQueue => node.turn.deliveries;
   const onDropped = (): void => server.observer.messageDropped();
@@ -286,6 +293,7 @@ async function start(options: Opened): Promise<RunningServer> {
     sessions: registry,
     subscriptions,
     certificates,
+    openFiles,
     deliveries,
     node: () => node,
     onShutdown: options.onShutdown,
@@ -391,8 +399,9 @@ function noClusterReply(waiting: WaitingNode): Reply {
  */
 async function serveUntilJoined(
   waiting: WaitingNode,
-  { config, log, http, certificates, onShutdown, createsCluster }: Opened,
+  { config, log, http, certificates, openFiles, onShutdown, createsCluster }: Opened,
 ): Promise<() => Promise<void>> {
+  openFiles.fit(() => config.text('peers').split(',').length);
   const refuse = (): Reply => noClusterReply(waiting);
   const commands = createCommandTable(
     allCommands.map((command): Command => {
@@ -410,6 +419,7 @@ async function serveUntilJoined(
     sessions: registry,
     subscriptions,
     certificates,
+    openFiles,
     deliveries,
     onShutdown,
   });
@@ -425,7 +435,8 @@ async function serveUntilJoined(
   };
   const listener = await Listener.open({
     ...portsOf(config, certificates),
-    settings: listenerSettings(config, server.users),
+    settings: listenerSettings(config, server.users, openFiles),
+    share: openFiles.clients,
     services: servicesOf(config, {
       router,
       turn,
@@ -478,7 +489,7 @@ async function checkPorts(config: Config, certificates: Opened['certificates']):
 /** Opens the ports. If that fails, stops the node, so that the caller can try again. */
 async function listen(
   node: Node,
-  { config, log, certificates }: Opened,
+  { config, log, certificates, openFiles }: Opened,
   services: SessionServices & { readonly server: Server },
 ): Promise<{ readonly main: Listener; stop(): Promise<unknown> }> {
   config.resolve('partitions', node.partitions.length - 1);
@@ -495,15 +506,22 @@ async function listen(
     return Promise.all(listeners.map((each) => each.stop(stopGraceMs)));
   };
   try {
+    openFiles.fit(() => node.view?.nodes().length ?? 0);
     await followUsers(node, services, { loadsFile: config.yes('aclfile-at-start'), log });
     const ports = portsOf(config, certificates);
     const sentinelPorts = findSentinelPorts(config, ports);
-    const settings = listenerSettings(config, services.server.users);
-    const listener = await Listener.open({ ...ports, settings, services });
+    const settings = listenerSettings(config, services.server.users, openFiles);
+    const listener = await Listener.open({
+      ...ports,
+      settings,
+      services,
+      share: openFiles.clients,
+    });
     listeners.push(listener);
     resolvePort(config, listener);
     if (sentinelPorts !== undefined) {
-      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, settings, services });
+      const share = openFiles.sentinel;
+      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, settings, services, share });
       listeners.push(await Listener.open(sentinel));
       clients.push(sentinel.services);
     }
@@ -548,8 +566,11 @@ const connectionShare = 0.1;
 
 const heldBytesMaxMin = 1024 * 1024;
 
-function listenerSettings(config: Config, users: Users): ListenerSettings {
+function listenerSettings(config: Config, users: Users, openFiles: OpenFiles): ListenerSettings {
   return {
+    get isMaxClientsLowered() {
+      return openFiles.hasLoweredMaxClients;
+    },
     get maxClients() {
       return config.number('maxclients');
     },

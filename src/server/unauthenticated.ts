@@ -5,6 +5,8 @@ import type { CloseReason } from '../telemetry/process-observer.ts';
 /** A session that has to authenticate before it may run most commands. */
 export interface UnauthenticatedSession {
   readonly connectedAtMs: number;
+  /** Whether it belongs to an HTTP request, and so has no connection of its own. */
+  readonly isInternal?: boolean;
   close(reason: CloseReason): void;
 }
 
@@ -40,10 +42,13 @@ export class UnauthenticatedSessions {
    * @returns whether a connection was closed
    */
   makeRoom(nowMs: number): boolean {
-    const [oldest] = this.#excessCounts.keys();
-    if (oldest === undefined || nowMs - oldest.connectedAtMs < limits.loginMs) return false;
-    oldest.close('not authenticated while maxclients was reached');
-    return true;
+    for (const session of this.#excessCounts.keys()) {
+      if (nowMs - session.connectedAtMs < limits.loginMs) break;
+      if (session.isInternal) continue;
+      session.close('not authenticated while maxclients was reached');
+      return true;
+    }
+    return false;
   }
 
   /**

@@ -187,9 +187,27 @@ export function isDiskFull(error: unknown): boolean {
   return code === 'ENOSPC' || code === 'EDQUOT' || /no space left/i.test(String(error));
 }
 
+/**
+ * Returns an error if the failure is due to a limit of open files, so that neither the disk nor the
+ * data gets the blame. LevelDB reports only the text of a system error.
+ */
+export function findOpenFilesError(error: unknown, what: string): FencepostError | undefined {
+  const reason = messageOf(error);
+  const [text] =
+    /(too many open files|no file descriptors available|file table overflow).*/i.exec(reason) ?? [];
+  if (text === undefined) return undefined;
+  const advice = /^(too many open files in system|file table overflow)/i.test(text)
+    ? "raise the system's limit (fs.file-max)"
+    : "raise the process's limit ('ulimit -n', or LimitNOFILE in systemd)";
+  const message = `too many open files while ${what}: ${reason}; ${advice}`;
+  return new FencepostError('TOO_MANY_OPEN_FILES', message, error);
+}
+
 /** Converts the error from a failed disk operation. `what` describes the operation. */
 export function diskError(error: unknown, what: string): FencepostError {
   if (error instanceof FencepostError) return error;
+  const exhausted = findOpenFilesError(error, what);
+  if (exhausted !== undefined) return exhausted;
   const reason = messageOf(error);
   if (isDiskFull(error))
     return new FencepostError(
@@ -214,6 +232,19 @@ type Database = Level<Buffer, Buffer>;
 /** An iterator returns fewer rows than requested once they reach this size. */
 const readBytes = 256 * 1024;
 
+/**
+ * The number of tables that LevelDB caches. A 64-bit process maps up to 1,000 tables into memory,
+ * and those need no descriptors. The difference is left for tables that only an iterator uses.
+ */
+const cachedTableCountMax = 800;
+
+/** Returns how many tables LevelDB keeps open, given the process's limit of open files. */
+export function stateFileCountMax(openFileLimit: number): number {
+  const mapsTables = !['arm', 'ia32'].includes(process.arch);
+  // LevelDB itself stays below a fifth of the limit.
+  return mapsTables ? 0 : Math.min(cachedTableCountMax, Math.ceil(openFileLimit / 5));
+}
+
 /** Opens a LevelDB database, which locks its folder. */
 export async function openLevelState(folder: string): Promise<StateBackend> {
   const names = nodeDisk.existsSync(folder) ? nodeDisk.readdirSync(folder) : [];
@@ -221,7 +252,11 @@ export async function openLevelState(folder: string): Promise<StateBackend> {
     // Without this file, LevelDB would create an empty database and delete the existing tables.
     throw new FencepostError('DATA_DAMAGED', `${path.join(folder, 'CURRENT')} is missing`);
   }
-  const database: Database = new Level(folder, { keyEncoding: 'buffer', valueEncoding: 'buffer' });
+  const database: Database = new Level(folder, {
+    keyEncoding: 'buffer',
+    valueEncoding: 'buffer',
+    maxOpenFiles: cachedTableCountMax,
+  });
   try {
     await database.open();
   } catch (error) {
@@ -292,6 +327,8 @@ function openError(error: unknown, folder: string): FencepostError {
       'stop it, or choose another folder with --data';
     return new FencepostError('DATA_FOLDER_IN_USE', what, cause);
   }
+  const exhausted = findOpenFilesError(cause, `opening ${folder}`);
+  if (exhausted !== undefined) return exhausted;
   if (/no space left|input\/output error/i.test(reason))
     return diskError(cause, `opening ${folder}`);
   const system = /permission denied|read-only|not a directory|EACCES|EROFS|ENOTDIR|EEXIST/i;

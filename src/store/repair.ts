@@ -161,7 +161,7 @@ async function checkRows(state: State, examination: Examination): Promise<Damage
     try {
       for await (const rows of state.rows(partition, checkpoint)) void rows;
     } catch (error) {
-      if (!(error instanceof FencepostError)) throw error;
+      if (!(error instanceof FencepostError) || error.code === 'TOO_MANY_OPEN_FILES') throw error;
       damages.push({ kind: 'state', message: error.message });
     }
   }

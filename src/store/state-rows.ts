@@ -2,7 +2,13 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { crc32c } from '../base/crc32c.ts';
 import { assert, FencepostError, messageOf } from '../base/errors.ts';
 import { indexOf, termOf } from '../raft/types.ts';
-import type { KeyAndValue, RowRange, StateBackend, StateIterator } from './platform.ts';
+import {
+  findOpenFilesError,
+  type KeyAndValue,
+  type RowRange,
+  type StateBackend,
+  type StateIterator,
+} from './platform.ts';
 import type { RecoveredCheckpoint, SnapshotReader, SnapshotStage } from './types.ts';
 
 /**
@@ -206,6 +212,8 @@ export function damaged(where: string, expected: string, found: string): Fencepo
 
 /** Returns the error for a failed read of the database. */
 export function unreadable(where: string, error: unknown): FencepostError {
+  const exhausted = findOpenFilesError(error, `reading ${where}`);
+  if (exhausted !== undefined) return exhausted;
   const reason = messageOf(error);
   const what = `${where}: expected readable tables, found: ${reason}`;
   return new FencepostError('DATA_DAMAGED', what, error);

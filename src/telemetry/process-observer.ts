@@ -287,6 +287,7 @@ const shownCommandLength = 256;
 
 const refusals = {
   maxclients: 'maxclients is reached; raise it to accept more clients',
+  'open files': "the limit of open files allows no more clients; raise 'ulimit -n' or LimitNOFILE",
   'no certificate': 'it has no valid client certificate, which tls-auth-clients requires',
   'protected mode': 'protected mode allows only local clients until requirepass is set',
 } as const;
@@ -382,6 +383,7 @@ export type CloseReason =
   | 'idle timeout'
   | 'this node reaches no leader'
   | 'not authenticated while maxclients was reached'
+  | 'its descriptor is needed for another port'
   | 'too many requests before authentication'
   | 'the client sent HTTP, not the Redis protocol'
   | 'the client sent TLS, not the Redis protocol'

@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
@@ -33,6 +34,19 @@ test('only the files of the page are served', async () => {
   expect((await http.ask('GET', '/main.js')).status).toBe(200);
   expect((await http.ask('GET', '/tsconfig.json')).status).toBe(404);
   expect((await http.ask('GET', '/..%2fpackage.json')).status).toBe(404);
+});
+
+test.runIf(process.platform === 'linux')('the files of the page come from memory', async () => {
+  const readBytes = (): number =>
+    Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${http.process.pid}/io`, 'utf8'))?.[1]);
+  const before = readBytes();
+  let sentBytes = 0;
+  for (let count = 0; count < 20; count += 1) {
+    const { body, headers } = await http.ask('GET', '/packages/uplot.js');
+    expect(headers['content-type']).toMatch(/^text\/javascript/);
+    sentBytes += String(body).length;
+  }
+  expect(readBytes() - before).toBeLessThan(sentBytes / 2);
 });
 
 describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {

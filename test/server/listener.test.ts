@@ -5,6 +5,7 @@ import { duplexPair } from 'node:stream';
 import { afterEach, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
+import { ConnectionBudget } from '../../src/server/connection-budget.ts';
 import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
 import { TestServer } from './test-server.ts';
 
@@ -32,6 +33,7 @@ async function listen(
       ...settings,
     },
     services: server.services,
+    share: new ConnectionBudget(() => Infinity).addPort(),
   });
   listeners.push(listener);
   return listener;
@@ -270,7 +272,8 @@ function openAt(host: string, port: number): Promise<Listener> {
     passwordRequired: false,
     heldBytesMax: 2 ** 30,
   };
-  return Listener.open({ hosts: [host], port, settings, services });
+  const share = new ConnectionBudget(() => Infinity).addPort();
+  return Listener.open({ hosts: [host], port, settings, services, share });
 }
 
 function turn(): Promise<void> {

@@ -178,7 +178,8 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'connections',
       `${count(limits.sessionCountMax)} (\`--maxclients\`), and ` +
-        `${limits.operatorSessionCountMax} more from the same machine`,
+        `${limits.operatorSessionCountMax} more from the same machine; fewer if the ` +
+        '[limit of open files](../operate/sizing.md#open-files) is too low',
       'new connections are refused',
     ],
     [

@@ -8,6 +8,7 @@ import { afterAll, afterEach, describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { parseAclFile } from '../../src/commands/users/users.ts';
 import { Config } from '../../src/config/config.ts';
+import { ConnectionBudget } from '../../src/server/connection-budget.ts';
 import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
 import { CertificateFiles, clientCertificatesOf, openCertificates } from '../../src/server/tls.ts';
 import { TestAuthority } from '../harness/certificates.ts';
@@ -72,6 +73,7 @@ async function start(
       ...changes,
     },
     services: server.services,
+    share: new ConnectionBudget(() => Infinity).addPort(),
   });
   closers.push(() => listener.stop(0));
   const { addresses } = listener;

@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { openLevelState } from '../../src/store/platform.ts';
+import { diskError, openLevelState } from '../../src/store/platform.ts';
+import { unreadable } from '../../src/store/state-rows.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 test('a batch counts as written only once the folder of the database is synced', async () => {
@@ -15,4 +16,20 @@ test('a batch counts as written only once the folder of the database is synced',
   await expect(batch.write()).rejects.toThrow('the sync failed');
   expect(open.mock.calls).toEqual([[folder, 'r']]);
   await state.close();
+});
+
+test.each([
+  ["EMFILE: too many open files, open 'log/spare'", 'ulimit -n'],
+  ["ENFILE: file table overflow, open 'log/spare'", 'fs.file-max'],
+  // LevelDB's texts, with glibc and musl.
+  ['IO error: state/000005.ldb: Too many open files', 'ulimit -n'],
+  ['IO error: state/000005.ldb: Too many open files in system', 'fs.file-max'],
+  ['IO error: state/000005.ldb: No file descriptors available', 'ulimit -n'],
+])('"%s" is blamed on neither the disk nor the data', (text, advice) => {
+  const cause = new Error(text);
+  for (const failure of [diskError(cause, 'writing the log'), unreadable('state', cause)]) {
+    expect(failure.code).toBe('TOO_MANY_OPEN_FILES');
+    expect(failure.message).toMatch(/^too many open files while /);
+    expect(failure.message).toContain(advice);
+  }
 });
