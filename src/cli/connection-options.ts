@@ -10,17 +10,16 @@ import {
   splitNodes,
 } from '../client/settings.ts';
 import { Config, readSettings } from '../config/config.ts';
-import { variableOf } from '../config/config-table.ts';
+import { chosenSettings, variableOf } from '../config/config-table.ts';
 import { parseTlsFiles } from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
+import { findVariable } from '../config/service-links.ts';
 import { findMilliseconds } from './duration.ts';
 import { writeError } from './exit-codes.ts';
 import type { CallOptions } from './send-command.ts';
 
 /** The values of options, as commander returns them. */
 export type Texts = Readonly<Record<string, string | undefined>>;
-
-const passwordFlags = ['requirepass', 'requirepass-file'] as const;
 
 /**
  * Adds the options that every command has for its connection.
@@ -112,16 +111,16 @@ export function clientOptions(
   const hasAddress = listed.length > 0 || Boolean(host || port);
   const nodes = hasAddress ? listed : splitNodes(nodesVariable);
   const urls = nodes.filter((node) => node.includes('://')).map(parseRedisUrl);
-  const own = ownServerOptions(flags);
-  const withPort = (node: string) => (/:\d+$|:\/\//.test(node) ? node : `${node}:${own.port}`);
+  const withPort = (node: string) =>
+    /:\d+$|:\/\//.test(node) ? node : `${node}:${ownPort(flags)}`;
   const usesOwnPassword = flags.requirepassFile !== undefined || !urls.some((url) => url.password);
   const userVariable = urls.some((url) => url.username) ? undefined : process.env.FENCEPOST_USER;
   return {
     ...(nodes.length > 0
       ? { nodes: nodes.map(withPort), host, port }
-      : { host: own.host, port: own.port }),
+      : { host: reachableHost(ownSettings({ host }).hosts), port: ownPort(flags) }),
     username: flags.user ?? userVariable,
-    password: usesOwnPassword ? own.password : undefined,
+    password: usesOwnPassword ? ownPassword(flags) : undefined,
     database: flags.db,
     tls: tlsOptions(flags),
     timeoutMs: timeout === undefined ? undefined : millisecondsOf(timeout),
@@ -149,8 +148,9 @@ export function listedNodes({ node = [], url, host, port }: ClientFlags): readon
  * @throws FencepostError if an option or variable is invalid
  */
 export function serverOptions(flags: ClientFlags): CallOptions {
-  const { FENCEPOST_HOST, FENCEPOST_PORT, FENCEPOST_NODES } = process.env;
-  const options = clientOptions(flags, FENCEPOST_HOST || FENCEPOST_PORT ? '' : FENCEPOST_NODES);
+  const { env } = process;
+  const isServer = env.FENCEPOST_HOST || findVariable(env, 'FENCEPOST_PORT');
+  const options = clientOptions(flags, isServer ? '' : env.FENCEPOST_NODES);
   return callOptionsOf(options, flags);
 }
 
@@ -165,20 +165,27 @@ export function callOptionsOf(options: ClientOptions, { timeout }: ClientFlags):
   };
 }
 
-/** Returns the address and password of the server that this environment configures. */
-function ownServerOptions({ host, port, requirepassFile }: ClientFlags) {
-  const flags = { host, port, 'requirepass-file': requirepassFile };
+function ownPort({ port }: ClientFlags): number {
+  return ownSettings({ port }).number('port');
+}
+
+function ownPassword({ requirepassFile: file }: ClientFlags): string {
   // A password file given on the command line overrides a password in the environment.
-  const names = ['host', 'port', ...(requirepassFile === undefined ? passwordFlags : [])] as const;
-  const variables = names.map((flag) => variableOf({ flag }));
+  const inVariable = file === undefined && { requirepass: undefined };
+  return ownSettings({ ...inVariable, 'requirepass-file': file }).text('requirepass');
+}
+
+/**
+ * Reads some settings of the server that this environment configures. The others aren't validated,
+ * because the command doesn't use them.
+ *
+ * @param flags the settings to read; undefined for those whose variable applies
+ */
+export function ownSettings(flags: Texts): Config {
+  const variables = chosenSettings.filter(({ flag }) => flag in flags).map(variableOf);
   const environment = Object.fromEntries(variables.map((name) => [name, process.env[name]]));
   const readFile = (path: string) => readFileSync(path);
-  const config = new Config(readSettings({ flags, environment, readFile }));
-  return {
-    host: reachableHost(config.hosts),
-    port: config.number('port'),
-    password: config.text('requirepass'),
-  };
+  return new Config(readSettings({ flags, environment, readFile }));
 }
 
 /**

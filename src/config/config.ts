@@ -24,6 +24,7 @@ import {
 } from './config-table.ts';
 import { separateServers } from './redis-settings.ts';
 import { type ReadFile, readPasswordFile, readSecretFile } from './secret-files.ts';
+import { findVariable, isServiceLink } from './service-links.ts';
 
 /** Values of settings, keyed by the names that CONFIG GET and SET use. */
 type SettingTexts = ReadonlyMap<string, string>;
@@ -276,7 +277,7 @@ function findGiven(
   const flagged = flags[setting.flag];
   if (flagged !== undefined) return { source: `--${setting.flag}`, text: flagged };
   const source = variableOf(setting);
-  const text = environment[source];
+  const text = findVariable(environment, source);
   return text === undefined ? undefined : { source, text };
 }
 
@@ -333,6 +334,7 @@ export function unknownVariables(environment: SettingSources['environment']): re
   const known = new Set<string>([...chosenSettings.map(variableOf), ...clientVariables]);
   return Object.keys(environment)
     .filter((name) => name.startsWith('FENCEPOST_') && !known.has(name))
+    .filter((name) => !isServiceLink(name, environment[name]))
     .sort();
 }
 

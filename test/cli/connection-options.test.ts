@@ -43,3 +43,19 @@ test('call uses FENCEPOST_NODES, unless the server has another address', () => {
   vi.stubEnv('FENCEPOST_PORT', '7402');
   expect(addressesOf()).toEqual(['127.0.0.1 7402']);
 });
+
+test("Kubernetes' FENCEPOST_PORT is no address, and doesn't hide FENCEPOST_NODES", () => {
+  vi.stubEnv('FENCEPOST_PORT', 'tcp://10.96.0.7:7400');
+  expect(clientOptions({})).toMatchObject({ host: '127.0.0.1', port: 7379 });
+  vi.stubEnv('FENCEPOST_NODES', 'fencepost');
+  expect(serverOptions({ timeout: '0' }).nodes).toMatchObject([{ host: 'fencepost', port: 7379 }]);
+});
+
+test('a variable is validated only if the command uses it', () => {
+  vi.stubEnv('FENCEPOST_PORT', 'none');
+  expect(clientOptions({ node: ['a:1'] }).nodes).toEqual(['a:1']);
+  expect(() => clientOptions({ node: ['a'] })).toThrow('FENCEPOST_PORT');
+  vi.stubEnv('FENCEPOST_REQUIREPASS_FILE', '/no/such/file');
+  expect(clientOptions({ url: 'redis://:word@a:1' }).password).toBeUndefined();
+  expect(() => clientOptions({ url: 'redis://a:1' })).toThrow('/no/such/file');
+});

@@ -6,11 +6,11 @@ import { Connection } from '../../client/connection.ts';
 import { ReplyError } from '../../client/errors.ts';
 import { timerMsMax } from '../../client/nodes.ts';
 import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
-import { Config, clusterSettings, readSettings } from '../../config/config.ts';
+import { clusterSettings } from '../../config/config.ts';
 import { countHiddenValues, readBackup, restore, verifyBackup } from '../../recovery/restore.ts';
 import { diskError, nodeDisk } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
-import type { Texts } from '../connection-options.ts';
+import { ownSettings, type Texts } from '../connection-options.ts';
 import { formatTable, type Output } from '../output.ts';
 
 /**
@@ -105,7 +105,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
  */
 export async function restoreBackup(source: string, flags: Texts, output: Output): Promise<void> {
   const readFile = (file: string): Buffer => fs.readFileSync(file);
-  const config = new Config(readSettings({ flags, environment: process.env, readFile }));
+  const config = ownSettings({ config: undefined, ...flags });
   const { nodeId, peers } = clusterSettings(config, readFile);
   // Several nodes with a restored folder would be separate clusters that grant the same locks.
   const first = peers.size === 0 ? 0 : Math.min(...peers.keys());
