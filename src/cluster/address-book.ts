@@ -1,8 +1,10 @@
 import { limits } from '../base/limits.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { PeerHello } from '../transport/handshake.ts';
+import { NO_REPLICA } from '../raft/types.ts';
+import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { Member } from './member-record.ts';
 import { peersToDial } from './membership.ts';
+import { recordMove, refusalDuringMove } from './move.ts';
 
 /** The part of `ClusterDependencies` that concerns addresses. */
 export interface AddressBookOptions {
@@ -10,8 +12,11 @@ export interface AddressBookOptions {
   readonly partitions: readonly Partition[];
   /** The stored `host:port` of each node, including this one. */
   readonly peers: ReadonlyMap<number, string>;
-  /** Called when the peers or their addresses have changed. */
+  /** Whether `peers` are those of a move, and not the stored ones; see `move.ts`. */
+  readonly isMoving?: boolean | undefined;
+  /** Called when the peers or their addresses have changed, and must be stored. */
   readonly onPeers: (peers: ReadonlyMap<number, string>) => void;
+  readonly log: (message: string, details: object, level?: 'warn') => void;
 }
 
 /** A node that has connected to this one, as described by its hello. */
@@ -28,15 +33,24 @@ export class AddressBook {
   /** The last log index of partition 0 when this process started. */
   readonly #startIndex: number;
   #peers: ReadonlyMap<number, string>;
+  #isMoving: boolean;
+  #hasWarned = false;
 
   constructor(options: AddressBookOptions) {
     this.#options = options;
     this.#peers = options.peers;
+    this.#isMoving = options.isMoving === true;
     this.#startIndex = options.partitions[0]?.raft.lastIndex ?? 0;
   }
 
   get peers(): ReadonlyMap<number, string> {
     return this.#peers;
+  }
+
+  /** Returns why this node must not connect to a peer, whatever the member record says. */
+  refusalOf(hello: PeerHello, self: PeerHello): Refusal | undefined {
+    const isOwnCluster = hello.clusterId === self.clusterId || hello.clusterId === '';
+    return this.#isMoving && isOwnCluster ? refusalDuringMove(hello, self) : undefined;
   }
 
   /**
@@ -55,8 +69,8 @@ export class AddressBook {
   /** Follows the member record. Called about once a second. */
   update(members: readonly Member[]): void {
     const { partitions } = this.#options;
-    // Until the log from before the restart is applied, the record is older than the known peers.
-    const isBehind = members.length === 0 || (partitions[0]?.appliedIndex ?? 0) < this.#startIndex;
+    const isBehind = this.#isBehind(members);
+    if (this.#isMoving) return isBehind ? undefined : this.#continueMove(members);
     const callers = this.#callersToDial(members);
     const known = new Map([...this.#peers].filter(([nodeId]) => !this.#callers.has(nodeId)));
     const peers = peersToDial({ members, known, callers, partitions, isBehind });
@@ -66,6 +80,40 @@ export class AddressBook {
     if (same) return;
     this.#peers = peers;
     this.#options.onPeers(peers);
+  }
+
+  /**
+   * Whether the record may be older than the known peers: the log from before the restart isn't
+   * applied yet, or this node is still copying entries. An address from such a record could cut it
+   * off from the leader for good.
+   */
+  #isBehind(members: readonly Member[]): boolean {
+    const [meta] = this.#options.partitions;
+    if (meta === undefined || members.length === 0) return true;
+    const { firstReportedCommitIndex: reported, leader } = meta.raft;
+    if (reported === undefined && leader === NO_REPLICA) return true;
+    return meta.appliedIndex < Math.max(this.#startIndex, reported ?? 0);
+  }
+
+  #continueMove(members: readonly Member[]): void {
+    const { partitions, onPeers, log } = this.#options;
+    const [meta] = partitions;
+    const peers = this.#peers;
+    const current = members.filter(({ role }) => role !== 'removed');
+    if (current.every(({ nodeId, address }) => (peers.get(nodeId) ?? address) === address)) {
+      this.#isMoving = false;
+      log('the cluster has moved; storing the addresses in --peers', {});
+      return onPeers(peers);
+    }
+    // The folder didn't store this member yet. The record would lead back to its old address.
+    const unlisted = current.find(({ nodeId }) => !peers.has(nodeId));
+    if (unlisted === undefined) {
+      if (meta?.ready === true) recordMove(meta.keyspace, members, peers);
+    } else if (!this.#hasWarned) {
+      this.#hasWarned = true;
+      const what = `the move can't be completed: node ${unlisted.nodeId} is a member`;
+      log(`${what}; add it to --peers on all nodes, and restart them`, {}, 'warn');
+    }
   }
 
   /**

@@ -29,6 +29,8 @@ export const refusalCode = {
   otherCluster: 'OTHER_CLUSTER',
   /** Neither node has data, and their settings differ. */
   differentSettings: 'DIFFERENT_SETTINGS',
+  /** This node is moving the cluster to addresses that the peer doesn't use. */
+  otherAddresses: 'OTHER_ADDRESSES',
   /** Another replica has already used the peer's incarnation. */
   usedIncarnation: 'USED_INCARNATION',
   /** A later incarnation has replaced the peer. */

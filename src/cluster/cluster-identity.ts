@@ -15,6 +15,8 @@ export interface ClusterOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** Whether a node without data must never help create a cluster. */
   readonly onlyJoins?: boolean;
+  /** Whether `peers` replaces the stored addresses in any case; see `startsMove`. */
+  readonly hasMoved?: boolean;
   /** 0 to use the port of this node's entry in `peers`. */
   readonly peerPort: number;
   /** The address to listen on for peers. Empty to use the host of this node's entry in `peers`. */
@@ -89,6 +91,23 @@ export function laterListenAddress(
   if (peerAddress === '') return listenAddress(cluster, peers);
   const { host, port } = endpointOf(peerAddress);
   return { host: cluster.peerHost || host, port: cluster.peerPort || port };
+}
+
+/**
+ * Returns the address to listen on after a move from the `stored` addresses to those in the flags.
+ * A node that listened on all interfaces continues to do so.
+ */
+export function movedListenAddress(
+  cluster: ClusterOptions,
+  stored: { readonly peers: ReadonlyMap<number, string>; readonly peerAddress: string },
+): Endpoint {
+  const { nodeId, peers } = cluster;
+  const address = peers.get(nodeId);
+  const before = laterListenAddress(cluster, stored.peers, stored.peerAddress);
+  if (address === undefined || address === stored.peers.get(nodeId)) return before;
+  const { host, port } = endpointOf(address);
+  const keepsHost = cluster.peerHost !== '' || ['0.0.0.0', '::'].includes(before.host);
+  return { host: keepsHost ? before.host : host, port: cluster.peerPort || port };
 }
 
 /** Parses `host:port`. An IPv6 host is in brackets. */

@@ -187,8 +187,11 @@ export class Cluster {
   accept(hello: PeerHello): Refusal | undefined {
     const { partitions } = this.#options;
     const [meta] = partitions;
+    const self = this.hello();
+    const elsewhere = this.#addresses.refusalOf(hello, self);
+    if (elsewhere !== undefined) return elsewhere;
     const refusal = refusalOf(hello, {
-      self: this.hello(),
+      self,
       members: this.members,
       grant: meta && findGrant(meta.keyspace.committed, hello.nodeId),
       takesPart: isInAnyConfiguration(
@@ -424,6 +427,8 @@ export interface ClusterStart {
   readonly nodeId: number;
   readonly incarnation: number;
   readonly peers: ReadonlyMap<number, string>;
+  /** See `AddressBookOptions`. */
+  readonly isMoving?: boolean;
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];
@@ -448,5 +453,4 @@ export interface ClusterDependencies extends AddressBookOptions {
   readonly catchUpWithMeta: CatchUp;
   /** Called after a proposal. */
   readonly onProgress: () => void;
-  readonly log: (message: string, details: object) => void;
 }

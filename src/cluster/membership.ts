@@ -155,7 +155,8 @@ export function peersToDial({
   const counts = (nodeId: number): boolean =>
     isInAnyConfiguration(partitions, (replica) => nodeOf(replica) === nodeId);
   for (const { nodeId, role, address } of members) {
-    if (isBehind && known.has(nodeId)) continue;
+    // A move erases the addresses of removed nodes.
+    if (address === '' || (isBehind && known.has(nodeId))) continue;
     if (role !== 'removed' || counts(nodeId)) peers.set(nodeId, address);
   }
   for (const [nodeId, address] of known) {

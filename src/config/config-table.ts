@@ -208,6 +208,15 @@ const configurable = [
     summary: 'With an empty data folder, only join the cluster of `--peers`; never help create one',
   },
   {
+    name: 'moved',
+    flag: 'moved',
+    placeholder: 'yes|no',
+    kind: 'yes-no',
+    initial: 'no',
+    changes: 'start',
+    summary: 'The nodes have moved: `--peers` replaces the addresses that the data folder stores',
+  },
+  {
     name: 'tokens-above',
     flag: 'tokens-above',
     placeholder: 'token',

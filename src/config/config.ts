@@ -352,6 +352,7 @@ export function clusterSettings(config: Config, readFile: ReadFile, tls?: PeerTl
     nodeId,
     peers,
     onlyJoins: config.yes('join'),
+    hasMoved: config.yes('moved'),
     peerPort: config.number('peer-port'),
     peerHost: config.text('peer-bind'),
     secret: secretFile === '' ? undefined : readSecretFile(secretFile, readFile),

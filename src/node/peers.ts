@@ -6,6 +6,7 @@ import { protocolVersions } from '../base/versions.ts';
 import { Administration } from '../cluster/administration.ts';
 import { RefusalWatch, sortedPeers } from '../cluster/admission.ts';
 import { Cluster, type ClusterDependencies, type ClusterStart } from '../cluster/cluster.ts';
+import { textOf } from '../cluster/cluster-identity.ts';
 import { decodeControl } from '../cluster/control-message.ts';
 import { HealthLog } from '../cluster/peer-health.ts';
 import type { ServerPort } from '../commands/context.ts';
@@ -81,6 +82,7 @@ export class ClusterParts {
       partitions,
       memoryBytesMax: options.memoryBytesMax,
       peers: start.peers,
+      isMoving: start.isMoving,
       clientAddress: start.clientAddress,
       clientTlsPort: start.clientTlsPort,
       monotonicMs,
@@ -89,7 +91,7 @@ export class ClusterParts {
       catchUpWithMeta: options.catchUpWithMeta,
       onPeers: (peers) => {
         this.peers.setPeers(peers);
-        void store.setPeers(peers);
+        void store.setPeers(peers, start.isMoving ? textOf(listen) : undefined);
       },
       onProgress: requestTurnEnd,
       log,

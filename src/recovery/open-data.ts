@@ -2,7 +2,6 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Prng } from '../base/prng.ts';
-import { sortedPeers } from '../cluster/admission.ts';
 import {
   deleteFounding,
   enterCluster,
@@ -18,11 +17,13 @@ import {
   isUnconfigured,
   laterListenAddress,
   listenAddress,
+  movedListenAddress,
   storedSecret,
   storeSecret,
   textOf,
 } from '../cluster/cluster-identity.ts';
 import { firstIncarnation } from '../cluster/member-record.ts';
+import { startsMove } from '../cluster/move.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
 import { CommittedState } from '../keyspace/committed-state.ts';
 import { hashSeedMax } from '../keyspace/key-index.ts';
@@ -182,23 +183,22 @@ function checkTokensAbove(tokensAbove: number): void {
 /** Moves the files of a damaged folder aside and rejoins the cluster with a new incarnation. */
 async function rejoin(options: OpenOptions, open: Open, damage: FencepostError): Promise<OpenData> {
   const known = findIdentity(options.dataFolder);
-  const peers = known?.peers ?? options.cluster?.peers ?? new Map<number, string>();
+  const stored = known?.peers ?? options.cluster?.peers ?? new Map<number, string>();
   // A single node has no peers to copy its data from, so an operator has to repair it.
-  if (peers.size < 2) throw damage;
-  const { identity, folder } = Store.setAside(options.dataFolder, undefined, peers);
+  if (stored.size < 2) throw damage;
+  const { identity, folder } = Store.setAside(options.dataFolder, undefined, stored);
   if (identity === undefined) throw damage;
   options.log(damage.message, { aside: folder }, 'warn');
   const { nodeId, clusterId, incarnation } = identity;
   options.log('the data folder is not usable; copying all data from the other nodes', {}, 'warn');
-  const cluster = withPeers(options.cluster, nodeId, peers);
-  const address = known?.peerAddress ?? '';
-  return await enter(options, open, cluster, {
+  const { peers, listen } = await addressesOf(options, identity);
+  return await enter(options, open, withPeers(options.cluster, nodeId, peers), {
     nodeId,
     clusterId,
     incarnation: incarnation + 1,
     partitionCount: options.partitionCount,
     peers,
-    listen: laterListenAddress(cluster, peers, address),
+    listen,
   });
 }
 
@@ -329,7 +329,7 @@ function startReminders(node: WaitingNode, log: OpenOptions['log']): () => void 
  * addresses and the secret.
  */
 async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> {
-  const { nodeId, clusterId, incarnation, peers, peerAddress } = store.identity;
+  const { nodeId, clusterId, incarnation, peers } = store.identity;
   const found = Math.max(0, ...store.recovered.keys());
   const asked = options.partitionCount;
   if (found > 0 && asked !== 0 && asked !== found) {
@@ -350,7 +350,7 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
     const what = `the data folder belongs to node ${nodeId}, but --node-id is ${flags.nodeId}`;
     throw new FencepostError('BAD_OPTION', what);
   }
-  if (flags !== undefined) checkPeers(flags.peers, peers, options.log);
+  const addresses = await addressesOf(options, store.identity);
   if (found === 0) {
     const what = 'the first start of this node was interrupted';
     const advice = `remove ${options.dataFolder} and start the node again`;
@@ -359,39 +359,31 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   const isFounder = incarnation === firstIncarnation && peers.has(nodeId);
   const founders = isFounder ? [...peers.keys()] : [];
   await createPartitions(store, partitionCount, founders);
-  const cluster = withPeers(flags, nodeId, peers);
-  const listen = laterListenAddress(cluster, peers, peerAddress);
   const secret = flags?.secret ?? (await storedSecret(options.dataFolder));
   // It may have changed since the last start.
   storeSecret(options.dataFolder, secret);
-  const connections = connectionsOf(cluster);
-  const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...connections };
+  const connections = connectionsOf(withPeers(flags, nodeId, peers));
+  const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...connections };
   return { store, partitionCount, founders, cluster: start };
 }
 
 /**
- * Checks `--peers` against the members that the folder stores. They may differ, because members
- * change. If they have none in common, the folder belongs to another cluster.
+ * Returns where a node with a data folder dials and listens: as stored, or as in `--peers` if the
+ * cluster moves there.
  */
-function checkPeers(
-  asked: ReadonlyMap<number, string>,
-  known: ReadonlyMap<number, string>,
-  log: OpenOptions['log'],
-): void {
-  if (asked.size === 0) return;
-  const others = [...asked].filter(([nodeId, address]) => known.get(nodeId) !== address);
-  if (others.length < asked.size) {
-    const peers = others.map(([nodeId, address]) => `${nodeId}=${address}`).join();
-    if (others.length > 0) {
-      log('ignoring --peers: the data folder already stores the members', { ignored: peers });
-    }
-    return;
+async function addressesOf(
+  { cluster: flags, dataFolder, log }: OpenOptions,
+  stored: Pick<Identity, 'nodeId' | 'peers' | 'peerAddress'>,
+): Promise<Pick<ClusterStart, 'peers' | 'listen' | 'isMoving'>> {
+  const { nodeId, peers, peerAddress } = stored;
+  // The flags may be about to replace a secret that can't be read.
+  const secret = await storedSecret(dataFolder).catch(() => undefined);
+  const warn = (message: string, details: object): void => log(message, details, 'warn');
+  if (flags !== undefined && startsMove(flags, { peers, secret }, warn)) {
+    const listen = movedListenAddress({ ...flags, nodeId }, stored);
+    return { peers: flags.peers, listen, isMoving: true };
   }
-  const [there, here] = [known, asked].map((peers) =>
-    sortedPeers(peers).map(({ nodeId, address }) => `${nodeId}=${address}`),
-  );
-  const what = `the data folder belongs to the cluster ${there?.join(',')}, but --peers is ${here}`;
-  throw new FencepostError('BAD_OPTION', what);
+  return { peers, listen: laterListenAddress(withPeers(flags, nodeId, peers), peers, peerAddress) };
 }
 
 function connectionsOf({
