@@ -36,6 +36,10 @@ export const errorCodes = {
     cause: 'Acknowledged data in the log or the state is missing or corrupt.',
     remedy: 'On a single node, run `fencepost repair`. A cluster node copies its data from peers.',
   },
+  DATA_ROLLED_BACK: {
+    cause: 'A cluster node lacks data that it had acknowledged, as after a restored snapshot.',
+    remedy: 'None: the node sets its data aside, and copies that of its peers.',
+  },
   DATA_FORMAT: {
     cause: "The data was written by a version whose format this version can't read.",
     remedy: 'Start the version that wrote the data.',

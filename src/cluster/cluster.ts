@@ -1,4 +1,4 @@
-import { assertNever } from '../base/errors.ts';
+import { assertNever, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
@@ -427,6 +427,8 @@ export interface ClusterStart {
   readonly nodeId: number;
   readonly incarnation: number;
   readonly peers: ReadonlyMap<number, string>;
+  /** See `markRollback`. */
+  readonly markRollback: (proof: FencepostError) => FencepostError;
   /** See `AddressBookOptions`. */
   readonly isMoving?: boolean;
   readonly listen: TransportOptions['listen'];

@@ -74,6 +74,7 @@ export class ClusterParts {
       requestTurnEnd,
       log: (level, message, details) => log(message, details, level),
       onExpelled: options.onExpelled,
+      onRolledBack: (proof) => options.onExpelled(start.markRollback(proof)),
     });
     this.cluster = new Cluster({
       clusterId,
@@ -147,6 +148,8 @@ export interface PeersOptions {
   readonly log: TransportOptions['log'];
   /** Called when the peers report that this node no longer belongs to the cluster. */
   readonly onExpelled: (reason: FencepostError) => void;
+  /** Called when a message proves that this node has lost data. The node must stop. */
+  readonly onRolledBack: (proof: FencepostError) => void;
 }
 
 /** The components that receive messages from peers. */
@@ -315,7 +318,7 @@ export class Peers implements PeerPort {
         if (packet.message.kind === 'append-entries') {
           this.#options.partitions[packet.partition]?.admit(packet.message.entries);
         }
-        return engine.receive(packet);
+        return this.#receiveRaft(engine, packet);
       case 'request':
         return router.receiveRequest(nodeId, packet.body);
       case 'reply':
@@ -332,6 +335,19 @@ export class Peers implements PeerPort {
       }
       default:
         return assertNever(packet);
+    }
+  }
+
+  #receiveRaft(engine: Engine, packet: RaftPacket): void {
+    try {
+      engine.receive(packet);
+    } catch (failure) {
+      if (!(failure instanceof FencepostError) || failure.code !== 'DATA_ROLLED_BACK')
+        throw failure;
+      const what = 'the data of this node was rolled back, for example to a snapshot of its volume';
+      const proof = `node ${nodeOf(packet.from)} shows for partition ${packet.partition} that`;
+      const message = `${what}: ${proof} ${failure.message}`;
+      this.#options.onRolledBack(new FencepostError(failure.code, message));
     }
   }
 

@@ -2,6 +2,7 @@ import { assertNever, FencepostError } from '../base/errors.ts';
 import { decodeConfiguration, findConfigurationError } from './configuration.ts';
 import type { Replica } from './replica.ts';
 import { findPeer } from './replication.ts';
+import { findRollback } from './rollback.ts';
 import type { SnapshotOffer } from './snapshot.ts';
 import type { Configuration, Entry, Index, ReplicaId, Term } from './types.ts';
 
@@ -166,24 +167,24 @@ const termLeapMax = 2 ** 32;
 /** The maximum index, term and time, well below 2^53, where numbers lose precision. */
 const numberMax = 2 ** 52;
 
-/** @throws FencepostError `PEER_PROTOCOL` if the message is invalid */
+/**
+ * @throws FencepostError `PEER_PROTOCOL` if the message is invalid, `DATA_ROLLED_BACK` if it proves
+ *   that this replica has lost data
+ */
 export function checkMessage(replica: Replica, from: ReplicaId, message: Message): void {
   checkTerm(replica, message.term);
+  const proof = findRollback(replica, from, message);
+  if (proof !== undefined) throw new FencepostError('DATA_ROLLED_BACK', proof);
   if (message.term < replica.term) return;
   switch (message.kind) {
     case 'append-entries':
       return checkAppend(replica, message);
-    case 'append-accepted':
-      return checkAccepted(replica, from, message, message.matchIndex);
     case 'append-written':
-      return checkAccepted(replica, from, message, message.writtenIndex);
-    case 'heartbeat':
-      if (message.commitIndex <= replica.log.lastIndex) return;
-      throw protocolError(
-        `commit index ${message.commitIndex}, but the log ends at ${replica.log.lastIndex}`,
-      );
+      return checkWritten(replica, from, message);
     case 'heartbeat-reply':
       return checkReadId(replica, from, message);
+    case 'append-accepted':
+    case 'heartbeat':
     case 'pre-vote':
     case 'pre-vote-reply':
     case 'request-vote':
@@ -248,12 +249,8 @@ function checkAttachment({ log, commitIndex }: Replica, message: AppendEntries):
   throw protocolError(`entry ${first.index} has an earlier term or time than the entry before it`);
 }
 
-function checkAccepted(
-  replica: Replica,
-  from: ReplicaId,
-  { term, session }: AppendAccepted | AppendWritten,
-  index: Index,
-): void {
+function checkWritten(replica: Replica, from: ReplicaId, message: AppendWritten): void {
+  const { term, session, writtenIndex: index } = message;
   if (term !== replica.term) return;
   const { lastIndex } = replica.log;
   if (findPeer(replica.leadership, from, session) === undefined) return;

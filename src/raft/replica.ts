@@ -98,6 +98,8 @@ export class Replica {
   commitIndex: Index;
   /** The leader's commit index in the first AppendEntries since this replica started. */
   firstReportedCommitIndex: Index | undefined;
+  /** The last committed entry that this replica has acknowledged, according to heartbeats. */
+  acknowledgedIndex = indexOf(0);
   /** The last committed entry that was handed out to be applied. */
   applyingIndex: Index;
   /** Ticks since this replica started. */

@@ -205,9 +205,13 @@ type Match = Pick<Following, 'leader' | 'session' | 'matchIndex'>;
  */
 export function receiveHeartbeat(replica: Replica, from: ReplicaId, message: Heartbeat): void {
   acceptLeader(replica, from);
+  const { term, log, following } = replica;
+  const { commitIndex } = message;
+  if (commitIndex > replica.acknowledgedIndex) replica.acknowledgedIndex = commitIndex;
+  // After a rollback (`rollback.ts`), the log may have other entries than the acknowledged ones.
+  const isCompared = log.lastTerm === term || commitIndex <= (following?.matchIndex ?? 0);
   // A snapshot that is being installed sets the commit index itself.
-  if (replica.installation === undefined) replica.commitUpTo(message.commitIndex);
-  const { term } = replica;
+  if (replica.installation === undefined && isCompared) replica.commitUpTo(commitIndex);
   replica.send(from, { kind: 'heartbeat-reply', term, readId: message.readId });
 }
 

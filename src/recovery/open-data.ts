@@ -41,9 +41,11 @@ import {
   replicaOf,
   termOf,
 } from '../raft/types.ts';
+import { nodeDisk } from '../store/platform.ts';
 import { Store } from '../store/store.ts';
 import type { Identity, RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
+import { checkRollbackMark, markRollback } from './rollback-mark.ts';
 
 /** The settings that a node needs to open or create its data folder. */
 export interface OpenOptions {
@@ -106,6 +108,7 @@ export async function openData(
     return await rejoin(options, open, failure);
   }
   try {
+    checkRollbackMark({ disk: nodeDisk, folder }, store.identity.incarnation);
     const founding = findFounding(folder);
     // The first start was interrupted after creating the folder.
     if (founding?.clusterId === store.identity.clusterId) {
@@ -114,7 +117,8 @@ export async function openData(
     return await openKnown(options, store);
   } catch (failure) {
     await store.close();
-    throw failure;
+    if (!isDamage(failure)) throw failure;
+    return await rejoin(options, open, failure);
   }
 }
 
@@ -279,7 +283,7 @@ async function enter(
   const store = await open({ ...identity, peerAddress: textOf(listen) });
   storeSecret(folder, secret);
   await createPartitions(store, partitionCount, []);
-  const start = { ...identity, listen, secret, ...connectionsOf(cluster) };
+  const start = { ...identity, listen, secret, ...commonPartsOf(cluster, folder, incarnation) };
   return { store, partitionCount, founders: [], cluster: start };
 }
 
@@ -302,8 +306,8 @@ async function beginAsFounder(
   deleteFounding(folder);
   options.log('created the cluster with the other nodes', { nodes: founders.join() });
   const listen = laterListenAddress(cluster, peers, peerAddress);
-  const connections = connectionsOf(cluster);
-  const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...connections };
+  const common = commonPartsOf(cluster, folder, incarnation);
+  const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...common };
   return { store, partitionCount, founders, cluster: start };
 }
 
@@ -362,8 +366,8 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   const secret = flags?.secret ?? (await storedSecret(options.dataFolder));
   // It may have changed since the last start.
   storeSecret(options.dataFolder, secret);
-  const connections = connectionsOf(withPeers(flags, nodeId, peers));
-  const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...connections };
+  const common = commonPartsOf(withPeers(flags, nodeId, peers), options.dataFolder, incarnation);
+  const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...common };
   return { store, partitionCount, founders, cluster: start };
 }
 
@@ -386,12 +390,18 @@ async function addressesOf(
   return { peers, listen: laterListenAddress(withPeers(flags, nodeId, peers), peers, peerAddress) };
 }
 
-function connectionsOf({
-  tls,
-  clientAddress,
-  clientTlsPort,
-}: ClusterOptions): Pick<ClusterStart, 'tls' | 'clientAddress' | 'clientTlsPort'> {
-  return { tls, clientAddress, clientTlsPort };
+/** Returns the parts of `ClusterStart` that don't depend on how the node has started. */
+function commonPartsOf(
+  { tls, clientAddress, clientTlsPort }: ClusterOptions,
+  folder: string,
+  incarnation: number,
+): Pick<ClusterStart, 'tls' | 'clientAddress' | 'clientTlsPort' | 'markRollback'> {
+  return {
+    tls,
+    clientAddress,
+    clientTlsPort,
+    markRollback: (proof) => markRollback({ disk: nodeDisk, folder }, incarnation, proof),
+  };
 }
 
 /** Replaces the node id and peers from the flags with the stored ones. */

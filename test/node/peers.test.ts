@@ -48,6 +48,7 @@ async function linked() {
     requestTurnEnd: () => undefined,
     log: () => undefined,
     onExpelled: () => undefined,
+    onRolledBack: () => undefined,
   });
   closing.push(() => peers.close());
   // Group messages use only these properties of a node.

@@ -136,7 +136,8 @@ function outcomeOf(step: () => void): 'accepted' | 'rejected' | 'broken' {
     step();
     return 'accepted';
   } catch (failure) {
-    if (failure instanceof FencepostError && failure.code === 'PEER_PROTOCOL') return 'rejected';
+    const code = failure instanceof FencepostError ? failure.code : undefined;
+    if (code === 'PEER_PROTOCOL' || code === 'DATA_ROLLED_BACK') return 'rejected';
     if (!(failure instanceof AssertionError) || !brokenConsensus.has(failure.message))
       throw failure;
     return 'broken';

@@ -111,10 +111,6 @@ describe('AppendEntries is rejected if it contains', () => {
 describe('a follower rejects', () => {
   const heartbeat = { kind: 'heartbeat', readId: 0 } as const;
 
-  test.each([2, 3])('a commit index past the end of its log, in term %s', (term) => {
-    expectRejected(follower(), { ...heartbeat, term: termOf(term), commitIndex: indexOf(3) });
-  });
-
   test.each([2 ** 33, Number.MAX_SAFE_INTEGER])('the term %s', (term) => {
     expectRejected(follower(), { ...heartbeat, term: termOf(term), commitIndex: indexOf(0) });
     const pastEnd = { lastIndex: indexOf(9), lastTerm: termOf(9) };
@@ -143,11 +139,11 @@ describe('a follower rejects', () => {
 });
 
 describe('a leader rejects', () => {
-  test('an acceptance past the end of its log', () => {
+  test('an early acknowledgement past the end of its log', () => {
     const driver = leader();
     const { session } = driver.sent('append-entries')[0] ?? { session: 0 };
     const accepted = { kind: 'append-accepted', term: termOf(1), session } as const;
-    expectRejected(driver, { ...accepted, matchIndex: indexOf(2) });
+    expectRejected(driver, { ...accepted, kind: 'append-written', writtenIndex: indexOf(2) });
     driver.step(2, { ...accepted, matchIndex: indexOf(1) });
     expect(driver.raft.commitIndex).toBe(1);
   });

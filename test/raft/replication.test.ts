@@ -179,14 +179,6 @@ test('the commit index in a heartbeat never exceeds what the follower has on dis
   ]);
 });
 
-test('a follower rejects a commit index past the end of its log', () => {
-  const driver = new Driver({ log: [1] });
-  const heartbeat = { kind: 'heartbeat', term: termOf(1), readId: 0 } as const;
-  expect(() => driver.step(2, { ...heartbeat, commitIndex: indexOf(2) })).toThrow(
-    /commit index 2, but the log ends at 1/,
-  );
-});
-
 test('a committed entry is never truncated', () => {
   const driver = new Driver({ log: [1, 1] }).append({ term: 1, previous: [2, 1], commit: 2 });
   expect(() => driver.append({ term: 2, previous: [1, 1], terms: [2] })).toThrow(/committed/);

@@ -3,6 +3,7 @@ import { deleteFounding, enterCluster, findFounding } from '../../src/cluster/bo
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import type { PartitionOptions } from '../../src/partition/partition.ts';
 import { createPartitions, recoverPartitions } from '../../src/recovery/open-data.ts';
+import { checkRollbackMark, markRollback } from '../../src/recovery/rollback-mark.ts';
 import { type Disk, diskError, type OpenState } from '../../src/store/platform.ts';
 import { Store } from '../../src/store/store.ts';
 import type { SetAside, StoreOptions } from '../../src/store/types.ts';
@@ -160,8 +161,11 @@ export class DataOpening {
   }
 
   async #recover({ store, founders }: OpenedStore): Promise<OpenedData> {
-    const { profile, clock } = this.#options;
+    const { profile, clock, disk } = this.#options;
+    const data = { disk, folder: dataFolder };
+    const { incarnation } = store.identity;
     try {
+      checkRollbackMark(data, incarnation);
       const options = {
         partitionCount: profile.partitionCount,
         leaseGuardPercent: profile.leaseGuardPercent,
@@ -177,7 +181,8 @@ export class DataOpening {
         this.#alone ? undefined : founders,
       );
       const peers = this.#alone ? undefined : store.identity.peers;
-      return { store, partitions, peers };
+      const mark = (proof: FencepostError) => markRollback(data, incarnation, proof);
+      return { store, partitions, peers, markRollback: mark };
     } catch (failure) {
       await store.close();
       throw failure;

@@ -54,6 +54,7 @@ export interface OpenedData {
   readonly partitions: readonly Partition[];
   /** The addresses the node knows when it starts, by node id; undefined for a single node. */
   readonly peers: ReadonlyMap<number, string> | undefined;
+  readonly markRollback: (proof: FencepostError) => FencepostError;
 }
 
 export interface ProcessOptions {
@@ -339,7 +340,7 @@ export class SimProcess implements DiskUser {
   }
 
   #clusterParts(
-    { store, partitions }: OpenedData,
+    { store, partitions, markRollback }: OpenedData,
     peers: ReadonlyMap<number, string>,
   ): ClusterParts {
     const { nodeId, clock, observer } = this.#options;
@@ -349,6 +350,7 @@ export class SimProcess implements DiskUser {
       nodeId,
       incarnation,
       peers,
+      markRollback,
       listen: { host: hostOf(nodeId), port: 1 },
       secret: undefined,
       clientAddress: () => `${hostOf(nodeId)}:6379`,

@@ -35,12 +35,12 @@ const repeatedSignalMs = 250;
  * @throws FencepostError if a flag, the data folder or an address can't be used
  */
 export async function serve(options: ServeOptions): Promise<number> {
-  const { flags, environment, writeLine, createsCluster = false, onStarted } = options;
+  const { flags, environment, writeLine } = options;
   setProcessKind('server');
-  const readFile = (path: string) => readFileSync(path);
   const warnings: string[] = [];
   const sources = { flags, environment, readFile, warn: (text: string) => warnings.push(text) };
-  const config = new Config(readSettings(sources), sources);
+  const settings = readSettings(sources);
+  const config = new Config(settings, sources);
   const log = createLogger({
     level: config.text('loglevel'),
     format: config.text('log-format'),
@@ -51,6 +51,35 @@ export async function serve(options: ServeOptions): Promise<number> {
   for (const name of unknownVariables(environment)) log.warn(`ignoring ${name}: unknown setting`);
   exitOnBrokenInvariants(log);
   const ending = new Ending(log);
+  let exitCode = await run(options, { config, log, ending });
+  while (exitCode === undefined) {
+    log.warn('restarting, to rejoin the cluster as a new incarnation');
+    exitCode = await run(options, { config: new Config(settings, sources), log, ending });
+  }
+  log.info('stopped');
+  return exitCode;
+}
+
+function readFile(path: string): Buffer {
+  return readFileSync(path);
+}
+
+interface RunParts {
+  readonly config: Config;
+  readonly log: Logger;
+  readonly ending: Ending;
+}
+
+/** Starts a server, and returns its exit code once it has stopped; undefined to start another. */
+async function run(
+  { createsCluster = false, onStarted }: ServeOptions,
+  { config, log, ending }: RunParts,
+): Promise<number | undefined> {
+  let isRolledBack = false;
+  let restart = (): void => {};
+  const restarting = new Promise<undefined>((resolve) => {
+    restart = () => resolve(undefined);
+  });
   const started = startServer({
     config,
     log,
@@ -58,32 +87,35 @@ export async function serve(options: ServeOptions): Promise<number> {
     createsCluster,
     onShutdown: () => ending.begin('SHUTDOWN', exitCodes.done),
     onFailure: (failure) => {
+      const { code, message } = failure;
+      isRolledBack = code === 'DATA_ROLLED_BACK';
+      if (isRolledBack) {
+        log.error({ code }, message);
+        return restart();
+      }
       const exitCode = exitCodeOf(failure);
-      const level = exitCode === exitCodes.done ? 'info' : 'fatal';
-      log[level]({ code: failure.code }, failure.message);
-      ending.begin(failure.code, exitCode);
+      log[exitCode === exitCodes.done ? 'info' : 'fatal']({ code }, message);
+      ending.begin(code, exitCode);
     },
   });
   // A node that has no cluster yet may wait forever, so let a signal interrupt the startup. This is
   // safe: the next start recovers as after a crash.
   const running = await Promise.race([started, ending.began]);
-  if (typeof running === 'number') {
-    log.info('stopped');
-    return running;
-  }
+  if (typeof running === 'number') return running;
   // Only the first start needs --node-id. Later starts read the id from the data folder.
   if (config.number('node-id') === 0) nameNode(log, running.nodeId);
-  log.info(readyLine(running, config));
-  onStarted?.(running);
-  const exitCode = await ending.began;
+  if (!isRolledBack) {
+    log.info(readyLine(running, config));
+    onStarted?.(running);
+  }
+  await Promise.race([ending.began, restarting]);
   await running.stop();
-  log.info('stopped');
-  return exitCode;
+  return ending.hasBegun ? await ending.began : undefined;
 }
 
 /** Adds the node id to every log line, since the nodes of a cluster may share one log. */
 function nameNode(log: Logger, nodeId = 0): void {
-  if (nodeId !== 0) log.setBindings({ node: nodeId });
+  if (nodeId !== 0 && log.bindings().node === undefined) log.setBindings({ node: nodeId });
 }
 
 /** Waits for the first event that stops the server. This event determines the exit code. */
@@ -104,6 +136,10 @@ class Ending {
     // SIGHUP is sent when a terminal closes. The server ignores it, as Redis does.
     process.on('SIGHUP', () => log.info('ignored SIGHUP: settings are only read at startup'));
     process.on('SIGUSR1', () => log.info('ignored SIGUSR1: no log file needs to be reopened'));
+  }
+
+  get hasBegun(): boolean {
+    return this.#begunAtMs !== undefined;
   }
 
   begin(cause: string, exitCode: number): void {
