@@ -1,9 +1,10 @@
+import { once } from 'node:events';
 import type { Writable } from 'node:stream';
 import { messageOf } from '../base/errors.ts';
 import { Connection, type Login } from '../client/connection.ts';
 import { ReplyError } from '../client/errors.ts';
 import { isMistake } from '../client/failures.ts';
-import { timerMsMax } from '../client/nodes.ts';
+import { pause, timerMsMax } from '../client/nodes.ts';
 import { exitCodeOfReply, exitCodes, withLoginHint } from './exit-codes.ts';
 
 export interface ServerAddress {
@@ -26,8 +27,8 @@ export type Answer =
   | { readonly ok: true; readonly reply: unknown }
   | { readonly ok: false; readonly exitCode: number };
 
-/** After this time, the next node is tried. */
-const connectMsMax = 2_000;
+/** After this time, the next node is tried in addition. */
+const headStartMs = 1_000;
 
 /**
  * Logs in and sends one command, at most once. Unlike `FencepostClient`, it neither looks for the
@@ -36,53 +37,86 @@ const connectMsMax = 2_000;
  */
 export async function sendCommand(args: readonly string[], options: CallOptions): Promise<Answer> {
   const { nodes, timeoutMs, writeError } = options;
-  const failures: string[] = [];
-  let exitCode: number = exitCodes.unavailable;
-  for (const [at, { host, port, login }] of nodes.entries()) {
-    const address = `${host}:${port}`;
-    const isLast = at === nodes.length - 1;
-    const connectMs = isLast ? timeoutMs : Math.min(timeoutMs || connectMsMax, connectMsMax);
-    const connection = new Connection(
-      address,
-      { tls: login.tls },
-      { connectTimeout: 0, disableClientInfo: true },
-    );
-    let timer = closeAfter(connection, connectMs);
-    let mayHaveRun = false;
+  const failures: { readonly address: string; readonly failure: unknown }[] = [];
+  const opened = await openFirst(nodes, timeoutMs, (address, failure) => {
+    failures.push({ address, failure });
+  });
+  if (opened !== undefined) {
+    const { connection, address, login } = opened;
+    const timer = closeAfter(connection, timeoutMs);
     try {
-      await connection.open();
-      mayHaveRun = true;
-      clearTimeout(timer);
-      timer = closeAfter(connection, timeoutMs);
       const send = (words: readonly string[]) =>
         connection.sendVerbatim(words, () => timer?.refresh());
       for (const words of loginCommands(login)) await send(words);
       return { ok: true, reply: await send(args) };
     } catch (failure) {
-      if (failure instanceof ReplyError) {
-        writeError(withLoginHint(failure.message));
-        return { ok: false, exitCode: exitCodeOfReply(failure) };
-      }
-      if (isMistake(failure)) {
-        exitCode = exitCodes.usage;
-        failures.push(messageOf(failure));
-      } else {
-        failures.push(`no reply from ${address}: ${describeFailure(failure)}`);
-      }
-      if (mayHaveRun) break;
+      failures.push({ address, failure });
     } finally {
       clearTimeout(timer);
       connection.close();
     }
   }
-  writeError(failures.join('; '));
-  return { ok: false, exitCode };
+  const reply = failures.at(-1)?.failure;
+  if (reply instanceof ReplyError) {
+    writeError(withLoginHint(reply.message));
+    return { ok: false, exitCode: exitCodeOfReply(reply) };
+  }
+  const texts = failures.map(({ address, failure }) =>
+    isMistake(failure)
+      ? messageOf(failure)
+      : `no reply from ${address}: ${describeFailure(failure)}`,
+  );
+  writeError(texts.join('; '));
+  const hasMistake = failures.some(({ failure }) => isMistake(failure));
+  return { ok: false, exitCode: hasMistake ? exitCodes.usage : exitCodes.unavailable };
+}
+
+interface Opened {
+  readonly connection: Connection;
+  readonly address: string;
+  readonly login: Login;
+}
+
+/** Returns the first connection that opens. A slow one continues while later nodes are tried. */
+async function openFirst(
+  nodes: readonly ServerAddress[],
+  timeoutMs: number,
+  onFailure: (address: string, failure: unknown) => void,
+): Promise<Opened | undefined> {
+  let first: Opened | undefined;
+  const connections: Connection[] = [];
+  const attempts: Promise<void>[] = [];
+  const found = new AbortController();
+  for (const { host, port, login } of nodes) {
+    if (first !== undefined) break;
+    const address = `${host}:${port}`;
+    const tuning = { connectTimeout: 0, disableClientInfo: true };
+    const connection = new Connection(address, { tls: login.tls }, tuning);
+    connections.push(connection);
+    const timer = closeAfter(connection, timeoutMs);
+    const ended = new AbortController();
+    const attempt = connection.open().then(
+      () => {
+        first ??= { connection, address, login };
+        for (const other of connections) if (other !== first.connection) other.close();
+        found.abort();
+      },
+      (failure) => {
+        if (first === undefined) onFailure(address, failure);
+        ended.abort();
+      },
+    );
+    attempts.push(attempt.finally(() => clearTimeout(timer)));
+    await pause(headStartMs, ended.signal, found.signal);
+  }
+  await Promise.race([Promise.all(attempts), first ?? once(found.signal, 'abort')]);
+  return first;
 }
 
 function closeAfter(connection: Connection, timeoutMs: number): NodeJS.Timeout | undefined {
   if (timeoutMs === 0) return undefined;
   const delayMs = Math.min(timeoutMs, timerMsMax);
-  return setTimeout(() => connection.close(new Error(`timed out after ${delayMs} ms`)), delayMs);
+  return setTimeout(() => connection.timeOut(delayMs), delayMs);
 }
 
 /**

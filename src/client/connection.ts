@@ -1,9 +1,10 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Command, Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../base/address.ts';
-import { FencepostError } from '../base/errors.ts';
+import { assert, FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import type { Words } from './command-keys.ts';
+import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
 import { encodeRequest } from './request.ts';
 import { findTlsProblem, type Target } from './tls-problems.ts';
@@ -30,7 +31,12 @@ interface SentinelLogin extends Pick<Login, 'username' | 'password' | 'tls'> {
   readonly natMap: (address: string) => { host: string; port: number } | undefined;
 }
 
-type Tuning = Pick<RedisOptions, 'connectTimeout' | 'disableClientInfo'>;
+interface Tuning extends Pick<RedisOptions, 'commandTimeout' | 'disableClientInfo'> {
+  /** The time for the TCP handshake, and again for that of TLS; 0 is no limit. */
+  readonly connectTimeout?: number;
+}
+
+export const connectMsDefault = 10_000;
 
 /** A connection that isn't used for this long is closed, before a firewall drops it silently. */
 const idleMsMax = 30_000;
@@ -40,6 +46,9 @@ const keepAliveMs = 5_000;
 
 /** A server that works replies faster, except while a partition has no leader. */
 const silentMsMin = 1_000;
+
+/** A distant server gets more time, according to how long the login took. */
+const silentMsMax = 5_000;
 
 /** The first byte of a TLS server's answer to plain text, if it sends one. */
 const tlsAlert = 21;
@@ -55,43 +64,76 @@ const CLOSED = 'the connection was closed';
  */
 export function connect(
   address: string,
-  { username, password, database, tls, name, family, path, sentinel }: Login,
-  options: Tuning & Pick<RedisOptions, 'socketTimeout' | 'natMap'> = {},
+  login: Login,
+  options: Tuning & Pick<RedisOptions, 'socketTimeout'> = {},
 ): Redis {
-  return new Redis({
-    ...(path === undefined ? splitAddress(address) : { path }),
-    ...(sentinel && sentinelOptions(address, sentinel)),
-    ...(family !== undefined && { family }),
+  return openRedis(connectorOptionsOf(address, login, options), login, options).redis;
+}
+
+function connectorOptionsOf(address: string, login: Login, tuning: Tuning): ConnectorOptions {
+  const { tls, family, path, sentinel } = login;
+  const direct = path === undefined ? splitAddress(address) : { path };
+  return {
+    target: sentinel ? () => askSentinel(address, sentinel, family) : direct,
+    tls,
+    family,
+    stepMsMax: tuning.connectTimeout ?? connectMsDefault,
+  };
+}
+
+function openRedis(
+  connectorOptions: ConnectorOptions,
+  { username, password, database, name }: Login,
+  options: Tuning,
+): { readonly redis: Redis; readonly connector: Connector } {
+  const created: Connector[] = [];
+  const redis = new Redis({
+    // ioredis takes a class, not an instance.
+    Connector: class extends Connector {
+      constructor() {
+        super(connectorOptions);
+        created.push(this);
+      }
+    },
     username,
     password,
     db: database,
-    tls,
     // The server allows no spaces in the name.
     connectionName: name?.replace(/[^!-~]/g, '-'),
     protocol: 2,
     keepAlive: keepAliveMs,
     enableReadyCheck: false,
     retryStrategy: null,
-    // A server that doesn't reply doesn't close its side of the connection either.
-    disconnectTimeout: 0,
     ...options,
   });
+  const [connector] = created;
+  assert(connector !== undefined, 'ioredis creates its connector immediately');
+  return { redis, connector };
 }
 
 /** Each connection asks one Sentinel, once; `Nodes` tries the others. */
-function sentinelOptions(address: string, sentinel: SentinelLogin) {
+function askSentinel(address: string, sentinel: SentinelLogin, family?: number): Inquiry {
+  const { username, password, tls, master, natMap } = sentinel;
+  const tuning = { connectTimeout: sentinelMsMax, commandTimeout: sentinelMsMax };
+  const connection = new Connection(address, { username, password, tls, family }, tuning);
+  const ask = async (): Promise<Target> => {
+    await connection.open();
+    const reply = await connection.send(['SENTINEL', 'get-master-addr-by-name', master]);
+    if (!Array.isArray(reply)) throw new Error(`the Sentinel ${address} knows no master ${master}`);
+    const [host, port] = [String(reply[0]), Number(reply[1])];
+    return natMap(`${host}:${port}`) ?? { host, port };
+  };
+  const cancel = (): void => connection.close();
   return {
-    sentinels: [splitAddress(address)],
-    name: sentinel.master,
-    sentinelUsername: sentinel.username,
-    sentinelPassword: sentinel.password,
-    sentinelTLS: sentinel.tls,
-    enableTLSForSentinelMode: true,
-    natMap: (master: string) => sentinel.natMap(master) ?? null,
-    updateSentinels: false,
-    sentinelRetryStrategy: () => null,
-    sentinelCommandTimeout: sentinelMsMax,
-    connectTimeout: sentinelMsMax,
+    target: ask().finally(cancel),
+    get isStuck() {
+      return connection.isStuck;
+    },
+    get isLookingUp() {
+      return connection.isLookingUp;
+    },
+    describeStep: () => connection.findSlowStep() ?? `the Sentinel ${address}`,
+    cancel,
   };
 }
 
@@ -109,8 +151,8 @@ export function encodeArgument(word: string | number): string | number | Buffer 
 export class Connection {
   readonly #redis: Redis;
   readonly #address: string;
-  /** Where the connection is about to go: to the Sentinel first, if there is one. */
-  #peer: { readonly target: Target; readonly tls: TlsOptions | undefined };
+  readonly #connector: Connector;
+  readonly #tls: TlsOptions | undefined;
   #failure: Error | undefined;
   /** Set if the failure needs no further explanation, or while the client looks for one. */
   #explained: Promise<unknown> | undefined;
@@ -119,24 +161,22 @@ export class Connection {
   #pendingCount = 0;
   /** When the server last replied, or got a command while no other was pending. */
   #silentSinceMs = 0;
+  #silentMsMax = silentMsMin;
 
   /** @param address see `connect` */
   constructor(address: string, login: Login, tuning: Tuning = {}) {
-    const { path, sentinel, tls } = login;
     this.#address = address;
-    this.#peer = { target: path ? { path } : splitAddress(address), tls: (sentinel ?? login).tls };
-    const natMap = (master: string) => {
-      const target = sentinel?.natMap(master) ?? splitAddress(master);
-      this.#peer = { target, tls };
-      return target;
-    };
-    this.#redis = connect(address, login, sentinel ? { ...tuning, natMap } : tuning);
+    this.#tls = login.tls;
+    const opened = openRedis(connectorOptionsOf(address, login, tuning), login, tuning);
+    this.#redis = opened.redis;
+    this.#connector = opened.connector;
     // After a failed SELECT, ioredis would continue in database 0.
     this.#redis.on('error', (failure) => {
       const problem = findHttpProblem(failure);
       this.#close(problem ? new FencepostError('BAD_OPTION', `${address}: ${problem}`) : failure);
     });
     this.#redis.on('connect', () => {
+      this.#silentSinceMs = performance.now();
       this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
         this.#hasReplied = chunk[0] !== tlsAlert;
         // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
@@ -145,6 +185,9 @@ export class Connection {
       });
     });
     this.#redis.on('ready', () => {
+      const loginMs = performance.now() - this.#silentSinceMs;
+      this.#silentMsMax = Math.min(Math.max(silentMsMin, 2 * loginMs), silentMsMax);
+      this.#silentSinceMs = performance.now();
       this.#redis.stream.setTimeout(idleMsMax, () => {
         if (this.#pendingCount === 0) this.close();
       });
@@ -155,14 +198,43 @@ export class Connection {
     return this.#failure === undefined && this.#redis.status !== 'end';
   }
 
+  /** Whether it is open and has logged in. */
+  get isReady(): boolean {
+    return this.#failure === undefined && this.#redis.status === 'ready';
+  }
+
+  get isLookingUp(): boolean {
+    return this.#connector.isLookingUp;
+  }
+
+  /** Whether the network has let it reach the server. */
+  get hasConnected(): boolean {
+    return this.#connector.reached !== undefined;
+  }
+
   /**
    * Whether a new connection may work better, because the server no longer replies on this one. A
    * server that has accepted the connection but never replied is probably suspended, and more
    * connections don't help.
    */
   get isStuck(): boolean {
-    const isSilent = performance.now() - this.#silentSinceMs > silentMsMin;
-    return this.#pendingCount > 0 && isSilent && this.#redis.status !== 'connect';
+    const { status } = this.#redis;
+    if (this.#pendingCount === 0 || status === 'connect') return false;
+    if (status === 'connecting') return this.#connector.isStalled(silentMsMin);
+    return performance.now() - this.#silentSinceMs > this.#silentMsMax;
+  }
+
+  /** Says what the connection is waiting for, unless it is ready or closed. */
+  findSlowStep(): string | undefined {
+    if (!this.isOpen || this.isReady) return undefined;
+    const isLoggingIn = this.#redis.status === 'connect';
+    return isLoggingIn ? `the login at ${this.#address}` : this.#connector.describeStep();
+  }
+
+  /** Closes the connection with an error that names the slow step. */
+  timeOut(afterMs: number): void {
+    const step = this.findSlowStep();
+    this.close(new Error(`timed out after ${afterMs} ms${step ? `, waiting for ${step}` : ''}`));
   }
 
   /** Resolves after the login. Until then, no command has reached the server. */
@@ -242,11 +314,9 @@ export class Connection {
 
   /** Returns the mistake in the settings that made the connection fail, or else the failure. */
   async #explain(failure: unknown): Promise<unknown> {
-    // ioredis keeps only the text of a Sentinel's error.
-    const [, refusal] =
-      /Last error: ((?:NOAUTH|WRONGPASS|NOPERM|DENIED|ERR) .*)/.exec(`${failure}`) ?? [];
-    if (refusal !== undefined) return replyErrorOf(refusal);
-    const problem = await findTlsProblem(failure, this.#peer.target, this.#peer.tls);
+    // The connection to a Sentinel has explained its own failure.
+    if (failure instanceof FencepostError) return failure;
+    const problem = await findTlsProblem(failure, this.#connector.reached, this.#tls);
     if (problem === undefined) return failure;
     return new FencepostError('BAD_OPTION', `${this.#address}: ${problem}`);
   }

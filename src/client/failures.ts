@@ -37,11 +37,17 @@ export class Failures {
     return undefined;
   }
 
-  /** Returns the error to report when the time is up. */
-  after(limitMs: number): unknown {
+  /**
+   * Returns the error to report when the time is up.
+   *
+   * @param steps what the connections that aren't ready yet are waiting for
+   */
+  after(limitMs: number, steps: readonly string[]): unknown {
     const within = ` within ${Math.round(limitMs)} ms`;
     if (this.isInFlight) return noReply(within + MAY_HAVE_RUN);
-    return rankOf(this.#clearest) > 0 ? this.#clearest : noReply(within, this.#clearest);
+    if (rankOf(this.#clearest) > 0) return this.#clearest;
+    const waiting = steps.length === 0 ? '' : `, waiting for ${[...new Set(steps)].join(' and ')}`;
+    return noReply(within + waiting, this.#clearest);
   }
 }
 

@@ -1,7 +1,7 @@
 import { encodeText } from '../base/lossless-text.ts';
 import { slotOf } from '../keyspace/slot.ts';
 import { addPrefix, removePrefix, type Words } from './command-keys.ts';
-import { Connection } from './connection.ts';
+import { Connection, connectMsDefault } from './connection.ts';
 import { ClusterDownError } from './errors.ts';
 import { Failures, isMistake, isTemporary } from './failures.ts';
 import { joinAddress, type Settings } from './settings.ts';
@@ -49,6 +49,8 @@ export interface Node {
   /** Until then, prefer other nodes, because this one failed. */
   avoidUntilMs: number;
   standing: (typeof standings)[number];
+  /** The time that a probe may take. It doubles if the node can be reached, but only slowly. */
+  probeMs: number;
 }
 
 /**
@@ -68,6 +70,9 @@ type SlotRangeReply = [first: number, last: number, ...nodes: [host: string, por
 
 const patienceMsMax = 1_000;
 
+/** The next node is tried sooner if a node's name is slow, because nothing was sent yet. */
+const lookupPatienceMs = 250;
+
 /** A server that works replies within four seconds, even while it has no leader. */
 const replyMsDefault = 5_000;
 
@@ -75,6 +80,10 @@ const replyMsDefault = 5_000;
 export const randomPauseMs = (): number => 50 + Math.random() * 150;
 
 const avoidMs = 1_000;
+
+const probeMsMax = 8_000;
+
+const connectMsMax = 60_000;
 
 const refreshMs = { usual: 10_000, afterFailure: 500 };
 
@@ -146,8 +155,12 @@ export class Nodes {
     const { key, limitMs, signal, onLateReply, patienceMs = patienceMsMax } = options;
     const args = addPrefix(words, this.#prefix);
     const failures = new Failures(this.#configured, this.#nodes.size);
+    /** The connections that this request is waiting for. */
+    const opening = new Set<Connection>();
     return new Promise((resolve, reject) => {
       let isSettled = false;
+      let isAnswered = false;
+      let attemptCount = 0;
       let sentCount = 0;
       let retryTimer: NodeJS.Timeout | undefined;
       const settle = (finish: () => void) => {
@@ -158,27 +171,39 @@ export class Nodes {
         finish();
       };
       const abort = () => settle(() => reject(signal?.reason));
-      const giveUp = () => isSettled || settle(() => reject(failures.after(limitMs)));
+      const slowSteps = () => [...opening].flatMap((each) => each.findSlowStep() ?? []);
+      const giveUp = () => isSettled || settle(() => reject(failures.after(limitMs, slowSteps())));
       const attempt = async () => {
-        const node = this.#choose(key, sentCount === 0 ? options.first : undefined);
-        sentCount += 1;
-        const sentAtMs = performance.now();
-        retryTimer = setTimeout(() => {
+        const node = this.#choose(key, attemptCount === 0 ? options.first : undefined);
+        attemptCount += 1;
+        const moveOn = () => {
+          clearTimeout(timer);
           this.#avoid(node);
           void attempt();
-        }, patienceMs);
+        };
+        const timer = setTimeout(moveOn, patienceMs);
+        retryTimer = timer;
         let isOnlyCopy = false;
         try {
           const connection = this.#connectionTo(node);
+          if (!connection.isReady) {
+            if (opening.has(connection)) return;
+            const isLatest = () => retryTimer === timer && !isSettled && !failures.isInFlight;
+            await open(connection, opening, () => isLatest() && moveOn());
+            prefer(node, connection);
+            retryTimer.refresh();
+          }
+          // Several attempts may be connecting. A release is still of use after its time is up.
+          if (options.isAtMostOnce ? isSettled || failures.isInFlight : isAnswered) return;
           if (options.isAtMostOnce) {
-            // Several attempts may be connecting. The first one that succeeds sends the command.
-            await connection.open();
-            if (isSettled || failures.isInFlight) return;
             failures.isInFlight = isOnlyCopy = true;
             clearTimeout(retryTimer);
           }
+          sentCount += 1;
+          const sentAtMs = performance.now();
           const reply = removePrefix(await connection.send(args), words, this.#prefix);
-          trust(node);
+          trust(node, connection);
+          isAnswered = true;
           if (isSettled) return onLateReply?.();
           settle(() => resolve({ reply, sentAtMs, isRepeated: sentCount > 1 }));
         } catch (failure) {
@@ -187,7 +212,7 @@ export class Nodes {
           const final = this.#isClosed ? failure : failures.add(failure, node.address);
           if (final !== undefined) return settle(() => reject(final));
           clearTimeout(retryTimer);
-          retryTimer = setTimeout(() => void attempt(), sentCount === 1 ? 0 : randomPauseMs());
+          retryTimer = setTimeout(() => void attempt(), attemptCount === 1 ? 0 : randomPauseMs());
         }
       };
       // If the process was suspended, the reply may already be in the socket: read it first. Timers
@@ -257,7 +282,9 @@ export class Nodes {
   }
 
   #connect(node: Node): Connection {
-    const connection = new Connection(node.address, this.#settings.loginOf?.(node.address) ?? {});
+    const login = this.#settings.loginOf?.(node.address) ?? {};
+    const connectTimeout = Math.min(Math.max(connectMsDefault, this.replyMsMax), connectMsMax);
+    const connection = new Connection(node.address, login, { connectTimeout });
     if (this.#isClosed) connection.close();
     this.#connections = [...this.#connections.filter(({ isOpen }) => isOpen), connection];
     return connection;
@@ -312,25 +339,56 @@ export class Nodes {
   async #probe(node: Node): Promise<void> {
     const connection = this.#connect(node);
     // A pending reply would keep the process alive.
-    const timer = setTimeout(() => connection.close(), patienceMsMax);
+    const timer = setTimeout(() => {
+      if (connection.hasConnected) node.probeMs = Math.min(2 * node.probeMs, probeMsMax);
+      connection.close();
+    }, node.probeMs);
     const reply = await connection.send(['CLUSTER', 'SLOTS']).catch(() => undefined);
     clearTimeout(timer);
     if (reply === undefined) return connection.close();
-    trust(node);
-    if (node.connection?.isOpen) connection.close();
-    else node.connection = connection;
+    trust(node, connection);
+    if (node.connection !== connection) connection.close();
   }
 
   #nodeAt(address: string): Node {
     const known = this.#nodes.get(address);
     const standing = this.#configured.includes(address) ? 'doubtful' : 'announced';
-    const node = known ?? { address, connection: undefined, idle: [], avoidUntilMs: 0, standing };
+    const node = known ?? {
+      address,
+      connection: undefined,
+      idle: [],
+      avoidUntilMs: 0,
+      standing,
+      probeMs: patienceMsMax,
+    };
     this.#nodes.set(address, node);
     return node;
   }
 }
 
-function trust(node: Node): void {
+/** Waits for the login. Meanwhile, `opening` contains the connection. */
+async function open(
+  connection: Connection,
+  opening: Set<Connection>,
+  onSlowLookup: () => void,
+): Promise<void> {
+  opening.add(connection);
+  const timer = setTimeout(() => connection.isLookingUp && onSlowLookup(), lookupPatienceMs);
+  try {
+    await connection.open();
+  } finally {
+    clearTimeout(timer);
+    opening.delete(connection);
+  }
+}
+
+/** Keeps the first connection that works, even if a newer one was meant to replace it. */
+function prefer(node: Node, connection: Connection): void {
+  if (node.connection?.isReady !== true) node.connection = connection;
+}
+
+function trust(node: Node, connection: Connection): void {
+  prefer(node, connection);
   node.avoidUntilMs = 0;
   node.standing = 'working';
 }

@@ -1,4 +1,4 @@
-import { connect as connectPlain } from 'node:net';
+import { connect as connectPlain, type LookupFunction } from 'node:net';
 import { type ConnectionOptions, connect as connectTls } from 'node:tls';
 
 /*
@@ -6,7 +6,9 @@ import { type ConnectionOptions, connect as connectTls } from 'node:tls';
  * continue without its lock only in an outage.
  */
 
-export type Target = { readonly host: string; readonly port: number } | { readonly path: string };
+export type Target =
+  | { readonly host: string; readonly port: number; readonly lookup?: LookupFunction }
+  | { readonly path: string };
 
 /**
  * Explains why a connection failed before the server's first reply. Returns undefined unless the
@@ -14,15 +16,18 @@ export type Target = { readonly host: string; readonly port: number } | { readon
  *
  * For several mistakes, a server just closes the connection, as does a proxy whose server is down.
  * Further connections then show whether the server answers to other settings. They carry only PING.
+ *
+ * @param target undefined if there was no TCP connection
  */
 export async function findTlsProblem(
   failure: unknown,
-  target: Target,
+  target: Target | undefined,
   tls: ConnectionOptions | undefined,
 ): Promise<string | undefined> {
   if (/^(connect|getaddrinfo)$/.test(fieldOf(failure, 'syscall'))) return undefined;
   // Node.js has tried several addresses of the host.
   if (failure instanceof AggregateError) return undefined;
+  if (target === undefined) return tls && describeTlsError(failure);
   if (tls === undefined) {
     const { isSecure, problem } = await probe(target, anyServer);
     const speaksTls = isSecure || problem?.includes('alert');
@@ -52,6 +57,7 @@ const NOT_TLS = "this port doesn't use TLS, but TLS is on";
 
 const anyServer: ConnectionOptions = { rejectUnauthorized: false };
 
+/** For each step of a probe. */
 const probeMsMax = 2_000;
 
 /** The codes of OpenSSL, of Node's checks, and of the verification of a certificate. */
@@ -93,7 +99,9 @@ function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
         socket.destroy();
       };
       const timer = setTimeout(() => finish('silent'), probeMsMax);
+      socket.on('connect', () => timer.refresh());
       socket.on('secureConnect', () => {
+        timer.refresh();
         isSecure = true;
       });
       // A TLS server may answer plain text with an alert, which is binary.

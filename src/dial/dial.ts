@@ -92,8 +92,7 @@ export class Dial {
       socket.off('error', fail);
       this.#sockets.delete(socket);
       this.cancel();
-      this.#name?.confirm(address);
-      socket.once('close', () => this.#name?.confirm(address));
+      this.#name?.confirm(address, socket);
       this.#options.onConnected(socket, address);
     });
   }

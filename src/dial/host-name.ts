@@ -1,4 +1,5 @@
 import dns from 'node:dns';
+import type { Socket } from 'node:net';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { type LookUp, lookUp } from './lookup.ts';
@@ -36,6 +37,7 @@ export class HostName {
   #addresses: readonly string[] = [];
   #failure: NodeJS.ErrnoException | undefined;
   #lookupStartMs: number | undefined;
+  #openCount = 0;
   #confirmedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(host: string, lookUp: () => ReturnType<LookUp>) {
@@ -65,7 +67,7 @@ export class HostName {
 
   /** The time since a lookup succeeded, or a connection to one of the addresses was open. */
   get unconfirmedMs(): number {
-    return performance.now() - this.#confirmedAtMs;
+    return this.#openCount > 0 ? 0 : performance.now() - this.#confirmedAtMs;
   }
 
   /** Starts a lookup, unless one is in flight. */
@@ -84,11 +86,15 @@ export class HostName {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Records that a connection to the address is open, or was until now. */
-  confirm(address: string): void {
+  /** Records that a connection to the address has opened. */
+  confirm(address: string, socket: Socket): void {
     if (!this.#addresses.includes(address)) return;
     this.#addresses = [...new Set([address, ...this.#addresses])];
-    this.#confirmedAtMs = performance.now();
+    this.#openCount += 1;
+    socket.once('close', () => {
+      this.#openCount -= 1;
+      this.#confirmedAtMs = performance.now();
+    });
   }
 
   #finish(found: readonly string[], failure: Error | undefined): void {

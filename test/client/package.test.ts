@@ -96,7 +96,12 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
   expect(others.sort()).toEqual([
     'base/address.js',
     'base/errors.js',
+    'base/limits.js',
     'base/lossless-text.js',
+    'base/recent-map.js',
+    'dial/dial.js',
+    'dial/host-name.js',
+    'dial/lookup.js',
     'index.js',
     'keyspace/slot.js',
   ]);

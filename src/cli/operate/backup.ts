@@ -50,7 +50,8 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
   for (const node of addresses) {
     const connection = new Connection(node, loginOf(node));
     const request = (...words: readonly string[]) => {
-      const timer = setTimeout(() => connection.close(), Math.min(timeoutMs, timerMsMax));
+      const delayMs = Math.min(timeoutMs, timerMsMax);
+      const timer = setTimeout(() => connection.timeOut(delayMs), delayMs);
       return connection.sendForBytes(words).finally(() => clearTimeout(timer));
     };
     let hasBegun = false;
