@@ -216,6 +216,13 @@ export interface SessionPort {
   endWait(reply?: Reply): boolean;
   /** Whether a command waits for its keys to change. */
   readonly isWaiting: boolean;
+  /**
+   * Returns whether the client has sent anything since the last call, or may be unable to: it waits
+   * for a reply, or the node doesn't read its connection. Absent in sessions of other nodes.
+   */
+  takeSignOfLife?(): boolean;
+  /** Whether the connection has ended because the client's machine stopped answering. */
+  readonly hasTimedOut?: boolean;
   /** Unwatches all keys. */
   unwatch(): void;
   /** Sends a push message, such as a published message. */
@@ -231,8 +238,14 @@ export interface SessionPort {
   /** Closes the connection once the reply to this command has been sent. */
   closeAfterReply(): void;
   /** Closes the connection immediately. The default reason is that a command closed it. */
-  destroy(reason?: 'could not extend a lock in time' | 'lost a lock with SESSION'): void;
+  destroy(reason?: LockCloseReason): void;
 }
+
+/** Why a node closes a connection that holds a lock with SESSION. */
+export type LockCloseReason =
+  | 'could not extend a lock in time'
+  | 'lost a lock with SESSION'
+  | 'the holder of a lock with HEARTBEAT has sent nothing for its time to live';
 
 /** Counts subscriptions to channels, shard channels and patterns. */
 export function subscriptionCount({

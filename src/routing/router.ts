@@ -11,7 +11,7 @@ import type {
   WatchedKey,
 } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
-import { isSessionLock } from '../commands/locks/locks.ts';
+import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
 import { isLongKey } from '../commands/size-limits.ts';
 import { Execution } from '../execution/execution.ts';
 import { decodeRequest, NO_PEERS, type PeerPort } from '../execution/forwarding-protocol.ts';
@@ -121,6 +121,7 @@ export class Router implements RouterPort {
     this.#receiver = new RequestReceiver(parts);
     this.#sessionLocks = new SessionLocks({
       turn,
+      clock: this.#clock,
       submit: (request) => this.#forwarder.submit(request),
       catchUp: (...request) => this.#forwarder.catchUp(...request),
       isOpen: ({ id }) => server.sessions.find(id) !== undefined,
@@ -391,13 +392,15 @@ export class Router implements RouterPort {
     const id = this.#waitIdPrefix + this.#requestCount.toString(36);
     const isForSession = isSessionLock(command, args);
     const requestId = isForSession ? sessionIdOf(id) : cancellableIdOf(id);
+    const forLeader = isForSession ? withoutHeartbeat(args) : args;
     const work = {
-      ...this.#workOf(session, args, requestId),
+      ...this.#workOf(session, forLeader, requestId),
       ...(msMax !== undefined && { ticket: NEW_TICKET }),
     };
     const outcome = new Outcome(NONE, 1);
     const send = (reply: Reply): void => outcome.replace(reply);
-    const complete = isForSession ? this.#sessionLocks.request(session, context, work, send) : send;
+    const lock = { session, context, work, needsHeartbeats: forLeader.length < args.length };
+    const complete = isForSession ? this.#sessionLocks.request(lock, send) : send;
     if (typeof complete === 'object') return new Outcome(complete);
     // A lock stores the id, so a second attempt recognizes it. A list element doesn't.
     const isLock = command.name === 'klock' || command.name === 'kmlock';

@@ -9,15 +9,18 @@ import type { OwnedHold } from '../keyspace/hold.ts';
 import { changedHolders, findHold } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { NEVER } from '../keyspace/lease.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
 import { type Outcome, withListener } from '../partition/outcome.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import type { Forwarder } from './forwarder.ts';
+import { Heartbeats } from './heartbeats.ts';
 import { bytesOfWork, IDEMPOTENT_WRITE } from './request.ts';
 
 export interface SessionLocksOptions {
   readonly turn: Turn;
+  readonly clock: WaitClock;
   /** Has the leader run the work. */
   readonly submit: Forwarder['submit'];
   readonly catchUp: Forwarder['catchUp'];
@@ -26,11 +29,16 @@ export interface SessionLocksOptions {
 
 type Complete = (reply: Reply) => void;
 
-interface SessionLock {
+interface LockRequest {
   readonly session: SessionPort;
   readonly context: PartitionContext;
   /** The request that acquires the lock: `KLOCK key owner ttl-ms … SESSION`. */
   readonly work: CommandWork;
+  /** `HEARTBEAT`: the connection closes if it is silent for the time to live. */
+  readonly needsHeartbeats: boolean;
+}
+
+interface SessionLock extends LockRequest {
   /**
    * What this node's replica shows. `requested`: no lease yet. `detached`: the holder has released
    * the lease or taken it over. `lost`: it has ended in any other way.
@@ -71,7 +79,8 @@ const TOO_MANY_EXTENSIONS = error(
  * another id, because its owner has used it since then, or if it belongs to another owner.
  *
  * The node closes the connection before the lease can expire, and when its replica shows that
- * another client has ended the lease.
+ * another client has ended the lease. With `HEARTBEAT`, it also closes a connection that has been
+ * silent for the time to live. The leader doesn't see that option.
  */
 export class SessionLocks {
   readonly #options: SessionLocksOptions;
@@ -80,6 +89,7 @@ export class SessionLocks {
   readonly #requested = new Map<SessionPort, Set<SessionLock>>();
   /** All locks, including the requested ones, by partition and request id. */
   readonly #byId = new Map<PartitionContext, Map<ByteString, SessionLock>>();
+  readonly #heartbeats: Heartbeats;
   #count = 0;
   #bytes = 0;
   /** The number of extensions per second, including those for locks that are being requested. */
@@ -89,6 +99,7 @@ export class SessionLocks {
 
   constructor(options: SessionLocksOptions) {
     this.#options = options;
+    this.#heartbeats = new Heartbeats(options.clock);
   }
 
   /**
@@ -98,12 +109,8 @@ export class SessionLocks {
    * @returns an error if the client or the node has too many locks; otherwise a function that takes
    *   the leader's reply
    */
-  request(
-    session: SessionPort,
-    context: PartitionContext,
-    work: CommandWork,
-    complete: Complete,
-  ): Complete | ErrorReply {
+  request(request: LockRequest, complete: Complete): Complete | ErrorReply {
+    const { session, context, work } = request;
     const locks = this.#bySession.get(session);
     const replaced = locks?.get(nameOf(work));
     const isFull =
@@ -126,9 +133,7 @@ export class SessionLocks {
     session.author ||= work.requestId;
     const ttlMs = ttlMsOf({ context, work });
     const lock: SessionLock = {
-      session,
-      context,
-      work,
+      ...request,
       state: 'requested',
       isInFlight: false,
       sendToken: undefined,
@@ -164,6 +169,8 @@ export class SessionLocks {
     this.#requested.delete(session);
     for (const lock of this.#bySession.get(session)?.values() ?? []) {
       this.#remove(lock);
+      // The holder may be alive, and trust the reply to its last heartbeat. So the lease expires.
+      if (lock.needsHeartbeats && session.hasTimedOut === true) continue;
       this.#release(lock);
     }
   }
@@ -171,7 +178,27 @@ export class SessionLocks {
   /** Extends the locks that are due, and closes the connections that can't rely on their locks. */
   tick(nowMs: number): void {
     this.#nowMs = nowMs;
-    if (this.#count > 0) this.#extendDue();
+    if (this.#count === 0) return;
+    this.#closeSilent();
+    this.#extendDue();
+  }
+
+  /**
+   * Closing releases all locks of the connection, and each was promised its own time to live. So
+   * the longest one applies.
+   */
+  #closeSilent(): void {
+    for (const [session, locks] of this.#bySession) {
+      let silenceMsMax = 0;
+      for (const { needsHeartbeats, work } of locks.values()) {
+        if (needsHeartbeats) silenceMsMax = Math.max(silenceMsMax, Number(work.args[3]));
+      }
+      if (silenceMsMax > 0 && this.#heartbeats.measureSilenceMs(session) >= silenceMsMax) {
+        session.destroy(
+          'the holder of a lock with HEARTBEAT has sent nothing for its time to live',
+        );
+      }
+    }
   }
 
   /** Handles the leader's reply to `KLOCK`. */
@@ -341,6 +368,7 @@ export class SessionLocks {
     }
     locks.set(nameOf(lock.work), lock);
     this.#bySession.set(session, locks);
+    this.#heartbeats.forget(session);
     this.#count += 1;
     this.#bytes += bytesOfWork(lock.work);
     this.#rate += rateOf(lock.work);
@@ -356,7 +384,10 @@ export class SessionLocks {
     this.#unfollow(lock);
     const locks = this.#bySession.get(session);
     locks?.delete(nameOf(lock.work));
-    if (locks?.size === 0) this.#bySession.delete(session);
+    if (locks?.size === 0) {
+      this.#bySession.delete(session);
+      this.#heartbeats.forget(session);
+    }
     this.#count -= 1;
     this.#bytes -= bytesOfWork(lock.work);
     this.#rate -= rateOf(lock.work);

@@ -1,4 +1,3 @@
-import type { Socket } from 'node:net';
 import type { Logger } from 'pino';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -18,6 +17,7 @@ import {
   type TlsAcceptorOptions,
 } from '../transport/tls-acceptor.ts';
 import type { PortShare } from './connection-budget.ts';
+import type { KeepAlive } from './keep-alive.ts';
 import { addressOf, closed, type Listener, listenAll, textOf } from './listener.ts';
 import { clientCertificatesOf } from './tls.ts';
 
@@ -27,6 +27,7 @@ interface OpenOptions {
   readonly certificates: Certificates | undefined;
   /** Counts the connections of this port. */
   readonly share: PortShare;
+  readonly keepAlive: KeepAlive;
 }
 
 interface PortParts {
@@ -93,11 +94,7 @@ export class HttpPort {
         const server = new HttpServer(app);
         if (tls !== undefined) handshakes.push(requireTls(server, tls));
         created.push(server);
-        limitConnections(server, share, (socket) => {
-          // Otherwise, a waiter whose machine is gone would stay in the queue.
-          const seconds = config.number('tcp-keepalive');
-          if (seconds > 0) socket.setKeepAlive(true, seconds * 1000);
-        });
+        limitConnections(server, options);
         return server;
       });
       const addresses = servers.map(addressOf);
@@ -200,17 +197,14 @@ function requireTls(server: HttpServer, tls: Omit<TlsAcceptorOptions, 'onAccepte
  * Makes an HTTP server stay within its share of the open files. A new connection replaces an idle
  * one, of which `Admission` always leaves some.
  */
-function limitConnections(
-  server: HttpServer,
-  share: PortShare,
-  onAccepted: (socket: Socket) => void,
-): void {
+function limitConnections(server: HttpServer, { share, keepAlive }: OpenOptions): void {
   const listeners = server.listeners('connection');
   server.removeAllListeners('connection');
   server.on('connection', (socket) => {
     if (!share.makeRoom() && !share.evict()) return void socket.destroy();
     share.add(socket);
-    onAccepted(socket);
+    // Otherwise, a waiter whose machine is gone would stay in the queue.
+    keepAlive.add(socket);
     for (const listener of listeners) Reflect.apply(listener, server, [socket]);
   });
 }

@@ -14,6 +14,7 @@ import { type ErrorReply, encodeReply, error } from '../resp/reply.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
 import { TlsAcceptor, type TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
 import type { PortShare } from './connection-budget.ts';
+import type { KeepAlive } from './keep-alive.ts';
 import { Session, type SessionServices } from './session.ts';
 import { findCommonName, hasValidCertificate } from './tls.ts';
 
@@ -24,7 +25,6 @@ export interface ListenerSettings {
   readonly isMaxClientsLowered?: boolean;
   /** Close connections that have been idle for this long; 0: never. */
   readonly timeoutSeconds: number;
-  readonly keepAliveSeconds: number;
   readonly protectedMode: boolean;
   readonly passwordRequired: boolean;
   /** Whether clients that use TLS need a certificate. */
@@ -57,6 +57,7 @@ export interface ListenerOptions extends ListenerPorts {
   readonly services: SessionServices;
   /** Counts the connections of these ports. */
   readonly share: PortShare;
+  readonly keepAlive: Pick<KeepAlive, 'add'>;
   /** Closes an authenticated connection for another port's sake. By default, all stay open. */
   readonly closeSpare?: () => boolean;
 }
@@ -162,23 +163,23 @@ export class Listener {
   }
 
   #accept(socket: Socket): void {
-    const { services, share } = this.#options;
+    const { services, share, keepAlive } = this.#options;
     if (!this.#admit(socket, socket)) return;
-    this.#keepAlive(socket);
     const addresses = this.#addressesOf(socket);
     const stream = adoptSocket(socket, (buffer, length) => session.read(buffer, length));
     share.add(stream);
+    keepAlive.add(stream);
     const session = new Session({ stream, services, ...addresses });
   }
 
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
     const { remoteAddress, remotePort } = socket;
     if (remoteAddress === undefined) return void socket.destroy();
-    const { services, share } = this.#options;
+    const { services, share, keepAlive } = this.#options;
     const reason = this.#makeRoomFor(remoteAddress);
     if (reason === undefined) {
       share.add(socket);
-      this.#keepAlive(socket);
+      keepAlive.add(socket);
       return handshakes.add(socket);
     }
     services.observer.connectionRefused(textOf(remoteAddress, remotePort), reason);
@@ -246,11 +247,6 @@ export class Listener {
   #closeUnauthenticated(): boolean {
     const { unauthenticated, wallMs } = this.#options.services;
     return this.#handshakes?.endOldest(limits.loginMs) || unauthenticated.makeRoom(wallMs());
-  }
-
-  #keepAlive(socket: Socket): void {
-    const { keepAliveSeconds } = this.#options.settings;
-    if (keepAliveSeconds > 0) socket.setKeepAlive(true, keepAliveSeconds * 1000);
   }
 
   #sweep(): void {

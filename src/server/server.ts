@@ -40,6 +40,7 @@ import { Slowlog } from '../telemetry/slowlog.ts';
 import { type Clients, checkMs, Discovery } from './discovery.ts';
 import { Dispatcher } from './dispatch.ts';
 import { HttpPort, readinessOf } from './http-port.ts';
+import { KeepAlive } from './keep-alive.ts';
 import {
   type ListenAddress,
   Listener,
@@ -261,11 +262,12 @@ export interface RunningServer {
 export async function startServer(options: StartOptions): Promise<RunningServer> {
   const { config, log } = options;
   const openFiles = new OpenFiles({ config, log });
+  const keepAlive = new KeepAlive({ seconds: () => config.number('tcp-keepalive'), log });
   const certificates = openCertificates(config, log);
   let http: HttpPort | undefined;
   try {
-    http = await HttpPort.open({ config, log, certificates, share: openFiles.http });
-    return await start({ ...options, http, certificates, openFiles });
+    http = await HttpPort.open({ config, log, certificates, keepAlive, share: openFiles.http });
+    return await start({ ...options, http, certificates, openFiles, keepAlive });
   } catch (failure) {
     certificates?.stop();
     await http?.stop(0);
@@ -278,6 +280,7 @@ interface Opened extends StartOptions {
   readonly http: HttpPort | undefined;
   readonly certificates: CertificateFiles | undefined;
   readonly openFiles: OpenFiles;
+  readonly keepAlive: KeepAlive;
 }
 
 async function start(options: Opened): Promise<RunningServer> {
@@ -399,7 +402,7 @@ function noClusterReply(waiting: WaitingNode): Reply {
  */
 async function serveUntilJoined(
   waiting: WaitingNode,
-  { config, log, http, certificates, openFiles, onShutdown, createsCluster }: Opened,
+  { config, log, http, certificates, openFiles, keepAlive, onShutdown, createsCluster }: Opened,
 ): Promise<() => Promise<void>> {
   openFiles.fit(() => config.text('peers').split(',').length);
   const refuse = (): Reply => noClusterReply(waiting);
@@ -437,6 +440,7 @@ async function serveUntilJoined(
     ...portsOf(config, certificates),
     settings: listenerSettings(config, server.users, openFiles),
     share: openFiles.clients,
+    keepAlive,
     services: servicesOf(config, {
       router,
       turn,
@@ -489,7 +493,7 @@ async function checkPorts(config: Config, certificates: Opened['certificates']):
 /** Opens the ports. If that fails, stops the node, so that the caller can try again. */
 async function listen(
   node: Node,
-  { config, log, certificates, openFiles }: Opened,
+  { config, log, certificates, openFiles, keepAlive }: Opened,
   services: SessionServices & { readonly server: Server },
 ): Promise<{ readonly main: Listener; stop(): Promise<unknown> }> {
   config.resolve('partitions', node.partitions.length - 1);
@@ -511,17 +515,13 @@ async function listen(
     const ports = portsOf(config, certificates);
     const sentinelPorts = findSentinelPorts(config, ports);
     const settings = listenerSettings(config, services.server.users, openFiles);
-    const listener = await Listener.open({
-      ...ports,
-      settings,
-      services,
-      share: openFiles.clients,
-    });
+    const common = { settings, services, keepAlive };
+    const listener = await Listener.open({ ...ports, ...common, share: openFiles.clients });
     listeners.push(listener);
     resolvePort(config, listener);
     if (sentinelPorts !== undefined) {
       const share = openFiles.sentinel;
-      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, settings, services, share });
+      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, ...common, share });
       listeners.push(await Listener.open(sentinel));
       clients.push(sentinel.services);
     }
@@ -576,9 +576,6 @@ function listenerSettings(config: Config, users: Users, openFiles: OpenFiles): L
     },
     get timeoutSeconds() {
       return config.number('timeout');
-    },
-    get keepAliveSeconds() {
-      return config.number('tcp-keepalive');
     },
     get protectedMode() {
       return config.yes('protected-mode');

@@ -28,6 +28,7 @@ import type { SlowRequests, SlowSession } from '../scheduler/slow-requests.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import type { CloseReason, SessionObserver } from '../telemetry/process-observer.ts';
 import type { Dispatcher, DispatchSession } from './dispatch.ts';
+import { isTimeout } from './keep-alive.ts';
 import { type OutputLimits, SessionOutput } from './output.ts';
 import type { SessionRegistry } from './session-registry.ts';
 import type { Subscriptions } from './subscriptions.ts';
@@ -89,6 +90,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   longRunCount = busyRunCount;
   /** Wall-clock time in ms at which `closeAfterReply` was called; 0 before. */
   closingSinceMs = 0;
+  hasTimedOut = false;
 
   readonly #services: SessionServices;
   readonly #stream: Duplex;
@@ -109,6 +111,8 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   #isCongested = false;
   #isReadingPaused = false;
   #inputEnded = false;
+  /** Whether bytes have arrived since the last `takeSignOfLife`, or it found the client excused. */
+  #hasSignOfLife = false;
   /** How many more bytes to read and discard after a malformed request. */
   #discardableBytes = 0;
   /** The outcome of the running command, if the command created it itself. */
@@ -152,7 +156,10 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     observer.sessionOpened(this);
     stream.on('data', (chunk: Buffer) => this.read(chunk, chunk.length));
     stream.on('end', () => this.#endInput());
-    stream.on('error', () => this.close('connection error'));
+    stream.on('error', (failure) => {
+      this.hasTimedOut = isTimeout(failure);
+      this.close('connection error');
+    });
     stream.on('close', () => this.close('closed by the client'));
   }
 
@@ -160,6 +167,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   read(buffer: Buffer, length: number): void {
     const { limits, observer, turn, wallMs } = this.#services;
     observer.bytesReceived(length);
+    this.#hasSignOfLife = true;
     if (this.#state !== 'open') return this.#discard(length);
     this.lastActiveAtMs = wallMs();
     this.#parser.feed(buffer, length);
@@ -298,6 +306,15 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
 
   get isWaiting(): boolean {
     return this.#waiting !== undefined;
+  }
+
+  takeSignOfLife(): boolean {
+    const isRunning = this.isQueued || this.#slow !== undefined || this.#isSuspended();
+    const isExcused = isRunning || this.isWaiting || !this.#output.settled || this.#isReadingPaused;
+    const hasSignOfLife = this.#hasSignOfLife || isExcused;
+    // The excuse ends at some time before the next call.
+    this.#hasSignOfLife = isExcused;
+    return hasSignOfLife;
   }
 
   endWait(reply?: Reply): boolean {

@@ -8,6 +8,7 @@ import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type {
   CommandObserver,
+  LockCloseReason,
   MonitorsPort,
   RedlockProblem,
   Rollback,
@@ -261,6 +262,7 @@ const suspicious = new Set<CloseReason>([
   'evicted because all clients together exceed maxmemory-clients',
   'could not extend a lock in time',
   'lost a lock with SESSION',
+  'the holder of a lock with HEARTBEAT has sent nothing for its time to live',
 ]);
 
 const hourMs = 3_600_000;
@@ -377,8 +379,7 @@ export interface SessionObserver extends CommandObserver {
 export type CloseReason =
   | 'closed by the client'
   | 'closed by a command'
-  | 'could not extend a lock in time'
-  | 'lost a lock with SESSION'
+  | LockCloseReason
   | 'connection error'
   | 'idle timeout'
   | 'this node reaches no leader'

@@ -1,6 +1,7 @@
 import { classes } from './classes.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
+import { heartbeatMutants } from './heartbeat-mutants.ts';
 import { leaseMutants } from './lease-mutants.ts';
 import { logMutants } from './log-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
@@ -16,6 +17,7 @@ export const mutants: readonly Mutant[] = [
   ...nodeMutants,
   ...forwardingMutants,
   ...voteMutants,
+  ...heartbeatMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

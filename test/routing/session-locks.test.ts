@@ -418,3 +418,96 @@ describe('the connection of a lock with SESSION', () => {
     expect(client.isOpen).toBe(false);
   });
 });
+
+describe('KLOCK with SESSION HEARTBEAT', () => {
+  const beating = `${lock} heartbeat`;
+
+  /** Opens a connection whose signs of life the test controls. */
+  function openAt(cluster: SmallCluster, id: number) {
+    const client = cluster.node(id).open();
+    const life = { hasSign: false };
+    client.session.takeSignOfLife = () => {
+      const { hasSign } = life;
+      life.hasSign = false;
+      return hasSign;
+    };
+    return { client, beat: () => Object.assign(life, { hasSign: true }) };
+  }
+
+  test.each([1, 2])('node %i releases the lock a time to live after the last one', (id) => {
+    const cluster = new SmallCluster().lead(1);
+    const { client, beat } = openAt(cluster, id);
+    expect(askAs(cluster, client, beating)).toBe(1);
+    for (let count = 0; count < 4; count += 1) {
+      beat();
+      cluster.run(ttlMs);
+      expect(ask(cluster, 'GET a')).toBe('me');
+    }
+    cluster.run(2 * tickMs);
+    expect([client.isOpen, ask(cluster, 'GET a')]).toEqual([false, null]);
+  });
+
+  test('the leader, which may run an earlier release, does not see the option', () => {
+    const cluster = new SmallCluster().lead(1);
+    const outcome = cluster.node(2).open().say('KLOCK HEARTBEAT HEARTBEAT 3000 heartbeat SESSION');
+    cluster.node(2).endTurn();
+    const bodies = cluster.link(2, 1).packets.map((packet) => 'body' in packet && packet.body);
+    expect(bodies.join()).toMatch(/HEARTBEAT.+HEARTBEAT.+3000.+SESSION/s);
+    expect(bodies.join()).not.toContain('heartbeat');
+    cluster.settle();
+    expect(plainReply(outcome)).toBe(1);
+  });
+
+  test('a waiter has the whole time to live after its grant, and no more', () => {
+    const cluster = new SmallCluster().lead(1);
+    ask(cluster, 'KLOCK a first 60000');
+    const outcome = openAt(cluster, 2).client.say(`${beating} WAIT 60000`);
+    cluster.run(3 * ttlMs);
+    ask(cluster, 'KUNLOCK a first');
+    cluster.run(ttlMs);
+    expect([plainReply(outcome), ask(cluster, 'GET a')]).toEqual([2, 'me']);
+    cluster.run(3 * tickMs);
+    expect(ask(cluster, 'GET a')).toBeNull();
+  });
+
+  test('a heartbeat that waits in the socket while the node is paused counts', () => {
+    const cluster = new SmallCluster().lead(1);
+    const { client, beat } = openAt(cluster, 1);
+    askAs(cluster, client, beating);
+    cluster.run(ttlMs - tickMs);
+    cluster.timeMs += ttlMs / 3;
+    cluster.tick();
+    beat();
+    cluster.run(ttlMs);
+    expect([client.isOpen, ask(cluster, 'GET a')]).toEqual([true, 'me']);
+  });
+
+  test('the longest time to live of a connection applies, and none after the release', () => {
+    const cluster = new SmallCluster().lead(1);
+    const { client } = openAt(cluster, 1);
+    askAs(cluster, client, beating);
+    askAs(cluster, client, `KLOCK b me ${2 * ttlMs} SESSION HEARTBEAT`);
+    askAs(cluster, client, `KLOCK c me ${ttlMs} SESSION`);
+    cluster.run(2 * ttlMs - 2 * tickMs);
+    expect(['KUNLOCK a me', 'KUNLOCK b me'].map((l) => askAs(cluster, client, l))).toEqual([1, 1]);
+    cluster.run(4 * ttlMs);
+    expect(ask(cluster, 'GET c')).toBe('me');
+  });
+
+  test('the lock expires instead of being released if the connection times out', () => {
+    const cluster = new SmallCluster().lead(1);
+    const { client } = openAt(cluster, 2);
+    askAs(cluster, client, beating);
+    Object.assign(client.session, { hasTimedOut: true });
+    client.close();
+    cluster.run(ttlMs - 2 * tickMs);
+    expect(ask(cluster, 'GET a')).toBe('me');
+    cluster.run(4 * tickMs);
+    expect(ask(cluster, 'GET a')).toBeNull();
+  });
+
+  test('the option needs SESSION', () => {
+    const cluster = new SmallCluster().lead(1);
+    expect(ask(cluster, 'KLOCK a me 3000 HEARTBEAT')).toBe('ERR HEARTBEAT needs SESSION');
+  });
+});

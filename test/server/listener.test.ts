@@ -26,7 +26,6 @@ async function listen(
     settings: {
       maxClients: 100,
       timeoutSeconds: 0,
-      keepAliveSeconds: 300,
       protectedMode: true,
       passwordRequired: false,
       heldBytesMax: 2 ** 30,
@@ -34,6 +33,7 @@ async function listen(
     },
     services: server.services,
     share: new ConnectionBudget(() => Infinity).addPort(),
+    keepAlive: { add: () => {} },
   });
   listeners.push(listener);
   return listener;
@@ -267,13 +267,19 @@ function openAt(host: string, port: number): Promise<Listener> {
   const settings: ListenerSettings = {
     maxClients: 1,
     timeoutSeconds: 0,
-    keepAliveSeconds: 0,
     protectedMode: true,
     passwordRequired: false,
     heldBytesMax: 2 ** 30,
   };
   const share = new ConnectionBudget(() => Infinity).addPort();
-  return Listener.open({ hosts: [host], port, settings, services, share });
+  return Listener.open({
+    hosts: [host],
+    port,
+    settings,
+    services,
+    share,
+    keepAlive: { add: () => {} },
+  });
 }
 
 function turn(): Promise<void> {

@@ -69,3 +69,16 @@ test('a server that stops gracefully releases the locks of its connections first
   other = await Connection.open(server.port);
   expect(await other.send('MGET', 'a', 'b')).toEqual([null, 'me']);
 });
+
+test('with HEARTBEAT, a holder keeps its lock while it waits, but not while silent', async () => {
+  const [holder, observer] = [
+    await Connection.open(server.port),
+    await Connection.open(server.port),
+  ];
+  const lock = ['KLOCK', 'beat', 'me', '3000', 'SESSION', 'HEARTBEAT'];
+  const replies = await holder.sendAll([lock, ['BLPOP', 'empty', '3.5'], ['GET', 'beat']]);
+  expect(replies).toEqual([expect.any(Number), null, 'me']);
+  await expect.poll(() => observer.send('GET', 'beat')).toBeNull();
+  await expect.poll(() => server.output).toContain('with HEARTBEAT has sent nothing');
+  observer.close();
+});

@@ -617,3 +617,19 @@ function waitingOutcome(cancel = (): void => undefined): Outcome {
   outcome.wait = { end, cancel };
   return outcome;
 }
+
+test('a client shows signs of life by sending, and while it waits for a reply', async () => {
+  const server = new TestServer({ commitByHand: true });
+  const client = server.connect();
+  const [session] = [...server.registry.all()];
+  const takeThree = () => [1, 2, 3].map(() => session?.takeSignOfLife());
+  client.send('PING\r\n');
+  await client.read('+PONG\r\n');
+  expect(takeThree()).toEqual([true, false, false]);
+  client.send('SET k v\r\n');
+  while (server.router.heldCount === 0) await turn();
+  expect(takeThree()).toEqual([true, true, true]);
+  server.commit();
+  await client.read('+OK\r\n');
+  expect(takeThree()).toEqual([true, false, false]);
+});

@@ -64,7 +64,6 @@ async function start(
     settings: {
       maxClients: 100,
       timeoutSeconds: 0,
-      keepAliveSeconds: 300,
       protectedMode: true,
       passwordRequired: false,
       certificateRequired: clientCertificatesOf(config) === 'required',
@@ -74,6 +73,7 @@ async function start(
     },
     services: server.services,
     share: new ConnectionBudget(() => Infinity).addPort(),
+    keepAlive: { add: () => {} },
   });
   closers.push(() => listener.stop(0));
   const { addresses } = listener;

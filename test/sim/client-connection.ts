@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
+import type { LockCloseReason } from '../../src/commands/context.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OnRead } from './certainty.ts';
 import type { Span } from './reply-checker.ts';
@@ -26,6 +27,8 @@ export interface ConnectionEvents {
   /** The node crashed or doesn't reply. Pending requests may or may not have taken effect. */
   lost(): void;
   pushed(reply: Reply): void;
+  /** The node is closing the connection. `lost` follows. */
+  closing?(reason: LockCloseReason | undefined): void;
 }
 
 /** A client's connection. It can switch to another node. Requests and replies stay in order. */
@@ -138,7 +141,8 @@ export class ClientConnection {
       (reply) => {
         if (session === this.#session) this.#events.pushed(reply);
       },
-      () => {
+      (reason) => {
+        if (session === this.#session) this.#events.closing?.(reason);
         this.#options.scheduler.after(0, () => {
           if (session === this.#session) this.#lose();
         });

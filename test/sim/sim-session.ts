@@ -1,4 +1,5 @@
 import {
+  type LockCloseReason,
   NO_BUFFERS,
   type QueuedCommand,
   type SessionContext,
@@ -26,6 +27,7 @@ export interface SessionHome {
 }
 
 type OnReply = (reply: Reply) => void;
+type OnDestroy = (reason: LockCloseReason | undefined) => void;
 
 /**
  * The node's end of a simulated client connection. It replaces `server/session.ts`, without sockets
@@ -59,7 +61,7 @@ export class SimSession implements DispatchSession {
   readonly patterns = new Set<string>();
   readonly buffers = NO_BUFFERS;
   readonly #onPush: OnReply;
-  readonly #onDestroy: () => void;
+  readonly #onDestroy: OnDestroy;
   readonly #waiting: { readonly outcome: Outcome; readonly onReply: OnReply }[] = [];
   /** Dispatches the requests that wait for a slow one. */
   readonly #unread: (() => void)[] = [];
@@ -70,6 +72,7 @@ export class SimSession implements DispatchSession {
   #outcome: Outcome | undefined;
   #onReply: OnReply = () => undefined;
   #closed = false;
+  #hasSignOfLife = false;
 
   /**
    * @param onPush receives push messages
@@ -78,7 +81,7 @@ export class SimSession implements DispatchSession {
   constructor(
     id: number,
     onPush: OnReply = () => undefined,
-    onDestroy: () => void = () => undefined,
+    onDestroy: OnDestroy = () => undefined,
   ) {
     this.id = id;
     this.#onPush = onPush;
@@ -101,6 +104,7 @@ export class SimSession implements DispatchSession {
 
   /** Dispatches a request now, or after the slow request before it. */
   read(dispatch: () => void): void {
+    this.#hasSignOfLife = true;
     if (this.#isBlocked || this.#unread.length > 0) this.#unread.push(dispatch);
     else dispatch();
   }
@@ -179,6 +183,13 @@ export class SimSession implements DispatchSession {
     return this.#waiting.some(({ outcome }) => outcome.wait !== undefined && !outcome.ready);
   }
 
+  takeSignOfLife(): boolean {
+    const isExcused = this.#isBlocked || this.#unread.length + this.#waiting.length > 0;
+    const hasSignOfLife = this.#hasSignOfLife || isExcused;
+    this.#hasSignOfLife = isExcused;
+    return hasSignOfLife;
+  }
+
   endWait(reply?: Reply): boolean {
     return this.#waiting.some(({ outcome }) => outcome.wait?.end(reply) === true);
   }
@@ -197,8 +208,8 @@ export class SimSession implements DispatchSession {
 
   closeAfterReply(): void {}
 
-  destroy(): void {
-    this.#onDestroy();
+  destroy(reason?: LockCloseReason): void {
+    this.#onDestroy(reason);
   }
 
   get #reached(): SessionHome {

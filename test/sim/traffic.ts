@@ -6,6 +6,7 @@ import { CollectionClient } from './collection-client.ts';
 import type { EphemeralChecker } from './ephemeral-checker.ts';
 import { EphemeralClient } from './ephemeral-client.ts';
 import { FlushClient } from './flush-client.ts';
+import { HeartbeatClient } from './heartbeat-client.ts';
 import type { MessageChecker } from './message-checker.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { PipelineClient } from './pipeline-client.ts';
@@ -21,7 +22,7 @@ import type { VoteChecker } from './vote-checker.ts';
 
 /**
  * A client that runs transactions or pipelines, uses channels, collections, ephemeral locks or
- * Redlock, or flushes a database.
+ * Redlock, sends heartbeats, or flushes a database.
  */
 export interface OtherClient {
   start(): void;
@@ -96,6 +97,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     const { votes: checker, strikeNow, trust } = options;
     const own = { checker, strikeNow, trust, nodeCount: profile.nodeCount };
     clients.push(new RedlockClient({ ...connection(clients.length), ...own }));
+  }
+  // They run where several clients use SESSION anyway, so that all other runs stay as they were.
+  for (let at = 0; flushClientCount > 1 && at < flushClientCount; at += 1) {
+    clients.push(new HeartbeatClient({ ...connection(clients.length), drift: profile.drift }));
   }
   return clients;
 }

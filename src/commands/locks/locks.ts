@@ -70,6 +70,7 @@ const klock: Command = {
     { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true },
     { ...word('GET'), optional: true },
     { ...word('SESSION'), optional: true },
+    { ...word('HEARTBEAT'), optional: true },
     EPHEMERAL,
   ],
   wait: {
@@ -199,6 +200,7 @@ const NO_OPTIONS: LockOptions = {
 function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
   if (args.length === 4) return NO_OPTIONS;
   const options: { -readonly [name in keyof LockOptions]: LockOptions[name] } = { ...NO_OPTIONS };
+  let needsHeartbeats = false;
   for (let at = 4; at < args.length; at += 1) {
     switch (asciiUpper(args[at] ?? '')) {
       case 'SHARED':
@@ -208,6 +210,9 @@ function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
         break;
       case 'SESSION':
         options.isSession = true;
+        break;
+      case 'HEARTBEAT':
+        needsHeartbeats = true;
         break;
       case 'GET':
         options.wantsHolder = true;
@@ -236,7 +241,7 @@ function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
         return SYNTAX_ERROR;
     }
   }
-  return options;
+  return needsHeartbeats && !options.isSession ? HEARTBEAT_WITHOUT_SESSION : options;
 }
 
 /** Parses the argument of WAIT, in ms. */
@@ -253,6 +258,8 @@ const INVALID_LIMIT = error(`ERR the limit must be between 1 and ${limits.holder
 
 const NO_SESSION = error("ERR KLOCK with SESSION can't be used in a script or transaction");
 
+const HEARTBEAT_WITHOUT_SESSION = error('ERR HEARTBEAT needs SESSION');
+
 const SHORT_SESSION_LOCK = error(
   `ERR with SESSION, the time to live must be at least ${limits.sessionLockMsMin} ms`,
 );
@@ -262,6 +269,14 @@ export function isSessionLock({ name }: Command, args: readonly ByteString[]): b
   if (name !== 'klock' || args.length === 4) return false;
   const options = parseOptions(args);
   return !('kind' in options) && options.isSession;
+}
+
+/**
+ * Removes `HEARTBEAT` from a valid `KLOCK … SESSION`. Only the node of the client hears the
+ * heartbeats, and a leader of an earlier release would refuse the option.
+ */
+export function withoutHeartbeat(args: readonly ByteString[]): readonly ByteString[] {
+  return args.filter((arg, at) => at < 4 || asciiUpper(arg) !== 'HEARTBEAT');
 }
 
 /** Parses the only option of KEXTEND and KUNLOCK. Returns false if it is invalid. */
