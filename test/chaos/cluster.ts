@@ -2,9 +2,11 @@ import { randomBytes } from 'node:crypto';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { splitAddress } from '../../src/base/address.ts';
 import { askOnce } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { fakeTimeEnvironment, setFakeTime } from '../harness/fake-time.ts';
+import { type HostRecord, setHostRecords, slowDnsEnvironment } from '../harness/host-records.ts';
 import { probeEnvironment } from '../harness/memory.ts';
 import { commandIn, repositoryFolder } from '../harness/product.ts';
 import { RunningProcess } from '../harness/running-process.ts';
@@ -26,6 +28,10 @@ export interface ClusterOptions {
     readonly wallClock: boolean;
     readonly slowLinks: boolean;
     readonly cutLinks: boolean;
+    /** The nodes know each other by names, whose lookups `setLookups` controls. */
+    readonly hostNames?: boolean;
+    /** The nodes can have only `fileCountMax` open files. */
+    readonly fewFiles?: boolean;
   };
   /** Whether the processes support `measureMemory`. */
   readonly probesMemory?: boolean;
@@ -45,6 +51,8 @@ export interface ClusterNode {
   /** When a fault last stopped or resumed the node. The node may still be stopped. */
   stoppedAtMs: number;
 }
+
+export const fileCountMax = 512;
 
 const startMsMax = 30_000;
 const answerMsMax = 2_000;
@@ -83,6 +91,7 @@ export class Cluster {
     try {
       const secret = randomBytes(32).toString('hex');
       await writeFile(join(root, 'secret'), `${secret}\n`, { mode: 0o600 });
+      cluster.setLookups([], {});
       const openVolume = needs.ownDisks ? openDisk : openFolder;
       for (const place of network.places) {
         const volume = await openVolume(root, place.nodeId);
@@ -109,6 +118,10 @@ export class Cluster {
 
   get places(): readonly NodePlace[] {
     return this.network.places;
+  }
+
+  get partitionCount(): number {
+    return this.#options.partitionCount;
   }
 
   getNode(nodeId: number): ClusterNode {
@@ -185,6 +198,15 @@ export class Cluster {
     await setFakeTime(this.#clockFileOf(nodeId), offsetSeconds);
   }
 
+  /** Sets how the names of these nodes are looked up. The others get an answer immediately. */
+  setLookups(nodeIds: readonly number[], trouble: Omit<HostRecord, 'address'>): void {
+    const records = this.places.map(({ nodeId, peerAddress }) => [
+      hostNameOf(nodeId),
+      { address: splitAddress(peerAddress).host, ...(nodeIds.includes(nodeId) && trouble) },
+    ]);
+    setHostRecords(join(this.#root, 'hosts'), Object.fromEntries(records));
+  }
+
   /** Returns a message for each node that exited unexpectedly, with the end of its output. */
   crashes(): readonly string[] {
     return [...this.nodes.values()].flatMap(({ place, process: child }) =>
@@ -223,8 +245,10 @@ export class Cluster {
 
   #commandOf({ place, volume }: ClusterNode): readonly string[] {
     const { wrapper, nodeId, host, port, password, peerHost, peerPort } = place;
+    const { hostNames, fewFiles } = this.#options.needs;
     const serve = [
       ...wrapper,
+      ...(fewFiles === true ? ['sh', '-c', `ulimit -n ${fileCountMax} && exec "$@"`, 'sh'] : []),
       process.execPath,
       commandIn(this.#options.build ?? repositoryFolder()),
       'serve',
@@ -232,7 +256,10 @@ export class Cluster {
       ...['--partitions', String(this.#options.partitionCount), '--requirepass', password],
     ];
     if (this.#options.areIndependent === true) return serve;
-    const peers = this.places.map((peer) => `${peer.nodeId}=${peer.peerAddress}`);
+    const peers = this.places.map(({ nodeId: id, peerAddress }) => {
+      const named = `${hostNameOf(id)}:${splitAddress(peerAddress).port}`;
+      return `${id}=${hostNames === true ? named : peerAddress}`;
+    });
     return [
       ...serve,
       ...['--node-id', String(nodeId), '--peers', peers.join(',')],
@@ -245,6 +272,7 @@ export class Cluster {
     const { needs, probesMemory } = this.#options;
     return {
       ...(needs.wallClock ? fakeTimeEnvironment(this.#clockFileOf(nodeId)) : {}),
+      ...(needs.hostNames === true ? slowDnsEnvironment(join(this.#root, 'hosts')) : {}),
       ...(probesMemory === true ? probeEnvironment() : {}),
     };
   }
@@ -265,4 +293,8 @@ export class Cluster {
     const output = child?.output.slice(-2_000) ?? '';
     throw new Error(`node ${place.nodeId} does not respond after its start:\n${output}`);
   }
+}
+
+function hostNameOf(nodeId: number): string {
+  return `node${nodeId}.test`;
 }

@@ -2,6 +2,7 @@ import type { Prng } from '../../src/base/prng.ts';
 import type { Capabilities } from './abilities.ts';
 import type { Cluster } from './cluster.ts';
 import { allDirections, type Direction, directionsBetween } from './network.ts';
+import { leak, slowDns } from './partial-faults.ts';
 
 /** The objects and callbacks that a fault can use. */
 export interface FaultContext {
@@ -182,6 +183,8 @@ export const faults: readonly Fault[] = [
       await cluster.network.slow(undefined);
     },
   },
+  slowDns,
+  leak,
 ];
 
 /** @throws Error if there is no such fault */

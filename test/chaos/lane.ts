@@ -136,7 +136,9 @@ export class Lane {
       if (operation.kind === 'release' && outcome.kind !== 'unknown') this.#turn = undefined;
     } catch (failure) {
       if (connection === this.#killed) this.#replaceClient();
-      if (failure instanceof NoReply) {
+      if (connection.isRejected) {
+        noteRefusal();
+      } else if (failure instanceof NoReply) {
         this.#checkSilence(failure, sentAtMs, operation);
         const outcome = { kind: 'unknown' } as const;
         this.#noteUnknown({ operation, sentAtMs, answeredAtMs: monotonicMs(), outcome });

@@ -22,19 +22,39 @@ const pollMs = 50;
  * @throws Error if that takes too long
  */
 export async function untilServed(cluster: Cluster, partitionCount: number): Promise<void> {
+  const failure = await findUnserved(cluster.places, partitionCount, recoveryMsMax);
+  if (failure === undefined) return;
+  throw new Error(`not available ${recoveryMsMax} ms after the last fault: ${failure}`);
+}
+
+/** Like `untilServed`, but for the nodes that have to serve while a fault is still active. */
+export async function untilServedBy(
+  cluster: Cluster,
+  nodeIds: readonly number[],
+  msMax: number,
+): Promise<void> {
+  const places = cluster.places.filter(({ nodeId }) => nodeIds.includes(nodeId));
+  const failure = await findUnserved(places, cluster.partitionCount, msMax);
+  if (failure === undefined) return;
+  throw new Error(`not available for ${msMax} ms, although a majority is healthy: ${failure}`);
+}
+
+async function findUnserved(
+  places: readonly NodePlace[],
+  partitionCount: number,
+  msMax: number,
+): Promise<string | undefined> {
   const startedAtMs = monotonicMs();
   const keys = keysOfPartitions('probe', partitionCount);
-  for (const place of cluster.places) {
+  for (const place of places) {
     for (;;) {
       const failure = await tryReads(place, keys);
       if (failure === '') break;
-      if (monotonicMs() - startedAtMs > recoveryMsMax) {
-        const reason = `node ${place.nodeId}: ${failure}`;
-        throw new Error(`not available ${recoveryMsMax} ms after the last fault: ${reason}`);
-      }
+      if (monotonicMs() - startedAtMs > msMax) return `node ${place.nodeId}: ${failure}`;
       await elapse(pollMs);
     }
   }
+  return undefined;
 }
 
 /** Acquires one last lock in each partition, to check its token. */

@@ -48,6 +48,8 @@ async function withFaults<Result>(
     wallClock: isWanted('clock'),
     slowLinks: isWanted('slow'),
     cutLinks: true,
+    hostNames: isWanted('slow-dns'),
+    fewFiles: isWanted('leak'),
   };
   return await withCluster({ choice: options, abilities, needs, tell }, async (cluster) => {
     return await run({

@@ -52,12 +52,16 @@ export class Connection {
   readonly #socket: Socket;
   #waiting: Waiting[] = [];
   #endedBy: NoReply | undefined;
+  #isRejected = false;
 
   private constructor(socket: Socket) {
     this.#socket = socket;
     const parser = new RedisParser({
       returnReply: (reply) => this.#settle(reply),
-      returnError: (error) => this.#settle(error),
+      returnError: (error) => {
+        this.#isRejected ||= error.message.startsWith('ERR max number of clients');
+        this.#settle(error);
+      },
       returnFatalError: () => this.#end('ended'),
     });
     socket.on('data', (chunk) => parser.execute(chunk));
@@ -97,6 +101,11 @@ export class Connection {
     socket.on('error', () => {});
     socket.destroy();
     return undefined;
+  }
+
+  /** Whether the server had no room for this connection, and so ran none of its commands. */
+  get isRejected(): boolean {
+    return this.#isRejected;
   }
 
   get isOpen(): boolean {

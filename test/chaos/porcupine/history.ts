@@ -134,6 +134,7 @@ export class History {
     }
     // These errors promise that the command had no effect, so the history omits it.
     if (/^(CLUSTERDOWN|LOADING|TRYAGAIN) /.test(reply.message)) return undefined;
+    if (connection.isRejected) return undefined;
     if (!reply.message.startsWith('UNCERTAIN ')) throw new Error(`${args[0]}: ${reply.message}`);
     if (call.kind === 'read' || call.kind === 'count') return undefined;
     this.calls.push({ ...call, ...times });
