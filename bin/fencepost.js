@@ -14,12 +14,19 @@ if (Number(node.split('.')[0]) < 20) {
   process.exit(1);
 }
 
-import('../dist/cli/main.js').then(
-  async ({ main }) => process.exit(await main(process.argv.slice(2))),
-  (failure) => {
-    // Without a build, the import above fails, and the message ends with the name of this file.
-    if (!/fencepost\.js$/.test(failure.message)) throw failure;
-    process.stderr.write('fencepost: not built yet; run "npm install" in the package folder\n');
+import('../dist/cli/main.js')
+  .then(
+    async ({ main }) => process.exit(await main(process.argv.slice(2))),
+    (failure) => {
+      // Without a build, the import above fails, and the message ends with the name of this file.
+      if (!/fencepost\.js$/.test(failure.message)) throw failure;
+      process.stderr.write('fencepost: not built yet; run "npm install" in the package folder\n');
+      process.exit(1);
+    },
+  )
+  .catch((failure) => {
+    // Node.js opens many modules at the same time.
+    if (failure?.code !== 'EMFILE') throw failure;
+    process.stderr.write("fencepost: the limit of open files is too low; raise 'ulimit -n'\n");
     process.exit(1);
-  },
-);
+  });

@@ -176,4 +176,9 @@ describe.runIf(process.platform === 'linux')('a server with 256 descriptors', ()
       /the limit of open files is 110, which leaves no room for clients; raise it to at least/,
     );
   });
+
+  test('names the limit if Node.js cannot even load the modules', async () => {
+    const few = ['sh', '-c', 'ulimit -n 80 && exec "$@"', 'sh'];
+    await expect(startServer({ wrapper: few })).rejects.toThrow(/the limit of open files is/);
+  });
 });
