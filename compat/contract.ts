@@ -154,7 +154,7 @@ async function expiresLease(context: ContractContext): Promise<void> {
     const sentAtMs = performance.now();
     await takeFree(first, name, ttlMs);
     const before = await observe(context, name);
-    await second?.acquire(name, { ttlMs: longTtlMs, waitMs });
+    await acquireContended(context, second, name, { ttlMs: longTtlMs, waitMs });
     // The lease started after the request was sent, so it can't expire sooner than this.
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(ttlMs - roundingMs);
     const after = await observe(context, name);
@@ -168,7 +168,7 @@ async function ignoresFormerOwner(context: ContractContext): Promise<void> {
   const ttlMs = shortTtlOf(context);
   await withSessions(context, 2, async ([first, second], name) => {
     const former = await takeFree(first, name, ttlMs);
-    await second?.acquire(name, { ttlMs: longTtlMs, waitMs });
+    await acquireContended(context, second, name, { ttlMs: longTtlMs, waitMs });
     const before = await observe(context, name);
     if (context.client.lacksExtension !== true) {
       expect(await former.extend(3 * longTtlMs)).toBe(false);
@@ -189,9 +189,9 @@ async function servesWaiter(context: ContractContext): Promise<void> {
     const held = await takeFree(first, name, longTtlMs);
     let released = false;
     const wait = async (): Promise<void> => {
-      const next = await second?.acquire(name, { ttlMs: longTtlMs, waitMs });
+      const next = await acquireContended(context, second, name, { ttlMs: longTtlMs, waitMs });
       expect(released).toBe(true);
-      await next?.release();
+      await next.release();
     };
     const release = async (): Promise<void> => {
       // During these round trips, the waiter is refused at least once.
@@ -236,16 +236,18 @@ async function excludesContenders(context: ContractContext): Promise<void> {
 }
 
 /**
- * Waits for a lock for which several clients compete. With Redlock, each of them may get the vote
- * of one server. Some libraries keep this vote while they wait, and then none gets the lock until
- * the votes expire. Therefore, a Redlock client makes separate attempts, at random intervals.
+ * Waits for a lock that another client holds or wants. With Redlock, an attempt may get the vote of
+ * only one server, because the others have voted for a rival or still have the previous lease. Some
+ * libraries keep this vote, but don't count it in their next attempt, and then fail until it
+ * expires. Therefore, a Redlock client makes separate attempts, at random intervals.
  */
 export async function acquireContended(
   { isRedlock = false }: ContractContext,
-  session: LockSession,
+  session: LockSession | undefined,
   name: string,
   options: WaitOptions,
 ): Promise<HeldLock> {
+  if (session === undefined) throw new Error('the session is not open');
   if (!isRedlock) return await session.acquire(name, options);
   const deadlineMs = performance.now() + options.waitMs;
   while (performance.now() < deadlineMs) {
