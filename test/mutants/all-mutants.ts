@@ -7,6 +7,7 @@ import { logMutants } from './log-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
+import { rollbackMutants } from './rollback-mutants.ts';
 import { voteMutants } from './vote-mutants.ts';
 
 export const mutants: readonly Mutant[] = [
@@ -18,6 +19,7 @@ export const mutants: readonly Mutant[] = [
   ...forwardingMutants,
   ...voteMutants,
   ...heartbeatMutants,
+  ...rollbackMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

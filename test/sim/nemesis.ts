@@ -3,6 +3,7 @@ import type { RaftPacket } from '../../src/transport/packet.ts';
 import type { Network } from './network.ts';
 import type { ChangeKind, Operator } from './operator.ts';
 import type { FaultKind, Profile } from './profile.ts';
+import { rollBack } from './rollback.ts';
 import type { Roster } from './roster.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimNode } from './sim-node.ts';
@@ -129,6 +130,8 @@ export class Nemesis {
         return this.#disk(kind, this.#pickNode());
       case 'bit-flip':
         return this.#flip();
+      case 'rollback':
+        return rollBack(this.#pickNode(), () => !this.#stopped && this.#isWhole(), this.#options);
       case 'transfer':
         return this.#transfer();
     }
@@ -254,7 +257,7 @@ export class Nemesis {
    */
   #isWhole(): boolean {
     const { roster, operator, profile } = this.#options;
-    if (operator.busy) return false;
+    if (operator.busy || roster.active.some(({ rollback }) => rollback.isActive)) return false;
     const members = roster.of('member');
     for (let partition = 0; partition <= profile.partitionCount; partition += 1) {
       const replicas = members.map(({ process }) => process?.partitions?.[partition]?.raft);

@@ -25,7 +25,7 @@ export const faultKinds = [
 /** Membership changes that operators make while faults are injected. */
 const changeKinds = ['add', 'remove', 'replace'] as const;
 
-export type FaultKind = (typeof faultKinds)[number] | (typeof changeKinds)[number];
+export type FaultKind = (typeof faultKinds)[number] | (typeof changeKinds)[number] | 'rollback';
 
 /** The parameters of one run, drawn from its seed. */
 export interface Profile {
@@ -121,7 +121,9 @@ const driftMax = 0.08;
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   const nodeCount = options.nodeCount ?? prng.pick([options.isRedlock ? 5 : 1, 3, 3, 3, 5]);
-  const faults = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
+  const faults: FaultKind[] = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
+  // Both cost a node its data.
+  if (faults.includes('bit-flip')) faults.push('rollback');
   const thinkMs = prng.pick([400, 2_000, 5_000, 20_000]);
   const drawn: Profile = {
     nodeCount,

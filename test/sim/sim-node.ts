@@ -9,6 +9,7 @@ import { DataOpening, dataFolder } from './data-opening.ts';
 import type { Network } from './network.ts';
 import type { Profile } from './profile.ts';
 import type { RecoveredLog } from './replica-log.ts';
+import { RollbackChecker } from './rollback.ts';
 import type { Scheduler } from './scheduler.ts';
 import { SimClock } from './sim-clock.ts';
 import { SimDisk } from './sim-disk.ts';
@@ -62,6 +63,7 @@ export class SimNode {
   readonly clock: SimClock;
   readonly disk: SimDisk;
   readonly state: SimState;
+  readonly rollback = new RollbackChecker(this);
   readonly #options: SimNodeOptions;
   readonly #prng: Prng;
   readonly #founders: ReadonlyMap<number, string>;
@@ -109,7 +111,7 @@ export class SimNode {
     this.#options.observer.mayResume();
     provideTransport(nodeId, (events) => {
       network.join(nodeId);
-      const transport: SimTransport = new SimTransport(events, {
+      const transport: SimTransport = new SimTransport(this.rollback.filter(events), {
         nodeId,
         network,
         clock: this.clock,
@@ -147,6 +149,7 @@ export class SimNode {
   erase(): void {
     if (this.#process !== undefined) return;
     this.disk.erase();
+    this.rollback.erased();
     this.state.forget();
     this.#options.observer.forgot(this.nodeId);
   }
@@ -187,6 +190,8 @@ export class SimNode {
     try {
       const data = await this.#dataOpening(process).open();
       if (!process.alive || this.#process !== process) return;
+      this.rollback.opened(data.partitions);
+      if (this.rollback.isActive) return process.begin(data);
       for (const partition of data.partitions) this.#tellRecovered(data.store, partition);
       this.#serving = true;
       process.begin(data);
@@ -252,11 +257,14 @@ export class SimNode {
         observer.snapshotInstalled(nodeId, partition, index);
       },
       handedOver: () => observer.handedOver(nodeId),
-      touched: () => observer.touched(nodeId),
+      touched: () => {
+        if (!this.rollback.isActive) observer.touched(nodeId);
+      },
       mayResume: () => observer.mayResume(),
       ended: (reason) => {
-        observer.ending(nodeId);
+        if (!this.rollback.isActive) observer.ending(nodeId);
         this.#forgetProcess(false);
+        this.rollback.ended(reason);
         observer.stopped(nodeId, reason);
       },
       log: (message, details) => observer.log(nodeId, message, details),
