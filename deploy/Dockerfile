@@ -14,7 +14,11 @@ COPY bin bin
 COPY dashboard dashboard
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
-RUN ln -s /opt/fencepost/bin/fencepost.js /usr/local/bin/fencepost \
+# A Kubernetes service named fencepost-http replaces FENCEPOST_HTTP_PORT with its URL.
+RUN printf '%s\n' '#!/bin/sh' \
+  'case $FENCEPOST_HTTP_PORT in tcp://*) FENCEPOST_HTTP_PORT=8379 ;; esac' \
+  'exec node /opt/fencepost/bin/fencepost.js "$@"' > /usr/local/bin/fencepost \
+  && chmod 755 /usr/local/bin/fencepost \
   && install --directory --owner=node --mode=700 /data
 # By default, the HTTP port accepts only connections from the container itself.
 ENV NODE_ENV=production FENCEPOST_HOST=* FENCEPOST_HTTP_PORT=8379 FENCEPOST_DATA=/data

@@ -4,7 +4,8 @@ name: fencepost
 
 x-node: &node
   image: fencepost
-  build: { context: .., dockerfile: deploy/Dockerfile }
+  pull_policy: never
+  ulimits: { nofile: 65536 }
   restart: unless-stopped
   stop_grace_period: 30s
   secrets: [password, cluster-secret]
@@ -16,6 +17,9 @@ x-node: &node
 services:
   node1:
     <<: *node
+    # One build for all services. Parallel builds of the same image can fail.
+    build: { context: .., dockerfile: deploy/Dockerfile }
+    pull_policy: build
     command: serve --node-id 1
     ports: ['127.0.0.1:7379:7379', '127.0.0.1:8379:8379']
     volumes: ['node1:/data']

@@ -65,6 +65,7 @@ spec:
   replicas: 3
   # The number of a pod is the id of its node, and 0 isn't a valid id.
   ordinals: { start: 1 }
+  # No node is ready without a majority, so the pods can't start one after another.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: fencepost }
@@ -72,7 +73,8 @@ spec:
     metadata:
       labels: { app: fencepost }
     spec:
-      # Otherwise, Kubernetes sets FENCEPOST_PORT to the URL of the service.
+      # How long `preStop` may wait for another node: a day.
+      terminationGracePeriodSeconds: 86400
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
@@ -112,10 +114,36 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
+          # A rolling update deletes a pod even if one with a lower number is down, and ignores the
+          # disruption budget. So a node keeps running until the cluster is healthy, unless it
+          # serves nobody for longer than an election takes. The last pause lets pods that are
+          # deleted together all see a healthy cluster.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    ready() {
+                      NODE_TLS_REJECT_UNAUTHORIZED=0 node -e "
+                        const url = '://127.0.0.1:$FENCEPOST_HTTP_PORT/readyz';
+                        fetch('https' + url).catch(() => fetch('http' + url))
+                          .then((reply) => process.exit(reply.ok ? 0 : 1));
+                        setTimeout(() => process.exit(1), 5000);"
+                    }
+                    failures=0
+                    until fencepost cluster status --timeout 5s; do
+                      if ready; then failures=0; else failures=$((failures + 1)); fi
+                      [ $failures = 5 ] && break
+                      sleep 2
+                    done >/dev/null 2>&1
+                    sleep 5
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }
