@@ -4,6 +4,7 @@ import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Dial } from '../dial/dial.ts';
 import type { HostName } from '../dial/host-name.ts';
+import { GrowingDeadline } from './growing-deadline.ts';
 import {
   DiallerHandshake,
   type HandshakeStep,
@@ -57,7 +58,7 @@ export class Dialler {
   #dialAtMs = 0;
   #backoffMs: number;
   /** The time that the oldest attempt has for each step. */
-  #deadlineMs: number;
+  readonly #deadline: GrowingDeadline;
   #closed = false;
   /** The number of attempts that failed because the peer didn't know the secret. */
   #refusedSecretCount = 0;
@@ -78,7 +79,8 @@ export class Dialler {
     this.#name = isIP(this.#host) === 0 ? context.hostNames.get(this.#host) : undefined;
     this.#stopWatching = this.#name?.watch((hasNewAddress) => this.#lookedUp(hasNewAddress));
     this.#backoffMs = context.timings.backoffMsMin;
-    this.#deadlineMs = context.timings.handshakeMs;
+    const { handshakeMs, deadlineMsMax } = context.timings;
+    this.#deadline = new GrowingDeadline({ msMin: handshakeMs, msMax: deadlineMsMax });
   }
 
   /**
@@ -97,15 +99,15 @@ export class Dialler {
   sweep(nowMs: number, mayTimeOut: boolean): void {
     for (const attempt of this.#attempts) this.#noteLookupEnd(attempt, nowMs);
     const [oldest] = this.#attempts;
-    if (oldest?.step === 'done') return;
+    if (oldest?.step === 'done') return this.#deadline.maybeReset(nowMs);
     const pendingMs = Math.round(this.#name?.pendingMs ?? 0);
     if (pendingMs > limits.slowLookupMs) {
       this.#logLookup('is slow', `no answer for ${this.#host} after ${pendingMs} ms`);
     }
     if (oldest !== undefined && !mayTimeOut) return;
-    if (oldest !== undefined && this.#isStalled(oldest, nowMs, this.#deadlineMs)) {
-      const reason = describeStall(oldest, this.#deadlineMs);
-      this.#deadlineMs = Math.min(2 * this.#deadlineMs, this.#context.timings.handshakeMsMax);
+    if (oldest !== undefined && this.#isStalled(oldest, nowMs, this.#deadline.ms)) {
+      const reason = describeStall(oldest, this.#deadline.ms);
+      this.#deadline.grow(nowMs);
       this.#abandon(oldest);
       this.#logDown(reason);
     }
@@ -272,13 +274,9 @@ export class Dialler {
   }
 
   #connected(attempt: Attempt, connection: PeerConnection, peer: Peer): void {
-    const { timings, monotonicMs } = this.#context;
     attempt.step = 'done';
     if (attempt.address === this.#wrongAddress) this.#wrongAddress = undefined;
-    this.#backoffMs = timings.backoffMsMin;
-    // Keep a longer deadline only if this path needs it.
-    const neededMs = Math.max(2 * (monotonicMs() - connection.startedAtMs), timings.handshakeMs);
-    this.#deadlineMs = Math.min(this.#deadlineMs, Math.ceil(neededMs));
+    this.#backoffMs = this.#context.timings.backoffMsMin;
     // The limiter must not suppress this line, because it ends a problem. It limits the lines that
     // report the problem.
     if (this.#loggedState !== 'up') {

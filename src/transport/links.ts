@@ -8,6 +8,7 @@ import { LineLimiter } from '../base/line-limiter.ts';
 import { type HostNames, hostNames } from '../dial/host-name.ts';
 import { CrashDetector } from './crash-detector.ts';
 import { Dialler } from './dialler.ts';
+import { GrowingDeadline } from './growing-deadline.ts';
 import {
   AcceptorHandshake,
   type AcceptorOptions,
@@ -54,11 +55,19 @@ export class DialledLink {
   readonly peer: PeerAddress;
   readonly #context: LinkContext;
   readonly #dialler: Dialler;
+  /**
+   * How long the peer may be silent while much data is in flight. On a thin link, that data fills
+   * the routers' queues and holds up the peer's pings. A large packet starts again on each
+   * connection, so with a fixed limit it would never arrive.
+   */
+  readonly #busySilence: GrowingDeadline;
   #established: Established | undefined;
 
   constructor(peer: PeerAddress, context: LinkContext) {
     this.peer = peer;
     this.#context = context;
+    const { silenceMs, deadlineMsMax } = context.timings;
+    this.#busySilence = new GrowingDeadline({ msMin: silenceMs, msMax: deadlineMsMax });
     this.#dialler = new Dialler(peer, context, {
       onConnected: (connection, answered) => this.#establish(connection, answered),
       onHeard: (nowMs) => this.#heard(nowMs),
@@ -88,11 +97,14 @@ export class DialledLink {
   sweep(nowMs: number, mayTimeOut: boolean): void {
     this.#dialler.sweep(nowMs, mayTimeOut);
     if (this.#established === undefined) return;
-    const { connection } = this.#established;
+    const { connection, queue } = this.#established;
     const { silenceMs, pingMs } = this.#context.timings;
     maybeProbe(this.#established, nowMs);
     connection.maybePing(nowMs, pingMs);
-    if (mayTimeOut) connection.endIfSilent(nowMs, silenceMs);
+    const isBusy = queue.unconfirmedBytes >= confirmedBytesMin;
+    if (!isBusy) this.#busySilence.maybeReset(nowMs);
+    if (mayTimeOut) connection.endIfSilent(nowMs, isBusy ? this.#busySilence.ms : silenceMs);
+    if (isBusy && connection.ended) this.#busySilence.grow(nowMs);
   }
 
   /** Stops dialling. Packets in the queue are still sent, and `onLink` reports the link as down. */
@@ -151,7 +163,7 @@ function maybeProbe(established: Established, nowMs: number): void {
 const defaultTimings: LinkTimings = {
   redialMs: limits.peerHandshakeMs,
   handshakeMs: limits.peerDeadlineMsMin,
-  handshakeMsMax: limits.peerDeadlineMsMax,
+  deadlineMsMax: limits.peerDeadlineMsMax,
   silenceMs: limits.peerTimeoutMs,
   pingMs: limits.peerPingMs,
   backoffMsMin: limits.peerBackoffMsMin,
@@ -282,15 +294,15 @@ export class IncomingLinks {
   /** Connections that haven't completed their handshake, oldest first. */
   readonly #pendingHandshakes = new Set<IncomingLink>();
   readonly #established = new Map<number, IncomingLink>();
-  /** The time that a handshake may take. It doubles after a timeout, and returns after a while. */
-  #deadlineMs: number;
-  #timedOutAtMs = Number.NEGATIVE_INFINITY;
+  /** The time that a handshake may take. */
+  readonly #deadline: GrowingDeadline;
 
   /** @param onPeerHeard called when a peer has connected, which shows that it is reachable */
   constructor(context: LinkContext, onPeerHeard: (nodeId: number, from: string) => void) {
     this.#context = context;
     this.#onPeerHeard = onPeerHeard;
-    this.#deadlineMs = context.timings.handshakeMs;
+    const { handshakeMs, deadlineMsMax } = context.timings;
+    this.#deadline = new GrowingDeadline({ msMin: handshakeMs, msMax: deadlineMsMax });
   }
 
   add(stream: Duplex, from: string): void {
@@ -324,15 +336,11 @@ export class IncomingLinks {
   }
 
   #endLateHandshakes(nowMs: number): void {
-    const { handshakeMs, handshakeMsMax } = this.#context.timings;
-    if (nowMs - this.#timedOutAtMs > 4 * handshakeMsMax) this.#deadlineMs = handshakeMs;
-    const deadlineMs = this.#deadlineMs;
-    for (const link of this.#pendingHandshakes) {
-      if (nowMs - link.startedAtMs <= deadlineMs) return;
-      link.end(`no handshake within ${deadlineMs} ms`);
-      this.#deadlineMs = Math.min(2 * deadlineMs, handshakeMsMax);
-      this.#timedOutAtMs = nowMs;
-    }
+    this.#deadline.maybeReset(nowMs);
+    const { ms } = this.#deadline;
+    const late = [...this.#pendingHandshakes].filter((link) => nowMs - link.startedAtMs > ms);
+    for (const link of late) link.end(`no handshake within ${ms} ms`);
+    if (late.length > 0) this.#deadline.grow(nowMs);
   }
 
   /**

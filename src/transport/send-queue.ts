@@ -79,6 +79,11 @@ export class SendQueue {
     return lanes.reduce((sum, lane) => sum + this.#lanes[lane].sentBytes, 0);
   }
 
+  /** The part of `sentBytes` that the peer hasn't acknowledged. */
+  get unconfirmedBytes(): number {
+    return lanes.reduce((sum, lane) => sum + this.#lanes[lane].unconfirmedBytes, 0);
+  }
+
   /**
    * Processes an acknowledgement.
    *
@@ -191,9 +196,13 @@ class SendLane {
     return this.#sentBytes;
   }
 
+  get unconfirmedBytes(): number {
+    return this.#sentBytes - this.#confirmedBytes;
+  }
+
   /** Whether a packet is waiting and the window allows sending it, or a piece of it. */
   get ready(): boolean {
-    return !this.#empty && this.#sentBytes - this.#confirmedBytes < limits.peerWindowBytes;
+    return !this.#empty && this.unconfirmedBytes < limits.peerWindowBytes;
   }
 
   /** Whether a Raft message of this partition is waiting. Later ones must not overtake it. */

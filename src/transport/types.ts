@@ -69,9 +69,10 @@ export interface TransportOptions extends TransportEvents {
 export interface LinkTimings {
   /** Time without an answer after which a second attempt to connect begins. */
   readonly redialMs: number;
-  /** The first deadline for connecting. It doubles after each timeout, up to the maximum. */
+  /** The first deadline for connecting. */
   readonly handshakeMs: number;
-  readonly handshakeMsMax: number;
+  /** Deadlines double after each timeout, up to this one. */
+  readonly deadlineMsMax: number;
   readonly silenceMs: number;
   readonly pingMs: number;
   readonly backoffMsMin: number;

@@ -58,6 +58,23 @@ test('a link goes down if nothing is received', async () => {
   expect(node.transport.send(2, heartbeat(0, 1))).toBe(false);
 });
 
+test('after a timeout with much data in flight, the peer may be silent for longer', async () => {
+  let leaptMs = 0;
+  const monotonicMs = () => performance.now() + leaptMs;
+  const timings = { silenceMs: 100, deadlineMsMax: 3_600_000 };
+  const [node] = await openDialler({ monotonicMs, timings });
+  const reasons = () => node.texts('log').filter((text) => text.includes('no data received'));
+  for (const count of [1, 2, 3]) {
+    await node.until(() => node.transport.isUp(2));
+    if (count < 3) node.transport.send(2, { kind: 'request', body: Buffer.alloc(400_000) });
+    node.transport.flush();
+    await node.until(() => reasons().length === count && !node.transport.isUp(2));
+    // The log would suppress the next line.
+    leaptMs += 2 * limits.logIntervalMs;
+  }
+  expect(reasons().map((text) => /for (\d+) ms/.exec(text)?.[1])).toEqual(['100', '200', '100']);
+});
+
 test('a link stays up after a pause of the process', async () => {
   let pausedMs = 0;
   const monotonicMs = () => performance.now() + pausedMs;

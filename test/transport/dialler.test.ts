@@ -143,7 +143,7 @@ describe('a slow path', () => {
     };
   }
 
-  const timings = { handshakeMs: 50, handshakeMsMax: 3_600_000, redialMs: 3_600_000 };
+  const timings = { handshakeMs: 50, deadlineMsMax: 3_600_000, redialMs: 3_600_000 };
 
   test('gets a longer deadline from the dialler after a timeout', async () => {
     const { monotonicMs, leap } = leapingClock();
