@@ -288,6 +288,8 @@ export const limits = {
    * clients wait for early replies.
    */
   earlyWriteCountMax: 256,
+  /** Maximum size of the entries that a partition's leader proposes during one slow write. */
+  unwrittenBytesMax: 32 * 1024 * 1024,
   /**
    * How far the token ceiling is above the last token when it is raised. Each new leader skips up
    * to this many tokens if clients have used early replies.

@@ -15,11 +15,21 @@ export const timing = {
   backlogIdleMs: 40,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
-  /**
-   * A disk that completes no write for 2 s is stalled. The leader then transfers its partitions, so
-   * that clients, which wait for up to 4 s (`leaderWaitMs`), get a reply from the next leader.
-   */
-  diskStallTicks: 40,
+  /** Partition 0 of a cluster appends an entry at every so many of these checks. */
+  probeChecks: 4,
+  /** A disk that completes no write for this long is stalled. */
+  diskStallMs: 2_000,
+  /** A disk is slow if its writes take this long, and so many times as long as the majority's. */
+  diskSlowMs: 200,
+  diskSlowFactor: 4,
+  /** A slow write is remembered for one or two such periods. */
+  diskPeriodMs: 3_000,
+  /** Interval between the checks of a node's health. */
+  healthMs: 250,
+  /** A replica lags if it lacks an entry that was committed this long ago. */
+  lagMs: 2_000,
+  /** It has recovered once it has the entries that were committed this long ago. */
+  caughtUpMs: 500,
   /** Ticks between checks of members and leaders. */
   maintenanceTicks: 20,
   /** A node that has sent nothing for this long may be down. */

@@ -25,6 +25,9 @@ export const redisRulesVersion = 12;
 /** The first protocol version whose leaders count the votes of unique owners. */
 export const votesVersion = 13;
 
+/** The first protocol version whose nodes report their health to each other. */
+export const healthVersion = 13;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

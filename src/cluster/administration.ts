@@ -1,6 +1,7 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { AdminRequest } from '../commands/server/cluster-view.ts';
+import { nodeStates } from '../commands/server/node-state.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 import { error, OK, type Reply } from '../resp/reply.ts';
@@ -201,7 +202,11 @@ export class Administration {
     const mayLead = concerned.every(({ raft }) =>
       raft.configuration.voters.some((id) => nodeOf(id) === change.nodeId),
     );
-    return mayLead ? undefined : error(`ERR ${who} is not a voter in that partition`);
+    if (!mayLead) return error(`ERR ${who} is not a voter in that partition`);
+    // Its election would take as long as its writes, and it would hand over again at once.
+    const state = this.#cluster.health.stateOf(change.nodeId);
+    const hasBadDisk = state === 'slow-disk' || state === 'stalled-disk';
+    return hasBadDisk ? error(`ERR ${who} ${nodeStates[state]}, so it cannot lead`) : undefined;
   }
 
   #timeoutReply(change: Change): Reply {

@@ -10,9 +10,12 @@ import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
+import { Health, type HealthOptions } from './health.ts';
 import {
+  findRelief,
   formatReplica,
   groupOf,
+  isFit,
   preferredLeader,
   successor,
   transferTarget,
@@ -37,7 +40,6 @@ import {
   nextMembership,
   RecordCheck,
 } from './membership.ts';
-import { Contacts } from './peer-health.ts';
 
 /**
  * Manages membership and leadership: tracks the peers, changes the members of the partitions that
@@ -47,8 +49,8 @@ import { Contacts } from './peer-health.ts';
  * record and proposes the next step. A new leader continues where the previous one stopped.
  */
 export class Cluster {
+  readonly health: Health;
   readonly #options: ClusterDependencies;
-  readonly #contacts: Contacts;
   readonly #addresses: AddressBook;
   readonly #claims: Claims | undefined;
   readonly #recordCheck: RecordCheck | undefined;
@@ -62,7 +64,7 @@ export class Cluster {
 
   constructor(options: ClusterDependencies) {
     this.#options = options;
-    this.#contacts = new Contacts(options);
+    this.health = new Health(options);
     this.#addresses = new AddressBook(options);
     const [meta] = options.partitions;
     this.#startMs = options.monotonicMs();
@@ -70,7 +72,8 @@ export class Cluster {
     const pass = (request: ControlMessage): void => this.#sendToLeader(meta, request);
     const { nodeId, memoryBytesMax: ownBytesMax, onProgress } = options;
     this.#memories = new MemberMemories({ nodeId, meta, ownBytesMax, pass, onProgress });
-    this.#claims = new Claims({ meta, isAlive: (id) => this.isAlive(id), pass, onProgress });
+    const isAlive = (id: number): boolean => this.health.stateOf(id) !== 'down';
+    this.#claims = new Claims({ meta, isAlive, pass, onProgress });
     this.#recordCheck = new RecordCheck(meta, options.catchUpWithMeta);
   }
 
@@ -121,7 +124,7 @@ export class Cluster {
 
   /** Returns the last hello received from a peer. */
   helloOf(nodeId: number): PeerHello | undefined {
-    return this.#contacts.helloOf(nodeId);
+    return this.health.helloOf(nodeId);
   }
 
   /**
@@ -139,26 +142,11 @@ export class Cluster {
     return Math.min(protocolVersions.current, ...versions);
   }
 
-  isAlive(nodeId: number): boolean {
-    return nodeId === this.#options.nodeId || !this.#contacts.isSilent(nodeId);
-  }
-
   /** Whether a member is alive at an address other than `address`. */
   isElsewhere(nodeId: number, address: string): boolean {
     const member = this.members.find((each) => each.nodeId === nodeId);
-    return member !== undefined && member.address !== address && this.isAlive(nodeId);
-  }
-
-  /** Whether this node has an outgoing connection to the given node. */
-  isLinked(nodeId: number): boolean {
-    return nodeId === this.#options.nodeId || this.#contacts.isLinked(nodeId);
-  }
-
-  /** Whether the replica's node is reachable and still has this incarnation. */
-  isReachable(id: ReplicaId): boolean {
-    const nodeId = nodeOf(id);
-    const isCurrent = this.#heardIncarnationOf(nodeId) === incarnationOf(id);
-    return isCurrent && this.isLinked(nodeId) && this.isAlive(nodeId);
+    const isAlive = this.health.stateOf(nodeId) !== 'down';
+    return member !== undefined && member.address !== address && isAlive;
   }
 
   /**
@@ -175,8 +163,8 @@ export class Cluster {
     // The preferred leader may have led until this node started.
     const awayMs = this.#options.monotonicMs() - (this.#ledMs.get(id) ?? this.#startMs);
     const returns = this.#spreadsLeaders && awayMs < timing.leaderReturnMs;
-    const accepts = nodeId === this.nodeId || this.#contacts.isSteady(nodeId, timing.acceptMs);
-    return returns && accepts && this.isReachable(preferred) ? nodeId : nodeOf(raft.leader);
+    const keeps = returns && this.health.isConnected(preferred);
+    return keeps && this.health.isSteady(nodeId, timing.acceptMs) ? nodeId : nodeOf(raft.leader);
   }
 
   /** With a single partition for data, leadership stays where it is, and slots rarely move. */
@@ -203,18 +191,9 @@ export class Cluster {
     return refusal;
   }
 
-  linkUp(hello: PeerHello): void {
-    if (hello.waiting !== undefined) return;
-    this.#contacts.linkUp(hello);
-  }
-
-  /** See `AddressBook.addCaller`. */
-  addCaller(hello: PeerHello): void {
-    this.#addresses.addCaller(hello);
-  }
-
-  linkDown(nodeId: number, direction: LinkDirection): void {
-    this.#contacts.linkDown(nodeId, direction);
+  linkUp(hello: PeerHello, direction: LinkDirection): void {
+    if (direction === 'incoming') this.#addresses.addCaller(hello);
+    if (hello.waiting === undefined) this.health.linkUp(hello, direction);
   }
 
   /** Called every tick. */
@@ -222,11 +201,25 @@ export class Cluster {
     this.#claims?.tick();
   }
 
+  /** Updates this node's health, and hands over the partitions that another node serves better. */
+  checkHealth(): void {
+    this.health.check({ isPeriodic: true });
+    for (const partition of this.#options.partitions) {
+      const { id, ready, raft } = partition;
+      if (!ready || raft.transferring) continue;
+      const relief = findRelief(groupOf(partition), this.health);
+      if (relief === undefined || !raft.transferLeadership(relief.to)) continue;
+      const details = { partition: id, to: nodeOf(relief.to) };
+      this.#options.log(`transferring leadership, because ${relief.reason}`, details);
+      this.#options.onProgress();
+    }
+  }
+
   /** Compares the partitions with the member record. Called about once a second. */
   maintain(): void {
     this.#addresses.update(this.members);
     const [meta] = this.#options.partitions;
-    const incarnationOf = (nodeId: number): number => this.#heardIncarnationOf(nodeId);
+    const incarnationOf = (nodeId: number): number => this.health.incarnationOf(nodeId);
     const founders = sortedPeers(this.#options.peers);
     const record = { members: this.members, founders, incarnationOf };
     if (meta?.ready === true) {
@@ -254,8 +247,8 @@ export class Cluster {
   reasonsToWait(partition: Partition): readonly string[] {
     return this.#planFor(partition, this.members).waitsFor.map((id) => {
       const node = `node ${formatReplica(id)}`;
-      if (this.isReachable(id)) return `${node} is catching up`;
-      const isReplaced = this.#heardIncarnationOf(nodeOf(id)) > incarnationOf(id);
+      if (this.health.isConnected(id)) return `${node} is catching up`;
+      const isReplaced = this.health.incarnationOf(nodeOf(id)) > incarnationOf(id);
       return isReplaced ? `${node} lost its data` : `${node} is unreachable`;
     });
   }
@@ -269,6 +262,8 @@ export class Cluster {
         return this.#claims?.grant(message);
       case 'maxmemory':
         return this.#memories?.record(message);
+      case 'health':
+        return this.health.receive(message.nodeId, message.report);
       case 'transfer':
         return this.#pinAndTransfer(message.partition, message.nodeId);
       default:
@@ -317,7 +312,8 @@ export class Cluster {
     for (const partition of this.#options.partitions) {
       const { raft } = partition;
       if (raft.role !== 'leader' || raft.configuration.voters.length < 2) continue;
-      const target = successor(groupOf(partition));
+      const group = groupOf(partition);
+      const target = successor(group, (id) => isFit(this.health, nodeOf(id))) ?? successor(group);
       if (target === undefined) continue;
       leads = true;
       if (!raft.transferring) raft.transferLeadership(target);
@@ -372,7 +368,7 @@ export class Cluster {
     const progress = raft.progress();
     const isReady = (id: ReplicaId): boolean => {
       if (id === raft.self) return true;
-      if (!this.isReachable(id)) return false;
+      if (!this.health.isConnected(id)) return false;
       // Only the leader tracks the replication progress of the others.
       if (!raft.isLeader) return raft.configuration.voters.includes(id);
       const peer = progress.find((each) => each.id === id);
@@ -383,19 +379,13 @@ export class Cluster {
     return nextMembership({ configuration, recordedIncarnationOf, isReady }, members);
   }
 
-  /** Returns the incarnation from the node's last hello, or 0 if it never connected. */
-  #heardIncarnationOf(nodeId: number): number {
-    const { nodeId: self, incarnation } = this.#options;
-    return nodeId === self ? incarnation : (this.helloOf(nodeId)?.incarnation ?? 0);
-  }
-
   /**
    * Returns the recorded incarnation of a node. An incarnation known only from a hello must not
    * vote yet: if the node lost its data again before the incarnation was recorded, it could reuse
    * it and vote twice.
    */
   #incarnationOf(nodeId: number, members: readonly Member[]): number | undefined {
-    const heard = this.#heardIncarnationOf(nodeId);
+    const heard = this.health.incarnationOf(nodeId);
     if (nodeId === this.#options.nodeId) return heard;
     const recorded = members.find((member) => member.nodeId === nodeId)?.incarnation ?? 0;
     return recorded === 0 || heard > recorded ? undefined : recorded;
@@ -410,7 +400,7 @@ export class Cluster {
       self: this.#options.nodeId,
       stays: (nodeId) => staying.has(nodeId),
       pinnedTo: this.#pinOf(partition.id) ?? (this.#spreadsLeaders ? undefined : this.nodeId),
-      isSteady: (nodeId) => this.#contacts.isSteady(nodeId),
+      isSteady: (id) => isFit(this.health, id) && this.health.isSteady(id, timing.steadyMs),
     });
     if (target === undefined) return;
     // Drop the pin after one transfer. A node that missed it would transfer the partition back, and
@@ -439,19 +429,13 @@ export interface ClusterStart {
 }
 
 /** The dependencies of `Cluster`. */
-export interface ClusterDependencies extends AddressBookOptions {
+export interface ClusterDependencies extends AddressBookOptions, HealthOptions {
   readonly clusterId: string;
-  readonly incarnation: number;
   /** The `host:port` that clients connect to. */
   readonly clientAddress: (peerAddress?: string) => string;
   readonly clientTlsPort?: number | undefined;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
-  /** The monotonic time in whole milliseconds. */
-  readonly monotonicMs: () => number;
-  /** The monotonic time of the last message from a node; undefined if there was none. */
-  readonly lastHeardMs: (nodeId: number) => number | undefined;
-  readonly sendControl: (nodeId: number, body: Buffer) => void;
   readonly catchUpWithMeta: CatchUp;
   /** Called after a proposal. */
   readonly onProgress: () => void;

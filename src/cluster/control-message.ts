@@ -1,10 +1,11 @@
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
+import { type HealthReport, readHealthReport, writeHealthReport } from './health-report.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
 
 /**
- * The messages that nodes send to change the cluster. All are idempotent, so they may be repeated.
+ * The messages that nodes send to manage the cluster. All are idempotent, so they may be repeated.
  */
 export type ControlMessage =
   /** To the leader of partition 0: add a member or change its record. */
@@ -19,6 +20,8 @@ export type ControlMessage =
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
+  /** To every node: the sender's health. */
+  | { readonly kind: 'health'; readonly nodeId: number; readonly report: HealthReport }
   /** To every node: transfer leadership of the partition to node `nodeId`, and keep it there. */
   | { readonly kind: 'transfer'; readonly partition: number; readonly nodeId: number };
 
@@ -27,6 +30,7 @@ const kindCodes = {
   transfer: 2,
   claim: 3,
   maxmemory: 4,
+  health: 5,
 } as const;
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -46,6 +50,9 @@ export function encodeControl(message: ControlMessage): Buffer {
     case 'maxmemory':
       writer.varint(message.bytesMax);
       break;
+    case 'health':
+      writeHealthReport(writer, message.report);
+      break;
     case 'member':
       writer.u8(roles.indexOf(message.role));
       writer.string(message.address);
@@ -62,6 +69,8 @@ export function decodeControl(body: Buffer): ControlMessage {
   const code = reader.u8();
   const nodeId = reader.varint();
   if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
+  if (code === kindCodes.health)
+    return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.claim) {
     const incarnation = reader.varint();
     const claim = reader.string();

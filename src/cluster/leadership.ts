@@ -7,6 +7,7 @@ import {
   nodeOf,
   type ReplicaId,
 } from '../raft/types.ts';
+import type { Health } from './health.ts';
 
 export interface LedGroup {
   readonly id: number;
@@ -40,7 +41,7 @@ export interface Candidates {
   readonly self: number;
   /** Whether the node remains a voter. */
   readonly stays: (nodeId: number) => boolean;
-  /** Whether the node has been reachable for some time. */
+  /** Whether the node has been healthy for some time. */
   readonly isSteady: (nodeId: number) => boolean;
   /** The node that an operator chose to lead the partition. */
   readonly pinnedTo?: number | undefined;
@@ -68,6 +69,44 @@ export function successor(
     .filter((id) => mayBe(id) && mayLead(group, id))
     .sort((left, right) => matchOf(group, right) - matchOf(group, left));
   return best;
+}
+
+type KnownHealth = Pick<Health, 'stateOf' | 'unreachedBy' | 'bridges' | 'isDiskSlow'>;
+
+/** Whether a node is healthy, and reaches every node that this one reaches. */
+export function isFit(health: KnownHealth, nodeId: number): boolean {
+  return health.stateOf(nodeId) === 'up' && health.unreachedBy(nodeId).length === 0;
+}
+
+/** A voter that can serve a partition better than its leader. */
+interface Relief {
+  readonly to: ReplicaId;
+  readonly reason: string;
+}
+
+/**
+ * Finds a better leader if this node's disk is slow, or if a broken link separates it from a voter.
+ * Each such transfer leads to a healthy disk or to more links, so leadership never bounces.
+ */
+export function findRelief(group: LedGroup, health: KnownHealth): Relief | undefined {
+  const { voters, outgoing } = group.configuration;
+  if (outgoing.length > 0) return undefined;
+  if (health.isDiskSlow) {
+    // The election must not need this node's vote, which would wait for the disk.
+    const healthyCount = voters.filter((id) => health.stateOf(nodeOf(id)) === 'up').length;
+    const to = successor(group, (id) => health.stateOf(nodeOf(id)) === 'up');
+    if (to !== undefined && 2 * healthyCount > voters.length) {
+      return { to, reason: "this node's disk is much slower than the others" };
+    }
+  }
+  for (const missed of voters.map(nodeOf)) {
+    const to = successor(
+      group,
+      (id) => health.bridges(nodeOf(id), missed) && isFit(health, nodeOf(id)),
+    );
+    if (to !== undefined) return { to, reason: `this node does not reach node ${missed}` };
+  }
+  return undefined;
 }
 
 /** Whether the replica is reachable and has caught up with the leader's log. */

@@ -57,7 +57,7 @@ const Node = z
     id: z.int(),
     peerAddress: z.string(),
     clientAddress: z.string(),
-    state: z.string().openapi({ description: '`up`, `one-way` or `down`' }),
+    state: z.string().openapi({ description: '`up`, or the fault: see docs/operate/monitor.md' }),
     role: z.string(),
     leads: z.int().openapi({ description: 'How many partitions the node leads' }),
   })

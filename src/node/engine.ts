@@ -1,5 +1,7 @@
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
+import type { DiskTimes } from '../cluster/health-report.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { HeartbeatReply, Message } from '../raft/message.ts';
 import type { Output } from '../raft/replica.ts';
@@ -7,6 +9,7 @@ import type { Term } from '../raft/types.ts';
 import type { Append } from '../store/log-format.ts';
 import type { WriteOptions } from '../store/log-writer.ts';
 import type { RaftPacket } from '../transport/packet.ts';
+import { DiskWatch } from './disk-watch.ts';
 
 export interface EngineOptions {
   /** Ordered by id, starting with partition 0. */
@@ -27,10 +30,6 @@ export interface EngineOptions {
   readonly tickMs: number;
   /** Ticks between a leader's heartbeats. */
   readonly heartbeatTicks: number;
-  /**
-   * The disk counts as stalled if a write is in flight and none has completed for this many ticks.
-   */
-  readonly diskStallTicks: number;
 }
 
 /**
@@ -44,7 +43,7 @@ export interface EngineOptions {
  * commands and entries for the next write: they would have to wait for the disk anyway, and fewer
  * records mean less work on every node. Messages that don't depend on a write are sent immediately,
  * especially heartbeats, which keep a leader in office. Votes and acknowledgements wait for their
- * write (thesis 3.8).
+ * write (thesis 3.8). If a write is late, leaders continue with their followers' disks.
  *
  * If a client waits for an early reply (design/consensus.md), the next write starts as soon as the
  * previous one is in the page cache, while the disk still syncs it.
@@ -64,12 +63,12 @@ export class Engine {
   #writeCount = 0;
   /** Whether the last of them is in the page cache. */
   #isWritten = false;
-  /** Ticks since the last write completed, or since the first one in flight started. */
-  #ticksWithoutWrite = 0;
+  readonly #disk: DiskWatch;
   #stopped = false;
 
   constructor(options: EngineOptions) {
     this.#options = options;
+    this.#disk = new DiskWatch(options.tickMs);
   }
 
   /** Whether no request is waiting for the disk or for other nodes. */
@@ -81,9 +80,8 @@ export class Engine {
     return this.#writeCount > 0;
   }
 
-  /** Whether the disk has stopped completing writes. Leaders then transfer their partitions. */
-  get isDiskStalled(): boolean {
-    return this.#ticksWithoutWrite >= this.#options.diskStallTicks;
+  get diskTimes(): DiskTimes {
+    return this.#disk.times;
   }
 
   /** Stops all processing, after a disk failure or at shutdown. */
@@ -101,12 +99,13 @@ export class Engine {
     if (this.#stopped) return;
     const { timeEntryTicks, tickMs, heartbeatTicks } = this.#options;
     this.#tickCount += 1;
-    this.#ticksWithoutWrite = this.writing ? this.#ticksWithoutWrite + 1 : 0;
+    this.#disk.tick(this.writing);
     if (this.#tickCount % heartbeatTicks === 0) this.#sendDeferredReplies();
+    const writeTicks = Math.ceil(Math.min(this.diskTimes.peakMs, timing.diskStallMs) / tickMs);
     // Check all partitions on the same tick, so that they share one disk write.
     const check = this.#tickCount / timeEntryTicks;
     for (const partition of this.#partitions) {
-      partition.tick(this.isDiskStalled);
+      partition.tick(writeTicks);
       if (Number.isInteger(check)) partition.maybeProposeTime(check, timeEntryTicks * tickMs);
     }
   }
@@ -144,8 +143,8 @@ export class Engine {
    */
   endTurn(): void {
     if (this.#stopped) return;
-    const mayWrite = this.#mayWrite();
-    for (const partition of this.#partitions) partition.endTurn(mayWrite);
+    const disk = this.#mayWrite() ? 'free' : this.#disk.isLate ? 'late' : 'busy';
+    for (const partition of this.#partitions) partition.endTurn(disk);
     this.#drive(true);
   }
 
@@ -253,7 +252,7 @@ export class Engine {
   #durable(appends: readonly Append[]): void {
     assert(this.writing, 'a write becomes durable once');
     this.#writeCount -= 1;
-    this.#ticksWithoutWrite = 0;
+    this.#disk.noteCompleted();
     if (this.#stopped) return;
     for (const { partition: id, hardState, entries } of appends) {
       const raft = this.#partitions[id]?.raft;

@@ -4,6 +4,7 @@ import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import type { ClusterStart } from '../cluster/cluster.ts';
+import { isStalled } from '../cluster/health-report.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ChannelScope, ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
@@ -206,6 +207,7 @@ export class Node {
         memoryBytesMax,
         store,
         monotonicMs: () => clock.monotonicMs,
+        diskTimes: () => this.#engine.diskTimes,
         beginTurn: () => loop.begin(),
         requestTurnEnd: () => loop.requestEnd(),
         catchUpWithMeta: (done) => this.router.catchUp(0, done),
@@ -256,11 +258,6 @@ export class Node {
     return this.#clock.wallMs;
   }
 
-  /** Whether the disk has stopped completing writes. */
-  get isDiskStalled(): boolean {
-    return this.#engine.isDiskStalled;
-  }
-
   status(): NodeStatus {
     const { segmentCount, turnsInFlight } = this.#store;
     const bytesSinceCheckpoint = this.partitions.reduce(
@@ -274,6 +271,7 @@ export class Node {
       memory: this.#memory.status,
       waiting: this.router.waiting,
       diskCounts: this.#store.diskCounts,
+      diskTimes: this.#engine.diskTimes,
       peerCounts: this.#cluster?.peers.counts,
     });
   }
@@ -310,8 +308,8 @@ export class Node {
     this.#loop.windDown();
     await this.#settle();
     await this.#cluster?.close();
-    await this.backups.close();
-    await this.#checkpointer.stop();
+    // A backup may wait for a checkpoint.
+    await Promise.all([this.backups.close(), this.#checkpointer.stop()]);
     this.#engine.stop();
     await this.#store.close();
   }
@@ -337,7 +335,6 @@ export class Node {
       timeEntryTicks: timing.timeEntryTicks,
       tickMs: timing.tickMs,
       heartbeatTicks: timing.heartbeatTicks,
-      diskStallTicks: timing.diskStallTicks,
     });
   }
 
@@ -350,17 +347,16 @@ export class Node {
   }
 
   #logDiskStall(): void {
-    const { isDiskStalled } = this.#engine;
+    const isDiskStalled = isStalled(this.#engine.diskTimes);
     if (isDiskStalled === this.#loggedDiskStall) return;
     this.#loggedDiskStall = isDiskStalled;
     const { dataFolder, log } = this.#options;
     if (!isDiskStalled) return log('the disk is completing writes again', { dataFolder }, 'warn');
-    const stalledMs = timing.diskStallTicks * timing.tickMs;
     const reaction =
       this.#cluster === undefined
         ? 'clients have to wait'
         : 'other nodes take over the partitions that this one leads';
-    const what = `the disk has not completed a write for ${stalledMs} ms, so ${reaction}`;
+    const what = `the disk has not completed a write for ${timing.diskStallMs} ms, so ${reaction}`;
     log(`${what}; check the disk for errors and for other load`, { dataFolder }, 'warn');
   }
 

@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto';
 import { assertNever, FencepostError } from '../base/errors.ts';
-import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
 import { Administration } from '../cluster/administration.ts';
@@ -8,9 +7,10 @@ import { RefusalWatch, sortedPeers } from '../cluster/admission.ts';
 import { Cluster, type ClusterDependencies, type ClusterStart } from '../cluster/cluster.ts';
 import { textOf } from '../cluster/cluster-identity.ts';
 import { decodeControl } from '../cluster/control-message.ts';
-import { HealthLog } from '../cluster/peer-health.ts';
+import { HealthLog } from '../cluster/health-log.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
+import { isReachable } from '../commands/server/node-state.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Output } from '../raft/replica.ts';
@@ -37,6 +37,7 @@ interface ClusterPartsOptions {
   readonly memoryBytesMax: () => number;
   readonly store: Store;
   readonly monotonicMs: () => number;
+  readonly diskTimes: ClusterDependencies['diskTimes'];
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
   readonly catchUpWithMeta: ClusterDependencies['catchUpWithMeta'];
@@ -88,6 +89,7 @@ export class ClusterParts {
       clientTlsPort: start.clientTlsPort,
       monotonicMs,
       lastHeardMs: (id) => this.peers.lastHeardMs(id),
+      diskTimes: options.diskTimes,
       sendControl: (id, body) => this.peers.sendControl(id, body),
       catchUpWithMeta: options.catchUpWithMeta,
       onPeers: (peers) => {
@@ -117,9 +119,10 @@ export class ClusterParts {
     this.#tickCount += 1;
     this.peers.tick();
     this.cluster.tick();
+    if (this.#tickCount % (timing.healthMs / timing.tickMs) === 0) this.cluster.checkHealth();
     if (this.#tickCount % timing.maintenanceTicks === 0) {
       this.cluster.maintain();
-      this.#healthLog.check(this.#partitions, this.view.groups());
+      this.#healthLog.check(this.#partitions, this.view);
     }
     this.#administration.tick();
   }
@@ -214,7 +217,7 @@ export class Peers implements PeerPort {
       onLink: (nodeId, state, hello) => {
         if (state === 'up' && hello !== undefined) {
           this.#refusals.linked(nodeId);
-          cluster.linkUp(hello);
+          this.#linkUp(parts, hello, 'dialled');
           this.#sendHeartbeats(nodeId);
         } else {
           this.#refusals.unlinked(nodeId);
@@ -224,7 +227,7 @@ export class Peers implements PeerPort {
       onCrashed: (nodeId) => this.#suspect(nodeId),
       onWritable: (nodeId) => this.#sender.writable(nodeId),
       onIncoming: (hello, state) => {
-        if (state === 'up') cluster.addCaller(hello);
+        if (state === 'up') this.#linkUp(parts, hello, 'incoming');
         else this.#linkDown(parts, hello.nodeId, 'incoming');
       },
       onRefused: (nodeId, refusal) => {
@@ -258,8 +261,8 @@ export class Peers implements PeerPort {
     this.#transport?.send(nodeOf(packet.to), packet);
   }
 
-  sendControl(nodeId: number, body: Buffer): void {
-    this.#send(nodeId, { kind: 'control', body });
+  sendControl(nodeId: number, body: Buffer): boolean {
+    return this.#send(nodeId, { kind: 'control', body });
   }
 
   sendRequest(nodeId: number, body: Buffer): boolean {
@@ -276,8 +279,7 @@ export class Peers implements PeerPort {
   }
 
   isReachable(nodeId: number): boolean {
-    const heardMs = this.lastHeardMs(nodeId);
-    return heardMs !== undefined && this.#options.monotonicMs() - heardMs < 2 * limits.peerPingMs;
+    return isReachable(this.#parts?.cluster.health.stateOf(nodeId) ?? 'down');
   }
 
   flush(): void {
@@ -353,7 +355,6 @@ export class Peers implements PeerPort {
 
   /** Tells a peer at once that this node still leads, before it starts an election. */
   #sendHeartbeats(nodeId: number): void {
-    this.#options.beginTurn();
     for (const { raft } of this.#options.partitions) raft.sendHeartbeatTo(nodeId);
   }
 
@@ -367,9 +368,14 @@ export class Peers implements PeerPort {
     for (const { id, raft } of led) raft.suspectLeader(id);
   }
 
+  #linkUp({ cluster }: Parts, hello: PeerHello, direction: LinkDirection): void {
+    this.#options.beginTurn();
+    cluster.linkUp(hello, direction);
+  }
+
   #linkDown({ cluster, router }: Parts, nodeId: number, direction: LinkDirection): void {
     this.#options.beginTurn();
-    cluster.linkDown(nodeId, direction);
+    cluster.health.linkDown(nodeId, direction);
     router.linkDown(nodeId);
     this.#sender.linkDown(nodeId);
     this.#receiver.linkDown(nodeId);

@@ -1,5 +1,6 @@
 import type { Cluster } from '../cluster/cluster.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
+import type { DiskTimes } from '../cluster/health-report.ts';
 import { isInAnyConfiguration } from '../cluster/membership.ts';
 import {
   type ClusterGroup,
@@ -20,8 +21,6 @@ import type { MemoryStatus } from './memory.ts';
 export interface PartitionStatus {
   readonly id: number;
   readonly ready: boolean;
-  /** Whether the partition has a leader that can serve it, as far as this node knows. */
-  readonly served: boolean;
   readonly term: number;
   readonly lastIndex: number;
   readonly commitIndex: number;
@@ -68,6 +67,7 @@ export interface NodeStatus {
   readonly waiting: Router['waiting'];
   readonly lockCounts: LockCounts;
   readonly diskCounts: DiskCounts;
+  readonly diskTimes: DiskTimes;
   /** Undefined for a single node. */
   readonly peerCounts: PeerCounts | undefined;
   readonly scriptCount: number;
@@ -77,7 +77,10 @@ export interface NodeStatus {
 /** Returns the current state of the partitions. Counts only committed leases. */
 export function statusOf(
   partitions: readonly Partition[],
-  measured: Pick<NodeStatus, 'log' | 'memory' | 'waiting' | 'diskCounts' | 'peerCounts'>,
+  measured: Pick<
+    NodeStatus,
+    'log' | 'memory' | 'waiting' | 'diskCounts' | 'diskTimes' | 'peerCounts'
+  >,
 ): NodeStatus {
   const meta = partitions[0]?.keyspace;
   return {
@@ -105,6 +108,7 @@ export const emptyStatus = statusOf([], {
   },
   waiting: { count: 0, longestMs: 0 },
   diskCounts: new DiskCounts(),
+  diskTimes: { waitedMs: 0, typicalMs: 0, peakMs: 0 },
   peerCounts: undefined,
 });
 
@@ -115,11 +119,10 @@ function partitionStatus(partition: Partition): PartitionStatus {
   // Partition 0 contains only the cluster's own data.
   const databaseCount = id === 0 ? 0 : committed.databaseCount;
   for (let db = 0; db < databaseCount; db += 1) leaseCount += committed.size(db);
-  const { term, lastIndex, commitIndex, leader, self } = raft;
+  const { term, lastIndex, commitIndex } = raft;
   const { lastToken } = committed;
-  const served = ready || (leader !== NO_REPLICA && leader !== self);
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
-  return { id, ready, served, ...log, leaseCount, waitingCount, counts };
+  return { id, ready, ...log, leaseCount, waitingCount, counts };
 }
 
 function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseStatus[] {
@@ -193,15 +196,16 @@ function nodesOf(
       const hello = nodeId === self ? cluster.hello() : cluster.helloOf(nodeId);
       const { host, port } = hostAndPort(hello?.clientAddress ?? '');
       const role = roleOf(nodeId, partitions);
-      const requestedRole = recorded.get(nodeId);
+      // Until the founders are recorded, all peers are meant to vote.
+      const requestedRole = recorded.size === 0 ? 'voter' : recorded.get(nodeId);
       return {
         nodeId,
         peerAddress,
         clientHost: host,
         clientPort: port,
         clientTlsPort: hello?.clientTlsPort,
-        alive: cluster.isAlive(nodeId),
-        linked: cluster.isLinked(nodeId),
+        state: cluster.health.stateOf(nodeId),
+        unreached: cluster.health.unreachedBy(nodeId),
         role,
         requestedRole: requestedRole === role ? undefined : requestedRole,
       };
@@ -218,18 +222,22 @@ function roleOf(nodeId: number, partitions: readonly Partition[]): ClusterNodeRo
 
 function groupOf(partition: Partition, cluster: Cluster, partitionCount: number): ClusterGroup {
   const { id, raft, appliedIndex } = partition;
+  const { health } = cluster;
   const { configuration, leader, role, term, commitIndex, lastIndex } = raft;
   return {
     partition: id,
     leader: leader === NO_REPLICA ? 0 : nodeOf(leader),
     owner: cluster.ownerOf(partition),
+    isServed: health.serves(partition),
     role,
     term,
     commit: commitIndex,
     applied: appliedIndex,
     last: lastIndex,
     voters: nodeIdsOf(configuration.voters),
-    unreachable: nodeIdsOf(configuration.voters.filter((voter) => !cluster.isReachable(voter))),
+    unreachable: nodeIdsOf(
+      configuration.voters.filter((voter) => !health.acknowledges(partition, voter)),
+    ),
     learners: nodeIdsOf(configuration.learners),
     outgoing: nodeIdsOf(configuration.outgoing),
     ...slotRangeOf(id, partitionCount),

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
 import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import {
   type AppliedEffect,
@@ -133,6 +134,8 @@ export class Partition {
   #appliedTerm: Term;
   #appliedTimeMs: number;
   #lastProposalMs: number;
+  /** The size of the proposed entries that haven't been passed to the disk yet. */
+  #unwrittenBytes = 0;
   #lastCommitMs = Number.NEGATIVE_INFINITY;
   #isCommitUnannounced = false;
   /** Whether a message was published since `#maybeAnnounceCommit`. */
@@ -246,12 +249,13 @@ export class Partition {
    * Advances the timers of the Raft group. A tick can make a leader without a majority step down,
    * or cancel a leadership transfer, without producing any output. This method then handles the
    * role change itself. Otherwise, `advance` does so after applying the committed entries.
+   *
+   * @param writeTicks see `Raft.tick`
    */
-  tick(isDiskStalled = false): void {
-    if (isDiskStalled) this.#maybeProbeFollowers();
+  tick(writeTicks = 0): void {
     if (this.#isCommitUnannounced) this.raft.announceIfIdle();
     this.#isCommitUnannounced = false;
-    this.raft.tick(isDiskStalled);
+    this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
 
@@ -297,13 +301,18 @@ export class Partition {
     return count === countMax || this.full;
   }
 
-  /** Proposes a time entry if log time would otherwise not advance (see `isTimeDue`). */
+  /**
+   * Proposes a time entry if log time would otherwise not advance (see `isTimeDue`). In a cluster,
+   * partition 0 always does, so that a hanging disk shows before a client needs it.
+   */
   maybeProposeTime(check: number, checkMs: number): void {
     const { committed, nowMs, effectCount } = this.#keyspace;
-    if (!this.#ready || !committed.anyExpires || effectCount > 0) return;
+    if (!this.#ready || effectCount > 0) return;
     const idleMs = this.#monotonicMs - this.#lastProposalMs;
     const leftMs = committed.nextExpiryMs - nowMs;
-    if (isTimeDue({ check, checkMs, leftMs, idleMs })) this.#propose('time', NO_PAYLOAD);
+    const isProbe = this.id === 0 && !this.isOnlyReplica && check % timing.probeChecks === 0;
+    const isDue = committed.anyExpires && isTimeDue({ check, checkMs, leftMs, idleMs });
+    if (isProbe || isDue) this.#propose('time', NO_PAYLOAD);
   }
 
   /**
@@ -311,18 +320,21 @@ export class Partition {
    * instead. An entry doesn't need a read round, because its commit proves that a quorum still
    * followed this leader.
    *
-   * @param mayWrite false while the disk is busy: a turn with effects then stays open
+   * @param disk while it is `busy`, a turn with effects stays open. If it is `late`, the turn waits
+   *   only for the previous entry's commit, which the followers can achieve without this disk.
    */
-  endTurn(mayWrite = true): void {
+  endTurn(disk: 'free' | 'busy' | 'late' = 'free'): void {
     const isEarly = this.#repliesEarly();
     let readId: number | undefined;
     if (this.#keyspace.effectCount > 0) {
-      if (!mayWrite) return this.#held.keepOpen(this.#waitClock.nowMs);
+      const mayPropose = disk === 'free' || (disk === 'late' && this.#mayOvertakeDisk());
+      if (!mayPropose) return this.#held.keepOpen(this.#waitClock.nowMs);
       if (this.#held.isTurnEarly) this.#maybeRaiseTokenCeiling();
       const payload = encodeEffects(this.#keyspace.effects, this.receipts.encode());
       const index = this.#propose('effects', payload, isEarly);
       if (index === undefined) return this.#dropTurn();
       this.#keyspace.seal(index);
+      this.#unwrittenBytes += payload.length;
       this.#expiredCount = 0;
     } else if (!this.#held.turnIsEmpty) {
       readId = this.#leadsStill() ? this.raft.readIndex() : undefined;
@@ -354,18 +366,18 @@ export class Partition {
   }
 
   /**
-   * Continues log time from the last appended entry. A leader skips its own proposals: they have
-   * already advanced its clock, which must not go back to the time of the proposal.
+   * Continues log time from the last appended entry. A leader skips its own entries: they may have
+   * waited for the disk, and its clock must not go back to their time.
    */
   noteAppended(entries: readonly Entry[]): void {
     const [first] = entries;
     const last = entries.at(-1);
     if (first === undefined || last === undefined) return;
+    this.#unwrittenBytes = 0;
     if (this.#replayedIndex === Number.POSITIVE_INFINITY) {
       this.#replayedIndex = Math.max(first.index - 1, this.raft.firstReportedCommitIndex ?? 0);
     }
-    const proposed = this.raft.isLeader && last.kind !== 'noop';
-    if (!proposed) this.#clock.anchor(last.timeMs, this.#monotonicMs);
+    if (!this.raft.isLeader) this.#clock.anchor(last.timeMs, this.#monotonicMs);
   }
 
   /**
@@ -446,16 +458,9 @@ export class Partition {
     return this.raft.isLeader && this.raft.term === this.#ledTerm;
   }
 
-  /**
-   * Helps a leader with a stalled disk to find out whether its followers can still write. It
-   * transfers leadership once they have committed an entry that its own disk lacks (see
-   * `maybeAbandonStalledLeadership`). If no such entry is pending, this proposes a time entry. The
-   * open turn isn't proposed, so that its commands can run again under the next leader.
-   */
-  #maybeProbeFollowers(): void {
-    const { lastIndex, durableIndex } = this.raft;
-    const isNeeded = this.#keyspace.effectCount > 0 && lastIndex === durableIndex;
-    if (this.#ready && isNeeded) this.#propose('time', NO_PAYLOAD);
+  #mayOvertakeDisk(): boolean {
+    const { commitIndex, lastIndex } = this.raft;
+    return commitIndex === lastIndex && this.#unwrittenBytes < limits.unwrittenBytesMax;
   }
 
   #propose(kind: 'effects' | 'time', payload: Buffer, isEarly = false): Index | undefined {

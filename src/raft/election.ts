@@ -19,12 +19,15 @@ import {
  */
 
 /** Advances the election timer of a replica that isn't the leader. */
-export function tickElection(replica: Replica, isDiskStalled: boolean): void {
+export function tickElection(replica: Replica): void {
   assert(replica.role !== 'leader', 'only followers and candidates have an election timer');
+  // An election gets its full time once this replica's vote is on disk, however slow the disk is.
+  if (replica.leader === NO_REPLICA && !replica.hardState.isDurable) return;
+  if (replica.pausedTicks > 0) {
+    replica.pausedTicks -= 1;
+    return;
+  }
   replica.electionTicks += 1;
-  // Don't start an election while the disk is stalled: a candidate must write its own vote (thesis
-  // 3.8).
-  if (isDiskStalled) return;
   if (replica.electionTicks >= timeoutOf(replica)) startElection(replica);
 }
 
@@ -47,13 +50,13 @@ export function startElection(replica: Replica): void {
   becomePreCandidate(replica);
   const { lastIndex, lastTerm } = replica.log;
   sendToVoters(replica, { kind: 'pre-vote', term: replica.term, lastIndex, lastTerm });
-  recordVote(replica, replica.self, true);
+  recordPreVote(replica, replica.self, true);
 }
 
 /** Counts a candidate's own vote, once the vote is on disk. */
 export function countOwnVote(replica: Replica): void {
   assert(replica.hardState.isDurable, 'a vote does not count until it is on disk');
-  if (replica.role === 'candidate') recordVote(replica, replica.self, true);
+  recordVote(replica, replica.self, true);
 }
 
 /**
@@ -88,8 +91,11 @@ function giveWay(replica: Replica, from: ReplicaId, { lastIndex, lastTerm }: Pre
     waitForRound(replica);
   } else if (role === 'pre-candidate') {
     const isTie = lastIndex === log.lastIndex && lastTerm === log.lastTerm;
-    if (!isTie || from < self) becomeFollower(replica, replica.term, NO_REPLICA);
+    if (isTie && from > self) return;
+    becomeFollower(replica, replica.term, NO_REPLICA);
   }
+  // The candidate's request comes only after two writes: the one in flight, and its own vote.
+  replica.pausedTicks = 2 * replica.writeTicks;
 }
 
 /** Starts an election soon, in place of a pre-candidate whose log is behind. */
@@ -105,7 +111,7 @@ export function receivePreVoteReply(
   from: ReplicaId,
   message: PreVoteReply,
 ): void {
-  if (replica.role === 'pre-candidate') recordVote(replica, from, message.granted);
+  recordPreVote(replica, from, message.granted);
 }
 
 /**
@@ -133,20 +139,22 @@ export function receiveRequestVoteReply(
   message: RequestVoteReply,
 ): void {
   assert(message.term === replica.term, 'a vote is for the current term');
-  if (replica.role === 'candidate') recordVote(replica, from, message.granted);
+  recordVote(replica, from, message.granted);
+}
+
+function recordPreVote(replica: Replica, voter: ReplicaId, granted: boolean): void {
+  const result = replica.preVotes?.record(voter, granted);
+  if (result === 'lost') becomeFollower(replica, replica.term, NO_REPLICA);
+  else if (result === 'won') startCandidacy(replica, { transfer: false });
 }
 
 function recordVote(replica: Replica, voter: ReplicaId, granted: boolean): void {
-  const { votes } = replica;
-  assert(votes !== undefined, 'only candidates count votes');
-  votes.record(voter, granted);
-  const { result } = votes;
-  if (result === 'open') return;
-  if (result === 'lost') becomeFollower(replica, replica.term, NO_REPLICA);
-  else if (replica.role === 'pre-candidate') startCandidacy(replica, { transfer: false });
-  // Otherwise the candidate's own vote isn't on disk yet; the election is decided when it is
-  // (thesis 3.8).
-  else if (replica.hardState.isDurable) becomeLeader(replica);
+  const result = replica.votes?.record(voter, granted);
+  if (result === 'lost' && replica.role === 'candidate') {
+    becomeFollower(replica, replica.term, NO_REPLICA);
+  }
+  // Until the candidate's own vote is on disk, the election isn't decided (thesis 3.8).
+  if (result === 'won' && replica.hardState.isDurable) becomeLeader(replica);
 }
 
 /**
@@ -197,11 +205,14 @@ export function becomeFollower(replica: Replica, term: Term, leader: ReplicaId):
 function becomePreCandidate(replica: Replica): void {
   assert(replica.role !== 'leader', 'a leader does not start an election');
   assert(replica.mayCampaign, 'only voters start elections');
+  const { votes } = replica;
   leaveRole(replica);
   resetElectionTimer(replica);
   replica.role = 'pre-candidate';
   replica.leader = NO_REPLICA;
-  replica.votes = new Votes(replica.configuration);
+  replica.preVotes = new Votes(replica.configuration);
+  // Voters with slow disks reply after the timeout. Their votes are still valid for this term.
+  replica.votes = votes;
 }
 
 /**
@@ -226,7 +237,7 @@ function becomeCandidate(replica: Replica): void {
  * commit earlier entries (thesis 3.6.2) and learn which entries are committed (6.4).
  */
 function becomeLeader(replica: Replica): void {
-  assert(replica.role === 'candidate', 'only a candidate becomes leader');
+  assert(replica.hardState.votedFor === replica.self, 'only a candidate becomes leader');
   assert(replica.hardState.isDurable, 'a new leader has its own vote on disk');
   assert(
     replica.installation === undefined,
@@ -322,6 +333,7 @@ function leaveRole(replica: Replica): void {
   replica.snapshotRequests.clear();
   replica.leadership = undefined;
   replica.votes = undefined;
+  replica.preVotes = undefined;
   replica.following = undefined;
 }
 
@@ -336,9 +348,10 @@ export class Votes {
     this.#configuration = configuration;
   }
 
-  /** Records a reply. Replies from non-voters don't affect the result. */
-  record(voter: ReplicaId, granted: boolean): void {
+  /** Records a reply and returns the result. Replies from non-voters don't affect it. */
+  record(voter: ReplicaId, granted: boolean): ElectionResult {
     if (!this.#replies.has(voter)) this.#replies.set(voter, granted);
+    return this.result;
   }
 
   /** A joint configuration requires both majorities (thesis 4.3). */

@@ -1,13 +1,12 @@
 import { assert } from '../base/errors.ts';
-import { becomeFollower } from './election.ts';
 import { withdrawChange } from './membership.ts';
 import type { HeartbeatReply } from './message.ts';
 import { type Progress, quorumValue } from './progress.ts';
 import { confirmReads } from './reads.ts';
 import type { Leadership, Replica } from './replica.ts';
 import { resendAppend } from './replication.ts';
-import { maybeAbandonStalledLeadership, maybeSendTimeoutNow, tickTransfer } from './transfer.ts';
-import { indexOf, NO_REPLICA, nodeOf, type ReplicaId } from './types.ts';
+import { abandonLeadership, findSuccessor, maybeSendTimeoutNow, tickTransfer } from './transfer.ts';
+import { indexOf, nodeOf, type ReplicaId } from './types.ts';
 
 /**
  * The leader's periodic work: heartbeats (thesis 3.4), stepping down without a majority (6.2), and
@@ -21,18 +20,20 @@ import { indexOf, NO_REPLICA, nodeOf, type ReplicaId } from './types.ts';
 const changeChecksMax = 4;
 
 /** Advances the leader's timers, and sends heartbeats when they are due. */
-export function tickLeader(replica: Replica, isDiskStalled: boolean): void {
+export function tickLeader(replica: Replica): void {
   const { leadership } = replica;
   assert(leadership !== undefined, 'only a leader sends heartbeats');
   replica.electionTicks += 1;
   if (replica.electionTicks >= replica.electionTimeoutTicks) {
     replica.electionTicks = 0;
     leadership.checksSinceChange += 1;
+    const successor = findSuccessor(replica, leadership);
     const isActive = checkQuorumActive(replica, leadership);
     const isOverdue = leadership.checksSinceChange >= changeChecksMax;
     const hasWithdrawn = (!isActive || isOverdue) && withdrawChange(replica, leadership);
     if (!isActive && !hasWithdrawn) {
-      becomeFollower(replica, replica.term, NO_REPLICA);
+      // The followers may still receive heartbeats, and would only now start to wait for a timeout.
+      abandonLeadership(replica, successor);
       return;
     }
   }
@@ -45,7 +46,6 @@ export function tickLeader(replica: Replica, isDiskStalled: boolean): void {
     peer.heartbeatSent(replica.log.lastIndex);
   }
   maybeSendTimeoutNow(replica);
-  if (isDiskStalled) maybeAbandonStalledLeadership(replica, leadership);
   for (const peer of leadership.peers.values()) {
     sendHeartbeat(replica, leadership, peer);
   }

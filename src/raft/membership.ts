@@ -1,12 +1,11 @@
 import { assert } from '../base/errors.ts';
 import { checkConfiguration, encodeConfiguration, isJoint } from './configuration.ts';
-import { becomeFollower } from './election.ts';
 import { hasCommittedInTerm, quorumValue, trackMembers } from './progress.ts';
 import { confirmReads } from './reads.ts';
 import type { Leadership, Replica } from './replica.ts';
 import { appendEntry } from './replication.ts';
-import { abandonLeadership } from './transfer.ts';
-import { type Configuration, type Index, indexOf, NO_REPLICA, type ReplicaId } from './types.ts';
+import { abandonLeadership, findSuccessor } from './transfer.ts';
+import { type Configuration, type Index, indexOf, type ReplicaId } from './types.ts';
 
 /**
  * Membership changes (thesis 4).
@@ -63,8 +62,7 @@ export function advanceMembershipChange(replica: Replica): void {
   } else if (!replica.isVoter) {
     // Don't step down earlier: before C_new is committed, the new voters can't elect a leader
     // without this one (thesis 4.2.2).
-    abandonLeadership(replica, leadership);
-    becomeFollower(replica, replica.term, NO_REPLICA);
+    abandonLeadership(replica, findSuccessor(replica, leadership));
   }
 }
 

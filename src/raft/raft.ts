@@ -200,14 +200,13 @@ export class Raft {
   /**
    * Advances the clock by one tick.
    *
-   * @param isDiskStalled whether this node's disk hasn't completed a write for several seconds. A
-   * leader then transfers leadership as soon as the others commit without it, and other replicas
-   * don't start elections.
+   * @param writeTicks how long this node's recent writes have taken, if the disk is slow
    */
-  tick(isDiskStalled = false): void {
+  tick(writeTicks = 0): void {
+    this.#replica.writeTicks = writeTicks;
     this.#replica.tickCount += 1;
-    if (this.#replica.role === 'leader') tickLeader(this.#replica, isDiskStalled);
-    else tickElection(this.#replica, isDiskStalled);
+    if (this.#replica.role === 'leader') tickLeader(this.#replica);
+    else tickElection(this.#replica);
   }
 
   /** Starts an election, if this replica is a voter and not the leader. */

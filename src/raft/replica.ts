@@ -104,13 +104,19 @@ export class Replica {
   applyingIndex: Index;
   /** Ticks since this replica started. */
   tickCount = 0;
+  /** See `Raft.tick`. */
+  writeTicks = 0;
+  /** The election timer stands still for these ticks, while slow disks delay another candidate. */
+  pausedTicks = 0;
   /** Ticks since the last message from the leader, the last vote, or the last change of role. */
   electionTicks = 0;
   /** The value of `electionTicks` that starts an election; randomized after every reset. */
   randomizedElectionTicks = 0;
   /** Replaces `randomizedElectionTicks` until `electionTicks` is reset. */
   adjustedElectionTicks: number | undefined;
+  /** The replies to this replica's candidacy in the current term, and to its pre-vote. */
   votes: Votes | undefined;
+  preVotes: Votes | undefined;
   leadership: Leadership | undefined;
   following: Following | undefined;
   installation: Installation | undefined;
@@ -167,11 +173,13 @@ export class Replica {
   }
 
   /**
-   * The last entry that may be applied: it is committed and on this replica's own disk. It doesn't
+   * The last entry that may be applied. A leader applies every committed entry, so that its clients
+   * don't wait for its own disk. A follower also needs the entry on its disk. The index doesn't
    * advance while a snapshot is being installed.
    */
   get applicableIndex(): Index {
     if (this.installation !== undefined) return this.applyingIndex;
+    if (this.leadership !== undefined) return this.commitIndex;
     const { durableIndex } = this.durability;
     return this.commitIndex < durableIndex ? this.commitIndex : durableIndex;
   }
@@ -282,8 +290,8 @@ export interface Output {
   readonly entries: readonly Entry[];
   readonly messages: readonly Envelope[];
   /**
-   * The entries to apply, in order, each exactly once. They are already on this replica's disk, so
-   * a checkpoint never gets ahead of the log.
+   * The entries to apply, in order, each exactly once. On a leader, they may not be on its own disk
+   * yet: a checkpoint must wait for `durableIndex`, so that it never gets ahead of the log.
    */
   readonly committed: readonly Entry[];
   readonly reads: readonly ReadConfirmation[];

@@ -244,6 +244,7 @@ export function acceptLeader(replica: Replica, from: ReplicaId): void {
   assert(replica.leader === NO_REPLICA || replica.leader === from, 'a term has one leader');
   if (replica.role !== 'follower') becomeFollower(replica, replica.term, from);
   replica.leader = from;
+  replica.pausedTicks = 0;
   restartElectionTimer(replica);
 }
 

@@ -1,9 +1,9 @@
 import { assert } from '../base/errors.ts';
-import { startCandidacy } from './election.ts';
+import { becomeFollower, startCandidacy } from './election.ts';
 import type { TimeoutNow } from './message.ts';
 import type { Progress } from './progress.ts';
 import type { Leadership, Replica } from './replica.ts';
-import type { ReplicaId } from './types.ts';
+import { NO_REPLICA, type ReplicaId } from './types.ts';
 
 /**
  * A leadership transfer (thesis 3.10). The leader rejects proposals, waits for the target to catch
@@ -40,7 +40,7 @@ export function tickTransfer(replica: Replica, leadership: Leadership): void {
 /**
  * Tells the target to take over, once it has the whole log and this replica can apply all of it.
  * Clients get their replies only when their entries are applied here, so the log must also be
- * committed and on this replica's disk.
+ * committed.
  */
 export function maybeSendTimeoutNow(replica: Replica): void {
   const { leadership, applicableIndex } = replica;
@@ -51,27 +51,21 @@ export function maybeSendTimeoutNow(replica: Replica): void {
   replica.send(peer.id, { kind: 'timeout-now', term: replica.term });
 }
 
-/**
- * Transfers leadership if this leader's disk is stalled but the others make progress. Such a leader
- * still commits through its followers' disks, and its heartbeats prevent an election. But it
- * applies nothing, so its clients wait. A majority that has committed entries missing on this disk
- * can elect a leader without this replica. Without such a majority, an election would fail, so this
- * replica stays leader until its disk recovers.
- */
-export function maybeAbandonStalledLeadership(replica: Replica, leadership: Leadership): void {
-  const { commitIndex, durability } = replica;
-  if (commitIndex > durability.durableIndex) abandonLeadership(replica, leadership);
+/** Steps down, and tells the successor to start an election immediately. */
+export function abandonLeadership(replica: Replica, successor: ReplicaId | undefined): void {
+  if (successor !== undefined) replica.send(successor, { kind: 'timeout-now', term: replica.term });
+  becomeFollower(replica, replica.term, NO_REPLICA);
 }
 
-/** Tells the active voter with the longest matching log to start an election immediately. */
-export function abandonLeadership(replica: Replica, leadership: Leadership): void {
+/** Returns the active voter with the longest matching log. */
+export function findSuccessor(replica: Replica, leadership: Leadership): ReplicaId | undefined {
   let best: Progress | undefined;
   for (const id of replica.configuration.voters) {
     const peer = leadership.peers.get(id);
     if (peer?.isRecentlyActive !== true) continue;
     if (best === undefined || peer.matchIndex > best.matchIndex) best = peer;
   }
-  if (best !== undefined) replica.send(best.id, { kind: 'timeout-now', term: replica.term });
+  return best?.id;
 }
 
 /** Starts an election at the leader's request. No pre-vote is needed, because the leader agrees. */

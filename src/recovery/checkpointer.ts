@@ -7,6 +7,7 @@ import type { Partition } from '../partition/partition.ts';
 import { decodeConfiguration, encodeConfiguration } from '../raft/configuration.ts';
 import type { Configuration, Index } from '../raft/types.ts';
 import type { Store } from '../store/store.ts';
+import type { Checkpoint } from '../store/types.ts';
 
 export type CheckpointStore = Pick<
   Store,
@@ -38,6 +39,8 @@ export class Checkpointer {
   readonly #lastIndexes = new Map<number, Index>();
   #count = 0;
   #isStopped = false;
+  /** Continues the running checkpoint, if it waits for the log. */
+  #retry: (() => void) | undefined;
 
   constructor(
     store: CheckpointStore,
@@ -54,16 +57,18 @@ export class Checkpointer {
     return this.#count;
   }
 
-  /** Starts a checkpoint if one is due and none is running. */
+  /** Starts a checkpoint if one is due and none is running. Called after every turn. */
   maybeBegin(): void {
+    this.#retry?.();
     if (this.#running !== undefined) return;
     const partition = this.#findDue() ?? this.#findPinning();
     if (partition !== undefined) void this.#begin(partition);
   }
 
-  /** Writes a checkpoint of everything that the partition has applied. */
+  /** Writes a checkpoint of everything that the partition has applied, unless it is stopped. */
   async write(partition: Partition): Promise<void> {
     while (this.#running !== undefined) await this.#running;
+    if (this.#isStopped) return;
     if (this.#hasMoved(partition) && knowsMembers(partition)) await this.#begin(partition);
   }
 
@@ -75,6 +80,7 @@ export class Checkpointer {
   /** Abandons the running checkpoint. The log still has its changes. */
   async stop(): Promise<void> {
     this.#isStopped = true;
+    this.#retry?.();
     await this.idle();
   }
 
@@ -139,7 +145,8 @@ export class Checkpointer {
       const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });
       const place = { partition: id, index, term, timeMs };
       const isCancelled = (): boolean => this.#isStopped;
-      await this.#store.checkpoint({ ...place, meta, changes, isObsolete, isCancelled });
+      const checkpoint = { ...place, meta, changes, isObsolete, isCancelled };
+      await this.#storeAfterLog(partition, checkpoint);
       if (this.#isStopped) return;
       // Keep the entries since the previous checkpoint, so that a follower that lags slightly
       // doesn't need a snapshot. Also keep the entries after any snapshot in flight.
@@ -152,6 +159,20 @@ export class Checkpointer {
       // The store's `onFailure` has already stopped the node.
       if (!(failure instanceof FencepostError)) throw failure;
     }
+  }
+
+  /** A leader may have applied entries that its own log still lacks. The log must come first. */
+  #storeAfterLog(partition: Partition, checkpoint: Checkpoint): Promise<void> {
+    const { keyspace, raft } = partition;
+    return new Promise((resolve) => {
+      this.#retry = (): void => {
+        const isObsolete = this.#isStopped || partition.keyspace !== keyspace;
+        if (!isObsolete && raft.durableIndex < checkpoint.index) return;
+        this.#retry = undefined;
+        resolve(isObsolete ? undefined : this.#store.checkpoint(checkpoint));
+      };
+      this.#retry();
+    });
   }
 }
 

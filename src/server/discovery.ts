@@ -17,7 +17,8 @@ import {
   isLettuce,
   switchMasterChannel,
 } from '../commands/server/discovery.ts';
-import { modeOf } from '../commands/server/presentation.ts';
+import { isReachable } from '../commands/server/node-state.ts';
+import { configurationChannel, modeOf } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
 import { isLoopback } from '../transport/handshake.ts';
@@ -77,6 +78,9 @@ export class Discovery implements DiscoveryPort {
   readonly #askedNames = new Map<string, Set<ByteString>>();
   /** Since when each partition has had no reachable leader. */
   readonly #leaderlessSinceMs = new Map<number, number>();
+  /** Each partition's applied index, and for how long it should have been higher. */
+  readonly #applied = new Map<number, { readonly index: number; readonly stuckMs: number }>();
+  #wasLogStuck = false;
   #strandedShare: 'none' | 'some' | 'all' = 'none';
   /** The clients whose connections this node has closed, by `clientKeyOf`; the latest is last. */
   readonly #closedClients = new Map<string, ClosedClient>();
@@ -148,7 +152,8 @@ export class Discovery implements DiscoveryPort {
     if (!view.enabled) return;
     const nodes = view.nodes();
     const groups = view.groups();
-    this.#checkLeaders(nodes, groups);
+    this.#checkLeaders(groups);
+    if (this.#isLogStuck(groups, view.self)) for (const clients of ports) closeSubscribers(clients);
     if (this.#strandedShare === 'all') for (const clients of ports) this.#closeStranded(clients);
     else this.#endStalls(ports);
     this.#checkSwitch(this.#followMaster(nodes, groups), ports);
@@ -174,14 +179,13 @@ export class Discovery implements DiscoveryPort {
     }
   }
 
-  #checkLeaders(nodes: readonly ClusterNode[], groups: readonly ClusterGroup[]): void {
+  #checkLeaders(groups: readonly ClusterGroup[]): void {
     const nowMs = this.#options.monotonicMs();
-    const alive = aliveIdsOf(nodes);
     let strandedCount = 0;
     // Partition 0 has no keys.
-    for (const { partition, leader } of groups.slice(1)) {
+    for (const { partition, isServed } of groups.slice(1)) {
       const sinceMs = this.#leaderlessSinceMs.get(partition) ?? nowMs;
-      if (alive.has(leader)) {
+      if (isServed) {
         this.#leaderlessSinceMs.delete(partition);
       } else {
         this.#leaderlessSinceMs.set(partition, sinceMs);
@@ -196,6 +200,29 @@ export class Discovery implements DiscoveryPort {
       );
     }
     this.#strandedShare = share;
+  }
+
+  /**
+   * Whether a partition has committed entries, but this node has long applied none of them. Counts
+   * checks, so that a pause of the process doesn't count.
+   */
+  #isLogStuck(groups: readonly ClusterGroup[], self: number): boolean {
+    let isStuck = false;
+    for (const { partition, applied, commit, isServed, unreachable } of groups) {
+      // A leader that can't send this node its entries doesn't send their commit index either.
+      const isBehind = applied < commit || (isServed && unreachable.includes(self));
+      const last = this.#applied.get(partition);
+      const stuckMs = isBehind && last?.index === applied ? last.stuckMs + checkMs : 0;
+      this.#applied.set(partition, { index: applied, stuckMs });
+      isStuck ||= stuckMs >= limits.strandedMs;
+    }
+    if (isStuck && !this.#wasLogStuck) {
+      this.#options.log.warn(
+        'this node applies no entries; closing connections of subscribers so that they move on',
+      );
+    }
+    this.#wasLogStuck = isStuck;
+    return isStuck;
   }
 
   /**
@@ -252,7 +279,8 @@ export class Discovery implements DiscoveryPort {
     const owner = nodes.find(({ nodeId }) => nodeId === ownerId);
     // A single node has no announced address; see `addressOf`.
     const hasAddress = owner?.clientPort !== 0 || !this.#options.view().enabled;
-    if (owner?.alive === true && hasAddress) this.#masterId = owner.nodeId;
+    if (owner !== undefined && isReachable(owner.state) && hasAddress)
+      this.#masterId = owner.nodeId;
     return nodes.find(({ nodeId }) => nodeId === this.#masterId);
   }
 
@@ -291,17 +319,27 @@ const advice = 'ask another node, or run "fencepost cluster status"';
 const NO_MAJORITY = error(`CLUSTERDOWN this node does not reach a majority; ${advice}`);
 const NO_LEADER = error(`CLUSTERDOWN this node does not reach every leader; ${advice}`);
 
-function aliveIdsOf(nodes: readonly ClusterNode[]): ReadonlySet<number> {
-  return new Set(nodes.filter(({ alive }) => alive).map(({ nodeId }) => nodeId));
-}
-
 /** A node that has just joined knows no voters yet. It has no reason to doubt its peers. */
 function reachesMajority(view: ClusterView): boolean {
-  const alive = aliveIdsOf(view.nodes());
+  const reached = view.nodes().filter(({ state }) => isReachable(state));
   return view.groups().every(({ voters }) => {
-    const aliveCount = voters.filter((nodeId) => alive.has(nodeId)).length;
-    return voters.length === 0 || 2 * aliveCount > voters.length;
+    const count = reached.filter(({ nodeId }) => voters.includes(nodeId)).length;
+    return voters.length === 0 || 2 * count > voters.length;
   });
+}
+
+/**
+ * Messages and invalidations come from this node's own log, also those of HTTP event streams. Other
+ * commands still get through. A new connection stays for a while, so that clients don't give up.
+ */
+function closeSubscribers({ registry, wallMs }: Clients): void {
+  const nowMs = wallMs();
+  for (const session of registry.all()) {
+    // StackExchange.Redis subscribes to this channel on every node, and needs no log for it.
+    const own = [...session.channels].filter((name) => name.endsWith(configurationChannel));
+    const needsLog = subscriptionCount(session) > own.length || session.tracking !== undefined;
+    if (needsLog && nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.closeAfterReply();
+  }
 }
 
 function needsLeader(session: SessionPort, commands: CommandTable): boolean {

@@ -5,7 +5,6 @@ import { LineLimiter } from '../base/line-limiter.ts';
 import type { Config } from '../config/config.ts';
 import type { HttpServer } from '../http/http-server.ts';
 import type { Backend } from '../http/types.ts';
-import type { Node } from '../node/node.ts';
 import { encodeReply, error } from '../resp/reply.ts';
 import type { WorkQueue } from '../scheduler/work-queue.ts';
 import type { InfoSources } from '../telemetry/info.ts';
@@ -222,47 +221,6 @@ function defaultAddress(config: Config) {
 
 const defaultDistance = 1000;
 const portMax = 65_535;
-
-/**
- * Returns the checks of `/readyz` for a node that has its data. During a rolling update, Kubernetes
- * stops the next node as soon as this one is ready, so it must be able to replace that one: after a
- * start, it isn't ready until it has caught up with all partitions and votes in them.
- */
-export function readinessOf(node: Node): Backend['checks'] {
-  let replicas = '';
-  const join = async (): Promise<void> => {
-    replicas = await findReplicaProblem(node);
-    if (replicas !== '') setTimeout(join, joinRetryMs).unref();
-  };
-  if (node.view !== undefined) {
-    replicas = lagging;
-    void join();
-  }
-  return () => {
-    const { partitions } = node.status();
-    const leaderlessCount = partitions.filter(({ served }) => !served).length;
-    const leaderless = `${leaderlessCount} of ${partitions.length} partitions have no leader`;
-    return {
-      leaders: leaderlessCount === 0 ? '' : leaderless,
-      replicas,
-      disk: node.isDiskStalled ? 'the disk is not completing writes' : '',
-    };
-  };
-}
-
-const lagging = 'this node has not caught up with the others yet';
-const joinRetryMs = 1_000;
-
-/** Returns '' if the node has caught up, and votes unless it is meant to be a learner. */
-async function findReplicaProblem(node: Node): Promise<string> {
-  const failures = await node.catchUp();
-  if (failures.length > 0) return lagging;
-  const { partitions, view } = node;
-  const self = view?.nodes().find(({ nodeId }) => nodeId === view.self);
-  if ((self?.requestedRole ?? self?.role) === 'learner') return '';
-  const votes = partitions.every(({ raft }) => raft.configuration.voters.includes(raft.self));
-  return votes ? '' : 'this node does not vote in all partitions yet';
-}
 
 function unavailable(reason: string): Backend {
   return {

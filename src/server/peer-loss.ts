@@ -1,6 +1,7 @@
 import { splitAddress } from '../base/address.ts';
 import { type SessionPort, subscriptionCount } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
+import { isReachable } from '../commands/server/node-state.ts';
 import { configurationChannel, isStackExchange } from '../commands/server/presentation.ts';
 import { bulk } from '../resp/reply.ts';
 
@@ -16,7 +17,7 @@ export const announceDelaysMs: readonly number[] = [0, 10_000, 20_000];
  * library eventually drops the connection, but never chooses another server without this message.
  */
 export class PeerLossAnnouncer {
-  #aliveIds: ReadonlySet<number> = new Set();
+  #reachedIds: ReadonlySet<number> = new Set();
   /** The monotonic times of the remaining announcements, the earliest first. */
   #dueMs: readonly number[] = [];
   /** Until this monotonic time, connections with a staged role cause further announcements. */
@@ -24,16 +25,16 @@ export class PeerLossAnnouncer {
 
   check(view: ClusterView, sessions: Iterable<SessionPort>, now: Times): void {
     const { monotonicMs: nowMs } = now;
-    const nodes = view.nodes().filter(({ alive }) => alive);
-    const aliveIds = new Set(nodes.map(({ nodeId }) => nodeId));
-    if ([...this.#aliveIds].some((nodeId) => !aliveIds.has(nodeId))) {
+    const nodes = view.nodes().filter(({ state }) => isReachable(state));
+    const reachedIds = new Set(nodes.map(({ nodeId }) => nodeId));
+    if ([...this.#reachedIds].some((nodeId) => !reachedIds.has(nodeId))) {
       this.#dueMs = announceDelaysMs.map((delayMs) => nowMs + delayMs);
     }
-    this.#aliveIds = aliveIds;
+    this.#reachedIds = reachedIds;
     // The library's check reads a key. During an election, this node could seem too slow as well.
     const isDue =
       nowMs >= (this.#dueMs[0] ?? Number.POSITIVE_INFINITY) &&
-      view.groups().every(({ leader }) => aliveIds.has(leader));
+      view.groups().every(({ isServed }) => isServed);
     if (isDue) {
       this.#dueMs = this.#dueMs.filter((dueMs) => dueMs > nowMs);
       this.#stagedUntilMs = nowMs + stagingMsMax;

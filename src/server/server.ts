@@ -7,6 +7,7 @@ import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import { protocolVersions } from '../base/versions.ts';
 import type { WaitingNode } from '../cluster/bootstrap.ts';
+import { isStalled } from '../cluster/health-report.ts';
 import { type Command, createCommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
 import {
@@ -39,7 +40,7 @@ import { ProcessObserver } from '../telemetry/process-observer.ts';
 import { Slowlog } from '../telemetry/slowlog.ts';
 import { type Clients, checkMs, Discovery } from './discovery.ts';
 import { Dispatcher } from './dispatch.ts';
-import { HttpPort, readinessOf } from './http-port.ts';
+import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import {
   type ListenAddress,
@@ -51,6 +52,7 @@ import { Monitors } from './monitors.ts';
 import { nodeSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
 import { PeerLossAnnouncer } from './peer-loss.ts';
+import { readinessOf } from './readiness.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
 import { SessionRegistry } from './session-registry.ts';
@@ -331,7 +333,7 @@ async function start(options: Opened): Promise<RunningServer> {
     wallMs: () => node.wallMs,
   });
   const listeners = await listen(node, options, services);
-  const checks = readinessOf(node);
+  const checks = readinessOf(node, server.infoSources.cluster);
   http?.serve({ listener: listeners.main, queue: turn.http, sources: server.infoSources, checks });
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => node.fail(failure) });
@@ -610,8 +612,8 @@ function singleNodeView(status: () => NodeStatus): ClusterView {
     peerAddress: '',
     clientHost: '',
     clientPort: 0,
-    alive: true,
-    linked: true,
+    state: 'up',
+    unreached: [],
     role: 'voter',
   };
   return {
@@ -619,7 +621,7 @@ function singleNodeView(status: () => NodeStatus): ClusterView {
     clusterId: '',
     self: singleNodeId,
     protocolVersion: protocolVersions.current,
-    nodes: () => [self],
+    nodes: () => [isStalled(status().diskTimes) ? { ...self, state: 'stalled-disk' } : self],
     groups: () => {
       const { partitions } = status();
       return partitions.map((partition) => singleNodeGroup(partition, partitions.length - 1));
@@ -640,6 +642,7 @@ function singleNodeGroup(
     partition: id,
     leader: ready ? singleNodeId : 0,
     owner: singleNodeId,
+    isServed: ready,
     role: ready ? 'leader' : 'candidate',
     term,
     commit: appliedIndex,

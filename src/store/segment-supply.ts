@@ -122,6 +122,7 @@ export class SegmentSupply {
     return path.join(this.#folder, spareName);
   }
 
+  /** The sync of its first record covers the file. A sync here would block the event loop. */
   #create(sequence: number, bytes: number): OpenSegment {
     const target = path.join(this.#folder, segmentFileName(sequence));
     const capacityBytes = Math.max(bytes, Math.min(stepBytes, this.#segmentBytes));
@@ -131,7 +132,6 @@ export class SegmentSupply {
         const step = zeros.subarray(0, Math.min(stepBytes, capacityBytes - at));
         writeAllSync(this.#disk, file, step, at);
       }
-      this.#disk.fdatasyncSync(file);
     } catch (error) {
       // Free the space, because on a full disk, the next start needs it.
       this.#disk.closeSync(file);

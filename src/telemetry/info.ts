@@ -251,14 +251,15 @@ function raftFields({ cluster }: InfoSources): Fields {
 
 function fencepostFields({ config, statistics, status, cluster }: InfoSources): Fields {
   const { partitions, log, memory, waiting, lockCounts } = status();
-  const { voterCount, reachableCount } = redundancyOf(cluster().groups());
+  const groups = cluster().groups();
+  const { voterCount, reachableCount } = redundancyOf(groups);
   const sum = (read: (partition: (typeof partitions)[number]) => number) =>
     partitions.reduce((total, partition) => total + read(partition), 0);
   const fields: Record<string, string | number> = {
     fencepost_version: fencepostVersion,
     // Partition 0 stores cluster metadata, not leases.
     partitions: partitions.filter(({ id }) => id > 0).length,
-    partitions_ready: partitions.filter(({ id, served }) => served && id > 0).length,
+    partitions_ready: groups.filter(({ partition, isServed }) => isServed && partition > 0).length,
     voters: voterCount,
     voters_reachable: reachableCount,
     // Increases only when all members have been upgraded.

@@ -58,8 +58,11 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   },
   fencepost_partitions_with_leader: {
     type: 'gauge',
-    help: 'Number of partitions whose leader this node knows. Locks of the others are unavailable.',
-    read: ({ status }) => dataPartitionsOf(status).filter(({ served }) => served).length,
+    help: 'Number of partitions whose leader this node reaches, and that commit entries.',
+    read: ({ cluster }) =>
+      cluster()
+        .groups()
+        .filter(({ partition, isServed }) => isServed && partition > 0).length,
   },
   fencepost_partitions_led: {
     type: 'gauge',
@@ -78,8 +81,25 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   },
   fencepost_voters_reachable: {
     type: 'gauge',
-    help: 'Number of voting nodes that this node can reach, including itself.',
+    help: 'Number of voting nodes that this node reaches and that acknowledge entries in time.',
     read: ({ cluster }) => redundancyOf(cluster().groups()).reachableCount,
+  },
+  fencepost_node_healthy: {
+    type: 'gauge',
+    help: '1 if this node sees that one as `up`, and knows of no broken link of it.',
+    label: 'node',
+    read: ({ cluster }) =>
+      cluster()
+        .nodes()
+        .map(({ nodeId, state, unreached }) => [
+          `${nodeId}`,
+          state === 'up' && unreached.length === 0 ? 1 : 0,
+        ]),
+  },
+  fencepost_disk_wal_write_pending_seconds: {
+    type: 'gauge',
+    help: 'How long the log write in flight has taken so far. It also shows a disk that hangs.',
+    read: ({ status }) => status.diskTimes.waitedMs / 1000,
   },
   fencepost_locks_held: {
     type: 'gauge',

@@ -13,6 +13,7 @@ import {
 } from '../../src/cluster/member-record.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { emptyStatus } from '../../src/node/status.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
@@ -81,7 +82,8 @@ class SeenNode {
       clientAddress: () => '',
       monotonicMs: () => this.nowMs,
       lastHeardMs: (id) => this.heardAtMs.get(id),
-      sendControl: (id, body) => this.sent.push({ nodeId: id, message: decodeControl(body) }),
+      diskTimes: () => emptyStatus.diskTimes,
+      sendControl: (id, body) => this.sent.push({ nodeId: id, message: decodeControl(body) }) > 0,
       catchUpWithMeta: () => undefined,
       onPeers: () => undefined,
       onProgress: () => undefined,
@@ -193,9 +195,9 @@ describe('an incarnation', () => {
 
 test('incarnation 1 is reserved for every founder, reachable or not', () => {
   const leader = new SeenNode({ nodeId: 1, leads: true });
-  leader.cluster.linkUp(helloOf(2, {}));
+  leader.cluster.linkUp(helloOf(2, {}), 'dialled');
   // The node has only announced itself, and may still stop before it creates its data folder.
-  leader.cluster.linkUp(newcomer(3, 1, newClaim()));
+  leader.cluster.linkUp(newcomer(3, 1, newClaim()), 'dialled');
   leader.cluster.maintain();
   leader.commit();
   expect(membersOf(leader.committed).map(({ incarnation }) => incarnation)).toEqual([1, 1, 0]);

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { HealthLog } from '../../src/cluster/peer-health.ts';
+import { HealthLog } from '../../src/cluster/health-log.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
-import { groupsOf } from '../commands/server/cluster-server.ts';
+import { groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
 
 /** `+`: this node leads the partition, `-`: another node does, `?`: there is no leader. */
 function partitionsOf(signs: string): readonly Partition[] {
@@ -19,7 +19,7 @@ test('logs partitions with a local leader or no leader once, and ignores brief c
     lines.push([level, message, Object.values(details).join()]);
   });
   const looks = ['????', '-+++', '-+++', '-+?+', '-+-+', '????', '????', '????', '+--+', '+--+'];
-  for (const signs of looks) log.check(partitionsOf(signs), []);
+  for (const signs of looks) log.check(partitionsOf(signs), viewOf([]));
   expect(lines).toEqual([
     ['info', 'this node leads partitions', '1-3'],
     ['info', 'this node leads partitions', '1,3'],
@@ -35,7 +35,8 @@ test('a node that was not added logs how to add it', () => {
   const log = new HealthLog((message) => lines.push(message));
   const raft = { leader: NO_REPLICA, self: replicaOf(3, 1) };
   const partitions = [{ id: 0, ready: false, raft }] as unknown as readonly Partition[];
-  for (let count = 0; count < 3; count += 1) log.check(partitions, groupsOf([0], { voters: [] }));
+  for (let count = 0; count < 3; count += 1)
+    log.check(partitions, viewOf(groupsOf([0], { voters: [] })));
   expect(lines).toHaveLength(1);
   expect(lines[0]).toContain('run "fencepost cluster add 3 host:port"');
 });
@@ -47,7 +48,7 @@ test('warns while a voter is unreachable, but not when a node only restarts', ()
   });
   const look = (times: number, ...unreachable: readonly number[]): void => {
     const groups = groupsOf([1, 1, 1], { unreachable });
-    for (let count = 0; count < times; count += 1) log.check([], groups);
+    for (let count = 0; count < times; count += 1) log.check([], viewOf(groups));
   };
   look(1);
   look(4, 2);
@@ -64,4 +65,14 @@ test('warns while a voter is unreachable, but not when a node only restarts', ()
   ]);
   // No node can be replaced without a majority.
   expect(JSON.stringify(lines[1])).toContain('recover.md');
+});
+
+test('names a sick disk and a broken link, although all voters acknowledge entries', () => {
+  const lines: string[] = [];
+  const log = new HealthLog((message) => lines.push(message));
+  const nodes = [nodeOf(1), nodeOf(2, { state: 'slow-disk' }), nodeOf(3, { unreached: [2] })];
+  for (let count = 0; count < 60; count += 1) log.check([], viewOf(groupsOf([1]), { nodes }));
+  expect(lines).toEqual([
+    expect.stringMatching(/node 2 has a much slower disk .*; node 3 does not reach node 2; see/),
+  ]);
 });

@@ -14,6 +14,7 @@ import {
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
+import { emptyStatus } from '../../src/node/status.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../../src/raft/types.ts';
 import { OK, type Reply } from '../../src/resp/reply.ts';
@@ -57,7 +58,8 @@ function clusterOf(
     clientAddress: () => '',
     monotonicMs: () => clock.nowMs,
     lastHeardMs: () => clock.heardMs ?? clock.nowMs,
-    sendControl: () => undefined,
+    diskTimes: () => emptyStatus.diskTimes,
+    sendControl: () => true,
     catchUpWithMeta: (done) => done(),
     onPeers: () => undefined,
     onProgress: () => undefined,
@@ -69,6 +71,14 @@ function clusterOf(
 function hello(nodeId: number, incarnation: number): PeerHello {
   const who = { clusterId: 'c0'.repeat(16), nodeId, incarnation, protocolVersions };
   return { ...who, partitionCount: 1, peers: [], clientAddress: '' };
+}
+
+/** Brings up both links to a healthy peer. */
+function connect(cluster: Cluster, peer: PeerHello): void {
+  cluster.linkUp(peer, 'dialled');
+  cluster.linkUp(peer, 'incoming');
+  const reached = [1, 2, 3, 4, 5];
+  cluster.health.receive(peer.nodeId, { disk: 'ok', diskPeakMs: 0, reached, laggards: new Map() });
 }
 
 /** The leader of the meta group, with the state that membership requests use. */
@@ -95,10 +105,10 @@ test('a cluster uses a new protocol version only after its last member has been 
   const cluster = clusterOf([], undefined, { peers });
   const { oldest, current } = protocolVersions;
   expect(cluster.protocolVersion).toBe(oldest);
-  cluster.linkUp({ ...hello(2, 1), protocolVersions: { oldest: 1, current: current + 1 } });
-  cluster.linkUp({ ...hello(3, 1), protocolVersions: { oldest: 1, current: current - 1 } });
+  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: current + 1 } });
+  connect(cluster, { ...hello(3, 1), protocolVersions: { oldest: 1, current: current - 1 } });
   expect(cluster.protocolVersion).toBe(current - 1);
-  cluster.linkUp(hello(3, 1));
+  connect(cluster, hello(3, 1));
   expect(cluster.protocolVersion).toBe(current);
 });
 
@@ -106,7 +116,12 @@ test('a restarted node knows the protocol version although another member is dow
   const { current } = protocolVersions;
   const { keyspace, commit } = recordOf([1, 2]);
   const peers = new Map([1, 2].map((nodeId) => [nodeId, `host${nodeId}:1`]));
-  const meta = { id: 0, ready: true, keyspace, raft: { lastIndex: 1 } } as unknown as Partition;
+  const meta = {
+    id: 0,
+    ready: true,
+    keyspace,
+    raft: { lastIndex: 1, configuration: { voters: [] } },
+  } as unknown as Partition;
   recordProtocolVersion(keyspace, current);
   commit();
   const cluster = clusterOf([meta], undefined, { peers });
@@ -114,7 +129,7 @@ test('a restarted node knows the protocol version although another member is dow
   // Older builds couldn't apply the log, so the handshake refuses them.
   expect(cluster.hello().protocolVersions).toEqual({ oldest: current, current });
   // A member that was downgraded in the meantime counts with its actual version.
-  cluster.linkUp({ ...hello(2, 1), protocolVersions: { oldest: 1, current: current - 1 } });
+  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: current - 1 } });
   expect(cluster.protocolVersion).toBe(current - 1);
 });
 
@@ -137,7 +152,7 @@ test('a restarted node soon gets its slots back, unless it was away for long', (
     for (const each of clusters) each.maintain();
     return clusters.map((each) => each.ownerOf(first as Partition));
   };
-  for (const each of clusters) each.linkUp(hello(2, 1));
+  for (const each of clusters) connect(each, hello(2, 1));
   // Node 2 may have led until node 1 started.
   expect(ownersAt(timing.acceptMs)).toEqual([2, 3]);
   expect(ownersAt(timing.leaderReturnMs)).toEqual([3, 3]);
@@ -145,10 +160,10 @@ test('a restarted node soon gets its slots back, unless it was away for long', (
   expect(ownersAt(20_000)).toEqual([2, 2]);
   raft.leader = NO_REPLICA;
   expect(ownersAt(21_000)).toEqual([2, 0]);
-  for (const each of clusters) each.linkDown(2, 'dialled');
+  for (const each of clusters) each.health.linkDown(2, 'dialled');
   raft.leader = third;
   expect(ownersAt(22_000)).toEqual([3, 3]);
-  for (const each of clusters) each.linkUp(hello(2, 1));
+  for (const each of clusters) connect(each, hello(2, 1));
   expect(ownersAt(22_000 + timing.acceptMs - 1)).toEqual([3, 3]);
   // With one partition, leadership doesn't return.
   expect(ownersAt(22_000 + timing.acceptMs)).toEqual([2, 3]);
@@ -307,7 +322,7 @@ function leaderOfOne(id: number) {
   const led = { id, ready: true, keyspace, raft, proposeConfiguration: () => undefined };
   const partitions = [...Array(id).fill(other), led] as unknown as Partition[];
   const cluster = clusterOf(partitions, clock);
-  for (const nodeId of [2, 3]) cluster.linkUp(hello(nodeId, 1));
+  for (const nodeId of [2, 3]) connect(cluster, hello(nodeId, 1));
   clock.nowMs = timing.steadyMs;
   return { cluster, partitions, targets };
 }
@@ -350,7 +365,7 @@ test('a node dials callers that are newer than its record', () => {
   expect([...cluster.peers.keys()]).toEqual([1, 2]);
   for (const nodeId of [3, 7]) {
     const peers = [{ nodeId, address: `host${nodeId}:1` }];
-    cluster.addCaller({ ...hello(nodeId, 2), peers });
+    cluster.linkUp({ ...hello(nodeId, 2), peers }, 'incoming');
   }
   cluster.maintain();
   // Node 2 is reachable, but only the leader can update the record.
@@ -407,7 +422,7 @@ test('a replica becomes a member only after its incarnation is recorded', () => 
   // `maintain()` uses only these properties of a group.
   const partitions = [meta, group].map((each) => each as unknown as Partition);
   const cluster = clusterOf(partitions);
-  cluster.linkUp(hello(3, 2));
+  connect(cluster, hello(3, 2));
   cluster.maintain();
   expect(proposed).toEqual([]);
   const value = memberValue({ role: 'voter', incarnation: 2, address: 'host3:1' });
@@ -434,13 +449,13 @@ test('a node is not removed if one of the other two has just lost its data', () 
   // `maintain()` uses only these properties of a group.
   const meta = { id: 0, ready: true, keyspace, raft, proposeConfiguration } as unknown as Partition;
   const cluster = clusterOf([meta]);
-  for (const nodeId of [2, 3]) cluster.linkUp(hello(nodeId, 1));
+  for (const nodeId of [2, 3]) connect(cluster, hello(nodeId, 1));
   cluster.setMember({ kind: 'member', nodeId: 3, role: 'removed', address: '' });
   commit();
-  cluster.linkDown(2, 'dialled');
+  cluster.health.linkDown(2, 'dialled');
   cluster.maintain();
   expect([proposed, cluster.reasonsToWait(meta)]).toEqual([[], ['node 2 is unreachable']]);
-  cluster.linkUp(hello(2, 2));
+  connect(cluster, hello(2, 2));
   cluster.maintain();
   expect([proposed, cluster.reasonsToWait(meta)]).toEqual([[], ['node 2 lost its data']]);
 });
@@ -461,7 +476,7 @@ test('adding a node before the founders are recorded fails, and can be retried',
 
 test('outdated information about a node does not revert a change in flight', () => {
   const { cluster, commit, roleOf } = leaderOfMeta(3);
-  cluster.linkUp(hello(3, 2));
+  connect(cluster, hello(3, 2));
   cluster.setMember({ kind: 'member', nodeId: 3, role: 'removed', address: '' });
   cluster.maintain();
   commit();

@@ -17,7 +17,11 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
   const { runSeed } = await import('../sim/run.ts');
   const { drawProfile } = await import('../sim/profile.ts');
   const { Prng } = await import('../../src/base/prng.ts');
-  const options = { nodeCount: nodes, isRedlock: catcher === 'redlock' };
+  const options = {
+    nodeCount: nodes,
+    isRedlock: catcher === 'redlock',
+    isPartial: catcher === 'partial',
+  };
   return async (seed) => {
     const { faults } = drawProfile(new Prng(seed), options);
     if (!needs.every((kind) => faults.includes(kind))) return undefined;

@@ -1,11 +1,14 @@
 import { expect, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
+import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
+import { timing } from '../../src/base/timing.ts';
+import { isStalled } from '../../src/cluster/health-report.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
-import { type Loss, Outcome } from '../../src/partition/outcome.ts';
+import { Outcome } from '../../src/partition/outcome.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Raft } from '../../src/raft/raft.ts';
@@ -65,7 +68,6 @@ function engineOfOne() {
     timeEntryTicks: 20,
     tickMs: 50,
     heartbeatTicks: 3,
-    diskStallTicks: 40,
   });
   const receive = (...messages: readonly Message[]): void => {
     for (const message of messages) {
@@ -125,7 +127,6 @@ class Machine {
       timeEntryTicks: 20,
       tickMs,
       heartbeatTicks: 3,
-      diskStallTicks: 40,
     });
   }
 
@@ -248,22 +249,36 @@ class MachineGroup {
   }
 }
 
-/** The number of ticks in one election timeout and in several. */
-const [timeoutTicks, longTicks] = [10, 35];
+/** Several election timeouts. */
+const longTicks = 35;
 
-test('a leader whose disk is slow keeps its followers and still replies to clients', () => {
+test('a leader whose disk stalls replies after two ticks, and keeps its followers', () => {
   const group = new MachineGroup();
   const { term } = group;
   const leader = group.machine(1);
   leader.isStalled = true;
-  const outcomes = Array.from({ length: 100 }, (_, at) => group.grant(`lock ${at}`));
-  group.run(longTicks);
-  expect([group.leader, group.term]).toEqual([1, term]);
-  expect(outcomes.some(({ ready }) => ready)).toBe(false);
+  const outcomes = Array.from({ length: 100 }, (_, at) =>
+    group.grant(`lock ${at}`, at % 2 ? 1 : 0),
+  );
+  expect(outcomes.filter(({ ready }) => ready)).toHaveLength(1);
+  group.run(2);
+  expect(outcomes.every(({ ready, reply }) => ready && reply.kind === 'integer')).toBe(true);
+  group.run(4 * longTicks);
+  expect([group.leader, group.term, group.grant('next').ready]).toEqual([1, term, true]);
   leader.isStalled = false;
   group.settle();
-  expect(outcomes.every(({ ready, reply }) => ready && reply.kind === 'integer')).toBe(true);
-  expect(group.term).toBe(term);
+  for (const { raft } of leader.partitions) expect(raft.durableIndex).toBe(raft.lastIndex);
+});
+
+test('a leader keeps only a limited size of entries that wait for its disk', () => {
+  const group = new MachineGroup();
+  group.machine(1).isStalled = true;
+  group.grant('first');
+  group.run(2);
+  const name = 'x'.repeat(1024 * 1024);
+  const count = limits.unwrittenBytesMax / name.length;
+  const outcomes = Array.from({ length: count + 2 }, (_, at) => group.grant(`${at}${name}`));
+  expect(outcomes.filter(({ ready }) => ready)).toHaveLength(count);
 });
 
 test('a follower with a stalled disk answers heartbeats but acknowledges no entries', () => {
@@ -277,35 +292,32 @@ test('a follower with a stalled disk answers heartbeats but acknowledges no entr
   expect(peer).toMatchObject({ isActive: true, isCaughtUp: false, matchIndex: lastIndex });
 });
 
-test('a leader whose disk stalls for 2 s transfers leadership to a node that can commit', () => {
+test('a leader whose disk stalls can transfer leadership, and leaves no outcome in doubt', () => {
   const group = new MachineGroup();
-  group.machine(1).isStalled = true;
-  const outcome = group.grant('lock');
-  group.run(40 + timeoutTicks);
-  expect([2, 3]).toContain(group.leader);
-  // Only its own log can show the former leader whether the entry has survived.
-  expect(outcome.ready).toBe(false);
+  const leader = group.machine(1);
+  leader.isStalled = true;
+  const outcomes = [group.grant('first'), group.grant('second')];
+  group.run(2);
+  leader.partition.raft.transferLeadership(replicaOf(2, 1));
+  group.settle();
+  expect([group.leader, outcomes.every(({ ready }) => ready)]).toEqual([2, true]);
   expect(group.grant('next').ready).toBe(true);
   const { term } = group;
-  group.machine(1).isStalled = false;
+  leader.isStalled = false;
   group.run(longTicks);
-  expect(group.term).toBe(term);
-  expect(group.machine(1).partition.keyspace.committed.size(0)).toBe(2);
-  expect([outcome.ready, outcome.reply.kind === 'error']).toEqual([true, false]);
+  expect([group.term, leader.partition.keyspace.committed.size(0)]).toEqual([term, 3]);
 });
 
-test('a stalled leader transfers every partition with waiting clients, written or not', () => {
+test('an idle cluster regularly writes an entry, so that a stalled disk shows', () => {
   const group = new MachineGroup();
-  group.machine(1).isStalled = true;
-  group.grant('lock');
-  const outcome = group.grant('lock', 1);
-  const losses: Loss[] = [];
-  outcome.onLoss((loss) => losses.push(loss));
-  group.run(40 + timeoutTicks);
-  expect([2, 3]).toContain(group.leaderOf(1));
-  // The entry was not proposed, so the command can run again under the next leader.
-  expect(losses).toEqual(['dropped']);
-  expect(group.grant('lock', 1).ready).toBe(true);
+  const follower = group.machine(2);
+  follower.isStalled = true;
+  group.run(20 * timing.probeChecks + timing.diskStallMs / tickMs);
+  expect(group.machines.map(({ engine }) => isStalled(engine.diskTimes))).toEqual([
+    false,
+    true,
+    false,
+  ]);
 });
 
 test('a leader that no other node can replace continues when its disk recovers', () => {

@@ -516,7 +516,7 @@ describe('a replica in a cluster', () => {
     ]);
   });
 
-  test('stops serving at the tick that ends its leadership, not when the time is set', () => {
+  test('stops serving in the turn that ends its leadership, not when the time is set', () => {
     const cluster = new SmallCluster().lead(1);
     cluster.isolate(1);
     const partition = cluster.node(1).partition(1);
@@ -527,7 +527,7 @@ describe('a replica in a cluster', () => {
     // The time is set after the check that a command may run, but before the command runs.
     partition.setTime(cluster.timeMs + 1, true);
     expect(partition.ready).toBe(true);
-    partition.tick();
+    partition.advance(partition.raft.takeOutput());
     expect(partition.ready).toBe(false);
   });
 

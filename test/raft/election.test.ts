@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { Driver } from './replica-driver.ts';
 
@@ -315,10 +315,36 @@ test('a leader sends heartbeats to all members in id order (thesis 3.4)', () => 
   expect(driver.sent('heartbeat').map(({ to }) => to)).toEqual([1, 2, 4, 5]);
 });
 
-test('a replica with a stalled disk starts an election only after the disk recovers', () => {
-  const driver = new Driver();
-  for (let tick = 0; tick < 60; tick += 1) driver.raft.tick(true);
-  expect([driver.raft.role, driver.raft.hasOutput]).toEqual(['follower', false]);
-  driver.raft.tick(false);
-  expect(driver.raft.role).toBe('pre-candidate');
+describe('slow disks', () => {
+  const vote = { kind: 'request-vote-reply', term: termOf(1), granted: true } as const;
+
+  function candidate(): Driver {
+    const driver = new Driver();
+    driver.raft.campaign();
+    return driver.step(2, { kind: 'pre-vote-reply', term: termOf(0), granted: true });
+  }
+
+  test("a candidate's timeout starts when its own vote is on disk", () => {
+    const driver = candidate().tick(100);
+    expect([driver.raft.role, driver.raft.term]).toEqual(['candidate', 1]);
+    expect(driver.sync().tick(5).step(2, vote).raft.role).toBe('leader');
+  });
+
+  test('a vote counts even if it arrives after the timeout', () => {
+    const driver = candidate().sync().tick(100);
+    expect(driver.raft.role).toBe('pre-candidate');
+    expect([driver.step(2, vote).raft.role, driver.raft.term]).toEqual(['leader', 1]);
+  });
+
+  test('a replica that grants a pre-vote leaves the candidate time for two writes', () => {
+    const { raft } = new Driver();
+    const writeTicks = 30;
+    raft.tick(writeTicks);
+    const log = { lastIndex: indexOf(0), lastTerm: termOf(0) };
+    raft.step(replicaIdOf(2), { kind: 'pre-vote', term: termOf(0), ...log });
+    for (let tick = 0; tick < 2 * writeTicks; tick += 1) raft.tick(writeTicks);
+    expect(raft.role).toBe('follower');
+    for (let tick = 0; tick < 20; tick += 1) raft.tick(writeTicks);
+    expect(raft.role).toBe('pre-candidate');
+  });
 });

@@ -24,11 +24,9 @@ test('a leader transfers leadership only once its whole log is committed', () =>
   expect(driver.sent('timeout-now')).toMatchObject([{ to: 3 }]);
 });
 
-test('a leader transfers leadership only once its own disk has the whole log', () => {
+test('a leader transfers leadership without waiting for its own disk', () => {
   const driver = transferringLeader();
   driver.accept(3, 2, 2).accept(2, 2, 1);
   expect(driver.raft.commitIndex).toBe(2);
-  expect(driver.take().sent('timeout-now')).toEqual([]);
-  driver.raft.appended(indexOf(2), termOf(1));
   expect(driver.take().sent('timeout-now')).toMatchObject([{ to: 3 }]);
 });

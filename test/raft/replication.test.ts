@@ -69,12 +69,10 @@ test('a leader counts itself only after its own fsync (thesis 10.2.1, B11)', () 
   expect(driver.raft.commitIndex).toBe(2);
 });
 
-test('a leader commits without its own disk, but applies only durable entries (10.2.1)', () => {
+test('a leader commits and applies entries without its own disk (10.2.1)', () => {
   const driver = propose(steadyLeader()).take().accept(2, 2, 1).accept(3, 2, 2).take();
   expect(driver.raft.commitIndex).toBe(2);
-  expect(driver.committed.map(({ index }) => index)).toEqual([1]);
-  driver.raft.appended(indexOf(2), termOf(1));
-  expect(driver.take().committed.map(({ index }) => index)).toEqual([1, 2]);
+  expect(driver.committed.map(({ index }) => index)).toEqual([1, 2]);
 });
 
 test('an entry from an earlier term is not committed by counting replicas (3.6.2, B4)', () => {

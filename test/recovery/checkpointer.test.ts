@@ -41,6 +41,26 @@ test('checkpoints are written one at a time, with the state committed at their s
   expect(checkpointer.count).toBe(1);
 });
 
+test.each([
+  ['is written once the log has its entries', false, 1],
+  ['is dropped if the node stops first', true, 0],
+])("a checkpoint that is ahead of the leader's own log %s", async (_, stops, count) => {
+  const partition = changedPartition();
+  let durableIndex = partition.appliedIndex - 1;
+  Object.defineProperty(partition.raft, 'durableIndex', { get: () => durableIndex });
+  const written: number[] = [];
+  const store = storeThat(async ({ index }) => void written.push(index));
+  const checkpointer = new Checkpointer(store, [partition]);
+  checkpointer.maybeBegin();
+  checkpointer.maybeBegin();
+  expect(written).toEqual([]);
+  if (stops) await checkpointer.stop();
+  durableIndex += 1;
+  if (!stops) checkpointer.maybeBegin();
+  await checkpointer.idle();
+  expect([written.length, checkpointer.count]).toEqual([count, count]);
+});
+
 test('leases that expire soon cause no checkpoint', () => {
   const partition = changedPartition([self], limits.checkpointKeyCount, limits.briefLeaseMs);
   const checkpoint = (): Promise<void> => expect.unreachable();

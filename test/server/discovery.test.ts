@@ -1,10 +1,15 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
-import type { ClusterNode, ClusterView } from '../../src/commands/server/cluster-view.ts';
+import type {
+  ClusterGroup,
+  ClusterNode,
+  ClusterView,
+} from '../../src/commands/server/cluster-view.ts';
+import { configurationChannel } from '../../src/commands/server/presentation.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Config, clusterSettings } from '../../src/config/config.ts';
-import { Discovery, switchDelayMs } from '../../src/server/discovery.ts';
+import { checkMs, Discovery, switchDelayMs } from '../../src/server/discovery.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
 import type { TestClient } from './test-server.ts';
 
@@ -73,16 +78,21 @@ class Observed {
 
   /** Lets time pass with these leaders. */
   pass(ms: number, leaders: readonly number[], unreachable: readonly number[] = []): void {
-    const nodes = [1, 2, 3].map((id) => nodeOf(id, { alive: !unreachable.includes(id) }));
-    this.view = viewOf(groupsOf(leaders), { nodes });
+    const nodes = [1, 2, 3].map((id) =>
+      nodeOf(id, { state: unreachable.includes(id) ? 'down' : 'up' }),
+    );
+    for (const stepMs of [0, ms]) this.check(stepMs, viewOf(groupsOf(leaders), { nodes }));
+  }
+
+  /** Runs one check after this time. */
+  check(ms: number, view: ClusterView): void {
+    this.view = view;
     const { sessions } = this.server.server;
     const open = () => this.#clients.filter(({ session }) => sessions.find(session.id));
     const registry = { all: () => open().map(({ session }) => session) };
     const wallMs = () => this.#wallMs();
-    for (const stepMs of [0, ms]) {
-      this.#nowMs += stepMs;
-      this.discovery.check([{ registry, commands, wallMs }]);
-    }
+    this.#nowMs += ms;
+    this.discovery.check([{ registry, commands, wallMs }]);
   }
 
   #wallMs(): number {
@@ -231,6 +241,34 @@ describe('a node that has closed a connection for lack of a leader', () => {
   });
 });
 
+describe('a node that applies no entries', () => {
+  const lines = ['GET k', 'SUBSCRIBE c', 'PSUBSCRIBE *', 'CLIENT TRACKING ON'];
+
+  async function closingAfter(changes: (count: number) => Partial<ClusterGroup>) {
+    const node = new Observed();
+    const all = [...lines, `SUBSCRIBE ${configurationChannel}`];
+    const clients = await Promise.all(all.map((line) => node.connect('HELLO 3', line)));
+    for (let count = 0; count < limits.leaderWaitMs / checkMs + 1; count += 1) {
+      node.check(checkMs, viewOf(groupsOf([2, 2], changes(count))));
+    }
+    return clients.map(({ session }) => session.closing);
+  }
+
+  test.each([
+    ['its disk hangs', { applied: 5, commit: 6 }],
+    ['no entries reach it', { applied: 5, commit: 5, unreachable: [1] }],
+  ])('closes only the connections that wait for messages, if %s', async (_, changes) => {
+    expect(await closingAfter(() => changes)).toEqual([false, true, true, true, false]);
+  });
+
+  test.each([
+    ['there are none', () => ({ applied: 5, commit: 5 })],
+    ['it is only slow', (count: number) => ({ applied: Math.floor(count / 20), commit: 99 })],
+  ])('closes nothing if %s', async (_, changes) => {
+    expect(await closingAfter(changes)).not.toContain(true);
+  });
+});
+
 describe('Sentinel', () => {
   test('+switch-master is sent once per name when another node is elected', async () => {
     const node = new Observed();
@@ -275,7 +313,7 @@ describe('Sentinel', () => {
     const node = new Observed();
     const client = await node.connect();
     expect(await client.ask('SENTINEL MASTER locks')).not.toContain('disconnected');
-    const nodes = [1, 2, 3].map((id) => nodeOf(id, { linked: id !== 2 }));
+    const nodes = [1, 2, 3].map((id) => nodeOf(id, { state: id === 2 ? 'connecting' : 'up' }));
     node.view = viewOf(groupsOf([2, 2, 2]), { nodes });
     expect(await client.ask('SENTINEL MASTER locks')).toContain('\nmaster,disconnected\r');
   });

@@ -26,7 +26,7 @@ class Observed {
 
   /** Returns the channels on which each client gets a message. */
   check(nowMs: number, leader: number, isLost = true): Promise<readonly (readonly string[])[]> {
-    const nodes = [nodeOf(1), nodeOf(2, { alive: !isLost }), nodeOf(3)];
+    const nodes = [nodeOf(1), nodeOf(2, { state: isLost ? 'down' : 'up' }), nodeOf(3)];
     const sessions = this.#clients.map(({ session }) => session);
     const wallMicros = (sessions[0]?.context.server.wallMicros() ?? 0) + 1_000 * nowMs;
     const now = { monotonicMs: nowMs, wallMicros };

@@ -43,8 +43,8 @@ export async function measureLatency(
   { seed, seeds, nodes }: LatencyOptions,
 ): Promise<string> {
   replaceTransport();
-  const { electionTimeoutTicks, heartbeatTicks, timeEntryTicks, diskStallTicks } = timing;
-  const production = { electionTimeoutTicks, heartbeatTicks, timeEntryTicks, diskStallTicks };
+  const { electionTimeoutTicks, heartbeatTicks, timeEntryTicks } = timing;
+  const production = { electionTimeoutTicks, heartbeatTicks, timeEntryTicks };
   Object.assign(simTiming, production);
   const times = ['leader ms', 'forwarded ms', 'crash ms', 'max', 'power loss ms', 'max'];
   const lines = [['round trip ms', ...times, 'errors', 'needless elections']];

@@ -23,7 +23,8 @@ export interface NemesisOptions {
 
 const outageMs = { least: 200, most: 20_000 };
 const pauseMs = { least: 20, most: 8_000 };
-const slowMicrosMost = 400_000;
+const slowMicrosMost = [400_000, 400_000, 3_000_000];
+const dialMicrosMost = 5_000_000;
 const wallJumpMsMost = 10_000_000;
 const wishTicks = 40;
 const wishRepeats = 8;
@@ -123,6 +124,9 @@ export class Nemesis {
         return this.#partition(kind);
       case 'link-reset':
         return this.#resetLinks();
+      case 'one-way-link':
+      case 'slow-dials':
+        return this.#hinderDials(kind);
       case 'slow-disk':
       case 'stuck-disk':
       case 'disk-error':
@@ -158,6 +162,21 @@ export class Nemesis {
     this.#tell(`link ${from}-${to} is reset`);
     network.reset(from, to);
     if (prng.oneIn(2)) network.reset(to, from);
+  }
+
+  #hinderDials(kind: 'one-way-link' | 'slow-dials'): void {
+    const { prng, scheduler, network } = this.#options;
+    const [from, to] = [this.#pickNode().nodeId, this.#pickNode().nodeId];
+    const ms = prng.between(outageMs.least, outageMs.most);
+    this.#tell(`${kind}: ${from}>${to} for ${ms} ms`);
+    if (kind === 'slow-dials') {
+      network.delayDials(from, prng.below(dialMicrosMost));
+      network.reset(from, to);
+    } else network.block(from, to, 'connection');
+    scheduler.after(ms * 1_000, () => {
+      if (kind === 'slow-dials') network.delayDials(from, 0);
+      else network.unblock(from, to);
+    });
   }
 
   #pause(node: SimNode): void {
@@ -228,7 +247,7 @@ export class Nemesis {
     const { disk } = node;
     const ms = prng.between(outageMs.least, outageMs.most / 2);
     this.#tell(`node ${node.nodeId}: ${kind} for ${ms} ms`);
-    if (kind === 'slow-disk') disk.slowMicros = prng.below(slowMicrosMost);
+    if (kind === 'slow-disk') disk.slowMicros = prng.below(prng.pick(slowMicrosMost));
     else if (kind === 'stuck-disk') disk.stuck = true;
     else disk.failing = kind === 'disk-full' ? 'ENOSPC' : 'EIO';
     scheduler.after(ms * 1_000, () => {

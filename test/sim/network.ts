@@ -28,6 +28,8 @@ interface Link {
   /** Whether the process on `from` wants this connection. */
   dialled: boolean;
   blocked: boolean;
+  /** Whether only this connection is blocked, and the one in the other direction works. */
+  sparesReverse: boolean;
   up: boolean;
   /** The number of the current connection. Packets from earlier connections are lost. */
   epoch: number;
@@ -53,6 +55,8 @@ export class Network<Frame> {
   readonly #prng: Prng;
   readonly #port: NetworkPort<Frame>;
   readonly #links = new Map<number, Link>();
+  /** By node, the additional time that each of its dials takes. */
+  readonly #dialMicros = new Map<number, number>();
   #profile: NetworkProfile;
   lostCount = 0;
   duplicateCount = 0;
@@ -120,8 +124,9 @@ export class Network<Frame> {
   /** Returns when `to` last received a packet from `from`. Idle connections carry pings. */
   heardAtMicros(from: number, to: number): number | undefined {
     const link = this.#link(from, to);
-    const connected = link.up || this.#link(to, from).up;
-    if (connected && !link.blocked && this.#port.isActive(from)) {
+    const back = this.#link(to, from);
+    const answersPings = back.up && !(back.blocked && back.sparesReverse) && !blocksAll(link);
+    if (((link.up && !link.blocked) || answersPings) && this.#port.isActive(from)) {
       link.heardAtMicros = this.#scheduler.nowMicros;
     }
     return link.heardAtMicros;
@@ -135,7 +140,7 @@ export class Network<Frame> {
   sendFrame(from: number, to: number, frame: Frame): void {
     const link = this.#link(from, to);
     // Frames to a node that is no longer a peer have no connection, and are dropped.
-    if (!link.dialled) return;
+    if (!link.dialled || (!link.up && this.#dialMicros.get(from))) return;
     const { lossOneIn, duplicateOneIn, holdBackOneIn } = this.#profile;
     if (link.blocked || this.#happens(lossOneIn)) {
       this.lostCount += 1;
@@ -164,17 +169,26 @@ export class Network<Frame> {
     return true;
   }
 
-  /** Blocks all packets in one direction until `unblock`. */
-  block(from: number, to: number): void {
+  /** Makes the dials of a node take longer, as a slow name server does. */
+  delayDials(nodeId: number, micros: number): void {
+    this.#dialMicros.set(nodeId, micros);
+  }
+
+  /**
+   * Blocks one direction until `unblock`: all packets, or only the connection that `from` dials, as
+   * a firewall rule for a port does.
+   */
+  block(from: number, to: number, scope: 'packets' | 'connection' = 'packets'): void {
     const link = this.#link(from, to);
     if (link.blocked) return;
     link.blocked = true;
+    link.sparesReverse = scope === 'connection';
     const { epoch } = link;
     this.#scheduler.after(silenceMicros, () => {
       if (!link.blocked || link.epoch !== epoch) return;
       this.#break(link);
       // The connection in the other direction breaks too, because its TCP ACKs are blocked.
-      this.reset(to, from);
+      if (blocksAll(link)) this.reset(to, from);
     });
   }
 
@@ -209,6 +223,7 @@ export class Network<Frame> {
   /** Ends all faults. From now on, packets arrive once, in order and quickly. */
   heal(): void {
     this.#profile = { delayMicrosMax: 300, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
+    this.#dialMicros.clear();
     for (const link of this.#links.values()) this.unblock(link.from, link.to);
   }
 
@@ -218,7 +233,7 @@ export class Network<Frame> {
       return;
     }
     const { epoch } = link;
-    const earliest = Math.max(link.streamAtMicros, this.#scheduler.nowMicros + this.#delay());
+    const earliest = Math.max(link.streamAtMicros + 1, this.#scheduler.nowMicros + this.#delay());
     link.streamAtMicros = earliest;
     this.#scheduler.after(earliest - this.#scheduler.nowMicros, () => {
       if (link.epoch !== epoch || !this.#port.isUp(link.to)) return;
@@ -251,11 +266,12 @@ export class Network<Frame> {
     if (link.up || !link.dialled) return;
     const { least, most } = reconnectMicros;
     const { epoch } = link;
-    this.#scheduler.after(this.#prng.between(least, most), () => {
+    const micros = this.#prng.between(least, most) + (this.#dialMicros.get(link.from) ?? 0);
+    this.#scheduler.after(micros, () => {
       if (link.up || link.epoch !== epoch || !link.dialled) return;
       const { from, to } = link;
       const back = this.#link(to, from);
-      const reachable = !link.blocked && !back.blocked;
+      const reachable = !link.blocked && !blocksAll(back);
       const active = this.#port.isActive(from) && this.#port.isActive(to);
       if (!reachable || !active || !this.#port.shakeHands(from, to)) {
         return this.#connectLater(link);
@@ -285,6 +301,7 @@ export class Network<Frame> {
       to,
       dialled: false,
       blocked: false,
+      sparesReverse: false,
       up: false,
       epoch: 0,
       streamAtMicros: 0,
@@ -294,4 +311,8 @@ export class Network<Frame> {
     this.#links.set(key, link);
     return link;
   }
+}
+
+function blocksAll({ blocked, sparesReverse }: Link): boolean {
+  return blocked && !sparesReverse;
 }

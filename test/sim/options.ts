@@ -9,6 +9,8 @@ export interface SimOptions {
   readonly nodes: number | undefined;
   /** See `ProfileOptions.isRedlock`. */
   readonly redlock: boolean;
+  /** See `ProfileOptions.isPartial`. */
+  readonly partial: boolean;
   /** The number of threads that run seeds. */
   readonly jobs: number;
   /** Whether to continue after a violation, and list all violations at the end. */
@@ -25,6 +27,7 @@ export const usage = `usage: npm run sim -- [options]
   --seconds S   start no further seed after this time (60 without --seed or --seeds)
   --nodes N     the number of nodes: 1, 3 or 5 (by default each seed draws it)
   --redlock     almost all requests come from Redlock clients
+  --partial     one disk or link at a time is sick, and no holder may lose its lock
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
   --verbose     one line for each seed
@@ -47,6 +50,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       seconds: { type: 'string' },
       nodes: { type: 'string' },
       redlock: { type: 'boolean', default: false },
+      partial: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
@@ -60,6 +64,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
   if (roundTripsMs && (values.nodes === '1' || seeds === 0)) {
     throw new RangeError('--latency needs 3 or 5 nodes, and at least one seed');
   }
+  if (values.partial && values.nodes === '1') throw new RangeError('--partial needs 3 or 5 nodes');
   const seconds = numberOf(values.seconds, 'seconds');
   const one = seed !== undefined && seeds === undefined && seconds === undefined;
   return {
@@ -68,6 +73,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     seconds: seconds ?? (seed === undefined && seeds === undefined ? 60 : unlimited),
     nodes: numberOf(values.nodes, 'nodes'),
     redlock: values.redlock,
+    partial: values.partial,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
     verbose: values.verbose,

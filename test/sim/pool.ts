@@ -25,6 +25,7 @@ export async function runSeeds(options: SimOptions, schedule: Schedule): Promise
       seed,
       nodeCount: options.nodes,
       isRedlock: options.redlock,
+      isPartial: options.partial,
       trace,
     });
     if (!schedule.done(result)) return;
@@ -35,7 +36,12 @@ async function runLane(options: SimOptions, schedule: Schedule): Promise<void> {
   const worker = new Worker(new URL('./worker.js', import.meta.url));
   try {
     for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
-      const request: WorkerRequest = { seed, nodeCount: options.nodes, isRedlock: options.redlock };
+      const request: WorkerRequest = {
+        seed,
+        nodeCount: options.nodes,
+        isRedlock: options.redlock,
+        isPartial: options.partial,
+      };
       worker.postMessage(request);
       // The cast is safe: the worker replies with the result of a run.
       const [result] = (await once(worker, 'message')) as [RunResult];

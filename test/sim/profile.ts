@@ -13,6 +13,8 @@ export const faultKinds = [
   'one-way',
   'ring',
   'link-reset',
+  'one-way-link',
+  'slow-dials',
   'slow-disk',
   'stuck-disk',
   'disk-error',
@@ -33,6 +35,8 @@ export interface Profile {
   /** The number of partitions, excluding partition 0. */
   readonly partitionCount: number;
   readonly faults: readonly FaultKind[];
+  /** Whether `SickParts` injects its faults. */
+  readonly hasSickParts?: boolean;
   /** The average time between two faults. */
   readonly faultEveryMs: number;
   readonly safetyMs: number;
@@ -111,6 +115,8 @@ export interface ProfileOptions {
   readonly nodeCount: number | undefined;
   /** Whether almost all requests come from Redlock clients, which then hardly pause. */
   readonly isRedlock?: boolean;
+  /** Whether the only faults are those of `SickParts`. */
+  readonly isPartial?: boolean;
 }
 
 /** The last peer protocol without receipts. */
@@ -120,7 +126,8 @@ export const legacyProtocol = 10;
 const driftMax = 0.08;
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
-  const nodeCount = options.nodeCount ?? prng.pick([options.isRedlock ? 5 : 1, 3, 3, 3, 5]);
+  const nodeCount =
+    options.nodeCount ?? prng.pick([options.isRedlock || options.isPartial ? 5 : 1, 3, 3, 3, 5]);
   const faults: FaultKind[] = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   // Both cost a node its data.
   if (faults.includes('bit-flip')) faults.push('rollback');
@@ -156,6 +163,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     knobs: drawKnobs(prng),
   };
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
+  if (options.isPartial) return withSickParts(drawn);
   if (options.isRedlock) {
     const knobs = { ...drawn.knobs, votesMsMin: 1_000 };
     const clients = { clientCount: 1, redlockClientCount: 3, thinkMs: 400, ttlMsMax: 300 };
@@ -179,6 +187,22 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
+  };
+}
+
+/** Apart from the sick part, everything is healthy, and the timers are those of production. */
+function withSickParts(drawn: Profile): Profile {
+  const network = { delayMicrosMax: 3_000, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
+  const knobs = { ...drawn.knobs, expirationsPerTurnMax: 1_000, appendsInFlightMax: 64 };
+  return {
+    ...drawn,
+    faults: [],
+    hasSickParts: true,
+    safetyMs: 400_000,
+    tickMs: 50,
+    drift: 0,
+    network,
+    knobs: { ...knobs, appendBytesMax: 1024 * 1024 },
   };
 }
 
@@ -212,6 +236,8 @@ function fits(kind: FaultKind, nodeCount: number): boolean {
     case 'halves':
     case 'one-way':
     case 'link-reset':
+    case 'one-way-link':
+    case 'slow-dials':
     case 'transfer':
       return nodeCount > 1;
     case 'bit-flip':

@@ -66,8 +66,9 @@ export class QueueChecker {
           const requestId = requestIdOf(hold);
           const served = known.get(requestId);
           if (served !== undefined) this.servedCount += 1;
-          // The request waited at an earlier leader, so its ticket may be older than all others.
-          if (served === undefined && requestId.startsWith('w')) continue;
+          // The request waited at an earlier leader, or left the queue while the disk was busy. So
+          // its ticket is unknown. In these runs, every request with SESSION waits too.
+          if (served === undefined && /^[ws]/.test(requestId)) continue;
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
           for (const [id, other] of known) {
             const waitsStill = ids.has(id) && other.key === key && other.sinceMs < grantedMs;

@@ -33,6 +33,7 @@ export async function reportFailure(
       seed,
       nodeCount: options.nodes,
       isRedlock: options.redlock,
+      isPartial: options.partial,
       trace,
     });
     if (again.hash !== hash)
@@ -41,8 +42,8 @@ export async function reportFailure(
   for (const line of lines.slice(-tracedLines)) print(line);
   print(`\nseed ${seed} fails: ${violation?.message ?? 'nothing'}`);
   const nodes = options.nodes === undefined ? '' : ` --nodes ${options.nodes}`;
-  const redlock = options.redlock ? ' --redlock' : '';
-  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${redlock} --trace`);
+  const kind = (options.redlock ? ' --redlock' : '') + (options.partial ? ' --partial' : '');
+  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind} --trace`);
 }
 
 /** Adds up the results of all seeds. */

@@ -37,6 +37,12 @@ describe('runSeed', () => {
   );
 });
 
+test('one sick disk or link at a time costs no lock', async () => {
+  const result = await runSeed({ seed, nodeCount: 3, isPartial: true, trace: undefined });
+  expect(result.violation).toBeUndefined();
+  expect(result.counts.faults).toBeGreaterThan(5);
+});
+
 test('the simulator starts with a random seed, unless one is given', () => {
   const seeds = Array.from({ length: 10 }, () => parseOptions(['--seconds', '1']).seed);
   expect(new Set(seeds).size).toBeGreaterThan(1);

@@ -14,7 +14,7 @@ export interface RunCounts {
   readonly cuts: number;
   readonly checkpoints: number;
   readonly installs: number;
-  /** Leadership transfers by leaders with a stalled disk. */
+  /** Leadership transfers by leaders with a slow disk. */
   readonly handovers: number;
   /** Peers that seemed to have crashed, because their connections closed. */
   readonly crashReports: number;
@@ -131,7 +131,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
   const counts: RunCounts = {
     events: scheduler.eventCount,
     simulatedMs: scheduler.nowMs,
-    faults: sum([...nemesis.counts.values()]),
+    faults: sum([...nemesis.counts.values(), world.sickParts?.count ?? 0]),
     leaders: sum(groups.map((group) => group.counts.leaders)),
     committed: sum(groups.map((group) => group.counts.committed)),
     cuts: sum(groups.map((group) => group.counts.cuts)),

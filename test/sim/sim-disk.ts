@@ -56,6 +56,8 @@ export class SimDisk {
   profile: DiskProfile;
   /** Additional latency of every operation. */
   slowMicros = 0;
+  /** Added to every operation. */
+  delayMicros = 0;
   /** Whether the disk hangs, so that no operation completes. */
   stuck = false;
   failing: 'EIO' | 'ENOSPC' | undefined;
@@ -120,7 +122,8 @@ export class SimDisk {
 
   latencyMicros(): number {
     const { syncMicrosMax } = this.profile;
-    return 20 + this.#prng.below(syncMicrosMax) + this.#prng.below(this.slowMicros + 1);
+    const randomMicros = this.#prng.below(syncMicrosMax) + this.#prng.below(this.slowMicros + 1);
+    return 20 + this.delayMicros + randomMicros;
   }
 
   hasName(name: string): boolean {

@@ -4,9 +4,11 @@ import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { ClusterParts } from '../../src/node/peers.ts';
+import { emptyStatus } from '../../src/node/status.ts';
 import { TurnLoop, type TurnLoopClock } from '../../src/node/turn-loop.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import type { Output } from '../../src/raft/replica.ts';
+import type { Entry } from '../../src/raft/types.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
@@ -32,7 +34,7 @@ export interface ProcessObserver {
   durable(append: Append): void;
   snapshotInstalling(partition: number, index: number): void;
   snapshotInstalled(partition: number, index: number): void;
-  /** Called when a leader with a stalled disk transfers leadership. */
+  /** Called when a leader with a slow disk transfers leadership. */
   handedOver(): void;
   /** Called when replicas may have changed. */
   touched(): void;
@@ -70,7 +72,6 @@ export const simTiming = {
   electionTimeoutTicks: 10,
   heartbeatTicks: 2,
   timeEntryTicks: 20,
-  diskStallTicks: 20,
 } as const;
 
 /** The maximum time for which a turn continues after its first input. */
@@ -109,6 +110,8 @@ export class SimProcess implements DiskUser {
   readonly #checks = new CheckPhases();
   #isCheckScheduled = false;
   #turnAtMicros = 0;
+  /** The entries of this process that the observer already knows. */
+  readonly #proposed = new WeakSet<Entry>();
 
   constructor(options: ProcessOptions) {
     this.#options = options;
@@ -140,6 +143,10 @@ export class SimProcess implements DiskUser {
     return this.#cluster?.cluster;
   }
 
+  get view(): ClusterParts['view'] | undefined {
+    return this.#cluster?.view;
+  }
+
   get checkpointCount(): number {
     return this.#checkpointer?.count ?? 0;
   }
@@ -159,7 +166,7 @@ export class SimProcess implements DiskUser {
     const mayResume = (): void => this.mayResume();
     const store = watchAppends(data.store, {
       durable: observer.durable,
-      written: (append) => observer.written(append, this.#turnAtMicros),
+      written: (append) => this.#noteAppended(append),
     });
     this.#data = data;
     this.#isLegacy = data.peers !== undefined;
@@ -183,7 +190,7 @@ export class SimProcess implements DiskUser {
       partitions,
       store,
       send: (packet) => {
-        const isHandover = packet.message.kind === 'timeout-now' && this.#engine?.isDiskStalled;
+        const isHandover = packet.message.kind === 'timeout-now' && this.cluster?.health.isDiskSlow;
         if (isHandover) observer.handedOver();
         this.#cluster?.peers.sendRaft(packet);
       },
@@ -196,7 +203,6 @@ export class SimProcess implements DiskUser {
       timeEntryTicks: simTiming.timeEntryTicks,
       tickMs: profile.tickMs,
       heartbeatTicks: simTiming.heartbeatTicks,
-      diskStallTicks: simTiming.diskStallTicks,
     });
     this.#loop.start({
       partitions,
@@ -360,6 +366,7 @@ export class SimProcess implements DiskUser {
       memoryBytesMax: () => 2 ** 30,
       store: watchSnapshots(store, observer, () => this.#alive),
       monotonicMs: () => clock.monotonicMs,
+      diskTimes: () => this.#engine?.diskTimes ?? emptyStatus.diskTimes,
       beginTurn: () => this.#loop.begin(),
       requestTurnEnd: () => this.#loop.requestEnd(),
       catchUpWithMeta: (done) => this.#router?.catchUp(0, done),
@@ -421,9 +428,23 @@ export class SimProcess implements DiskUser {
     this.#options.scheduler.after(delayMicros, check);
   }
 
+  #noteAppended(append: Append): void {
+    const entries = append.entries.filter((entry) => !this.#proposed.has(entry));
+    if (this.#data?.partitions[append.partition]?.raft.isLeader) {
+      for (const entry of entries) this.#proposed.add(entry);
+    }
+    this.#options.observer.written({ ...append, entries }, this.#turnAtMicros);
+  }
+
   #take(partition: Partition, output: Output): void {
     if (this.#cluster === undefined) return;
     if (output.snapshotRequests.length > 0) this.mayResume();
+    const { id, raft } = partition;
+    // A leader replicates and applies entries while they still wait for its own disk.
+    if (raft.isLeader && output.entries.length === 0 && raft.durableIndex < raft.lastIndex) {
+      const entries = raft.findEntriesAfter(raft.durableIndex, Number.POSITIVE_INFINITY) ?? [];
+      this.#noteAppended({ partition: id, entries });
+    }
     this.#cluster.peers.take(partition, output);
   }
 }

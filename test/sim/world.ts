@@ -21,6 +21,7 @@ import { inFlightMax } from './redlock-client.ts';
 import { ReplyChecker } from './reply-checker.ts';
 import { Roster } from './roster.ts';
 import { Scheduler } from './scheduler.ts';
+import { SickParts } from './sick-parts.ts';
 import {
   type ClientCounts,
   type ClientPort,
@@ -72,6 +73,7 @@ export class World {
   readonly operator: Operator;
   readonly groups: readonly GroupChecker[];
   readonly nemesis: Nemesis;
+  readonly sickParts: SickParts | undefined;
   readonly network: Network<readonly RaftPacket[]>;
   readonly book: LeaseBook;
   readonly replies: ReplyChecker;
@@ -173,6 +175,7 @@ export class World {
       trace,
       died,
     });
+    if (profile.hasSickParts) this.sickParts = new SickParts(this, nemesisPrng, trace);
   }
 
   start(): void {
@@ -180,6 +183,7 @@ export class World {
     for (const node of this.roster.active) node.start();
     for (const client of [...this.#clients, ...this.#others]) client.start();
     this.nemesis.start();
+    this.sickParts?.start();
     if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
 
@@ -321,7 +325,8 @@ export class World {
       wasHealthySince: (nodeId, sinceMicros) => {
         const { disk, process } = this.#node(nodeId);
         const disturbedAtMicros = this.#stoppedAtMicros.get(nodeId) ?? 0;
-        const unwell = disk.stuck || disk.slowMicros > 0 || process?.paused !== false;
+        const unwell =
+          disk.stuck || disk.slowMicros + disk.delayMicros > 0 || process?.paused !== false;
         return !unwell && disturbedAtMicros < sinceMicros;
       },
       leftQueue: (key, owner) => this.#checkLeft(key, owner),
@@ -455,7 +460,7 @@ export class World {
       },
       handedOver: (nodeId) => {
         this.handoverCount += 1;
-        this.#trace?.tell(`node ${nodeId} transfers leadership, because its disk is stalled`);
+        this.#trace?.tell(`node ${nodeId} transfers leadership, because its disk is slow`);
       },
       crashReported: () => {
         this.crashReportCount += 1;

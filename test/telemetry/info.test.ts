@@ -13,7 +13,6 @@ import { noDeliveries } from '../scheduler/turn-clock.ts';
 function server(settings: Readonly<Record<string, string>> = {}): Server {
   const partition = {
     ready: true,
-    served: true,
     term: 2,
     lastIndex: 9,
     commitIndex: 8,

@@ -1,5 +1,6 @@
 import { protocolVersions } from '../../base/versions.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
+import { type NodeState, nodeStates } from './node-state.ts';
 
 /** The role of a node in the Raft groups. `mixed` means that it is a voter in only some of them. */
 export type ClusterNodeRole = 'voter' | 'learner' | 'mixed';
@@ -17,10 +18,9 @@ export interface ClusterNode {
   readonly clientPort: number;
   /** The port for clients that use TLS, if it is another one. */
   readonly clientTlsPort?: number | undefined;
-  /** Whether this node has recently received a message from the member. */
-  readonly alive: boolean;
-  /** Whether this node can send messages to the member. */
-  readonly linked: boolean;
+  readonly state: NodeState;
+  /** The IDs of the nodes that this one reaches, but the member doesn't. */
+  readonly unreached: readonly number[];
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
@@ -43,6 +43,8 @@ export interface ClusterGroup {
   readonly leader: number;
   /** The ID of the node that clients should use, or 0 if it is unknown; see `Cluster.ownerOf`. */
   readonly owner: number;
+  /** Whether this node's commands get through to a leader that commits them. */
+  readonly isServed: boolean;
   /** The role of this node. */
   readonly role: ClusterGroupRole;
   readonly term: number;
@@ -52,7 +54,7 @@ export interface ClusterGroup {
   readonly last: number;
   /** Node IDs. */
   readonly voters: readonly number[];
-  /** Voters that are down, or that have lost their data and can't vote yet. */
+  /** Voters that don't acknowledge entries, or that have lost their data and can't vote yet. */
   readonly unreachable: readonly number[];
   readonly learners: readonly number[];
   /** The old voters during a joint configuration; otherwise empty. */
@@ -122,6 +124,19 @@ export function redundancyOf(groups: readonly ClusterGroup[]): Redundancy {
   }
   const voterCount = worst?.voters.length ?? 0;
   return { voterCount, reachableCount: voterCount - (worst?.unreachable.length ?? 0) };
+}
+
+/** Names each sick voter and each broken link between voters, except for nodes that are down. */
+export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
+  const voters = nodes.filter(({ role }) => role !== 'learner');
+  return voters.flatMap(({ nodeId, state, unreached }) => {
+    const missed = voters.filter((other) => unreached.includes(other.nodeId));
+    const isSick = state !== 'up' && state !== 'connecting' && state !== 'down';
+    return [
+      ...(isSick ? [`node ${nodeId} ${nodeStates[state]}`] : []),
+      ...missed.map((other) => `node ${nodeId} does not reach node ${other.nodeId}`),
+    ];
+  });
 }
 
 /** Whether the node has joined the cluster, but has not received any partition yet. */

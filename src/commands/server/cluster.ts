@@ -20,6 +20,7 @@ import {
   clusterOf,
 } from './cluster-view.ts';
 import { discoveryOf } from './discovery.ts';
+import { isReachable, isUsable } from './node-state.ts';
 import { modeOf } from './presentation.ts';
 
 /*
@@ -49,7 +50,7 @@ interface SlotRange {
 export function slotMapOf(view: ClusterView): readonly SlotRange[] {
   const nodes = new Map(view.nodes().map((node) => [node.nodeId, node]));
   // A node that was removed from the cluster refers clients to another node.
-  const fallback = nodes.get(view.self) ?? [...nodes.values()].find(isReachable);
+  const fallback = nodes.get(view.self) ?? [...nodes.values()].find(mayOwn);
   if (fallback === undefined) return [];
   const all = view
     .groups()
@@ -82,13 +83,15 @@ function slotRangeOfGroup(
   fallback: ClusterNode,
 ): SlotRange {
   const expected = nodes.get(group.owner);
-  const owner = expected !== undefined && isReachable(expected) ? expected : fallback;
-  const replicas = group.voters.flatMap((nodeId) => nodes.get(nodeId) ?? []).filter(isReachable);
+  const owner = expected !== undefined && mayOwn(expected) ? expected : fallback;
+  const voters = group.voters.flatMap((nodeId) => nodes.get(nodeId) ?? []);
+  const replicas = voters.filter((node) => mayOwn(node) && isUsable(node.state));
   return { first: group.firstSlot, last: group.lastSlot, owner, replicas };
 }
 
-function isReachable({ alive, clientPort }: ClusterNode): boolean {
-  return alive && clientPort !== 0;
+/** A leader keeps its slots even if its disk is slow, because its commands still get through. */
+function mayOwn({ state, clientPort }: ClusterNode): boolean {
+  return isReachable(state) && clientPort !== 0;
 }
 
 /** A master with its slots and replicas. A node that is neither has a shard without slots. */
@@ -247,9 +250,9 @@ function offsetOf(view: ClusterView, ranges: readonly SlotRange[]): number {
   return offset;
 }
 
-function healthOf({ alive, role }: ClusterNode): ByteString {
-  if (!alive) return 'fail';
-  return role === 'learner' ? 'loading' : 'online';
+function healthOf({ state, role }: ClusterNode): ByteString {
+  if (!isReachable(state)) return 'fail';
+  return role === 'learner' || !isUsable(state) ? 'loading' : 'online';
 }
 
 /**
@@ -280,7 +283,7 @@ function nodeLine(
   view: ClusterView,
   { server, session }: SessionContext,
 ): ByteString {
-  const { nodeId, peerAddress, alive, linked } = node;
+  const { nodeId, peerAddress, state } = node;
   const { host, port } = discoveryOf(server).addressOf(node, session);
   const peerPort = peerAddress.slice(peerAddress.lastIndexOf(':') + 1) || 0;
   const masterId = shard?.master.nodeId ?? nodeId;
@@ -294,7 +297,7 @@ function nodeLine(
     0, // last ping
     0, // last pong
     epochOf(view, nodeId),
-    alive && linked ? 'connected' : 'disconnected',
+    isReachable(state) && state !== 'connecting' ? 'connected' : 'disconnected',
     ...ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)),
   ];
   return fields.join(' ');
@@ -306,20 +309,21 @@ function nodeLine(
  */
 function flagsOf(
   view: ClusterView,
-  { nodeId, alive, clientPort }: ClusterNode,
+  { nodeId, state, clientPort }: ClusterNode,
   role: 'master' | 'slave',
 ): ByteString {
   const flags: string[] = [role];
   if (nodeId === view.self) flags.unshift('myself');
   const isLeader = view.groups().some(({ leader }) => leader === nodeId);
-  if (!alive) flags.push(isLeader ? 'fail?' : 'fail');
+  if (!isReachable(state)) flags.push(isLeader ? 'fail?' : 'fail');
+  else if (!isUsable(state) && role === 'slave') flags.push('fail');
   if (clientPort === 0) flags.push('noaddr');
   return flags.join(',');
 }
 
 /**
  * redis.io/commands/cluster-info. Slots are `fail` if their partition has no leader, and `pfail` if
- * its leader is unreachable.
+ * its leader is unreachable or commits nothing.
  */
 const clusterInfo = clusterCommand(
   {
@@ -332,17 +336,16 @@ const clusterInfo = clusterCommand(
   (view) => {
     const nodes = view.nodes();
     const groups = view.groups();
-    const alive = new Set(nodes.filter((node) => node.alive).map(({ nodeId }) => nodeId));
     let leaderlessCount = 0;
     let unreachableCount = 0;
-    for (const { leader, firstSlot, lastSlot } of groups) {
+    for (const { leader, isServed, firstSlot, lastSlot } of groups) {
       if (firstSlot === -1) continue;
       if (leader === 0) leaderlessCount += lastSlot - firstSlot + 1;
-      else if (!alive.has(leader)) unreachableCount += lastSlot - firstSlot + 1;
+      else if (!isServed) unreachableCount += lastSlot - firstSlot + 1;
     }
     const owners = shardsOf(view).filter(({ ranges }) => ranges.length > 0);
     const fields = {
-      cluster_state: groups.every(({ leader }) => alive.has(leader)) ? 'ok' : 'fail',
+      cluster_state: groups.every(({ isServed }) => isServed) ? 'ok' : 'fail',
       cluster_slots_assigned: SLOT_COUNT,
       cluster_slots_ok: SLOT_COUNT - leaderlessCount - unreachableCount,
       cluster_slots_pfail: unreachableCount,
@@ -373,7 +376,9 @@ const clusterLinks = clusterCommand(
     summary: 'Lists the connections between this node and the others.',
   },
   (view, { server }) => {
-    const peers = view.nodes().filter(({ nodeId, alive }) => alive && nodeId !== view.self);
+    const peers = view
+      .nodes()
+      .filter(({ nodeId, state }) => isReachable(state) && nodeId !== view.self);
     return array(
       peers.flatMap(({ nodeId }) =>
         ['to', 'from'].map((direction) =>

@@ -18,6 +18,7 @@ import {
   hasNoData,
   noDataText,
   portFor,
+  problemsOf,
   redundancyOf,
 } from './cluster-view.ts';
 
@@ -244,9 +245,16 @@ function stateOfCluster(cluster: {
     return `degraded: node ${self} has no data yet in ${emptyCount} of ${groups.length} partitions`;
   }
   const { voterCount, reachableCount } = redundancyOf(groups);
+  const problems = problemsOf(members);
   if (reachableCount < voterCount) {
-    return `degraded: ${reachableCount} of ${voterCount} voters reachable`;
+    const unservedCount = groups.filter(({ isServed }) => !isServed).length;
+    const summary =
+      unservedCount === 0
+        ? `degraded: ${reachableCount} of ${voterCount} voters reachable`
+        : `${unservedCount} of ${groups.length} partitions are unavailable on node ${self}`;
+    return [summary, ...problems].join('; ');
   }
+  if (problems.length > 0) return `degraded: ${problems.join('; ')}`;
   // After a restore, the first node votes alone and has the only copy until the others catch up.
   const joining = members.filter(({ requestedRole }) => requestedRole === 'voter');
   if (joining.length === 0) return 'ok';
@@ -259,17 +267,11 @@ function nodeLine(node: ClusterNode, port: number, groups: readonly ClusterGroup
   return fieldsText([
     ['peer', peerAddress],
     ['client', port === 0 ? '' : `${clientHost}:${port}`],
-    ['state', stateOfNode(node)],
+    ['state', node.state],
     ['role', role],
     ['leads', groups.filter(({ leader }) => leader === nodeId).length],
     ...(wanted === undefined ? [] : [['wanted', wanted] as const]),
   ]);
-}
-
-/** `one-way` means that this node receives messages from the other node but can't send it any. */
-function stateOfNode({ alive, linked }: ClusterNode): 'up' | 'one-way' | 'down' {
-  if (!alive) return 'down';
-  return linked ? 'up' : 'one-way';
 }
 
 /**

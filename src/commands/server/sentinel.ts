@@ -6,6 +6,7 @@ import type { SessionContext, SessionPort } from '../context.ts';
 import { redisNodeId } from './cluster.ts';
 import { type ClusterNode, type ClusterView, clusterOf } from './cluster-view.ts';
 import { type ClientAddress, discoveryOf, isLettuce } from './discovery.ts';
+import { isReachable, isUsable } from './node-state.ts';
 import { isStackExchange, mayTakeForSentinel } from './presentation.ts';
 
 /*
@@ -39,7 +40,7 @@ const subcommands: Readonly<Record<string, Subcommand>> = {
     summary: 'Returns OK if this node reaches a majority.',
     reply: ({ voters }) => {
       // A single node has no announced address, so it isn't among the voters.
-      const count = Math.max(1, voters.filter(({ alive }) => alive).length);
+      const count = Math.max(1, voters.filter(({ state }) => isReachable(state)).length);
       return simple(
         `OK ${count} usable Sentinels. Quorum and failover authorization can be reached`,
       );
@@ -161,9 +162,9 @@ function guessMaster(
   voters: readonly ClusterNode[],
 ): ClusterNode | undefined {
   if (!isLettuce(session)) return undefined;
-  const unreachable = voters.filter(({ alive }) => !alive);
+  const unreachable = voters.filter(({ state }) => !isReachable(state));
   const guess = unreachable[Math.floor(server.wallMicros() / guessMicros) % unreachable.length];
-  return guess && { ...guess, alive: true };
+  return guess && { ...guess, state: 'up' };
 }
 
 function masterReply(topology: Topology, name: ByteString): Reply {
@@ -187,7 +188,7 @@ function replicasReply(topology: Topology): Reply {
       instanceReply(topology, node, addressOf(topology, node), {
         flags: flagsOf(node, 'slave'),
         'role-reported': 'slave',
-        'master-link-status': node.alive ? 'ok' : 'err',
+        'master-link-status': isUsable(node.state) ? 'ok' : 'err',
         'master-host': host,
         'master-port': port,
         'slave-priority': 100,
@@ -241,13 +242,11 @@ function instanceReply(
   return map(Object.fromEntries(all.map(([name, value]) => [name, bulk(String(value))])));
 }
 
-function flagsOf(
-  { alive, linked }: ClusterNode,
-  role: 'master' | 'slave' | 'sentinel',
-): ByteString {
-  if (!alive) return `s_down,${role},disconnected`;
+function flagsOf({ state }: ClusterNode, role: 'master' | 'slave' | 'sentinel'): ByteString {
+  if (!isReachable(state)) return `s_down,${role},disconnected`;
+  if (!isUsable(state) && role === 'slave') return `s_down,${role}`;
   // A crash breaks the link at once. Without this flag, node-redis 5 waits for that node for ever.
-  return linked ? role : `${role},disconnected`;
+  return state === 'connecting' ? `${role},disconnected` : role;
 }
 
 function addressOf({ context }: Topology, node: ClusterNode): ClientAddress {

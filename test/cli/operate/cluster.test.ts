@@ -74,7 +74,7 @@ describe('fencepost cluster status', () => {
   test('shows nodes and partitions as tables', async () => {
     const nodes = [
       nodeOf(1),
-      nodeOf(2, { alive: false }),
+      nodeOf(2, { state: 'down' }),
       nodeOf(12, { role: 'learner', clientHost: '', clientPort: 0 }),
     ];
     const groups = groupsOf([1, 2, 2], { voters: [1, 2], learners: [12], outgoing: [1, 2, 3] });

@@ -9,6 +9,7 @@ import {
   type ClusterView,
   slotRangeOf,
 } from '../../../src/commands/server/cluster-view.ts';
+import { isReachable } from '../../../src/commands/server/node-state.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { Config } from '../../../src/config/config.ts';
 import { emptyStatus } from '../../../src/node/status.ts';
@@ -28,8 +29,8 @@ export function nodeOf(nodeId: number, changes: Partial<ClusterNode> = {}): Clus
     peerAddress: `10.0.0.${nodeId}:17379`,
     clientHost: `10.0.0.${nodeId}`,
     clientPort: 7000 + nodeId,
-    alive: true,
-    linked: true,
+    state: 'up',
+    unreached: [],
     role: 'voter',
     ...changes,
   };
@@ -44,6 +45,7 @@ export function groupsOf(
     partition,
     leader,
     owner: leader,
+    isServed: leader !== 0,
     role: leader === 1 ? 'leader' : 'follower',
     term: 5 + partition,
     commit: 100 + partition,
@@ -63,13 +65,15 @@ export function viewOf(
   { self = 1, nodes = [nodeOf(1), nodeOf(2), nodeOf(3)] }: ViewOptions = {},
 ): ClusterView {
   const reasonsToWait = () => [];
+  const reaches = ({ leader }: ClusterGroup) =>
+    isReachable(nodes.find(({ nodeId }) => nodeId === leader)?.state ?? 'up');
   return {
     enabled: true,
     clusterId,
     self,
     protocolVersion: protocolVersions.current,
     nodes: () => nodes,
-    groups: () => groups,
+    groups: () => groups.map((group) => ({ ...group, isServed: group.isServed && reaches(group) })),
     blockingReasons: reasonsToWait,
   };
 }

@@ -41,7 +41,9 @@ describe('the slot map', () => {
       fc.constantFrom(...nodeIds),
       (groups, dead, self) => {
         const unreachable = dead.filter((nodeId) => nodeId !== self);
-        const nodes = nodeIds.map((id) => nodeOf(id, { alive: !unreachable.includes(id) }));
+        const nodes = nodeIds.map((id) =>
+          nodeOf(id, { state: unreachable.includes(id) ? 'down' : 'up' }),
+        );
         const leaders = groups.map(({ leader }) => leader);
         const map = slotMapOf(viewOf(groupsOf(leaders, { voters: nodeIds }), { self, nodes }));
         let slot = 0;
@@ -119,7 +121,7 @@ describe('CLUSTER in a cluster', () => {
 
   test('SLOTS omits learners, unreachable nodes, and nodes with an unknown address', async () => {
     const unknown = nodeOf(3, { clientHost: '', clientPort: 0 });
-    const nodes = [nodeOf(1), nodeOf(2, { alive: false }), unknown, nodeOf(4)];
+    const nodes = [nodeOf(1), nodeOf(2, { state: 'down' }), unknown, nodeOf(4)];
     const groups = groupsOf([1, 1], { learners: [4] });
     const reply = await askOne(viewOf(groups, { nodes }), 'CLUSTER SLOTS');
     expect(reply).toContain(idOf(1));
@@ -145,9 +147,9 @@ describe('CLUSTER in a cluster', () => {
   test('NODES lists every node with its slots, state and latest term as leader', async () => {
     const nodes = [
       nodeOf(1),
-      nodeOf(2, { alive: false }),
+      nodeOf(2, { state: 'down' }),
       nodeOf(3),
-      nodeOf(4, { clientHost: '', clientPort: 0, alive: false }),
+      nodeOf(4, { clientHost: '', clientPort: 0, state: 'down' }),
     ];
     const seen = viewOf(groupsOf([1, 2, 1, 3]), { self: 3, nodes });
     expect(textOf(await askOne(seen, 'CLUSTER NODES'))).toBe(
@@ -172,7 +174,7 @@ describe('CLUSTER in a cluster', () => {
   });
 
   test('INFO counts slots by the state of their leaders', async () => {
-    const nodes = [nodeOf(1), nodeOf(2), nodeOf(3, { alive: false })];
+    const nodes = [nodeOf(1), nodeOf(2), nodeOf(3, { state: 'down' })];
     const reply = textOf(
       await askOne(viewOf(groupsOf([1, 0, 1, 3, 2]), { nodes }), 'CLUSTER INFO'),
     );

@@ -11,8 +11,8 @@ describe('FENCEPOST STATUS', () => {
   test('lists nodes and partitions as name=value pairs', async () => {
     const nodes = [
       nodeOf(1),
-      nodeOf(2, { alive: false }),
-      nodeOf(4, { role: 'learner', linked: false }),
+      nodeOf(2, { state: 'down' }),
+      nodeOf(4, { role: 'learner', state: 'one-way' }),
     ];
     const groups = groupsOf([1, 2], { voters: [1, 2], learners: [4], outgoing: [1, 3] });
     const client = serverOf(viewOf(groups, { nodes, self: 2 })).connect();

@@ -24,7 +24,7 @@ export interface RunCounts {
   /** Changes that the leader withdrew. */
   withdrawals: number;
   transfers: number;
-  /** TimeoutNow messages from removed leaders and from leaders with a stalled disk. */
+  /** TimeoutNow messages from removed leaders. */
   handovers: number;
 }
 

@@ -58,7 +58,6 @@ export interface Node {
   log: Entry[];
   appliedIndex: Index;
   restartCount: number;
-  ticksWithoutWrite: number;
 }
 
 export interface ClusterObserver {
@@ -77,11 +76,6 @@ export interface ClusterOptions {
   readonly electionTimeoutTicks?: number;
   readonly heartbeatTicks?: number;
   readonly seed?: number;
-  /**
-   * After this many ticks without a completed write, a busy disk counts as stalled. By default it
-   * never does.
-   */
-  readonly diskStallTicks?: number;
   readonly observer?: ClusterObserver;
 }
 
@@ -127,7 +121,6 @@ export class Cluster {
       log: [],
       appliedIndex: indexOf(0),
       restartCount: 0,
-      ticksWithoutWrite: 0,
     }));
     for (const node of this.nodes) this.restart(node);
   }
@@ -174,10 +167,8 @@ export class Cluster {
   }
 
   tick(node: Node): void {
-    const { diskStallTicks = Number.POSITIVE_INFINITY } = this.#options;
     this.timeMs += 1;
-    node.ticksWithoutWrite = node.writes.length > 0 ? node.ticksWithoutWrite + 1 : 0;
-    this.#input(node, (raft) => raft.tick(node.ticksWithoutWrite >= diskStallTicks));
+    this.#input(node, (raft) => raft.tick());
   }
 
   campaign(node: Node): void {
@@ -244,7 +235,6 @@ export class Cluster {
   save(node: Node): void {
     const write = node.writes.shift();
     if (write === undefined) return;
-    node.ticksWithoutWrite = 0;
     writeToDisk(node.disk, write);
     const { snapshot } = write;
     if (snapshot !== undefined) {

@@ -87,7 +87,6 @@ class Exploration {
       seed,
       electionTimeoutTicks: prng.pick([3, 6]),
       heartbeatTicks: prng.pick([1, 2]),
-      diskStallTicks: prng.pick([3, 10]),
       observer: this.#checker,
     });
     this.#checker.cluster = this.#cluster;

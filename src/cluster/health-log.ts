@@ -1,0 +1,92 @@
+import {
+  type ClusterGroup,
+  type ClusterView,
+  hasNoData,
+  noDataText,
+  problemsOf,
+  redundancyOf,
+} from '../commands/server/cluster-view.ts';
+import type { Partition } from '../partition/partition.ts';
+import { NO_REPLICA, nodeOf } from '../raft/types.ts';
+import type { LogLevel } from '../transport/types.ts';
+
+/** Longer than a restart takes, so that restarting a node causes no warnings on the others. */
+const checksUntilDegraded = 5;
+
+/**
+ * Logs which partitions this node leads, which have no leader, and which voters are sick.
+ * Logs one line for all partitions, and only when something changes.
+ */
+export class HealthLog {
+  readonly #log: (message: string, details: object, level?: LogLevel) => void;
+  #led = '';
+  #leaderless = '';
+  #seenLeaderless = '';
+  #faults = '';
+  #seenFaults = '';
+  #faultChecks = 0;
+
+  constructor(log: (message: string, details: object, level?: LogLevel) => void) {
+    this.#log = log;
+  }
+
+  /** Called about once a second. */
+  check(partitions: readonly Partition[], view: Pick<ClusterView, 'nodes' | 'groups'>): void {
+    const groups = view.groups();
+    const led = rangesOf(partitions.filter(({ ready }) => ready));
+    if (led !== this.#led) {
+      this.#led = led;
+      this.#log('this node leads partitions', { partitions: led === '' ? 'none' : led });
+    }
+    this.#checkLeaders(partitions, groups);
+    this.#checkVoters(groups, problemsOf(view.nodes()));
+  }
+
+  #checkLeaders(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {
+    const leaderless = rangesOf(partitions.filter(({ raft }) => raft.leader === NO_REPLICA));
+    // Every leader change leaves a partition without a leader for a moment, so check twice.
+    const lasts = leaderless === this.#seenLeaderless;
+    this.#seenLeaderless = leaderless;
+    if (!lasts || leaderless === this.#leaderless) return;
+    this.#leaderless = leaderless;
+    if (leaderless === '') return this.#log('every partition has a leader again', {});
+    const self = partitions[0]?.raft.self ?? NO_REPLICA;
+    const reason = hasNoData(groups) ? noDataText(nodeOf(self)) : 'partitions have no leader';
+    this.#log(reason, { partitions: leaderless }, 'warn');
+  }
+
+  #checkVoters(groups: readonly ClusterGroup[], problems: readonly string[]): void {
+    const nodeIds = new Set(groups.flatMap(({ unreachable }) => unreachable));
+    const unreachable = [...nodeIds].sort((left, right) => left - right).join(',');
+    const faults = unreachable + problems.join();
+    this.#faultChecks = faults === this.#seenFaults ? this.#faultChecks + 1 : 1;
+    this.#seenFaults = faults;
+    if (faults === this.#faults || (faults !== '' && this.#faultChecks < checksUntilDegraded))
+      return;
+    this.#faults = faults;
+    if (faults === '') return this.#log('all voters are reachable again', {});
+    if (problems.length > 0) {
+      const advice = 'see "A node is sick" in docs/operate/troubleshoot.md';
+      return this.#log(`degraded: ${problems.join('; ')}; ${advice}`, { unreachable }, 'warn');
+    }
+    const { voterCount, reachableCount } = redundancyOf(groups);
+    const state = `degraded: ${reachableCount} of ${voterCount} voters reachable`;
+    // Without a majority, no other node can join.
+    const advice =
+      2 * reachableCount > voterCount
+        ? 'restart or replace the unreachable nodes'
+        : 'restart the unreachable nodes; if they are lost for good, see docs/operate/recover.md';
+    this.#log(`${state}; ${advice}`, { unreachable }, 'warn');
+  }
+}
+
+/** Formats partition ids, given in ascending order, as ranges: `0,2-5`. */
+function rangesOf(partitions: readonly Partition[]): string {
+  const ranges: { readonly first: number; last: number }[] = [];
+  for (const { id } of partitions) {
+    const range = ranges.at(-1);
+    if (range !== undefined && range.last === id - 1) range.last = id;
+    else ranges.push({ first: id, last: id });
+  }
+  return ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(',');
+}

@@ -1,0 +1,69 @@
+import type { ByteReader, ByteWriter } from '../base/byte-codec.ts';
+import { FencepostError } from '../base/errors.ts';
+import { timing } from '../base/timing.ts';
+import { type ReplicaId, replicaIdOf } from '../raft/types.ts';
+
+/** How long the recent writes of a node's log have taken. Quick writes count as 0. */
+export interface DiskTimes {
+  /** The age of the write in flight. */
+  readonly waitedMs: number;
+  /** The shorter of two consecutive writes, so that a single slow one doesn't count. */
+  readonly typicalMs: number;
+  /** The longest write of the last few seconds. */
+  readonly peakMs: number;
+}
+
+const diskStates = ['ok', 'slow', 'stalled'] as const;
+
+/** `slow`: much slower than the other voters' disks. `stalled`: it completes no writes. */
+export type DiskState = (typeof diskStates)[number];
+
+/** The facts that only one node knows. It sends them to all peers whenever they change. */
+export interface HealthReport {
+  readonly disk: DiskState;
+  /** See `DiskTimes`. */
+  readonly diskPeakMs: number;
+  /** The peers with which the node exchanges messages in both directions. */
+  readonly reached: readonly number[];
+  /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
+  readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
+}
+
+export function isStalled({ waitedMs }: DiskTimes): boolean {
+  return waitedMs >= timing.diskStallMs;
+}
+
+export function writeHealthReport(writer: ByteWriter, report: HealthReport): void {
+  writer.u8(diskStates.indexOf(report.disk));
+  writer.varint(report.diskPeakMs);
+  writeIds(writer, report.reached);
+  writer.varint(report.laggards.size);
+  for (const [partition, ids] of report.laggards) {
+    writer.varint(partition);
+    writeIds(writer, ids);
+  }
+}
+
+/** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
+export function readHealthReport(reader: ByteReader): HealthReport {
+  const disk = diskStates[reader.u8()];
+  if (disk === undefined) throw new FencepostError('DATA_FORMAT', 'unknown state of a disk');
+  const diskPeakMs = reader.varint();
+  const reached = readIds(reader);
+  const laggards = new Map<number, readonly ReplicaId[]>();
+  for (let count = reader.varint(); count > 0; count -= 1) {
+    laggards.set(reader.varint(), readIds(reader).map(replicaIdOf));
+  }
+  return { disk, diskPeakMs, reached, laggards };
+}
+
+function writeIds(writer: ByteWriter, ids: readonly number[]): void {
+  writer.varint(ids.length);
+  for (const id of ids) writer.varint(id);
+}
+
+function readIds(reader: ByteReader): readonly number[] {
+  const ids: number[] = [];
+  for (let count = reader.varint(); count > 0; count -= 1) ids.push(reader.varint());
+  return ids;
+}
