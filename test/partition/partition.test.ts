@@ -227,7 +227,7 @@ describe('held outcomes', () => {
     const hold = (): Outcome => {
       const outcome = new Outcome(integer(1), 1);
       partition.withhold(outcome);
-      partition.endTurn(false);
+      partition.endTurn('busy');
       bench.write();
       return outcome;
     };
@@ -319,7 +319,7 @@ describe('time', () => {
     const expiredCounts = [1, 2, 3].map(() => {
       for (let tick = 0; tick < 5; tick += 1) {
         partition.expireDue();
-        partition.endTurn(false);
+        partition.endTurn('busy');
       }
       const { effectCount } = partition.keyspace;
       partition.endTurn();
