@@ -14,11 +14,13 @@ import { html } from './html.js';
  * }} Cluster
  */
 
+/** @typedef {{ level: 'unknown' | 'good' | 'warning' | 'bad', title: string, text: string }} Health */
+
 /**
  * Describes in a sentence whether clients can use their locks, and what to do if not.
  *
  * @param {import('./feed.js').Feed<Cluster>} feed
- * @returns {{ level: 'good' | 'warning' | 'bad', title: string, text: string }}
+ * @returns {Health}
  */
 export function healthOf({ data, error, receivedAtMs }) {
   if (isForbidden(error)) {
@@ -34,39 +36,71 @@ export function healthOf({ data, error, receivedAtMs }) {
     const text = `${since}It reconnects automatically.`;
     return { level: 'bad', title: 'No connection to this node', text };
   }
-  if (data === undefined) return { level: 'good', title: 'Connecting…', text: '' };
-  const { nodes, partitions, state } = data;
-  const leaderless = partitions.filter(({ leader }) => leader === null);
-  const spare = spareCount(data);
-  if (leaderless.length > 0 || spare < 0) {
-    const isTotal = spare < 0 || leaderless.length === partitions.length;
-    const title = isTotal ? 'The service is down' : 'The service is partly down';
-    const text = spare < 0 ? 'Less than a majority of the nodes is reachable.' : `${state}.`;
-    return { level: 'bad', title, text };
-  }
-  const down = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
-  const title = 'The service is working';
-  if (down.length === 0) {
-    const text = nodes.length > 1 ? `All ${nodes.length} nodes are up.` : 'This is a single node.';
-    return { level: 'good', title, text };
-  }
-  const names = down.length === 1 ? `Node ${down[0]} is` : `Nodes ${down.join(' and ')} are`;
-  const text = spare > 0 ? 'Another node may fail.' : 'If another node fails, it stops working.';
-  return { level: 'warning', title: `${names} unreachable`, text: `${title}. ${text}` };
+  if (data === undefined) return { level: 'unknown', title: 'Connecting…', text: '' };
+  return healthOfCluster(data);
 }
 
 /**
- * Returns how many more nodes may fail while every partition keeps a majority.
+ * The server decides: as for `fencepost cluster status`, locks work if its state is `ok` or starts
+ * with `degraded`.
+ *
+ * @param {Cluster} cluster
+ * @returns {Health}
+ */
+function healthOfCluster(cluster) {
+  const { nodes, state } = cluster;
+  const spare = spareCount(cluster);
+  const summary = `${state.charAt(0).toUpperCase()}${state.slice(1)}.`;
+  if (spare < 0 || (state !== 'ok' && !state.startsWith('degraded'))) {
+    const cause = spare < 0 ? ' This node sees no healthy majority.' : '';
+    return { level: 'bad', title: outageTitle(cluster), text: summary + cause };
+  }
+  const sick = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
+  const working = 'The service is working';
+  if (state === 'ok' && sick.length === 0) {
+    const text = nodes.length > 1 ? `All ${nodes.length} nodes are up.` : 'This is a single node.';
+    return { level: 'good', title: working, text };
+  }
+  const names = sick.length === 1 ? `Node ${sick[0]} is` : `Nodes ${sick.join(' and ')} are`;
+  const title = sick.length === 0 ? 'The cluster is degraded' : `${names} not healthy`;
+  // The state covers only voters, so it is `ok` while a learner is sick.
+  const detail = state === 'ok' ? '' : `${summary} `;
+  const risk = spare === 0 ? ', but stops if another node fails' : '';
+  return { level: 'warning', title, text: `${detail}${working}${risk}.` };
+}
+
+/** @param {Cluster} cluster */
+function outageTitle({ partitions }) {
+  const leaderlessCount = partitions.filter(({ leader }) => leader === null).length;
+  if (leaderlessCount === partitions.length) return 'The service is down';
+  // The leaders may still serve the clients of other nodes.
+  return leaderlessCount > 0 ? 'The service is partly down' : 'Locks are unavailable on this node';
+}
+
+/**
+ * Returns how many more nodes may fail while every partition keeps a majority. A node without data
+ * knows no voters.
  *
  * @param {Cluster} cluster
  */
 function spareCount({ nodes, partitions }) {
-  const up = new Set(nodes.filter(({ state }) => state === 'up').map(({ id }) => id));
-  const spares = partitions.map(({ voters }) => {
-    const majority = Math.floor(voters.length / 2) + 1;
-    return voters.filter((id) => up.has(id)).length - majority;
-  });
+  const counted = new Set(nodes.filter(({ state }) => acknowledges(state)).map(({ id }) => id));
+  const spares = partitions
+    .filter(({ voters }) => voters.length > 0)
+    .map(({ voters }) => {
+      const majority = Math.floor(voters.length / 2) + 1;
+      return voters.filter((id) => counted.has(id)).length - majority;
+    });
   return Math.min(...spares);
+}
+
+/**
+ * Whether a node in this state acknowledges entries in time, and so counts towards a majority.
+ *
+ * @param {string} state
+ */
+function acknowledges(state) {
+  return state === 'up' || state === 'slow-disk';
 }
 
 /**
@@ -101,7 +135,7 @@ export function Nodes({ cluster: { node: self, nodes, partitions }, lags }) {
                   ${id} <small>${about}</small>
                 </th>
                 <td>
-                  <span class=${`state ${state === 'up' ? 'good' : 'bad'}`}>${state}</span>
+                  <span class=${`state ${levelOf(state)}`}>${state}</span>
                   ${role !== 'voter' && ` (${role})`}
                 </td>
                 <td>${rangesOf(led.map((partition) => partition.id)) || 'none'}</td>
@@ -115,13 +149,19 @@ export function Nodes({ cluster: { node: self, nodes, partitions }, lags }) {
   `;
 }
 
+/** @param {string} state */
+function levelOf(state) {
+  if (state === 'up') return 'good';
+  return state === 'slow-disk' || state === 'connecting' ? 'warning' : 'bad';
+}
+
 /**
  * @param {string} state
  * @param {number} lag
  */
 function logText(state, lag) {
   if (lag > 0) return `lags by ${count(lag)} ${lag === 1 ? 'entry' : 'entries'}`;
-  return state === 'up' ? 'up to date' : 'unknown';
+  return acknowledges(state) ? 'up to date' : 'unknown';
 }
 
 /**
