@@ -10,6 +10,8 @@ tests:
       - { series: 'fencepost_partitions_with_leader{job="fencepost", instance="a"}', values: 4x240 }
       - { series: 'fencepost_voters{job="fencepost", instance="a"}', values: 3x240 }
       - { series: 'fencepost_voters_reachable{job="fencepost", instance="a"}', values: 3x240 }
+      - { series: 'fencepost_node_healthy{job="fencepost", instance="a", node="2"}', values: 1x230 0x10 }
+      - { series: 'fencepost_disk_wal_write_pending_seconds{instance="a"}', values: 0x238 3x2 }
       - { series: 'fencepost_leader_changes_total{job="fencepost", instance="a"}', values: 2x240 }
       - { series: 'fencepost_error_replies_total{job="fencepost", code="UNCERTAIN"}', values: 5x240 }
       - { series: 'fencepost_error_replies_total{job="fencepost", code="ERR"}', values: 0+9x240 }
@@ -33,6 +35,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostVoterUnreachable }
       - { eval_time: 1h, alertname: FencepostClientErrors }
       - { eval_time: 1h, alertname: FencepostLeaderChanges }
+      - { eval_time: 1h, alertname: FencepostSlowDisk }
       - { eval_time: 1h, alertname: FencepostEventLoopBlocked }
       - { eval_time: 1h, alertname: FencepostLocksExpire }
       - { eval_time: 1h, alertname: FencepostMissingCommand }
@@ -51,6 +54,32 @@ tests:
       - expr: count(ALERTS{alertname="FencepostNoLeader", alertstate="firing"}) or vector(0)
         eval_time: 90s
         exp_samples: [{ labels: '{}', value: 1 }]
+
+  - name: a sick node is named once, also while it still counts as a voter
+    interval: 15s
+    input_series:
+      - { series: 'fencepost_voters{instance="a"}', values: 3x60 }
+      - { series: 'fencepost_voters_reachable{instance="a"}', values: 3x25 2x35 }
+      - { series: 'fencepost_node_healthy{instance="a", node="1"}', values: 1x60 }
+      - { series: 'fencepost_node_healthy{instance="a", node="2"}', values: 0x60 }
+    promql_expr_test:
+      - expr: count by (node) (ALERTS{alertname="FencepostVoterUnreachable", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{node="2"}', value: 1 }]
+      - expr: count by (node) (ALERTS{alertname="FencepostVoterUnreachable", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: [{ labels: '{node="2"}', value: 1 }]
+
+  - name: a disk that completes no sync counts as slow
+    interval: 15s
+    input_series:
+      - { series: 'fencepost_disk_wal_fsync_duration_seconds_bucket{instance="a", le="0.256"}', values: 9x60 }
+      - { series: 'fencepost_disk_wal_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: 9x60 }
+      - { series: 'fencepost_disk_wal_write_pending_seconds{instance="a"}', values: 0+15x60 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FencepostSlowDisk", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ labels: '{instance="a"}', value: 1 }]
 
   - name: two errors that are a minute apart never page
     interval: 15s

@@ -33,19 +33,23 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot serve all locks'
           runbook: >-
-            Run "fencepost cluster status" on any node. Start the nodes that it lists as unreachable, or
-            repair the network between them. If a majority is lost for good, see docs/operate/recover.md.
+            This node reaches no leader that commits entries. Run "fencepost cluster status" on it and on another
+            node, and see docs/operate/troubleshoot.md, "A node is sick". If a majority is lost for good, see
+            docs/operate/recover.md.
 
       - alert: FencepostVoterUnreachable
-        expr: fencepost_voters_reachable < fencepost_voters
+        # The second part names no node. It covers a voter that has lost its data, and older releases.
+        expr: >-
+          fencepost_node_healthy == 0
+          or on (job, instance) fencepost_voters_reachable < fencepost_voters
         for: 5m
         labels:
           severity: ticket
         annotations:
-          summary: '{{ $labels.instance }} cannot reach all voting nodes'
+          summary: '{{ $labels.instance }} sees {{ with $labels.node }}node {{ . }}{{ else }}a voter{{ end }} as sick'
           runbook: >-
-            Locks still work, but the next failure may stop the cluster. Start the missing node, or replace it
-            as described in docs/operate/cluster.md.
+            The next failure may stop the cluster. "fencepost cluster status" names the node, disk or link:
+            docs/operate/troubleshoot.md, "A node is sick".
 
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.
@@ -73,15 +77,18 @@ groups:
             busy event loop.
 
       - alert: FencepostSlowDisk
+        # A sync that hangs never reaches the histogram.
         expr: >-
           histogram_quantile(0.99, rate(fencepost_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.25
+          or fencepost_disk_wal_write_pending_seconds > 2
         for: 10m
         labels:
           severity: ticket
         annotations:
-          summary: 'the disk of {{ $labels.instance }} needs more than 250 ms for 1 % of the syncs'
+          summary: 'the disk of {{ $labels.instance }} hangs, or needs more than 250 ms for 1 % of the syncs'
           runbook: >-
-            Every grant and release waits for a sync. Move other load off this disk, and check it for errors.
+            Every grant and release waits for the syncs of a majority, so a cluster hides one slow disk only while
+            the other nodes are healthy. Move other load off this disk, and check it for errors.
 
       - alert: FencepostSlowNetwork
         expr: >-
