@@ -44,8 +44,8 @@ export const exitCodesHelp = `
 Exit codes:
   0   success
   1   the server replied with an error, or the command failed
-  2   cluster status: a partition has no leader
-  3   cluster status: degraded, a voter is unreachable or has no data yet
+  2   cluster status: a partition has no leader, or is unavailable on this node
+  3   cluster status: degraded, a voter or link is sick, or a node has no data yet
   4   check: Redis runs commands that Fencepost lacks
   5   check: the statistics of Redis are unavailable or empty
   64  an argument or a setting is invalid, including those for TLS
