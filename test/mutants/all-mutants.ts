@@ -1,6 +1,7 @@
 import { classes } from './classes.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
+import { healthMutants } from './health-mutants.ts';
 import { heartbeatMutants } from './heartbeat-mutants.ts';
 import { leaseMutants } from './lease-mutants.ts';
 import { logMutants } from './log-mutants.ts';
@@ -20,6 +21,7 @@ export const mutants: readonly Mutant[] = [
   ...voteMutants,
   ...heartbeatMutants,
   ...rollbackMutants,
+  ...healthMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

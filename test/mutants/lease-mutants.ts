@@ -158,8 +158,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: 'if (!proposed)',
-        to: 'if (proposed && last.index < 0)',
+        from: 'if (!this.raft.isLeader)',
+        to: 'if (false)',
       },
     ],
   },

@@ -93,7 +93,7 @@ export const membershipMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/membership.ts',
-        from: 'becomeFollower(replica, replica.term, NO_REPLICA);',
+        from: 'abandonLeadership(replica, findSuccessor(replica, leadership));',
         to: '',
       },
     ],
