@@ -479,8 +479,9 @@ export async function enterCluster(options: EnterOptions): Promise<Entry> {
       learn(hello);
     },
     onRefused: (nodeId, refusal) => bootstrap.refused(nodeId, refusal),
-    log: (_level, message, details) => {
-      if (isOpen) options.log('debug', message, details);
+    // Peers that are down or still starting are normal here, but a slow step must be named.
+    log: (level, message, details) => {
+      if (isOpen) options.log(/DNS|is slow/.test(message) ? level : 'debug', message, details);
     },
   });
   let stopServing: (() => Promise<void>) | undefined;
