@@ -22,7 +22,9 @@ change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 })
 // The releases keep these constants in another file.
 const { timing } = await load('base/timing.js').catch(() => load('node/clock.js'));
 const usualTicks = timing.electionTimeoutTicks;
-change(timing, { electionTimeoutTicks: 100, diskStallTicks: 300 });
+const isRelease = 'diskStallTicks' in timing;
+const disk = isRelease ? { diskStallTicks: 300 } : { diskStallMs: 15_000, diskSlowMs: 15_000 };
+change(timing, { electionTimeoutTicks: 100, ...disk });
 
 // A replica that knows no leader, as in a new cluster, starts an election after the usual time.
 const { Raft } = await load('raft/raft.js');

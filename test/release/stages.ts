@@ -50,7 +50,10 @@ export const stages: readonly Stage[] = [
   {
     name: 'sim',
     summary: 'the simulator on new seeds',
-    steps: ({ minutes }) => [program('sim', '--seconds', `${Math.ceil(minutes * 60)}`, '--jobs=2')],
+    steps: ({ minutes }) => [
+      program('sim', '--seconds', `${Math.ceil(minutes * 50)}`, '--jobs=2'),
+      program('sim', '--partial', '--seconds', `${Math.ceil(minutes * 10)}`, '--jobs=2'),
+    ],
   },
   {
     name: 'fuzz',

@@ -27,7 +27,7 @@ function delay(id: number, ms: number): void {
 
 const statusAt = async (id: number) => JSON.stringify(await group.ask(id, 'FENCEPOST', 'STATUS'));
 
-test('a stalled disk delays no command, and its node leads again only once it has recovered', async () => {
+test('a stalled disk stops no command, and its node leads nothing until it recovers', async () => {
   await expect.poll(async () => new Set(await group.leaders()).size).toBe(3);
   const subscriber = await group.connect(1);
   await subscriber.send('SUBSCRIBE', 'released');
