@@ -400,12 +400,13 @@ export class Cluster {
       self: this.#options.nodeId,
       stays: (nodeId) => staying.has(nodeId),
       pinnedTo: this.#pinOf(partition.id) ?? (this.#spreadsLeaders ? undefined : this.nodeId),
-      isSteady: (id) => isFit(this.health, id) && this.health.isSteady(id, timing.steadyMs),
+      isSteady: (id) => isFit(this.health, id) && this.health.mayLeadAgain(id),
     });
     if (target === undefined) return;
     // Drop the pin after one transfer. A node that missed it would transfer the partition back, and
     // the two would alternate.
     if (this.#pinOf(partition.id) === nodeOf(target)) this.#pins.delete(partition.id);
+    this.health.noteReturn(nodeOf(target));
     partition.raft.transferLeadership(target);
     this.#options.onProgress();
   }

@@ -35,6 +35,9 @@ interface Peer {
   sent: Buffer | undefined;
   /** Since when another node has reached the peer, but this one hasn't. */
   missedSinceMs: number | undefined;
+  /** How long the peer must be steady before it gets its partitions back, and when it last did. */
+  probationMs: number;
+  returnedMs: number | undefined;
 }
 
 /**
@@ -107,6 +110,25 @@ export class Health {
     return this.stateOf(nodeId) === 'up' && this.#options.monotonicMs() - sinceMs >= msMin;
   }
 
+  /**
+   * Whether leadership may return to the node. Some links fail only under a leader's traffic, for
+   * example with a wrong MTU, so each return that ends with a broken link delays the next one.
+   */
+  mayLeadAgain(nodeId: number): boolean {
+    return this.isSteady(nodeId, this.#peers.get(nodeId)?.probationMs ?? timing.steadyMs);
+  }
+
+  noteReturn(nodeId: number): void {
+    this.#getPeer(nodeId).returnedMs = this.#options.monotonicMs();
+  }
+
+  /** A process that has ended says nothing about its links. */
+  noteCrash(nodeId: number): void {
+    const peer = this.#getPeer(nodeId);
+    peer.probationMs = timing.steadyMs;
+    peer.returnedMs = undefined;
+  }
+
   /** Returns the nodes that this one reaches, but that one doesn't. */
   unreachedBy(nodeId: number): readonly number[] {
     const reached = this.#findReport(nodeId)?.reached;
@@ -133,7 +155,14 @@ export class Health {
   linkDown(nodeId: number, direction: LinkDirection): void {
     const peer = this.#peers.get(nodeId);
     if (peer === undefined || !peer.links.delete(direction)) return;
-    if (peer.links.size === 1) peer.sinceMs = this.#options.monotonicMs();
+    const nowMs = this.#options.monotonicMs();
+    if (peer.links.size === 1) peer.sinceMs = nowMs;
+    if (peer.returnedMs !== undefined) {
+      const longerMs = Math.min(4 * peer.probationMs, timing.steadyMsMax);
+      peer.probationMs =
+        nowMs - peer.returnedMs < timing.leaderReturnMs ? longerMs : timing.steadyMs;
+      peer.returnedMs = undefined;
+    }
     if (direction === 'incoming') peer.report = undefined;
     else peer.sent = undefined;
   }
@@ -217,7 +246,11 @@ export class Health {
     const others = voters.filter(
       (id) => nodeOf(id) !== this.#options.nodeId && this.isConnected(id),
     );
-    const otherMs = Math.min(...others.map((id) => this.#findReport(nodeOf(id))?.diskPeakMs ?? 0));
+    // Compared with an older node, which sends no reports, only a stalled disk is slow.
+    const unknownMs = timing.diskStallMs / timing.diskSlowFactor;
+    const otherMs = Math.min(
+      ...others.map((id) => this.#findReport(nodeOf(id))?.diskPeakMs ?? unknownMs),
+    );
     this.#isDiskSlow = ownMs >= timing.diskSlowMs && ownMs > timing.diskSlowFactor * otherMs;
     if (stalledMs > 0) return 'stalled';
     return this.#isDiskSlow ? 'slow' : 'ok';
@@ -231,6 +264,8 @@ export class Health {
       report: undefined,
       sent: undefined,
       missedSinceMs: undefined,
+      probationMs: timing.steadyMs,
+      returnedMs: undefined,
     };
     this.#peers.set(nodeId, peer);
     return peer;

@@ -224,7 +224,10 @@ export class Peers implements PeerPort {
           this.#linkDown(parts, nodeId, 'dialled');
         }
       },
-      onCrashed: (nodeId) => this.#suspect(nodeId),
+      onCrashed: (nodeId) => {
+        cluster.health.noteCrash(nodeId);
+        this.#suspect(nodeId);
+      },
       onWritable: (nodeId) => this.#sender.writable(nodeId),
       onIncoming: (hello, state) => {
         if (state === 'up') this.#linkUp(parts, hello, 'incoming');

@@ -210,11 +210,17 @@ export class Discovery implements DiscoveryPort {
     let isStuck = false;
     for (const { partition, applied, commit, isServed, unreachable } of groups) {
       // A leader that can't send this node its entries doesn't send their commit index either.
-      const isBehind = applied < commit || (isServed && unreachable.includes(self));
+      const isBehind = applied < commit || !isServed || unreachable.includes(self);
       const last = this.#applied.get(partition);
-      const stuckMs = isBehind && last?.index === applied ? last.stuckMs + checkMs : 0;
-      this.#applied.set(partition, { index: applied, stuckMs });
-      isStuck ||= stuckMs >= limits.strandedMs;
+      // A link that breaks again and again seems fine for a moment after each new connection.
+      const stepMs = isBehind ? checkMs : -checkMs / 4;
+      const stuckMs = last?.index === applied ? Math.max(0, last.stuckMs + stepMs) : 0;
+      this.#applied.set(partition, {
+        index: applied,
+        stuckMs: Math.min(stuckMs, limits.strandedMs),
+      });
+      // `#closeStranded` handles a node that is never served.
+      isStuck ||= isServed && stuckMs > 0 && last?.stuckMs === limits.strandedMs;
     }
     if (isStuck && !this.#wasLogStuck) {
       this.#options.log.warn(
@@ -338,7 +344,9 @@ function closeSubscribers({ registry, wallMs }: Clients): void {
     // StackExchange.Redis subscribes to this channel on every node, and needs no log for it.
     const own = [...session.channels].filter((name) => name.endsWith(configurationChannel));
     const needsLog = subscriptionCount(session) > own.length || session.tracking !== undefined;
-    if (needsLog && nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.closeAfterReply();
+    // Closing would cost a holder of a SESSION lock that lock.
+    if (!needsLog || session.holdsLocks) continue;
+    if (nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.closeAfterReply();
   }
 }
 

@@ -404,9 +404,12 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
    * of HTTP requests end with the request.
    */
   get mayBeIdle(): boolean {
-    const { observer, router } = this.#services;
-    const isListening = subscriptionCount(this) > 0 || observer.monitors.has(this);
-    return this.isInternal || this.isWaiting || isListening || router.holdsLocks(this);
+    const isListening = subscriptionCount(this) > 0 || this.#services.observer.monitors.has(this);
+    return this.isInternal || this.isWaiting || isListening || this.holdsLocks;
+  }
+
+  get holdsLocks(): boolean {
+    return this.#services.router.holdsLocks(this);
   }
 
   get queryBytes(): number {

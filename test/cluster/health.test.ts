@@ -161,6 +161,14 @@ describe('disks', () => {
     expect(trio.served).toEqual([true, true, true]);
   });
 
+  test('among nodes that send no reports, a leader hands over only if its disk stalls', () => {
+    const trio = new Trio(healthVersion - 1);
+    for (const id of ids) trio.at(id).writeMs = 1_000;
+    expect(trio.pass(10_000)).toEqual([]);
+    trio.at(1).writeMs = never;
+    expect(trio.pass(3_000)).toHaveLength(1);
+  });
+
   test('a single slow write causes no handover', () => {
     const trio = new Trio();
     trio.at(1).writeMs = 1_500;
@@ -242,6 +250,23 @@ describe('links', () => {
     const { health, partition } = trio.at(2);
     const counted = ids.map((id) => health.acknowledges(partition, replicaOf(id, 1)));
     expect(counted).toEqual([true, true, false]);
+  });
+
+  test('leadership returns later each time that it breaks a link, unless by a crash', () => {
+    const trio = new Trio();
+    const { health } = trio.at(1);
+    const waitAfter = (event: () => void): number => {
+      health.noteReturn(2);
+      trio.pass(2_000);
+      trio.cut(2, 1);
+      event();
+      trio.link(2, 1);
+      const startMs = trio.nowMs;
+      while (!health.mayLeadAgain(2)) trio.pass(1_000);
+      return trio.nowMs - startMs;
+    };
+    const events = [() => {}, () => {}, () => health.noteCrash(2)];
+    expect(events.map(waitAfter)).toEqual([12_000, 48_000, 3_000]);
   });
 
   test('a peer is steady only once both links have lasted for some time', () => {

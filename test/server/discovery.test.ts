@@ -248,7 +248,7 @@ describe('a node that applies no entries', () => {
     const node = new Observed();
     const all = [...lines, `SUBSCRIBE ${configurationChannel}`];
     const clients = await Promise.all(all.map((line) => node.connect('HELLO 3', line)));
-    for (let count = 0; count < limits.leaderWaitMs / checkMs + 1; count += 1) {
+    for (let count = 0; count < (2 * limits.leaderWaitMs) / checkMs; count += 1) {
       node.check(checkMs, viewOf(groupsOf([2, 2], changes(count))));
     }
     return clients.map(({ session }) => session.closing);
@@ -259,6 +259,13 @@ describe('a node that applies no entries', () => {
     ['no entries reach it', { applied: 5, commit: 5, unreachable: [1] }],
   ])('closes only the connections that wait for messages, if %s', async (_, changes) => {
     expect(await closingAfter(() => changes)).toEqual([false, true, true, true, false]);
+  });
+
+  test('also closes them if its link works for a moment after each new connection', async () => {
+    const changes = (count: number) => ({ applied: 5, commit: 5, isServed: count % 20 !== 19 });
+    const flapping = (count: number) => ({ ...changes(count), isServed: count % 20 === 19 });
+    expect(await closingAfter(changes)).not.toContain(true);
+    expect(await closingAfter(flapping)).toEqual([false, true, true, true, false]);
   });
 
   test.each([
