@@ -18,6 +18,7 @@ export interface HealthOptions {
   /** The monotonic time of the last message from a node; undefined if there was none. */
   readonly lastHeardMs: (nodeId: number) => number | undefined;
   readonly diskTimes: () => DiskTimes;
+  readonly log: (message: string, details: object, level?: 'warn') => void;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
 }
@@ -157,12 +158,7 @@ export class Health {
     if (peer === undefined || !peer.links.delete(direction)) return;
     const nowMs = this.#options.monotonicMs();
     if (peer.links.size === 1) peer.sinceMs = nowMs;
-    if (peer.returnedMs !== undefined) {
-      const longerMs = Math.min(4 * peer.probationMs, timing.steadyMsMax);
-      peer.probationMs =
-        nowMs - peer.returnedMs < timing.leaderReturnMs ? longerMs : timing.steadyMs;
-      peer.returnedMs = undefined;
-    }
+    if (peer.returnedMs !== undefined) this.#judgeReturn(nodeId, nowMs - peer.returnedMs);
     if (direction === 'incoming') peer.report = undefined;
     else peer.sent = undefined;
   }
@@ -192,6 +188,18 @@ export class Health {
   /** Whether this node's disk is much slower than another voter's. It may also be stalled. */
   get isDiskSlow(): boolean {
     return this.#isDiskSlow;
+  }
+
+  #judgeReturn(nodeId: number, ledMs: number): void {
+    const peer = this.#getPeer(nodeId);
+    const longerMs = Math.min(4 * peer.probationMs, timing.steadyMsMax);
+    // A single break may be a restart.
+    const isRepeated = peer.probationMs > timing.steadyMs;
+    peer.returnedMs = undefined;
+    peer.probationMs = ledMs < timing.leaderReturnMs ? longerMs : timing.steadyMs;
+    if (!isRepeated || ledMs >= timing.leaderReturnMs) return;
+    const message = "a peer's link breaks whenever it leads; check the MTU and its CPU and network";
+    this.#options.log(message, { peer: nodeId, nextAttemptMs: longerMs }, 'warn');
   }
 
   #linkStateOf(nodeId: number): NodeState {

@@ -227,7 +227,8 @@ export class Discovery implements DiscoveryPort {
         'this node applies no entries; closing connections of subscribers so that they move on',
       );
     }
-    this.#wasLogStuck = isStuck;
+    const isOver = [...this.#applied.values()].every(({ stuckMs }) => stuckMs === 0);
+    this.#wasLogStuck = isStuck || (this.#wasLogStuck && !isOver);
     return isStuck;
   }
 

@@ -18,6 +18,7 @@ class Member {
   readonly heardMs = new Map<number, number>();
   readonly partition: Partition;
   readonly health: Health;
+  readonly lines: string[] = [];
   writeMs = 0;
   writingMs = 0;
   /** The last entry on its disk. */
@@ -53,6 +54,7 @@ class Member {
       monotonicMs: () => trio.nowMs,
       lastHeardMs: (id) => this.heardMs.get(id),
       diskTimes: () => this.disk.times,
+      log: (message) => this.lines.push(message),
       sendControl: (to, body) => {
         const message = decodeControl(body);
         this.sentCount += 1;
@@ -267,6 +269,7 @@ describe('links', () => {
     };
     const events = [() => {}, () => {}, () => health.noteCrash(2)];
     expect(events.map(waitAfter)).toEqual([12_000, 48_000, 3_000]);
+    expect(trio.at(1).lines[0]).toContain('link breaks whenever it leads');
   });
 
   test('a peer is steady only once both links have lasted for some time', () => {
