@@ -17,6 +17,8 @@ export const timing = {
   timeEntryTicks: 20,
   /** Partition 0 of a cluster appends an entry at every so many of these checks. */
   probeChecks: 4,
+  /** A write that takes this long is logged. */
+  diskWarnMs: 1_000,
   /** A disk that completes no write for this long is stalled. */
   diskStallMs: 2_000,
   /** A disk is slow if its writes take this long, and so many times as long as the majority's. */

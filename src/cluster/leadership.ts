@@ -94,7 +94,7 @@ export function findRelief(group: LedGroup, health: KnownHealth): Relief | undef
   if (health.isDiskSlow) {
     // The election must not need this node's vote, which would wait for the disk.
     const healthyCount = voters.filter((id) => health.stateOf(nodeOf(id)) === 'up').length;
-    const to = successor(group, (id) => health.stateOf(nodeOf(id)) === 'up');
+    const to = successor(group, (id) => isFit(health, nodeOf(id)));
     if (to !== undefined && 2 * healthyCount > voters.length) {
       return { to, reason: "this node's disk is much slower than the others" };
     }

@@ -178,6 +178,7 @@ export class Node {
   readonly #timer: NodeJS.Timeout;
   readonly #loop: TurnLoop;
   #loggedDiskStall = false;
+  #loggedSlowWrite = false;
   #failed = false;
   #onIdle: (() => void) | undefined;
 
@@ -306,6 +307,9 @@ export class Node {
     if (!this.#failed) await this.#drain();
     clearInterval(this.#timer);
     this.#loop.windDown();
+    if (this.#engine.diskTimes.waitedMs >= timing.diskWarnMs) {
+      this.#options.log('waiting for the disk before stopping; SIGKILL is safe', {}, 'warn');
+    }
     await this.#settle();
     await this.#cluster?.close();
     // A backup may wait for a checkpoint.
@@ -342,8 +346,18 @@ export class Node {
     this.#clock.followWallClock();
     this.#loop.tick();
     if (this.#failed) return;
+    this.#logSlowWrite();
     this.#logDiskStall();
     this.#memory.update();
+  }
+
+  /** Occasional slow writes change no node's state. Repeated ones share one line. */
+  #logSlowWrite(): void {
+    const wasLogged = this.#loggedSlowWrite;
+    this.#loggedSlowWrite = this.#engine.diskTimes.peakMs >= timing.diskWarnMs;
+    if (wasLogged || !this.#loggedSlowWrite) return;
+    const { dataFolder, log } = this.#options;
+    log(`a write to the log takes more than ${timing.diskWarnMs} ms`, { dataFolder }, 'warn');
   }
 
   #logDiskStall(): void {

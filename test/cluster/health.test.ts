@@ -206,6 +206,15 @@ describe('disks', () => {
     expect([trio.pass(30_000), trio.statesOf(1)[2]]).toEqual([[], 'slow-disk']);
   });
 
+  test('a leader with a slow disk stays if it is the only link between the others', () => {
+    const trio = new Trio();
+    trio.cut(2, 3);
+    trio.cut(3, 2);
+    trio.pass(2_000);
+    trio.at(1).writeMs = never;
+    expect(trio.pass(10_000)).toEqual([]);
+  });
+
   test('a disk has recovered only after some seconds of quick writes', () => {
     const trio = new Trio();
     trio.at(2).writeMs = 500;

@@ -42,6 +42,7 @@ test('a stalled disk stops no command, and its node leads nothing until it recov
   const script = "return redis.call('del', KEYS[1])";
   for (const name of names) expect(await group.ask(1, 'EVAL', script, '1', name)).toBe(1);
   await expect.poll(() => subscriber.isOpen).toBe(false);
+  expect(await group.diagnostics()).toContain('a write to the log takes more than');
   delay(1, 0);
   await expect.poll(() => group.leaders(), { timeout: 60_000 }).toContain(1);
 });
