@@ -51,7 +51,7 @@ export function maybeSendTimeoutNow(replica: Replica): void {
   replica.send(peer.id, { kind: 'timeout-now', term: replica.term });
 }
 
-/** Steps down, and tells the successor to start an election immediately. */
+/** Steps down, and asks the successor to start an election immediately. */
 export function abandonLeadership(replica: Replica, successor: ReplicaId | undefined): void {
   if (successor !== undefined) replica.send(successor, { kind: 'timeout-now', term: replica.term });
   becomeFollower(replica, replica.term, NO_REPLICA);

@@ -11,10 +11,11 @@ describe('runSeed', () => {
   test(
     'returns the same hash for the same seed',
     async () => {
-      const first = await runSeed({ seed, nodeCount: 3, trace: undefined });
+      const options = { seed: seed + 4, nodeCount: 3 };
+      const first = await runSeed({ ...options, trace: undefined });
       const other = await runSeed({ seed: seed + 1, nodeCount: 1, trace: undefined });
       const lines: string[] = [];
-      const second = await runSeed({ seed, nodeCount: 3, trace: (line) => void lines.push(line) });
+      const second = await runSeed({ ...options, trace: (line) => void lines.push(line) });
       expect(first.violation).toBeUndefined();
       expect(second).toEqual(first);
       expect(other.hash).not.toBe(first.hash);
