@@ -208,6 +208,8 @@ export class Discovery implements DiscoveryPort {
    */
   #isLogStuck(groups: readonly ClusterGroup[], self: number): boolean {
     let isStuck = false;
+    // After such an outage, the node only has to catch up.
+    if (this.#strandedShare !== 'none') this.#applied.clear();
     for (const { partition, applied, commit, isServed, unreachable } of groups) {
       // A leader that can't send this node its entries doesn't send their commit index either.
       const isBehind = applied < commit || !isServed || unreachable.includes(self);

@@ -268,6 +268,16 @@ describe('a node that applies no entries', () => {
     expect(await closingAfter(flapping)).toEqual([false, true, true, true, false]);
   });
 
+  test('keeps subscribers that have outlasted an ordinary outage', async () => {
+    const node = new Observed();
+    const { session } = await node.connect('SUBSCRIBE c');
+    const viewWith = (leaders: readonly number[]) =>
+      viewOf(groupsOf(leaders, { applied: 5, commit: 5 }));
+    for (let count = 0; count < 100; count += 1) node.check(checkMs, viewWith([2, 2, 0]));
+    node.check(checkMs, viewWith([2, 2, 2]));
+    expect(session.closing).toBe(false);
+  });
+
   test.each([
     ['there are none', () => ({ applied: 5, commit: 5 })],
     ['it is only slow', (count: number) => ({ applied: Math.floor(count / 20), commit: 99 })],
