@@ -221,13 +221,6 @@ export const limits = {
   expirationsPerTurnMax: 500,
   /** Number of steps between two clock reads. A lock script takes fewer steps. See `TimeLimit`. */
   stepsPerClockRead: 10_000,
-  /** A script gets its time limit once more for this many quick calls; see `countQuickCall`. */
-  quickCallsPerTimeLimit: 200,
-  quickCallCountMax: 30_000,
-  /** Maximum time limit after such extensions. A longer pause can cause an election. */
-  extendedTimeMsMax: 250,
-  /** With quick calls, only CPU time counts, unless the real time is this many times as long. */
-  starvedSlowdownMax: 4,
   /** Maximum number of tokens in a script. Compiling takes about 4 µs per token. */
   scriptTokenCountMax: 250_000,
   /** Maximum memory use of a script's strings and tables. */

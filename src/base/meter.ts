@@ -5,7 +5,7 @@ import { limits } from './limits.ts';
  * microsecond, and usually far less.
  */
 export interface Meter {
-  /** @throws TimeLimitExceeded if the unit of work took too long, see `TimeLimit` */
+  /** @throws TimeLimitExceeded or TrialOver if the unit of work took too long; see `TimeLimit` */
   step(count?: number): void;
 }
 
@@ -19,41 +19,44 @@ export const stepsPerKey = 4;
 export class TimeLimitExceeded {
   readonly limitMs: number;
 
-  /** Larger than `limitMs` if the limit was extended. */
-  readonly allowedMs: number;
-
-  constructor(limitMs: number, allowedMs: number = limitMs) {
+  constructor(limitMs: number) {
     this.limitMs = limitMs;
-    this.allowedMs = allowedMs;
   }
 }
+
+/** Thrown when a trial has used up its budget. Its caller rolls it back and runs it later. */
+export class TrialOver {}
 
 export interface TimeLimitOptions {
   /** A monotonic clock. */
   readonly nowMs: () => number;
-  /** The CPU time of all threads so far. By default, the process counts as always running. */
+  /** The CPU time of this thread so far. By default, the thread counts as always running. */
   readonly cpuMs?: () => number;
   /** The time limit of a unit of work, which may change at any time. */
   readonly limitMs: () => number;
 }
 
 /**
- * Limits how long one unit of work can block the event loop: a command, a script with all the
- * commands that it calls, or a transaction. Consensus runs on the same thread, so a leader that is
- * blocked for longer than an election timeout is replaced.
+ * Limits the CPU time of one unit of work: a command, a script with all the commands that it calls,
+ * or a transaction. Consensus runs on the same thread, so a leader that is blocked for longer than
+ * an election timeout is replaced. Time in which the process doesn't run is not the unit's fault:
+ * it may cause an election, which leases survive, but never a rollback.
  *
  * The clock is read once every `limits.stepsPerClockRead` steps, and the first read only starts the
- * timer. Plain commands and lock scripts take fewer steps, so they are never aborted because the
- * process was paused.
+ * timer. Plain commands and lock scripts take fewer steps, so they never read it.
+ *
+ * A unit may run as a *trial*, with a much smaller budget of real time. A trial that is stopped
+ * must leave no trace, so it postpones everything that a rollback can't undo; see `whenCounted`.
  */
 export class TimeLimit implements Meter {
   readonly #nowMs: () => number;
   readonly #cpuMs: (() => number) | undefined;
   readonly #limitMs: () => number;
+  readonly #postponed: (() => void)[] = [];
   #stepsLeft = 0;
   #startMs: number | undefined;
   #startCpuMs = 0;
-  #quickCallCount = 0;
+  #trialMicros = Number.POSITIVE_INFINITY;
 
   constructor({ nowMs, cpuMs, limitMs }: TimeLimitOptions) {
     this.#nowMs = nowMs;
@@ -61,21 +64,16 @@ export class TimeLimit implements Meter {
     this.#limitMs = limitMs;
   }
 
-  /** Starts a unit of work. */
-  begin(): void {
+  /** Starts a unit of work, which is a trial if it has a finite budget. */
+  begin(trialMicros: number = Number.POSITIVE_INFINITY): void {
     this.#stepsLeft = limits.stepsPerClockRead;
     this.#startMs = undefined;
-    this.#quickCallCount = 0;
+    this.#trialMicros = trialMicros;
+    if (this.#postponed.length > 0) this.#postponed.length = 0;
   }
 
-  /**
-   * Counts a script's call of a command that takes only microseconds. Lock libraries make a few for
-   * each waiter or reader. That takes several times longer on a busy machine, or on a new leader
-   * whose code isn't optimized yet, and a rollback would cost a holder its lock. So these calls
-   * extend the limit, unless there are more than such a loop needs.
-   */
-  countQuickCall(): void {
-    this.#quickCallCount += 1;
+  get isTrial(): boolean {
+    return this.#trialMicros !== Number.POSITIVE_INFINITY;
   }
 
   /**
@@ -84,6 +82,18 @@ export class TimeLimit implements Meter {
    */
   get isSubstantial(): boolean {
     return this.#startMs !== undefined;
+  }
+
+  /** Runs an action that others can see, such as logging. A trial postpones it until `count`. */
+  whenCounted(action: () => void): void {
+    if (this.isTrial) this.#postponed.push(action);
+    else action();
+  }
+
+  /** Ends a trial that won't run again, and runs the actions that it has postponed. */
+  count(): void {
+    this.#trialMicros = Number.POSITIVE_INFINITY;
+    if (this.#postponed.length > 0) for (const action of this.#postponed.splice(0)) action();
   }
 
   step(count = 1): void {
@@ -96,32 +106,12 @@ export class TimeLimit implements Meter {
     const nowMs = this.#nowMs();
     if (this.#startMs === undefined) this.#startCpuMs = this.#cpuMs?.() ?? 0;
     this.#startMs ??= nowMs;
+    const elapsedMs = nowMs - this.#startMs;
+    if (elapsedMs * 1_000 > this.#trialMicros) throw new TrialOver();
+    // CPU time is slower to read, and a thread can't use more of it than the time that has passed.
     const limitMs = this.#limitMs();
-    const usedMs = nowMs - this.#startMs;
-    if (usedMs <= limitMs) return;
-    const allowedMs = Math.max(limitMs, this.#extended(limitMs));
-    if (usedMs <= allowedMs || this.#isStarved(usedMs, allowedMs)) return;
-    throw new TimeLimitExceeded(limitMs, Math.floor(allowedMs));
-  }
-
-  /**
-   * Whether a script with quick calls is late only because other processes had the CPU. It may then
-   * take so long that an election starts, which costs no holder its lock.
-   */
-  #isStarved(usedMs: number, allowedMs: number): boolean {
-    const count = this.#quickCallCount;
-    if (count === 0 || count > limits.quickCallCountMax) return false;
-    const realMsMax = limits.starvedSlowdownMax * Math.min(allowedMs, limits.extendedTimeMsMax);
-    if (this.#cpuMs === undefined || usedMs > realMsMax) return false;
-    return this.#cpuMs() - this.#startCpuMs <= allowedMs;
-  }
-
-  #extended(limitMs: number): number {
-    const count = this.#quickCallCount;
-    if (count > limits.quickCallCountMax) return limitMs;
-    return Math.min(
-      limitMs * (1 + count / limits.quickCallsPerTimeLimit),
-      limits.extendedTimeMsMax,
-    );
+    if (elapsedMs <= limitMs) return;
+    const usedMs = this.#cpuMs === undefined ? elapsedMs : this.#cpuMs() - this.#startCpuMs;
+    if (usedMs > limitMs) throw new TimeLimitExceeded(limitMs);
   }
 }

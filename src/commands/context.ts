@@ -493,9 +493,7 @@ export const NOTHING_WRITTEN = 'nothing was written';
  */
 export function timeLimitReply(thrown: unknown, consequence = NOTHING_WRITTEN): ErrorReply {
   if (!(thrown instanceof TimeLimitExceeded)) throw thrown;
-  const { limitMs, allowedMs } = thrown;
-  const extension = allowedMs > limitMs ? `, extended to ${allowedMs} ms` : '';
-  const text = `execution took longer than command-time-limit (${limitMs} ms)${extension}`;
+  const text = `execution took longer than command-time-limit (${thrown.limitMs} ms)`;
   return error(`ERR ${text}; ${consequence}`);
 }
 

@@ -372,11 +372,11 @@ const configurable = [
     kind: 'integer',
     min: 10,
     max: 1_000,
-    initial: '100',
+    initial: '250',
     changes: 'live',
     summary:
-      'Time limit for a command, script or transaction; one that exceeds it is rolled back. ' +
-      'Values above 250 can cause elections',
+      'CPU time after which a command, script or transaction is rolled back. ' +
+      'Values above the default can cause elections',
   },
   {
     name: 'lease-guard',

@@ -1,3 +1,4 @@
+import { openSync, readSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 
 /**
@@ -89,3 +90,34 @@ export class LoopClock {
 
 /** Must exceed the 1 ms rounding error, or tiny clock adjustments would change the offset. */
 const wallAheadMsMax = 1.5;
+
+/**
+ * Returns the CPU time of the calling thread. Where only that of the process is known, it includes
+ * the threads that collect garbage, compile and write to the disk.
+ */
+export function threadCpuMs(): number {
+  readCpuMs ??= openThreadCpuClock() ?? processCpuMs;
+  return readCpuMs();
+}
+
+let readCpuMs: (() => number) | undefined;
+
+/** On Linux, `schedstat` starts with the thread's nanoseconds on a CPU, or 0 if unknown. */
+function openThreadCpuClock(): (() => number) | undefined {
+  try {
+    const file = openSync('/proc/thread-self/schedstat', 'r');
+    const buffer = Buffer.alloc(64);
+    const read = (): number => {
+      const length = readSync(file, buffer, 0, buffer.length, 0);
+      return Number.parseInt(buffer.toString('latin1', 0, length), 10) / 1e6;
+    };
+    return read() > 0 ? read : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function processCpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1_000;
+}

@@ -72,7 +72,7 @@ interface RunOptions {
  * Runs a script. If the script raises an error, that error is the reply, and the script's effects
  * are kept, as in Redis.
  *
- * @throws TimeLimitExceeded
+ * @throws TimeLimitExceeded or TrialOver, which the script can't catch
  */
 export function runScript(script: CompiledScript, options: RunOptions): ScriptOutcome {
   const { host, limits, meter, keys, argv } = options;

@@ -24,7 +24,7 @@ import type { Users } from '../commands/users/users.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
 import { findMatcher } from '../config/key-patterns.ts';
 import type { ReadFile } from '../config/secret-files.ts';
-import { LoopClock, WallClock } from '../node/clock.ts';
+import { LoopClock, threadCpuMs, WallClock } from '../node/clock.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { createTurnLoop, type Node, startNode } from '../node/node.ts';
 import { emptyStatus, type NodeStatus, type PartitionStatus } from '../node/status.ts';
@@ -137,10 +137,7 @@ export class Server implements ServerPort {
     };
     this.timeLimit = new TimeLimit({
       nowMs: () => performance.now(),
-      cpuMs: () => {
-        const { user, system } = process.cpuUsage();
-        return (user + system) / 1_000;
-      },
+      cpuMs: threadCpuMs,
       limitMs: () => config.number('command-time-limit'),
     });
     // Cached, because it is compared after every command.

@@ -1,55 +1,46 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { TimeLimit, TimeLimitExceeded } from '../../src/base/meter.ts';
+import { TimeLimit, TimeLimitExceeded, TrialOver } from '../../src/base/meter.ts';
 
-/** Returns the time after which a unit of work with this many quick calls is stopped. */
-function stoppedAfterMs(limitMs: number, callCount: number, cpuShare = 1): number {
+/** Runs endless work under a limit of 100 ms. Returns what stopped it, and the time that it got. */
+function stop(cpuShare: number, trialMicros?: number): readonly [unknown, number] {
   let nowMs = 0;
-  const limit = new TimeLimit({
-    nowMs: () => nowMs,
-    cpuMs: () => 7 + cpuShare * nowMs,
-    limitMs: () => limitMs,
-  });
-  limit.countQuickCall();
-  limit.begin();
-  for (let at = 0; at < callCount; at += 1) limit.countQuickCall();
+  const cpuMs = (): number => 7 + cpuShare * nowMs;
+  const limit = new TimeLimit({ nowMs: () => nowMs, cpuMs, limitMs: () => 100 });
+  limit.begin(trialMicros);
   for (; ; nowMs += 1) {
     try {
       limit.step(limits.stepsPerClockRead);
     } catch (thrown) {
-      if (thrown instanceof TimeLimitExceeded) return nowMs - 1;
-      throw thrown;
+      return [thrown, nowMs - 1];
     }
   }
 }
 
 test.each([
-  [100, 0, 100],
-  [100, 200, 200],
-  [100, 1_000, 250],
-  [100, 30_001, 100],
-  [10, 400, 30],
-  [1_000, 10_000, 1_000],
-])('with a limit of %i ms, %i quick calls may take %i ms', (limitMs, callCount, expectedMs) => {
-  expect(stoppedAfterMs(limitMs, callCount)).toBe(expectedMs);
+  [1, 100],
+  [0.5, 200],
+  [1 / 64, 6_400],
+  // The CPU time may include other threads.
+  [3, 100],
+])('work that gets %f CPUs may take %i ms', (cpuShare, expectedMs) => {
+  expect(stop(cpuShare)).toStrictEqual([new TimeLimitExceeded(100), expectedMs]);
 });
 
-test.each([
-  [1_000, 0.5, 500],
-  [1_000, 0.1, 1_000],
-  [0, 0.1, 100],
-  [2, 0.1, 404],
-  [30_001, 0.1, 100],
-])(
-  '%i quick calls in a process with %f of a CPU may take %i ms',
-  (callCount, share, expectedMs) => {
-    expect(stoppedAfterMs(100, callCount, share)).toBe(expectedMs);
-  },
-);
+test('a trial ends after its budget of real time', () => {
+  expect(stop(0.5, 2_000)).toStrictEqual([new TrialOver(), 2]);
+});
 
-test('a higher limit never gives a starved loop less time', () => {
-  const limitsMs = [100, 249, 250, 500, 2_000];
-  expect(limitsMs.map((limitMs) => stoppedAfterMs(limitMs, 2_000, 0.2))).toEqual([
-    1_000, 1_000, 1_000, 1_000, 2_000,
-  ]);
+test('the actions of a trial run only if it counts', () => {
+  const limit = new TimeLimit({ nowMs: () => 0, limitMs: () => 100 });
+  const seen: string[] = [];
+  for (const name of ['stopped', 'counted']) {
+    limit.begin(1_000);
+    limit.whenCounted(() => seen.push(name));
+  }
+  expect([limit.isTrial, seen]).toEqual([true, []]);
+  limit.count();
+  limit.whenCounted(() => seen.push('later'));
+  limit.count();
+  expect([limit.isTrial, seen]).toEqual([false, ['counted', 'later']]);
 });

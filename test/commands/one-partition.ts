@@ -1,4 +1,5 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
+import type { TimeLimit } from '../../src/base/meter.ts';
 import { Prng } from '../../src/base/prng.ts';
 import {
   type Command,
@@ -42,6 +43,7 @@ export class OnePartition {
   readonly log = new CommandLog();
   readonly users = new Users({ sha256Hex });
   readonly logged: [number, ByteString][] = [];
+  readonly timeLimit: TimeLimit = timeLimitOf();
   wallMs = 1_700_000_000_000;
   readonly #commands: CommandTable = createCommandTable(allCommands);
   readonly #owns: (keys: readonly ByteString[]) => boolean;
@@ -135,7 +137,7 @@ export class OnePartition {
 
   readonly #server: ServerPort = {
     redisVersion: '7.0.15',
-    timeLimit: timeLimitOf(),
+    timeLimit: this.timeLimit,
     wallMicros: () => this.wallMs * 1000,
     sha1Hex,
     observer: this.log,

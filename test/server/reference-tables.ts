@@ -131,15 +131,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['databases for `SELECT`', count(limits.databaseCount), refused],
   ],
   'Commands, transactions and scripts': [
-    [
-      'run time',
-      `100 ms (\`--command-time-limit\`); up to ${limits.extendedTimeMsMax} ms of CPU time, ` +
-        `and ${count(limits.starvedSlowdownMax * limits.extendedTimeMsMax)} ms in total, ` +
-        'for a script that ' +
-        `calls hundreds of \`@fast\` commands, at most ${count(limits.quickCallCountMax)}; ` +
-        'fewer calls extend the limit less',
-      undone,
-    ],
+    ['CPU time of a command, script or transaction', '250 ms (`--command-time-limit`)', undone],
     ['reply', bytes(limits.replyBytesMax), undone],
     [
       'transaction',

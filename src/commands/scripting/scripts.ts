@@ -327,7 +327,6 @@ class ScriptRun implements ScriptHost, KeyContext {
     const command = this.commands.find(args);
     if (command === undefined) return this.#refuseUnknown(args);
     this.meter.step(stepsOf(command));
-    if (command.flags.includes('fast')) this.server.timeLimit.countQuickCall();
     const refusal = this.#findRefusal(command, args);
     if (refusal !== undefined) return this.#refuse(command, refusal);
     if (this.#savepoint === undefined && mayLeaveEffects(command)) {
@@ -352,7 +351,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   }
 
   log(level: number, message: ByteString): void {
-    this.server.log(level, message);
+    this.server.timeLimit.whenCounted(() => this.server.log(level, message));
   }
 
   /** Commands return the same replies in both protocols, so there is nothing to switch here. */
@@ -371,7 +370,9 @@ class ScriptRun implements ScriptHost, KeyContext {
   }
 
   reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
-    this.server.observer.rolledBack(this.session, { limit, refusal, script: this.#request });
+    const { observer, timeLimit } = this.server;
+    const rollback = { limit, refusal, script: this.#request };
+    timeLimit.whenCounted(() => observer.rolledBack(this.session, rollback));
   }
 
   /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
@@ -390,13 +391,16 @@ class ScriptRun implements ScriptHost, KeyContext {
   /** Reports the command here, because `redis.pcall` may hide the error from the client. */
   #refuseUnknown(args: readonly ByteString[]): ErrorReply {
     const name = findMissingName(this.commands, args);
-    if (name !== undefined) this.server.observer.commandMissing(this.session, name, this.#request);
+    const { observer, timeLimit } = this.server;
+    if (name !== undefined) {
+      timeLimit.whenCounted(() => observer.commandMissing(this.session, name, this.#request));
+    }
     return this.#refuse(undefined, UNKNOWN);
   }
 
   #refuse(command: Command | undefined, refusal: ErrorReply): ErrorReply {
     this.#lastError = refusal.text;
-    this.server.observer.commandRefused(command, refusal);
+    this.server.timeLimit.whenCounted(() => this.server.observer.commandRefused(command, refusal));
     return refusal;
   }
 
@@ -426,7 +430,7 @@ class ScriptRun implements ScriptHost, KeyContext {
    * long.
    */
   #run(command: Command, args: readonly ByteString[]): Reply {
-    const { observer } = this.server;
+    const { observer, timeLimit } = this.server;
     const isScan = command.runs === 'every' || command.runs === 'cursor';
     const isShort = !isScan && args.length <= shortArgumentCountMax;
     const beganMicros = isShort ? 0 : observer.micros();
@@ -435,11 +439,14 @@ class ScriptRun implements ScriptHost, KeyContext {
       reply = this.#execute(command, args);
     } finally {
       const micros = isShort ? 0 : observer.micros() - beganMicros;
-      observer.commandDone(this.session, command, args, micros, reply);
+      timeLimit.whenCounted(() => observer.commandDone(this.session, command, args, micros, reply));
     }
     if (reply.kind === 'error') this.#lastError = reply.text;
     const { monitors } = observer;
-    if (monitors.isActive) monitors.show({ db: this.db, peerAddress: 'lua' }, command, args);
+    if (monitors.isActive) {
+      const source = { db: this.db, peerAddress: 'lua' };
+      timeLimit.whenCounted(() => monitors.show(source, command, args));
+    }
     return reply;
   }
 

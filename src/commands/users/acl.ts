@@ -79,13 +79,14 @@ export function findDenial(
   const { name, permissions } = session.account;
   const denial = permissions?.findDenial(command, args, meter);
   if (denial === undefined) return undefined;
-  server.users.denials.add({
+  const entry = {
     ...denial,
     context: within,
     userName: name,
     clientInfo: describeClient(server, session),
     atMs: Math.floor(server.wallMicros() / 1000),
-  });
+  };
+  server.timeLimit.whenCounted(() => server.users.denials.add(entry));
   if (denial.reason === 'command') return describeDenial(name, denial);
   return `No permissions to access a ${denial.reason}`;
 }

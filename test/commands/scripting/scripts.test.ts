@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { limits } from '../../../src/base/limits.ts';
+import { TrialOver } from '../../../src/base/meter.ts';
 import { sha1OfScript } from '../../../src/commands/scripting/script-sources.ts';
 import { slotOf } from '../../../src/keyspace/slot.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
@@ -243,4 +244,18 @@ test('many long scripts of equal length are looked up as fast as shorter ones', 
   // collide.
   const [short, long] = [millisOf(16_000), millisOf(16_400)];
   expectRealTimeBelow(long / short, 10);
+});
+
+test("a script can't catch the end of its trial, and shows nothing until a trial counts", () => {
+  const partition = new OnePartition();
+  const source = `redis.log(redis.LOG_WARNING, ARGV[1]) redis.call('get', 'a') redis.pcall('nope')
+    return pcall(function() for i = 1, ARGV[1] do end end)`;
+  partition.timeLimit.begin(2_000);
+  expect(() => partition.run('EVAL', source, '0', '1e9')).toThrow(TrialOver);
+  partition.timeLimit.begin(2_000);
+  expect(ask(partition, 'EVAL', source, '0', '5')).toBe(':1');
+  expect([partition.logged, partition.log.lines]).toEqual([[], []]);
+  partition.timeLimit.count();
+  expect(partition.logged).toEqual([[3, '5']]);
+  expect(partition.log.lines).toEqual(['get', expect.stringContaining('refused: ERR Unknown')]);
 });
