@@ -6,10 +6,11 @@ import type { Holder } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
+import type { Session } from './connection/session.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { DiscoveryPort } from './server/discovery.ts';
-import type { Handshake, RedisMode } from './server/presentation.ts';
-import type { Account, Users } from './users/users.ts';
+import type { RedisMode } from './server/presentation.ts';
+import type { Users } from './users/users.ts';
 
 /** The context of commands that run on the client's node. */
 export interface SessionContext {
@@ -119,33 +120,6 @@ export interface WatchedKey {
   sinceIndex?: number;
 }
 
-/** The current size of a session's buffers. */
-export interface SessionBuffers {
-  /** The used bytes (including the current request) and the free bytes of the query buffer. */
-  readonly queryBytes: number;
-  readonly queryFreeBytes: number;
-  /**
-   * The arguments of incomplete requests, and of requests that are queued because they are slow.
-   */
-  readonly argumentBytes: number;
-  readonly watchedKeyBytes: number;
-  /** Replies that are sent at the end of the turn. */
-  readonly replyBytes: number;
-  /** Replies that wait for a commit, or for the client to read earlier ones. */
-  readonly waitingReplyCount: number;
-  readonly waitingReplyBytes: number;
-}
-
-export const NO_BUFFERS: SessionBuffers = {
-  queryBytes: 0,
-  queryFreeBytes: 0,
-  argumentBytes: 0,
-  watchedKeyBytes: 0,
-  replyBytes: 0,
-  waitingReplyCount: 0,
-  waitingReplyBytes: 0,
-};
-
 /**
  * Channels of PUBLISH are `global`, those of SPUBLISH are `shard` channels. Each kind has its own
  * names, and patterns match only global channels. In Redis, a shard channel exists only on the
@@ -153,99 +127,7 @@ export const NO_BUFFERS: SessionBuffers = {
  */
 export type ChannelScope = 'global' | 'shard';
 
-/** The part of a session that commands can access. `server/session.ts` implements it. */
-export interface SessionPort {
-  /** Unique in this process. */
-  readonly id: number;
-  readonly peerAddress: string;
-  readonly localAddress: string;
-  /** Whether the client uses TLS. Absent in sessions of other nodes. */
-  readonly usesTls?: boolean;
-  /** Unix times in ms at which the client connected and last sent data. */
-  readonly connectedAtMs: number;
-  readonly lastActiveAtMs: number;
-  readonly lastCommandName: string;
-  db: number;
-  protocol: 2 | 3;
-  authenticated: boolean;
-  /** The user, which is `default` until the client logs in as another one. */
-  account: Account;
-  /** See `Login`. */
-  passwordHash: ByteString;
-  name: ByteString;
-  clientLibraryName: ByteString;
-  clientLibraryVersion: ByteString;
-  /** Only `followHandshake` changes it. Absent in sessions of other nodes. */
-  handshake?: Handshake;
-  /** When StackExchange.Redis last used a key on this connection, by the wall clock. */
-  usedKeysAtMicros?: number;
-  /** The role that its next `INFO replication` returns; see `server/peer-loss.ts`. */
-  stagedRole?: 'slave' | 'master' | undefined;
-  noEvict: boolean;
-  noTouch: boolean;
-  /** Undefined unless the client tracks keys. Only `ServerPort.tracking` changes it. */
-  tracking: TrackingMode | undefined;
-  /**
-   * Identifies the session in the log entries with its changes, so that the node of the session can
-   * recognize them (NOLOOP, locks with SESSION). '' if it needn't recognize them.
-   */
-  author: ByteString;
-  /** Set by CLIENT REPLY. `skip-next` becomes `skip` for one command. */
-  replyMode: 'on' | 'off' | 'skip-next' | 'skip';
-  transaction: Transaction | undefined;
-  readonly watchedKeys: WatchedKey[];
-  readonly channels: Set<ByteString>;
-  readonly shardChannels: Set<ByteString>;
-  readonly patterns: Set<ByteString>;
-  readonly buffers: SessionBuffers;
-  /**
-   * Runs a transaction (EXEC). The returned placeholder is replaced by the reply once it is ready.
-   */
-  executeTransaction(queue: readonly QueuedCommand[]): Reply;
-  /** Watches keys. Returns a placeholder, like `executeTransaction`. */
-  watch(keys: readonly ByteString[]): Reply;
-  /**
-   * Defers the reply to the running command until the returned function is called, and ignores what
-   * the command itself returns. Replies to later requests of the session wait until then.
-   */
-  deferReply(): (reply: Reply) => void;
-  /**
-   * Ends the wait of a blocked command with this reply. The default reply is that of a wait that
-   * took too long. Returns false if the session isn't waiting.
-   */
-  endWait(reply?: Reply): boolean;
-  /** Whether a command waits for its keys to change. */
-  readonly isWaiting: boolean;
-  /**
-   * Returns whether the client has sent anything since the last call, or may be unable to: it waits
-   * for a reply, or the node doesn't read its connection. Absent in sessions of other nodes.
-   */
-  takeSignOfLife?(): boolean;
-  /** Whether the connection has ended because the client's machine stopped answering. */
-  readonly hasTimedOut?: boolean;
-  /** Unwatches all keys. */
-  unwatch(): void;
-  /** Sends a push message, such as a published message. */
-  push(reply: Reply): void;
-  /**
-   * Runs `action` once the replies to all earlier requests are sent.
-   *
-   * @param bytes memory that `action` keeps until then
-   */
-  afterReplies(action: () => void, bytes: number): void;
-  /** Delays the reply to a failed login, and therefore all later replies on the connection. */
-  failLogin(): void;
-  /** Closes the connection once the reply to this command has been sent. */
-  closeAfterReply(): void;
-  /** Closes the connection immediately. The default reason is that a command closed it. */
-  destroy(reason?: LockCloseReason): void;
-}
-
-/** Why a node closes a connection that holds a lock with SESSION. */
-export type LockCloseReason =
-  | 'could not extend a lock in time'
-  | 'lost a lock with SESSION'
-  | 'the holder of a lock with HEARTBEAT has sent nothing for its time to live';
+export type SessionPort = Session;
 
 /** Counts subscriptions to channels, shard channels and patterns. */
 export function subscriptionCount({

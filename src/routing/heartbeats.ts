@@ -29,7 +29,7 @@ export class Heartbeats {
   measureSilenceMs(session: SessionPort): number {
     const { nowMs } = this.#clock;
     const heard = this.#heard.get(session);
-    if (session.takeSignOfLife?.() !== false || heard === undefined) {
+    if (session.connection.takeSignOfLife() || heard === undefined) {
       this.#heard.set(session, { atMs: nowMs, askedAtMs: nowMs });
       return 0;
     }

@@ -170,7 +170,7 @@ export class SessionLocks {
     for (const lock of this.#bySession.get(session)?.values() ?? []) {
       this.#remove(lock);
       // The holder may be alive, and trust the reply to its last heartbeat. So the lease expires.
-      if (lock.needsHeartbeats && session.hasTimedOut === true) continue;
+      if (lock.needsHeartbeats && session.connection.hasTimedOut) continue;
       this.#release(lock);
     }
   }
@@ -194,7 +194,7 @@ export class SessionLocks {
         if (needsHeartbeats) silenceMsMax = Math.max(silenceMsMax, Number(work.args[3]));
       }
       if (silenceMsMax > 0 && this.#heartbeats.measureSilenceMs(session) >= silenceMsMax) {
-        session.destroy(
+        session.connection.close(
           'the holder of a lock with HEARTBEAT has sent nothing for its time to live',
         );
       }
@@ -233,7 +233,9 @@ export class SessionLocks {
       for (const lock of locks.values()) {
         const isLost = lock.state === 'lost';
         if (isLost || this.#nowMs >= lock.closeMs) {
-          session.destroy(isLost ? 'lost a lock with SESSION' : 'could not extend a lock in time');
+          session.connection.close(
+            isLost ? 'lost a lock with SESSION' : 'could not extend a lock in time',
+          );
           break;
         }
         if (lock.isInFlight || !this.#isDue(lock)) continue;

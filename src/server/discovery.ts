@@ -3,6 +3,7 @@ import { splitAddress } from '../base/address.ts';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { CommandTable } from '../commands/command.ts';
+import type { Session } from '../commands/connection/session.ts';
 import { type SessionPort, subscriptionCount } from '../commands/context.ts';
 import {
   type ClusterGroup,
@@ -20,9 +21,9 @@ import {
 import { isReachable } from '../commands/server/node-state.ts';
 import { configurationChannel, modeOf } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
+import type { Connection } from '../connection/connection.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
 import { isLoopback } from '../transport/handshake.ts';
-import type { Session } from './session.ts';
 
 interface DiscoveryOptions {
   readonly config: Config;
@@ -33,7 +34,7 @@ interface DiscoveryOptions {
 
 /** The connections of one port. */
 export interface Clients {
-  readonly registry: { all(): Iterable<Session> };
+  readonly registry: { all(): Iterable<Session<Connection>> };
   readonly commands: CommandTable;
   readonly wallMs: () => number;
 }
@@ -243,24 +244,24 @@ export class Discovery implements DiscoveryPort {
     const nowMs = wallMs();
     for (const session of registry.all()) {
       const ageMs = nowMs - session.connectedAtMs;
-      if (session.isStalled) {
+      if (session.connection.isStalled) {
         const closeAfterMs = findStall(session)?.closeAfterMs ?? 0;
-        if (ageMs >= closeAfterMs) session.close('this node reaches no leader');
+        if (ageMs >= closeAfterMs) session.connection.close('this node reaches no leader');
         continue;
       }
       // A new connection may wait for a leader as long as a command does.
       if (session.isInternal || ageMs < limits.leaderWaitMs) continue;
-      if (!session.isWaiting && !needsLeader(session, commands)) continue;
+      if (!session.connection.isWaiting && !needsLeader(session, commands)) continue;
       this.#stallReconnects(session);
-      if (session.isWaiting) session.close('this node reaches no leader');
-      else session.closeAfterReply();
+      if (session.connection.isWaiting) session.connection.close('this node reaches no leader');
+      else session.connection.closeAfterReply();
     }
   }
 
   /** `check` repeats this until the connection has closed, so the time counts from then. */
-  #stallReconnects(session: Session): void {
+  #stallReconnects(session: Session<Connection>): void {
     const stall = findStall(session);
-    if (stall === undefined || modeOf(session.context) !== 'cluster') return;
+    if (stall === undefined || modeOf(session.connection.context) !== 'cluster') return;
     const clients = this.#closedClients;
     const key = clientKeyOf(session);
     const nowMs = this.#options.monotonicMs();
@@ -277,7 +278,8 @@ export class Discovery implements DiscoveryPort {
   #endStalls(ports: readonly Clients[]): void {
     if (this.#closedClients.size === 0) return;
     this.#closedClients.clear();
-    for (const { registry } of ports) for (const session of registry.all()) session.endStall();
+    for (const { registry } of ports)
+      for (const session of registry.all()) session.connection.endStall();
   }
 
   #followMaster(
@@ -298,7 +300,7 @@ export class Discovery implements DiscoveryPort {
     if (subscriptionCount(session) === 0) return;
     const publish = (channel: ByteString, message: ByteString): void => {
       const push = (...start: readonly ByteString[]): void =>
-        session.push({ kind: 'push', items: [...start, channel, message].map(bulk) });
+        session.connection.push({ kind: 'push', items: [...start, channel, message].map(bulk) });
       if (session.channels.has(channel)) push('message');
       if (session.patterns.has('*')) push('pmessage', '*');
     };
@@ -310,7 +312,7 @@ export class Discovery implements DiscoveryPort {
       publish(switchMasterChannel, message);
       if (session.patterns.has(nodeRedisPattern)) {
         const items = ['pmessage', nodeRedisPattern, nodeRedisPattern, message];
-        session.push({ kind: 'push', items: items.map(bulk) });
+        session.connection.push({ kind: 'push', items: items.map(bulk) });
       }
     }
     // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
@@ -348,8 +350,8 @@ function closeSubscribers({ registry, wallMs }: Clients): void {
     const own = [...session.channels].filter((name) => name.endsWith(configurationChannel));
     const needsLog = subscriptionCount(session) > own.length || session.tracking !== undefined;
     // Closing would cost a holder of a SESSION lock that lock.
-    if (!needsLog || session.holdsLocks) continue;
-    if (nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.closeAfterReply();
+    if (!needsLog || session.connection.holdsLocks) continue;
+    if (nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.connection.closeAfterReply();
   }
 }
 

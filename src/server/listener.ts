@@ -10,12 +10,14 @@ import { TLSSocket } from 'node:tls';
 import { byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { ConnectionServices } from '../connection/connection.ts';
 import { type ErrorReply, encodeReply, error } from '../resp/reply.ts';
+import type { SessionObserver } from '../telemetry/process-observer.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
 import { TlsAcceptor, type TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
 import type { PortShare } from './connection-budget.ts';
 import type { KeepAlive } from './keep-alive.ts';
-import { Session, type SessionServices } from './session.ts';
+import { connectStream } from './stream-socket.ts';
 import { findCommonName, hasValidCertificate } from './tls.ts';
 
 /** Settings that CONFIG SET can change, so they are read on every use. */
@@ -54,7 +56,7 @@ interface TlsPort extends Pick<TlsAcceptorOptions, 'certificates' | 'clientCerti
 
 export interface ListenerOptions extends ListenerPorts {
   readonly settings: ListenerSettings;
-  readonly services: SessionServices;
+  readonly services: ConnectionServices & { readonly observer: SessionObserver };
   /** Counts the connections of these ports. */
   readonly share: PortShare;
   readonly keepAlive: Pick<KeepAlive, 'add'>;
@@ -134,9 +136,9 @@ export class Listener {
     const serversClosed = this.#servers.map(closed);
     this.#handshakes?.close();
     const empty = new Promise<void>((resolve) => registry.onEmpty(resolve));
-    for (const session of registry.all()) session.closeAfterReply();
+    for (const session of registry.all()) session.connection.closeAfterReply();
     const deadline = setTimeout(() => {
-      for (const session of registry.all()) session.close('server shutdown');
+      for (const session of registry.all()) session.connection.close('server shutdown');
     }, graceMs);
     await empty;
     clearTimeout(deadline);
@@ -159,17 +161,17 @@ export class Listener {
     const { services } = this.#options;
     if (!this.#admit(stream, socket)) return;
     const isInternal = stream !== socket;
-    new Session({ stream, services, isInternal, ...this.#addressesOf(socket) });
+    connectStream(stream, { isInternal, ...this.#addressesOf(socket) }, services);
   }
 
   #accept(socket: Socket): void {
     const { services, share, keepAlive } = this.#options;
     if (!this.#admit(socket, socket)) return;
     const addresses = this.#addressesOf(socket);
-    const stream = adoptSocket(socket, (buffer, length) => session.read(buffer, length));
+    const stream = adoptSocket(socket, (buffer, length) => connection.read(buffer, length));
     share.add(stream);
     keepAlive.add(stream);
-    const session = new Session({ stream, services, ...addresses });
+    const connection = connectStream(stream, addresses, services);
   }
 
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
@@ -198,7 +200,7 @@ export class Listener {
       peerAddress: textOf(socket.remoteAddress ?? '', socket.remotePort),
       localAddress: textOf(socket.localAddress ?? '', socket.localPort),
       usesTls,
-      account,
+      ...(account && { account }),
       authenticated: this.isOpen || account !== undefined,
     };
   }

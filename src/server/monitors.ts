@@ -90,14 +90,15 @@ export class Monitors implements MonitorsPort {
     const micros = String(Math.floor(atMicros)).padStart(microsDigits + 1, '0');
     const time = `${micros.slice(0, -microsDigits)}.${micros.slice(-microsDigits)}`;
     const line = simple(`${time} [${db} ${peerAddress}]${quoteAll(redactPasswords(args))}`);
-    for (const session of this.#sessions) if (session.replyMode === 'on') session.push(line);
+    for (const session of this.#sessions)
+      if (session.replyMode === 'on') session.connection.push(line);
   }
 
   /** Ends monitoring if it can't keep up with the commands. */
   #stopAll(): void {
     for (const session of this.#sessions) {
-      session.push(FELL_BEHIND);
-      session.closeAfterReply();
+      session.connection.push(FELL_BEHIND);
+      session.connection.closeAfterReply();
     }
     this.#sessions.clear();
     this.isActive = false;

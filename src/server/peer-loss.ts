@@ -84,7 +84,7 @@ function stageReplicas(sessions: readonly SessionPort[], { wallMicros }: Times):
   const reached = new Set(sessions.filter(isReached).map(clientOf));
   for (const session of sessions) {
     const isForData = session.handshake === 'StackExchange.Redis' && session.authenticated;
-    const isUnused = wallMicros - (session.usedKeysAtMicros ?? 0) > 1_000 * unusedMs;
+    const isUnused = wallMicros - session.usedKeysAtMicros > 1_000 * unusedMs;
     if (isForData && isUnused && reached.has(clientOf(session))) session.stagedRole ??= 'slave';
   }
 }
@@ -99,6 +99,6 @@ function isListening(session: SessionPort): boolean {
 function announceTo(session: SessionPort): void {
   const subscribed = [...session.channels].filter((name) => name.endsWith(configurationChannel));
   for (const channel of new Set([configurationChannel, ...subscribed])) {
-    session.push({ kind: 'push', items: ['message', channel, '*'].map(bulk) });
+    session.connection.push({ kind: 'push', items: ['message', channel, '*'].map(bulk) });
   }
 }

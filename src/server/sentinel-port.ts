@@ -6,13 +6,13 @@ import { subscriptionCount } from '../commands/context.ts';
 import { createSentinel } from '../commands/server/sentinel.ts';
 import { allCommands } from '../commands/table.ts';
 import { Config } from '../config/config.ts';
+import { type ConnectionLimits, connectionLimits } from '../connection/connection.ts';
+import { Dispatcher } from '../connection/dispatch.ts';
+import { SessionRegistry } from '../connection/session-registry.ts';
+import { Subscriptions } from '../connection/subscriptions.ts';
+import { UnauthenticatedSessions } from '../connection/unauthenticated.ts';
 import { error, OK } from '../resp/reply.ts';
-import { Dispatcher } from './dispatch.ts';
 import type { ListenerOptions, ListenerPorts } from './listener.ts';
-import { type SessionLimits, sessionLimits } from './session.ts';
-import { SessionRegistry } from './session-registry.ts';
-import { Subscriptions } from './subscriptions.ts';
-import { UnauthenticatedSessions } from './unauthenticated.ts';
 import { createUsers } from './users.ts';
 
 /*
@@ -64,7 +64,7 @@ export function sentinelPortOptions(
     // Anyone can open these connections, so they must not keep applications from connecting.
     closeSpare: () => {
       const [oldest] = registry.all();
-      oldest?.close('its descriptor is needed for another port');
+      oldest?.connection.close('its descriptor is needed for another port');
       return oldest !== undefined;
     },
     settings: replacing(settings, {
@@ -101,14 +101,14 @@ function replacing<Original extends object>(
 }
 
 /** Anyone may connect, so requests and replies are about as small as before a login. */
-const smallLimits: SessionLimits = {
-  ...sessionLimits,
+const smallLimits: ConnectionLimits = {
+  ...connectionLimits,
   parser: {
-    ...sessionLimits.unauthenticatedParser,
+    ...connectionLimits.unauthenticatedParser,
     argumentCountMax: limits.sentinelArgumentCountMax,
   },
-  queryBytesMax: sessionLimits.unauthenticatedParser.requestBytesMax,
-  outputBytesMax: sessionLimits.unauthenticatedOutputBytesMax,
+  queryBytesMax: connectionLimits.unauthenticatedParser.requestBytesMax,
+  outputBytesMax: connectionLimits.unauthenticatedOutputBytesMax,
 };
 
 const TOO_MANY_SUBSCRIPTIONS = error(

@@ -24,6 +24,15 @@ import type { Users } from '../commands/users/users.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
 import { findMatcher } from '../config/key-patterns.ts';
 import type { ReadFile } from '../config/secret-files.ts';
+import {
+  type ConnectionLimits,
+  type ConnectionServices,
+  connectionLimits,
+} from '../connection/connection.ts';
+import { Dispatcher } from '../connection/dispatch.ts';
+import { SessionRegistry } from '../connection/session-registry.ts';
+import { Subscriptions } from '../connection/subscriptions.ts';
+import { FailedLogins, UnauthenticatedSessions } from '../connection/unauthenticated.ts';
 import { LoopClock, threadCpuMs, WallClock } from '../node/clock.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { createTurnLoop, type Node, startNode } from '../node/node.ts';
@@ -39,7 +48,6 @@ import { levelOfRedis } from '../telemetry/logging.ts';
 import { ProcessObserver } from '../telemetry/process-observer.ts';
 import { Slowlog } from '../telemetry/slowlog.ts';
 import { type Clients, checkMs, Discovery } from './discovery.ts';
-import { Dispatcher } from './dispatch.ts';
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import {
@@ -54,12 +62,9 @@ import { OpenFiles } from './open-files.ts';
 import { PeerLossAnnouncer } from './peer-loss.ts';
 import { readinessOf } from './readiness.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
-import { type SessionLimits, type SessionServices, sessionLimits } from './session.ts';
-import { SessionRegistry } from './session-registry.ts';
-import { Subscriptions } from './subscriptions.ts';
+import { delay } from './stream-socket.ts';
 import { type CertificateFiles, clientCertificatesOf, openCertificates, peerTls } from './tls.ts';
 import { Tracking } from './tracking.ts';
-import { FailedLogins, UnauthenticatedSessions } from './unauthenticated.ts';
 import { createUsers, followUsers } from './users.ts';
 
 interface ServerOptions {
@@ -493,7 +498,7 @@ async function checkPorts(config: Config, certificates: Opened['certificates']):
 async function listen(
   node: Node,
   { config, log, certificates, openFiles, keepAlive }: Opened,
-  services: SessionServices & { readonly server: Server },
+  services: ServerServices,
 ): Promise<{ readonly main: Listener; stop(): Promise<unknown> }> {
   config.resolve('partitions', node.partitions.length - 1);
   const listeners: Listener[] = [];
@@ -532,12 +537,23 @@ async function listen(
   }
 }
 
-type CreatedServices = 'dispatcher' | 'observer' | 'unauthenticated' | 'failedLogins' | 'limits';
+type ServerServices = ConnectionServices & {
+  readonly server: Server;
+  readonly observer: ProcessObserver;
+};
+
+type CreatedServices =
+  | 'dispatcher'
+  | 'observer'
+  | 'unauthenticated'
+  | 'failedLogins'
+  | 'limits'
+  | 'delay';
 
 function servicesOf(
   config: Config,
-  given: Omit<SessionServices, CreatedServices> & { readonly server: Server },
-): SessionServices & { readonly server: Server } {
+  given: Omit<ConnectionServices, CreatedServices> & { readonly server: Server },
+): ServerServices {
   const { commands, router, turn } = given;
   const { observer } = given.server;
   return {
@@ -546,16 +562,17 @@ function servicesOf(
     observer,
     unauthenticated: new UnauthenticatedSessions(),
     failedLogins: new FailedLogins(),
-    limits: sessionLimitsOf(config),
+    limits: connectionLimitsOf(config),
+    delay,
   };
 }
 
-function sessionLimitsOf(config: Config): SessionLimits {
+function connectionLimitsOf(config: Config): ConnectionLimits {
   const queryBytesMax = config.number('client-query-buffer-limit');
   return {
-    ...sessionLimits,
+    ...connectionLimits,
     queryBytesMax,
-    parser: { ...sessionLimits.parser, requestBytesMax: queryBytesMax },
+    parser: { ...connectionLimits.parser, requestBytesMax: queryBytesMax },
     outputBytesMax: config.number('output-buffer-limit'),
   };
 }

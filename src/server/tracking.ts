@@ -10,11 +10,11 @@ import {
   type TrackingMode,
 } from '../commands/context.ts';
 import { isLongKey } from '../commands/size-limits.ts';
+import { currentOf, writingMicros } from '../connection/subscriptions.ts';
 import type { Invalidations } from '../partition/partition.ts';
 import { array, bulk, integer, NULL, type Reply, replyBytes } from '../resp/reply.ts';
 import { Job, type Steps } from '../scheduler/job.ts';
 import type { WorkQueue } from '../scheduler/work-queue.ts';
-import { currentOf, writingMicros } from './subscriptions.ts';
 
 type TrackingPort = ServerPort['tracking'];
 
@@ -213,9 +213,9 @@ export class Tracking implements TrackingPort, Invalidations {
     const mode = session?.tracking;
     if (session === undefined || mode === undefined) return;
     if (mode.redirect !== 0) {
-      session.afterReplies(() => this.#redirect(session, mode, keys), replyBytes(keys));
+      session.connection.afterReplies(() => this.#redirect(session, mode, keys), replyBytes(keys));
     } else if (session.protocol === 3) {
-      session.push(push([INVALIDATE, keys]));
+      session.connection.push(push([INVALIDATE, keys]));
     }
   }
 
@@ -224,11 +224,12 @@ export class Tracking implements TrackingPort, Invalidations {
     const receiver = this.#options.sessions.find(mode.redirect);
     if (receiver === undefined) {
       mode.isRedirectBroken = true;
-      if (session.protocol === 3) session.push(push([REDIRECT_BROKEN, integer(mode.redirect)]));
+      if (session.protocol === 3)
+        session.connection.push(push([REDIRECT_BROKEN, integer(mode.redirect)]));
     } else if (receiver.protocol === 3) {
-      receiver.push(push([INVALIDATE, keys]));
+      receiver.connection.push(push([INVALIDATE, keys]));
     } else if (subscriptionCount(receiver) > 0) {
-      receiver.push(push([MESSAGE, CHANNEL, keys]));
+      receiver.connection.push(push([MESSAGE, CHANNEL, keys]));
     }
   }
 

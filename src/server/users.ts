@@ -12,10 +12,10 @@ import { loadRequest } from '../commands/users/acl.ts';
 import { FIRST_USER } from '../commands/users/user.ts';
 import { type AclFile, parseAclLines, Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
+import type { ConnectionServices } from '../connection/connection.ts';
 import type { Node } from '../node/node.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
-import type { SessionServices } from './session.ts';
 
 /**
  * Creates the users of a node, with those from the ACL file and the password of `requirepass`.
@@ -88,7 +88,7 @@ interface UsersAtStart {
  */
 export async function followUsers(
   node: Node,
-  services: SessionServices,
+  services: ConnectionServices,
   options: UsersAtStart,
 ): Promise<void> {
   const { server, registry, turn } = services;
@@ -100,7 +100,7 @@ export async function followUsers(
     isQueued: false,
     work: () => {
       for (const session of registry.all()) {
-        if (users.isLoggedOut(session)) session.closeAfterReply();
+        if (users.isLoggedOut(session)) session.connection.closeAfterReply();
       }
       users.forgetChanges();
     },
@@ -117,7 +117,7 @@ export async function followUsers(
  */
 async function waitForUsers(
   node: Node,
-  { server: { users }, registry }: SessionServices,
+  { server: { users }, registry }: ConnectionServices,
   onCurrent: () => void,
 ): Promise<void> {
   users.isCurrent = false;
@@ -129,7 +129,7 @@ async function waitForUsers(
         for (const session of registry.all()) {
           const { account, authenticated, passwordHash } = session;
           const lacksPassword = passwordHash === '' && !account.user.noPassword;
-          if (authenticated && lacksPassword) session.closeAfterReply();
+          if (authenticated && lacksPassword) session.connection.closeAfterReply();
         }
         users.isCurrent = true;
         onCurrent();

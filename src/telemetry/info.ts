@@ -111,7 +111,7 @@ function clientFields({ config, sessions, tracking }: InfoSources): Fields {
   let waiting = 0;
   for (const session of sessions.all()) {
     connected += 1;
-    if (session.isWaiting) waiting += 1;
+    if (session.connection.isWaiting) waiting += 1;
     if (subscriptionCount(session) > 0) subscribed += 1;
   }
   return {

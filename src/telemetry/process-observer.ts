@@ -6,9 +6,8 @@ import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
+import type { CloseReason } from '../commands/connection/session.ts';
 import type {
-  CommandObserver,
-  LockCloseReason,
   MonitorsPort,
   RedlockProblem,
   Rollback,
@@ -16,6 +15,7 @@ import type {
   SessionPort,
 } from '../commands/context.ts';
 import { probes } from '../commands/redis-names.ts';
+import type { ConnectionObserver } from '../connection/connection.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { type Statistics, sampleMs } from './info.ts';
 import type { Slowlog } from './slowlog.ts';
@@ -80,7 +80,7 @@ export class ProcessObserver implements SessionObserver {
     this.#rollbackLimiter = new LineLimiter(monotonicMs);
   }
 
-  sessionOpened({ id, peerAddress, isInternal }: OpenedSession): void {
+  sessionOpened({ id, peerAddress, isInternal }: SessionPort): void {
     if (!isInternal) this.#statistics.countConnection();
     this.#log.debug({ client: peerAddress, id }, 'accepted a connection');
   }
@@ -356,39 +356,10 @@ const blockedMsMax = 500;
 /** A shorter command can't have blocked the event loop long enough for a warning. */
 const longMicrosMin = 10_000;
 
-interface OpenedSession extends SessionPort {
-  /** Whether the session runs the commands of an HTTP request, and isn't a connection. */
-  readonly isInternal: boolean;
-}
-
-/** Receives events from sessions, for INFO, the slow log and the server log. */
-export interface SessionObserver extends CommandObserver {
-  sessionOpened(session: OpenedSession): void;
-  sessionClosed(session: SessionPort, reason: CloseReason): void;
+/** Receives events from ports and their connections. */
+export interface SessionObserver extends ConnectionObserver {
   /** Called when a connection is rejected before a session is created. */
   connectionRefused(peerAddress: string, reason: RefusalReason): void;
   /** Called when a client on the TLS port could not establish a TLS connection. */
   handshakeFailed(peerAddress: string, reason: string): void;
-  /** @param count how many wrong passwords this address has sent recently */
-  loginFailed(session: SessionPort, count: number): void;
-  bytesReceived(count: number): void;
-  bytesSent(count: number): void;
 }
-
-/** The reason for closing a session, as shown in the log. */
-export type CloseReason =
-  | 'closed by the client'
-  | 'closed by a command'
-  | LockCloseReason
-  | 'connection error'
-  | 'idle timeout'
-  | 'this node reaches no leader'
-  | 'not authenticated while maxclients was reached'
-  | 'its descriptor is needed for another port'
-  | 'too many requests before authentication'
-  | 'the client sent HTTP, not the Redis protocol'
-  | 'the client sent TLS, not the Redis protocol'
-  | 'query buffer limit exceeded'
-  | 'output buffer limit exceeded'
-  | 'evicted because all clients together exceed maxmemory-clients'
-  | 'server shutdown';

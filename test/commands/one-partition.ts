@@ -9,17 +9,13 @@ import {
   prepareArguments,
   wrongArity,
 } from '../../src/commands/command.ts';
-import {
-  type KeyContext,
-  NO_BUFFERS,
-  type ServerPort,
-  type SessionPort,
-} from '../../src/commands/context.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import type { KeyContext, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
+import { Users } from '../../src/commands/users/users.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
-import { error, NONE, OK, type Reply } from '../../src/resp/reply.ts';
+import { error, OK, type Reply } from '../../src/resp/reply.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { CommandLog } from './command-log.ts';
@@ -178,42 +174,6 @@ export class OnePartition {
 }
 
 function stubSession(): SessionPort {
-  return {
-    id: 1,
-    peerAddress: '127.0.0.1:1',
-    localAddress: '127.0.0.1:2',
-    connectedAtMs: 0,
-    lastActiveAtMs: 0,
-    lastCommandName: '',
-    db: 0,
-    protocol: 2,
-    authenticated: true,
-    account: UNLIMITED,
-    passwordHash: '',
-    name: '',
-    clientLibraryName: '',
-    clientLibraryVersion: '',
-    noEvict: false,
-    noTouch: false,
-    tracking: undefined,
-    author: '',
-    replyMode: 'on',
-    transaction: undefined,
-    watchedKeys: [],
-    channels: new Set(),
-    shardChannels: new Set(),
-    patterns: new Set(),
-    buffers: NO_BUFFERS,
-    executeTransaction: () => NONE,
-    watch: () => OK,
-    deferReply: () => () => {},
-    isWaiting: false,
-    endWait: () => false,
-    unwatch: () => {},
-    push: () => {},
-    afterReplies: () => {},
-    failLogin: () => undefined,
-    closeAfterReply: () => {},
-    destroy: () => {},
-  };
+  const origin = { id: 1, peerAddress: '127.0.0.1:1', localAddress: '127.0.0.1:2' };
+  return new Session({ ...NO_CONNECTION, watch: () => OK }, origin);
 }

@@ -16,7 +16,7 @@ export const heartbeatMutants: readonly Mutant[] = [
   }),
   mutant('heartbeats-ignored', 'a holder loses its lock although it sends heartbeats', {
     file: heartbeats,
-    from: 'session.takeSignOfLife?.() !== false || heard === undefined',
+    from: 'session.connection.takeSignOfLife() || heard === undefined',
     to: 'heard === undefined',
   }),
   mutant('silence-too-short', 'a holder loses its lock before the time to live has passed', {

@@ -6,10 +6,10 @@ import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { type Command, createCommandTable } from '../../src/commands/command.ts';
 import { publish, spublish } from '../../src/commands/connection/pubsub.ts';
-import type { ServerPort, SessionPort } from '../../src/commands/context.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import type { ServerPort } from '../../src/commands/context.ts';
 import { get, set } from '../../src/commands/keys/strings.ts';
 import { kget } from '../../src/commands/locks/lock-inspection.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { type Node, type NodeOptions, startNode } from '../../src/node/node.ts';
 import type { Reply } from '../../src/resp/reply.ts';
@@ -17,15 +17,8 @@ import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 const commands = createCommandTable([get, kget, publish, set, spublish]);
-/** These commands use only the database, so the server and session can be stubs. */
-const session = {
-  db: 0,
-  author: '',
-  peerAddress: '',
-  name: '',
-  account: UNLIMITED,
-  watchedKeys: [] as SessionPort['watchedKeys'],
-} as SessionPort;
+const session = new Session(NO_CONNECTION);
+/** The cast is safe: these commands use no other parts of the server. */
 const server = {
   timeLimit: timeLimitOf(),
   observer: new CommandLog(),

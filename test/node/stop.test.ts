@@ -5,24 +5,17 @@ import path from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { assert, FencepostError } from '../../src/base/errors.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
-import type { ServerPort, SessionPort } from '../../src/commands/context.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import type { ServerPort } from '../../src/commands/context.ts';
 import { set } from '../../src/commands/keys/strings.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { type Node, startNode } from '../../src/node/node.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
 const commands = createCommandTable([set]);
-/** These commands use only the database, so the server and session can be stubs. */
-const session = {
-  db: 0,
-  author: '',
-  peerAddress: '',
-  name: '',
-  account: UNLIMITED,
-  watchedKeys: [] as SessionPort['watchedKeys'],
-} as SessionPort;
+const session = new Session(NO_CONNECTION);
+/** The cast is safe: these commands use no other parts of the server. */
 const server = {
   timeLimit: timeLimitOf(),
   observer: new CommandLog(),

@@ -2,9 +2,9 @@ import type { ByteString } from '../../src/base/byte-string.ts';
 import { assert } from '../../src/base/errors.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
 import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -36,20 +36,9 @@ const server = {
 
 let lastSessionId = 0;
 
-/** The cast is safe: the router and the commands use only these properties of a session. */
 export function openSession(): SessionPort {
   lastSessionId += 1;
-  const watchedKeys: SessionPort['watchedKeys'] = [];
-  return {
-    id: lastSessionId,
-    peerAddress: '',
-    name: '',
-    author: '',
-    db: 0,
-    protocol: 2,
-    account: UNLIMITED,
-    watchedKeys,
-  } as Partial<SessionPort> as SessionPort;
+  return new Session(NO_CONNECTION, { id: lastSessionId });
 }
 
 /**

@@ -426,7 +426,7 @@ describe('KLOCK with SESSION HEARTBEAT', () => {
   function openAt(cluster: SmallCluster, id: number) {
     const client = cluster.node(id).open();
     const life = { hasSign: false };
-    client.session.takeSignOfLife = () => {
+    client.session.connection.takeSignOfLife = () => {
       const { hasSign } = life;
       life.hasSign = false;
       return hasSign;
@@ -498,7 +498,7 @@ describe('KLOCK with SESSION HEARTBEAT', () => {
     const cluster = new SmallCluster().lead(1);
     const { client } = openAt(cluster, 2);
     askAs(cluster, client, beating);
-    Object.assign(client.session, { hasTimedOut: true });
+    Object.assign(client.session.connection, { hasTimedOut: true });
     client.close();
     cluster.run(ttlMs - 2 * tickMs);
     expect(ask(cluster, 'GET a')).toBe('me');

@@ -6,9 +6,10 @@ import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
 import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
+import { Users } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -320,21 +321,8 @@ export class SmallNode {
   /** The cast is safe: the router and the commands use only these properties of a session. */
   open(host = '10.0.0.1'): Client {
     const id = this.#cluster.nextSessionId();
-    const session = {
-      id,
-      peerAddress: `${host}:${id}`,
-      name: '',
-      noTouch: false,
-      author: '',
-      db: 0,
-      protocol: 2,
-      account: UNLIMITED,
-      watchedKeys: [] as SessionPort['watchedKeys'],
-      channels: new Set(),
-      shardChannels: new Set(),
-      patterns: new Set(),
-      destroy: () => this.close(session),
-    } as unknown as SessionPort;
+    const connection = { ...NO_CONNECTION, close: () => this.close(session) };
+    const session: Session = new Session(connection, { id, peerAddress: `${host}:${id}` });
     this.sessions.set(id, session);
     return new Client(this, session);
   }

@@ -114,7 +114,7 @@ describe('a node without a leader', () => {
       expect(node.discovery.findRefusal()).toBeUndefined();
       node.pass(100, [3, 3, 3], [2]);
     }
-    expect(client.session.closing).toBe(false);
+    expect(client.session.connection.closing).toBe(false);
   });
 
   test('refuses to describe the cluster as soon as it hears no majority', () => {
@@ -127,7 +127,7 @@ describe('a node without a leader', () => {
     const node = new Observed();
     const lines = ['GET k', 'SUBSCRIBE c', 'CLIENT TRACKING ON', 'INFO', 'CLUSTER INFO', 'PING'];
     const clients = await Promise.all(lines.map((line) => node.connect('HELLO 3', line)));
-    const closing = () => clients.map(({ session }) => session.closing);
+    const closing = () => clients.map(({ session }) => session.connection.closing);
     node.pass(limits.strandedMs, [0, 0, 0], [2, 3]);
     expect(closing()).not.toContain(true);
     node.pass(60_000, [0, 0, 0], [2, 3]);
@@ -139,7 +139,7 @@ describe('a node without a leader', () => {
     const client = await node.connect('GET k');
     node.pass(60_000, [1, 1, 0], [2]);
     expect(node.discovery.findRefusal()?.text).toMatch(/^CLUSTERDOWN .* every leader/);
-    expect(client.session.closing).toBe(false);
+    expect(client.session.connection.closing).toBe(false);
     node.pass(0, [1, 1, 2]);
     expect(node.discovery.findRefusal()).toBeUndefined();
   });
@@ -156,7 +156,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
       await node.strand(library);
       const client = await node.greet(library);
       await node.passAlone(limits.stallMs - 1);
-      expect(client.session.closing).toBe(false);
+      expect(client.session.connection.closing).toBe(false);
       await node.passAlone(1);
       expect(await client.readToEnd()).toBe('');
       expect((await node.greet(library)).received).toContain('PONG');
@@ -170,7 +170,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
       await node.passAlone(ms);
       const client = await node.greet(library);
       await node.passAlone(0);
-      expect(client.session.closing).toBe(true);
+      expect(client.session.connection.closing).toBe(true);
       expect(client.received).toBe('');
     }
   });
@@ -251,7 +251,7 @@ describe('a node that applies no entries', () => {
     for (let count = 0; count < (2 * limits.leaderWaitMs) / checkMs; count += 1) {
       node.check(checkMs, viewOf(groupsOf([2, 2], changes(count))));
     }
-    return clients.map(({ session }) => session.closing);
+    return clients.map(({ session }) => session.connection.closing);
   }
 
   test.each([
@@ -275,7 +275,7 @@ describe('a node that applies no entries', () => {
       viewOf(groupsOf(leaders, { applied: 5, commit: 5 }));
     for (let count = 0; count < 100; count += 1) node.check(checkMs, viewWith([2, 2, 0]));
     node.check(checkMs, viewWith([2, 2, 2]));
-    expect(session.closing).toBe(false);
+    expect(session.connection.closing).toBe(false);
   });
 
   test.each([

@@ -32,7 +32,7 @@ test('a session handles any input, and releases all resources when it closes', a
       client.stream.end();
       await client.readToEnd();
       while (server.registry.size > 0) await turn();
-      expect(client.session.outputBytes).toBe(0);
+      expect(client.session.connection.outputBytes).toBe(0);
       expect(server.subscriptions.channels(undefined)).toEqual([]);
       expect(server.subscriptions.channels(undefined, undefined, 'shard')).toEqual([]);
       expect(server.subscriptions.patternCount()).toBe(0);

@@ -25,7 +25,7 @@ describe('a monitoring client', () => {
     await other.ask('SET k "a\\r\\n\\xff"');
     const lines = lineOf('"SET" "k" "a\\r\\n\\xff"') + lineOf('"ECHO" "MARK"');
     expect(await monitor.read(lines)).toBe(lines);
-    monitor.session.destroy();
+    monitor.session.connection.close('closed by a command');
     expect(monitors.isActive).toBe(false);
   });
 

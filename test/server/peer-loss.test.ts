@@ -28,7 +28,7 @@ class Observed {
   check(nowMs: number, leader: number, isLost = true): Promise<readonly (readonly string[])[]> {
     const nodes = [nodeOf(1), nodeOf(2, { state: isLost ? 'down' : 'up' }), nodeOf(3)];
     const sessions = this.#clients.map(({ session }) => session);
-    const wallMicros = (sessions[0]?.context.server.wallMicros() ?? 0) + 1_000 * nowMs;
+    const wallMicros = (sessions[0]?.connection.context.server.wallMicros() ?? 0) + 1_000 * nowMs;
     const now = { monotonicMs: nowMs, wallMicros };
     this.#announcer.check(viewOf(groupsOf([leader, leader]), { nodes }), sessions, now);
     const channelsOf = async (client: TestClient): Promise<readonly string[]> =>

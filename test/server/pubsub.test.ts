@@ -341,7 +341,8 @@ test('CLIENT KILL counts a step for each subscription it removes', () => {
     },
   };
   const args = ['CLIENT', 'KILL', 'TYPE', 'pubsub'];
-  if (clientKill.runs === 'session') clientKill.execute({ ...killer.context, meter }, args);
-  expect(subscriber.closing).toBe(true);
+  if (clientKill.runs === 'session')
+    clientKill.execute({ ...killer.connection.context, meter }, args);
+  expect(subscriber.connection.closing).toBe(true);
   expect(steps).toBeGreaterThanOrEqual(1_000);
 });

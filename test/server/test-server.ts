@@ -12,6 +12,7 @@ import {
 } from '../../src/commands/connection/connection.ts';
 import { monitor } from '../../src/commands/connection/monitor.ts';
 import { pubsubCommands } from '../../src/commands/connection/pubsub.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
 import {
   discard,
   exec,
@@ -23,22 +24,22 @@ import type { ServerPort } from '../../src/commands/context.ts';
 import { keys } from '../../src/commands/keys/keys.ts';
 import { get, set } from '../../src/commands/keys/strings.ts';
 import { Users } from '../../src/commands/users/users.ts';
+import {
+  type Connection,
+  type ConnectionLimits,
+  type ConnectionServices,
+  connectionLimits,
+} from '../../src/connection/connection.ts';
+import { Dispatcher } from '../../src/connection/dispatch.ts';
+import { SessionRegistry } from '../../src/connection/session-registry.ts';
+import { Subscriptions } from '../../src/connection/subscriptions.ts';
+import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
 import type { TurnLoop, TurnParts } from '../../src/node/turn-loop.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
-import { Dispatcher } from '../../src/server/dispatch.ts';
 import { Monitors } from '../../src/server/monitors.ts';
-import {
-  Session,
-  type SessionLimits,
-  type SessionOptions,
-  type SessionServices,
-  sessionLimits,
-} from '../../src/server/session.ts';
-import { SessionRegistry } from '../../src/server/session-registry.ts';
-import { Subscriptions } from '../../src/server/subscriptions.ts';
+import { connectStream, delay } from '../../src/server/stream-socket.ts';
 import { Tracking } from '../../src/server/tracking.ts';
-import { FailedLogins, UnauthenticatedSessions } from '../../src/server/unauthenticated.ts';
 import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha256Hex } from '../harness/request.ts';
 import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
@@ -47,7 +48,7 @@ import { TestRouter } from './test-router.ts';
 
 export interface TestServerOptions {
   readonly password?: string;
-  readonly limits?: Partial<SessionLimits>;
+  readonly limits?: Partial<ConnectionLimits>;
   /** Commits only when the test calls `commit`. By default each turn ends with a commit. */
   readonly commitByHand?: boolean;
   /** Returns how far the turn's clock advances between two reads. By default it stands still. */
@@ -67,7 +68,7 @@ export class TestServer {
     deliveries: () => this.turn.deliveries,
     processId: 'test',
   });
-  readonly services: SessionServices;
+  readonly services: ConnectionServices & { readonly observer: SessionObserver };
   readonly events: string[] = [];
   /** Whether the current log entry is full. */
   isFull = false;
@@ -111,10 +112,11 @@ export class TestServer {
       unauthenticated: new UnauthenticatedSessions(),
       failedLogins: new FailedLogins(),
       observer,
-      limits: { ...sessionLimits, ...limits },
+      limits: { ...connectionLimits, ...limits },
       server,
       commands,
       wallMs: () => this.nowMs,
+      delay,
     };
   }
 
@@ -169,15 +171,10 @@ export class TestServer {
     return new TestClient(far, this.accept(near));
   }
 
-  accept(stream: Duplex, options: Pick<SessionOptions, 'isInternal'> = {}): Session {
-    return new Session({
-      ...options,
-      stream,
-      peerAddress: '127.0.0.1:50000',
-      localAddress: '127.0.0.1:7379',
-      authenticated: this.users.areOpen,
-      services: this.services,
-    });
+  accept(stream: Duplex, { isInternal = false } = {}): Session<Connection> {
+    const addresses = { peerAddress: '127.0.0.1:50000', localAddress: '127.0.0.1:7379' };
+    const origin = { ...addresses, isInternal, authenticated: this.users.areOpen };
+    return connectStream(stream, origin, this.services).session;
   }
 
   #observer(): SessionObserver {
@@ -234,13 +231,13 @@ export class TestServer {
 
 /** The client's side of a session. */
 export class TestClient {
-  readonly session: Session;
+  readonly session: Session<Connection>;
   readonly stream: Duplex;
   #received = '';
   #ended = false;
   #onChange: () => void = () => {};
 
-  constructor(stream: Duplex, session: Session) {
+  constructor(stream: Duplex, session: Session<Connection>) {
     this.stream = stream;
     this.session = session;
     stream.on('data', (chunk: Buffer) => {
@@ -348,7 +345,7 @@ const client: Command = {
       summary: 'Closes a connection.',
       runs: 'session',
       execute: ({ server }, args): Reply => {
-        server.sessions.find(Number(args[2]))?.destroy();
+        server.sessions.find(Number(args[2]))?.connection.close('closed by a command');
         return OK;
       },
     },

@@ -1,4 +1,3 @@
-import { Writable } from 'node:stream';
 import { expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { assert } from '../../src/base/errors.ts';
@@ -6,9 +5,9 @@ import { Prng } from '../../src/base/prng.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { SessionPort, TrackingMode } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
+import { connectionLimits } from '../../src/connection/connection.ts';
+import { Replies } from '../../src/connection/replies.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
-import { SessionOutput } from '../../src/server/output.ts';
-import { sessionLimits } from '../../src/server/session.ts';
 import { Tracking } from '../../src/server/tracking.ts';
 import { replyEnd } from '../harness/raw-connection.ts';
 import { type Client, SmallCluster } from '../routing/small-cluster.ts';
@@ -43,25 +42,25 @@ interface CacheOptions {
 class CachingClient {
   cached: ByteString | undefined;
   readonly #options: CacheOptions;
-  readonly #output: SessionOutput;
+  readonly #output: Replies;
   readonly #inFlight: ('read' | 'write')[] = [];
   #received: ByteString = '';
 
   constructor(options: CacheOptions) {
     this.#options = options;
-    const write = (text: ByteString, _encoding: string, done: () => void): void => {
+    const write = (text: ByteString): boolean => {
       this.#received += text;
-      done();
+      return true;
     };
-    this.#output = new SessionOutput({
-      stream: new Writable({ decodeStrings: false, write }),
-      limits: sessionLimits,
+    this.#output = new Replies({
+      socket: { unsentBytes: 0, write },
+      session: this.#session,
+      limits: connectionLimits,
       onWritable: () => undefined,
       onWritten: () => undefined,
     });
-    this.#output.protocol = 3;
-    const port: Partial<SessionPort> = { push: (reply) => this.#output.add(reply) };
-    Object.assign(this.#session, port, { protocol: 3 });
+    this.#session.protocol = 3;
+    this.#session.connection.push = (reply) => this.#output.add(reply);
     options.tracking.setMode(this.#session, { ...mode, noLoop: options.noLoop });
   }
 

@@ -1,5 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
-import type { LockCloseReason } from '../../src/commands/context.ts';
+import type { CloseReason } from '../../src/commands/connection/session.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OnRead } from './certainty.ts';
 import type { Span } from './reply-checker.ts';
@@ -28,7 +28,7 @@ export interface ConnectionEvents {
   lost(): void;
   pushed(reply: Reply): void;
   /** The node is closing the connection. `lost` follows. */
-  closing?(reason: LockCloseReason | undefined): void;
+  closing?(reason: CloseReason | undefined): void;
 }
 
 /** A client's connection. It can switch to another node. Requests and replies stay in order. */

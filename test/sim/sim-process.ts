@@ -316,7 +316,10 @@ export class SimProcess implements DiskUser {
   }
 
   /** Returns a function that describes what has happened since the process read a request. */
-  #watchRequest({ transaction }: SimSession, [name]: readonly string[]): () => Circumstances {
+  #watchRequest(
+    { session: { transaction } }: SimSession,
+    [name]: readonly string[],
+  ): () => Circumstances {
     const { scheduler, profile } = this.#options;
     const readAtMicros = scheduler.nowMicros;
     const snapshotCount = this.#countSnapshots();

@@ -2,12 +2,13 @@ import { TimeLimit } from '../../src/base/meter.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
+import type { Connection } from '../../src/connection/connection.ts';
+import { Dispatcher } from '../../src/connection/dispatch.ts';
+import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
-import { Dispatcher } from '../../src/server/dispatch.ts';
 import { Monitors } from '../../src/server/monitors.ts';
-import { Subscriptions } from '../../src/server/subscriptions.ts';
 import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
@@ -58,7 +59,7 @@ export class SimServer implements SessionHome {
     const { subscriptions } = this;
     const { administer, inTurn, randomSeed } = options;
     this.#inTurn = inTurn;
-    const sessions = { find: (id: number) => this.#sessions.get(id) };
+    const sessions = { find: (id: number) => this.#sessions.get(id)?.session };
     const server = {
       redisVersion: '8.4.0',
       timeLimit: new TimeLimit({ nowMs: () => 0, limitMs: () => 100 }),
@@ -101,7 +102,7 @@ export class SimServer implements SessionHome {
     this.#sessions.set(session.id, session);
     session.connect(this);
     session.expect(reply);
-    this.#dispatcher.dispatch(session, args);
+    this.#dispatcher.dispatch(session as unknown as Connection, args);
   }
 
   serveLast(session: SimSession, args: readonly string[], reply: (reply: Reply) => void): void {

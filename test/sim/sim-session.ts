@@ -1,17 +1,9 @@
-import {
-  type LockCloseReason,
-  NO_BUFFERS,
-  type QueuedCommand,
-  type SessionContext,
-  type Transaction,
-  type WatchedKey,
-} from '../../src/commands/context.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
+import { type CloseReason, NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import type { QueuedCommand, SessionContext } from '../../src/commands/context.ts';
+import type { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import { NONE, type Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
-import type { DispatchSession } from '../../src/server/dispatch.ts';
-import type { Subscriptions } from '../../src/server/subscriptions.ts';
 
 /** The parts of a process that a session uses. */
 export interface SessionHome {
@@ -27,41 +19,17 @@ export interface SessionHome {
 }
 
 type OnReply = (reply: Reply) => void;
-type OnDestroy = (reason: LockCloseReason | undefined) => void;
+type OnDestroy = (reason: CloseReason | undefined) => void;
 
 /**
  * The node's end of a simulated client connection. It replaces `server/session.ts`, without sockets
  * or encoding. Replies are sent in the order of the requests. As in the real session, a slow
  * request waits for the earlier replies, and later requests wait for its reply.
  */
-export class SimSession implements DispatchSession {
+export class SimSession {
   readonly id: number;
-  readonly peerAddress = '198.51.100.1:40000';
-  readonly localAddress = '198.51.100.2:6379';
-  readonly connectedAtMs = 0;
-  readonly lastActiveAtMs = 0;
-  lastCommandName = '';
-  db = 0;
-  readonly protocol = 3;
-  authenticated = true;
-  account = UNLIMITED;
-  passwordHash = '';
-  name = '';
-  clientLibraryName = '';
-  clientLibraryVersion = '';
-  noEvict = false;
-  noTouch = false;
-  readonly tracking = undefined;
-  readonly author = '';
-  replyMode: DispatchSession['replyMode'] = 'on';
-  transaction: Transaction | undefined = undefined;
-  readonly watchedKeys: WatchedKey[] = [];
-  readonly channels = new Set<string>();
-  readonly shardChannels = new Set<string>();
-  readonly patterns = new Set<string>();
-  readonly buffers = NO_BUFFERS;
+  readonly session: Session;
   readonly #onPush: OnReply;
-  readonly #onDestroy: OnDestroy;
   readonly #waiting: { readonly outcome: Outcome; readonly onReply: OnReply }[] = [];
   /** Dispatches the requests that wait for a slow one. */
   readonly #unread: (() => void)[] = [];
@@ -84,8 +52,22 @@ export class SimSession implements DispatchSession {
     onDestroy: OnDestroy = () => undefined,
   ) {
     this.id = id;
+    const connection = Object.create(NO_CONNECTION, { isWaiting: { get: () => this.isWaiting } });
+    this.session = new Session(
+      Object.assign(connection, {
+        executeTransaction: this.executeTransaction.bind(this),
+        watch: this.watch.bind(this),
+        unwatch: this.unwatch.bind(this),
+        deferReply: this.deferReply.bind(this),
+        endWait: this.endWait.bind(this),
+        takeSignOfLife: this.takeSignOfLife.bind(this),
+        push: this.push.bind(this),
+        close: onDestroy,
+      }),
+      { id, peerAddress: '198.51.100.1:40000' },
+    );
+    this.session.protocol = 3;
     this.#onPush = onPush;
-    this.#onDestroy = onDestroy;
   }
 
   /** Connects the session to its process, which never changes. */
@@ -95,7 +77,7 @@ export class SimSession implements DispatchSession {
 
   get context(): SessionContext {
     const { context } = this.#reached;
-    return { session: this, ...context, meter: context.server.timeLimit };
+    return { session: this.session, ...context, meter: context.server.timeLimit };
   }
 
   get waitingCount(): number {
@@ -152,11 +134,11 @@ export class SimSession implements DispatchSession {
 
   /** Called when the process notices that the connection has ended. */
   cleanUp(): void {
-    this.transaction = undefined;
+    this.session.transaction = undefined;
     for (const { outcome } of this.#waiting) outcome.wait?.cancel();
-    this.#home?.router.releaseLocks(this);
+    this.#home?.router.releaseLocks(this.session);
     this.unwatch();
-    this.#home?.subscriptions.removeAll(this);
+    this.#home?.subscriptions.removeAll(this.session);
   }
 
   get closed(): boolean {
@@ -170,12 +152,12 @@ export class SimSession implements DispatchSession {
   }
 
   executeTransaction(queue: readonly QueuedCommand[]): Reply {
-    this.#outcome = this.#reached.router.executeTransaction(this, queue);
+    this.#outcome = this.#reached.router.executeTransaction(this.session, queue);
     return NONE;
   }
 
   watch(keys: readonly string[]): Reply {
-    this.#outcome = this.#reached.router.watch(this, keys);
+    this.#outcome = this.#reached.router.watch(this.session, keys);
     return NONE;
   }
 
@@ -195,21 +177,11 @@ export class SimSession implements DispatchSession {
   }
 
   unwatch(): void {
-    if (this.watchedKeys.length > 0) this.#reached.router.unwatch(this);
+    if (this.session.watchedKeys.length > 0) this.#reached.router.unwatch(this.session);
   }
 
   push(reply: Reply): void {
     if (!this.#closed) this.#onPush(reply);
-  }
-
-  afterReplies(): void {}
-
-  failLogin(): void {}
-
-  closeAfterReply(): void {}
-
-  destroy(reason?: LockCloseReason): void {
-    this.#onDestroy(reason);
   }
 
   get #reached(): SessionHome {

@@ -5,9 +5,9 @@ import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
-import type { ServerPort, SessionPort } from '../../src/commands/context.ts';
+import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { type Node, startNode } from '../../src/node/node.ts';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';
@@ -195,15 +195,8 @@ async function start(folder: string): Promise<Node> {
 
 const commands = createCommandTable(allCommands);
 
-/** The casts are safe: these commands use no other parts of the session and the server. */
-const session = {
-  db: 0,
-  author: '',
-  peerAddress: '',
-  name: '',
-  account: UNLIMITED,
-  watchedKeys: [] as SessionPort['watchedKeys'],
-} as SessionPort;
+const session = new Session(NO_CONNECTION);
+/** The cast is safe: these commands use no other parts of the server. */
 const server = {
   timeLimit: timeLimitOf(),
   observer: new CommandLog(),

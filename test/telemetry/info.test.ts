@@ -1,11 +1,11 @@
 import { pino } from 'pino';
 import { describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
+import { SessionRegistry } from '../../src/connection/session-registry.ts';
+import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { emptyStatus } from '../../src/node/status.ts';
 import { error } from '../../src/resp/reply.ts';
 import { Server } from '../../src/server/server.ts';
-import { SessionRegistry } from '../../src/server/session-registry.ts';
-import { Subscriptions } from '../../src/server/subscriptions.ts';
 import { Statistics } from '../../src/telemetry/info.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';

@@ -20,7 +20,14 @@ interface Layer {
 const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'commands', 'partition'];
 const belowRouting = [...belowScheduler, 'scheduler', 'execution'];
 const belowCluster = [...belowScheduler, 'store', 'transport'];
-const belowNode = [...belowRouting, ...belowCluster, 'routing', 'cluster', 'recovery'];
+const belowNode = [
+  ...belowRouting,
+  ...belowCluster,
+  'routing',
+  'connection',
+  'cluster',
+  'recovery',
+];
 
 /**
  * The layers in the diagram of DESIGN.md. `cli` imports from `store` and `recovery` only what it
@@ -37,6 +44,7 @@ export const layers: Readonly<Record<string, Layer>> = {
   scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
   execution: { mayImport: [...belowScheduler, 'scheduler'], pure: true },
   routing: { mayImport: belowRouting, pure: true },
+  connection: { mayImport: [...belowRouting, 'routing'], pure: true },
   store: { mayImport: ['base', 'raft/types.ts'], pure: false },
   dial: { mayImport: ['base'], pure: false },
   transport: { mayImport: ['base', 'dial', 'raft/types.ts', 'raft/message.ts'], pure: false },

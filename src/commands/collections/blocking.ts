@@ -100,7 +100,7 @@ export function popFirst(
     meter.step(stepsPerKey);
     const lease = keyspace.find(db, key);
     if (lease?.type === type) return pop(key);
-    if (lease !== undefined && !session.isWaiting) return WRONG_TYPE;
+    if (lease !== undefined && !session.connection.isWaiting) return WRONG_TYPE;
   }
   return NULL_ARRAY;
 }

@@ -28,6 +28,7 @@ import {
   type SessionPort,
   subscriptionCount,
 } from '../context.ts';
+import { discoveryOf } from '../server/discovery.ts';
 import {
   clientCaching,
   clientGetredir,
@@ -106,7 +107,7 @@ const clientSetinfo: Command = {
     },
   ],
   runs: 'session',
-  execute: ({ session }, [, , attribute = '', value = '']): Reply => {
+  execute: ({ session, server }, [, , attribute = '', value = '']): Reply => {
     const name = asciiUpper(attribute);
     if (name !== 'LIB-NAME' && name !== 'LIB-VER') {
       return error(`ERR Unrecognized option '${attribute}'`);
@@ -117,6 +118,7 @@ const clientSetinfo: Command = {
     if (value.length > limits.clientNameBytesMax) return tooLong(attribute);
     if (name === 'LIB-NAME') session.clientLibraryName = value;
     else session.clientLibraryVersion = value;
+    if (discoveryOf(server).stalls(session)) session.connection.stall();
     return OK;
   },
 };
@@ -298,7 +300,8 @@ export function heldBytesOf(
   session: SessionPort,
   subscriptions: ServerPort['subscriptions'],
 ): number {
-  const { buffers, transaction } = session;
+  const { transaction } = session;
+  const { buffers } = session.connection;
   let bytes = buffers.queryBytes + buffers.queryFreeBytes + buffers.argumentBytes;
   bytes += buffers.replyBytes + buffers.waitingReplyBytes + (transaction?.bytes ?? 0);
   bytes += buffers.watchedKeyBytes;
@@ -323,7 +326,8 @@ interface Measurements {
  */
 function formatClient(session: SessionPort, measurements: Measurements): ByteString {
   const { nowMs, requestBytes, totalBytes } = measurements;
-  const { transaction, buffers } = session;
+  const { transaction } = session;
+  const { buffers } = session.connection;
   const fields: Readonly<Record<string, ByteString | number>> = {
     id: session.id,
     addr: session.peerAddress,
@@ -367,7 +371,7 @@ function flagsOf(session: SessionPort, isMonitor: boolean): ByteString {
     isMonitor ? 'O' : '',
     subscriptionCount(session) > 0 ? 'P' : '',
     session.transaction === undefined ? '' : 'x',
-    session.isWaiting ? 'b' : '',
+    session.connection.isWaiting ? 'b' : '',
     session.tracking === undefined ? '' : 't',
     session.tracking?.isRedirectBroken === true ? 'R' : '',
     session.tracking?.isBroadcast === true ? 'B' : '',
@@ -453,8 +457,8 @@ function killByAddress(context: SessionContext, address: ByteString): Reply {
 
 /** A client that kills its own connection still gets the reply. */
 function kill({ session: self }: SessionContext, session: SessionPort): void {
-  if (session === self) session.closeAfterReply();
-  else session.destroy();
+  if (session === self) session.connection.closeAfterReply();
+  else session.connection.close('closed by a command');
 }
 
 type Filter = (session: SessionPort) => boolean;
@@ -561,7 +565,7 @@ const clientUnblock: Command = {
     const sessionId = parseInteger(id);
     if (sessionId === undefined) return NOT_AN_INTEGER;
     const session = server.sessions.find(Number(sessionId));
-    const hasEnded = session?.endWait(kind === 'ERROR' ? UNBLOCKED : undefined) === true;
+    const hasEnded = session?.connection.endWait(kind === 'ERROR' ? UNBLOCKED : undefined) === true;
     return hasEnded ? ONE : ZERO;
   },
 };

@@ -38,7 +38,7 @@ function logIn(
 ): ErrorReply | undefined {
   const login = server.users.logIn(user, password);
   if (login === undefined) {
-    session.failLogin();
+    session.connection.failLogin();
     server.users.denials.add({
       reason: 'auth',
       context: session.transaction === undefined ? 'toplevel' : 'multi',
@@ -52,6 +52,7 @@ function logIn(
   session.account = login.account;
   session.passwordHash = login.passwordHash;
   session.authenticated = true;
+  session.connection.followLogin();
   return undefined;
 }
 
@@ -285,7 +286,7 @@ export const reset: Command = {
     }
     for (const pattern of [...session.patterns]) subscriptions.unsubscribePattern(session, pattern);
     server.observer.monitors.remove(session);
-    session.unwatch();
+    session.connection.unwatch();
     session.transaction = undefined;
     session.db = 0;
     session.protocol = 2;
@@ -297,6 +298,7 @@ export const reset: Command = {
     session.account = server.users.default;
     session.passwordHash = '';
     session.authenticated = server.users.areOpen;
+    session.connection.followLogin();
     return simple('RESET');
   },
 };
@@ -314,7 +316,7 @@ export const quit: Command = {
   arguments: [],
   runs: 'session',
   execute: ({ session }) => {
-    session.closeAfterReply();
+    session.connection.closeAfterReply();
     return OK;
   },
 };

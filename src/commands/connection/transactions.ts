@@ -37,10 +37,10 @@ export const exec: Command = {
     if (transaction === undefined) return error('ERR EXEC without MULTI');
     session.transaction = undefined;
     if (transaction.failed) {
-      session.unwatch();
+      session.connection.unwatch();
       return error('EXECABORT Transaction discarded because of previous errors.');
     }
-    return session.executeTransaction(transaction.queue);
+    return session.connection.executeTransaction(transaction.queue);
   },
 };
 
@@ -59,7 +59,7 @@ export const discard: Command = {
   execute({ session }) {
     if (session.transaction === undefined) return error('ERR DISCARD without MULTI');
     session.transaction = undefined;
-    session.unwatch();
+    session.connection.unwatch();
     return OK;
   },
 };
@@ -79,7 +79,7 @@ export const watch: Command = {
   runs: 'session',
   execute({ session }, [, ...keys]) {
     if (session.transaction !== undefined) return error('ERR WATCH inside MULTI is not allowed');
-    return session.watch(keys);
+    return session.connection.watch(keys);
   },
 };
 
@@ -96,7 +96,7 @@ export const unwatch: Command = {
   arguments: [],
   runs: 'session',
   execute({ session }) {
-    session.unwatch();
+    session.connection.unwatch();
     return OK;
   },
 };

@@ -160,7 +160,9 @@ function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
 
 /** Returns whether a new holder would overtake a client that waits for the lock. */
 function isOvertaking(context: KeyContext, key: ByteString): boolean {
-  return !context.session.isWaiting && context.waitersOf(context.db, key, klock).length > 0;
+  return (
+    !context.session.connection.isWaiting && context.waitersOf(context.db, key, klock).length > 0
+  );
 }
 
 /** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */

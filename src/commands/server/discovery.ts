@@ -12,7 +12,7 @@ export interface ClientAddress {
 }
 
 /** How a client has reached this node. */
-export type ClientRoute = Pick<SessionPort, 'localAddress' | 'usesTls'>;
+export type ClientRoute = Pick<SessionPort, 'localAddress'> & { readonly usesTls?: boolean };
 
 /** Tells cluster and Sentinel clients which nodes to use. `server/discovery.ts` implements it. */
 export interface DiscoveryPort {

@@ -50,8 +50,7 @@ const status: Command = {
   complexity: 'O(N), where N is the number of partitions',
   arguments: [],
   runs: 'session',
-  execute: (context) =>
-    administer(context, { kind: 'status', usesTls: context.session.usesTls === true }),
+  execute: (context) => administer(context, { kind: 'status', usesTls: context.session.usesTls }),
 };
 
 const add: Command = {
@@ -175,7 +174,7 @@ function administer({ server, session }: SessionContext, request: AdminRequest):
     else sendLater(reply);
   });
   if (immediate[0] !== undefined) return immediate[0];
-  sendLater = session.deferReply();
+  sendLater = session.connection.deferReply();
   return NONE;
 }
 

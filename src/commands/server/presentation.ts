@@ -98,7 +98,7 @@ export function followHandshake(
   args: readonly ByteString[],
 ): Reply | undefined {
   if (!isStackExchange(session)) {
-    session.handshake = nextStep(session.handshake ?? 'started', command.name, args.at(-1) ?? '');
+    session.handshake = nextStep(session.handshake, command.name, args.at(-1) ?? '');
     return undefined;
   }
   // With CLIENT and CONFIG disabled, a connection for data begins like one to a Sentinel.

@@ -151,7 +151,7 @@ const shutdown: Command = {
     const isKnown = options.every((each) => ['SAVE', 'NOSAVE', 'NOW', 'FORCE'].includes(each));
     if (!isKnown || (options.includes('SAVE') && options.includes('NOSAVE'))) return SYNTAX_ERROR;
     server.shutdown();
-    session.closeAfterReply();
+    session.connection.closeAfterReply();
     return NONE;
   },
 };

@@ -2,6 +2,7 @@ import { type Duplex, duplexPair } from 'node:stream';
 import { pino } from 'pino';
 import { protocolVersions } from '../../../src/base/versions.ts';
 import { createCommandTable } from '../../../src/commands/command.ts';
+import type { Session } from '../../../src/commands/connection/session.ts';
 import {
   type AdminRequest,
   type ClusterGroup,
@@ -12,11 +13,12 @@ import {
 import { isReachable } from '../../../src/commands/server/node-state.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { Config } from '../../../src/config/config.ts';
+import type { Connection } from '../../../src/connection/connection.ts';
+import { Dispatcher } from '../../../src/connection/dispatch.ts';
 import { emptyStatus } from '../../../src/node/status.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
-import { Dispatcher } from '../../../src/server/dispatch.ts';
 import { Server } from '../../../src/server/server.ts';
-import { Session } from '../../../src/server/session.ts';
+import { connectStream } from '../../../src/server/stream-socket.ts';
 import { noDeliveries } from '../../scheduler/turn-clock.ts';
 import { TestClient, TestServer } from '../../server/test-server.ts';
 
@@ -131,14 +133,9 @@ export class ClusterServer {
     return new TestClient(far, this.accept(near));
   }
 
-  accept(stream: Duplex): Session {
-    return new Session({
-      stream,
-      peerAddress: '127.0.0.1:50000',
-      localAddress: '127.0.0.1:7379',
-      authenticated: true,
-      services: this.#services,
-    });
+  accept(stream: Duplex): Session<Connection> {
+    const origin = { peerAddress: '127.0.0.1:50000', localAddress: '127.0.0.1:7379' };
+    return connectStream(stream, origin, this.#services).session;
   }
 
   readonly #administer = (request: AdminRequest, done: (reply: Reply) => void): void => {

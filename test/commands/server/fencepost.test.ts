@@ -157,7 +157,7 @@ describe('a slow membership change', () => {
     const client = server.connect();
     client.send('FENCEPOST ADD 4 10.0.0.4:17379\r\n');
     await expect.poll(() => server.asked.length).toBe(1);
-    client.session.destroy();
+    client.session.connection.close('closed by a command');
     server.asked[0]?.done(OK);
     expect(await client.readToEnd()).toBe('');
     expect(await server.connect().ask('PING')).toBe('+PONG\r\n');

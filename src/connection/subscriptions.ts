@@ -160,7 +160,7 @@ export class Subscriptions implements SubscriptionsPort {
 
   *#pushToAll(sessions: ReadonlySet<SessionPort>, items: readonly Reply[], bytes: number): Steps {
     for (const session of currentOf(sessions)) {
-      session.push({ kind: 'push', items });
+      session.connection.push({ kind: 'push', items });
       yield writingMicros(bytes);
     }
   }

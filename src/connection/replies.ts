@@ -1,19 +1,34 @@
-import type { Writable } from 'node:stream';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { Session } from '../commands/connection/session.ts';
 import type { Outcome } from '../partition/outcome.ts';
 import { encodeReply, type Reply, replyBytes } from '../resp/reply.ts';
 
-export interface OutputLimits {
+/** The transport below a connection: TCP, TLS, memory, or the simulator's network. */
+export interface Socket {
+  /** Written bytes that the kernel hasn't taken yet. */
+  readonly unsentBytes: number;
+  /** Returns false if the socket's buffer is full. `Connection.drained` is then called later. */
+  write(text: ByteString): boolean;
+  /** Stops and continues the calls of `Connection.read`. */
+  pause(): void;
+  resume(): void;
+  /** Ends the output, and calls `onSent` once the kernel has taken all of it. */
+  end(onSent: () => void): void;
+  destroy(): void;
+}
+
+export interface ReplyLimits {
   readonly outputBytesMax: number;
   readonly outputPauseBytes: number;
-  /** Number of outcomes in flight at which the session stops running requests. */
+  /** Number of outcomes in flight at which the connection stops running requests. */
   readonly heldReplyCountMax: number;
 }
 
-interface OutputOptions {
-  readonly stream: Writable;
-  readonly limits: OutputLimits;
+interface RepliesOptions {
+  readonly socket: Pick<Socket, 'write' | 'unsentBytes'>;
+  readonly session: Pick<Session, 'protocol'>;
+  readonly limits: ReplyLimits;
   /**
    * Called when there is something to write. `flush` must then be called at the end of the turn.
    */
@@ -36,23 +51,25 @@ interface Action {
 }
 
 /**
- * Writes the replies of one session, in the order of its requests.
+ * Writes the replies of one connection, in the order of its requests.
  *
  * A reply is encoded immediately if it is ready and nothing is queued. Otherwise it joins the queue
  * behind the first outcome that isn't ready; only that outcome has a listener. Ready outcomes are
- * encoded no faster than the client reads, so that a session's memory stays near
+ * encoded no faster than the client reads, so that a connection's memory stays near
  * `outputPauseBytes`, no matter what it requests.
  *
  * While a command waits for its keys, no further request runs, so only messages can follow its
  * outcome in the queue. They are written before it. If the connection closes while the outcome is
  * in the queue, the wait is cancelled, which releases the lock that it has acquired. Once the reply
- * has been passed to the stream, the client may have read it and rely on the lock.
+ * has been passed to the socket, the client may have read it and rely on the lock.
  */
-export class SessionOutput {
-  readonly #stream: Writable;
-  readonly #limits: OutputLimits;
+export class Replies {
+  readonly #socket: RepliesOptions['socket'];
+  readonly #session: RepliesOptions['session'];
+  readonly #limits: ReplyLimits;
   readonly #onWritable: () => void;
   readonly #onWritten: (bytes: number) => void;
+  /** The protocol version of the last queued outcome. */
   #protocol: 2 | 3 = 2;
   /** The protocol version of the first queued item. */
   #headProtocol: 2 | 3 = 2;
@@ -68,34 +85,22 @@ export class SessionOutput {
   #expectedBytes: number;
   #blocked = false;
   #overflowed = false;
-  /** Maximum size of the replies and messages. If they exceed it, the session must be closed. */
+  /** Maximum size of the replies and messages. If they exceed it, the connection must be closed. */
   bytesMax: number;
 
-  constructor({ stream, limits, onWritable, onWritten }: OutputOptions) {
-    this.#stream = stream;
+  constructor({ socket, session, limits, onWritable, onWritten }: RepliesOptions) {
+    this.#socket = socket;
+    this.#session = session;
     this.#limits = limits;
     this.bytesMax = limits.outputBytesMax;
     this.#expectedBytes = Math.ceil(limits.outputPauseBytes / firstReplyCount);
     this.#onWritable = onWritable;
     this.#onWritten = onWritten;
-    stream.on('drain', () => this.#unblock());
-  }
-
-  get protocol(): 2 | 3 {
-    return this.#protocol;
-  }
-
-  /** Applies to later replies only. Queued ones keep their protocol version. */
-  set protocol(protocol: 2 | 3) {
-    if (protocol === this.#protocol) return;
-    this.#protocol = protocol;
-    if (this.settled) this.#headProtocol = protocol;
-    else this.#push(protocol);
   }
 
   /** Bytes of replies and messages not yet passed to the kernel. */
   get bytes(): number {
-    return this.#stream.writableLength + this.#text.length + this.#queuedTextBytes;
+    return this.#socket.unsentBytes + this.#text.length + this.#queuedTextBytes;
   }
 
   /** Bytes that the next `flush` will write immediately. */
@@ -110,10 +115,10 @@ export class SessionOutput {
 
   /** Memory used by queued replies and by those not yet passed to the kernel. */
   get waitingBytes(): number {
-    return this.#stream.writableLength + this.#queuedTextBytes + this.#heldBytes;
+    return this.#socket.unsentBytes + this.#queuedTextBytes + this.#heldBytes;
   }
 
-  /** Whether all replies have been passed to the stream. */
+  /** Whether all replies have been passed to the socket. */
   get empty(): boolean {
     return this.settled && this.#text === '';
   }
@@ -132,7 +137,7 @@ export class SessionOutput {
     );
   }
 
-  /** Whether the output has exceeded `bytesMax`. The session must then be closed. */
+  /** Whether the output has exceeded `bytesMax`. The connection must then be closed. */
   get overflowed(): boolean {
     return this.#overflowed;
   }
@@ -146,7 +151,7 @@ export class SessionOutput {
 
   /** Adds a reply or message that is ready. */
   add(reply: Reply): void {
-    const text = this.#encode(reply, this.#protocol);
+    const text = this.#encode(reply, this.#session.protocol);
     if (text === '' || this.#overflowed) return;
     if (this.settled && !this.#blocked) {
       this.#text += text;
@@ -163,6 +168,12 @@ export class SessionOutput {
     if (this.settled && !this.#blocked) {
       if (outcome.ready) return this.add(outcome.reply);
       outcome.onReady(this.#onWritable);
+    }
+    const { protocol } = this.#session;
+    if (protocol !== this.#protocol) {
+      this.#protocol = protocol;
+      if (this.settled) this.#headProtocol = protocol;
+      else this.#push(protocol);
     }
     this.#push(outcome);
     const isPending = !outcome.ready && outcome.reply.kind === 'none';
@@ -221,7 +232,14 @@ export class SessionOutput {
     if (text !== '') this.#write(text);
   }
 
-  /** Discards all output when the session closes. */
+  /** Continues once the socket has room again. */
+  unblock(): void {
+    if (!this.#blocked) return;
+    this.#blocked = false;
+    this.#onWritable();
+  }
+
+  /** Discards all output when the connection closes. */
   clear(): void {
     for (const item of this.#queue) if (typeof item === 'object') item.wait?.cancel();
     this.#queue = [];
@@ -239,16 +257,9 @@ export class SessionOutput {
   }
 
   #write(text: ByteString): void {
-    this.#stream.write(text, 'latin1');
+    const hasRoom = this.#socket.write(text);
     this.#onWritten(text.length);
-    this.#blocked =
-      this.#stream.writableNeedDrain && this.#stream.writableLength > this.#limits.outputPauseBytes;
-  }
-
-  #unblock(): void {
-    if (!this.#blocked) return;
-    this.#blocked = false;
-    this.#onWritable();
+    this.#blocked = !hasRoom && this.#socket.unsentBytes > this.#limits.outputPauseBytes;
   }
 
   #overflow(): void {
@@ -282,10 +293,10 @@ export class SessionOutput {
 }
 
 /**
- * The number of replies from other nodes that a new session may have in flight. The size of such a
- * reply is unknown until it arrives, and several large ones would block the leader and the link for
- * other clients. The session may have more in flight while replies are small, and only a few again
- * after a large one.
+ * The number of replies from other nodes that a new connection may have in flight. The size of such
+ * a reply is unknown until it arrives, and several large ones would block the leader and the link
+ * for other clients. The connection may have more in flight while replies are small, and only a few
+ * again after a large one.
  */
 const firstReplyCount = 4;
 

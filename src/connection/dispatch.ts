@@ -12,6 +12,7 @@ import {
 } from '../commands/command.ts';
 import { refuseMonitor } from '../commands/connection/monitor.ts';
 import {
+  type CommandObserver,
   type QueuedCommand,
   type ServerPort,
   type SessionContext,
@@ -26,32 +27,17 @@ import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-vie
 import { followHandshake } from '../commands/server/presentation.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
-import type { Outcome } from '../partition/outcome.ts';
 import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { mayRunLong, type Pace } from '../scheduler/run-times.ts';
+import { mayRunLong } from '../scheduler/run-times.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import type { SessionObserver } from '../telemetry/process-observer.ts';
-
-/** The part of a session that the dispatcher uses. The simulator has its own implementation. */
-export interface DispatchSession extends SessionPort {
-  readonly context: SessionContext;
-  lastCommandName: string;
-  /** Sends the reply to the running request. */
-  reply(reply: Reply): void;
-  /** Sends the reply to the running request when `outcome` is ready. */
-  replyLater(outcome: Outcome): void;
-  /** Postpones a slow request, and dispatches it again at the end of a turn. */
-  postpone(args: readonly ByteString[], pace: Exclude<Pace, 'quick'>): void;
-  /** Returns the outcome that the running command requested from the router, if any. */
-  takeOutcome(): Outcome | undefined;
-}
+import type { Connection } from './connection.ts';
 
 interface DispatcherOptions {
   readonly commands: CommandTable;
   readonly router: RouterPort;
-  readonly observer: SessionObserver;
+  readonly observer: CommandObserver;
   readonly turn: Turn;
 }
 
@@ -63,7 +49,7 @@ interface DispatcherOptions {
 export class Dispatcher {
   readonly #commands: CommandTable;
   readonly #router: RouterPort;
-  readonly #observer: SessionObserver;
+  readonly #observer: CommandObserver;
   readonly #turn: Turn;
   readonly #entries: SpellingMap<Entry>;
   #lastMicros = 0;
@@ -85,56 +71,60 @@ export class Dispatcher {
    * Runs one request and replies exactly once. A slow request is postponed instead, and dispatched
    * again at the end of a turn.
    */
-  dispatch(session: DispatchSession, args: readonly ByteString[]): void {
+  dispatch(connection: Connection, args: readonly ByteString[]): void {
+    const { session } = connection;
     const [name = '', subcommandName] = args;
     let entry = this.#entries.find(name);
-    if (entry === undefined) return this.#rejectUnknown(session, args, unknownCommand(args));
+    if (entry === undefined) return this.#rejectUnknown(connection, args, unknownCommand(args));
     if (entry.subcommands !== undefined && subcommandName !== undefined) {
       const subcommand = entry.subcommands.find(subcommandName);
       if (subcommand === undefined) {
         const rejection = unknownSubcommand(entry.command, subcommandName);
-        return this.#rejectUnknown(session, args, rejection);
+        return this.#rejectUnknown(connection, args, rejection);
       }
       entry = subcommand;
     }
     const { command } = entry;
     const { monitors } = this.#observer;
     const early =
-      session.handshake === 'other' ? undefined : followHandshake(session.context, command, args);
-    if (early !== undefined && early.kind !== 'error') return session.reply(early);
-    let rejection = findRejection(session, entry, args) ?? early;
+      session.handshake === 'other'
+        ? undefined
+        : followHandshake(connection.context, command, args);
+    if (early !== undefined && early.kind !== 'error') return connection.reply(early);
+    let rejection = findRejection(connection, entry, args) ?? early;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
-    if (rejection !== undefined) return this.#reject(session, command, rejection);
+    if (rejection !== undefined) return this.#reject(connection, command, rejection);
     const { transaction } = session;
     if (transaction !== undefined && entry.inTransaction !== 'runs') {
-      return this.#queue(session, transaction, command, args);
+      return this.#queue(connection, transaction, command, args);
     }
-    if (entry.mayRunAlone && !this.#turn.isRunningSlow && mustRunAlone(session, command)) {
-      return session.postpone(args, 'slow');
+    if (entry.mayRunAlone && !this.#turn.isRunningSlow && mustRunAlone(connection, command)) {
+      return connection.postpone(args, 'slow');
     }
     const mayRunLong = entry.mayRunLong && !(entry.runsScript && isLockScript(args[1] ?? ''));
     const { runTimes, isRunningSlow } = this.#turn;
-    if (!mayRunLong && runTimes.isQuick(command, args)) return this.#run(session, command, args);
+    if (!mayRunLong && runTimes.isQuick(command, args)) return this.#run(connection, command, args);
     const calls = command.name === 'exec' ? (transaction?.queue ?? []) : [{ command, args }];
     const pace = isRunningSlow ? 'quick' : runTimes.paceOf(calls);
-    if (pace !== 'quick') return session.postpone(args, pace);
-    this.#run(session, command, args, calls);
+    if (pace !== 'quick') return connection.postpone(args, pace);
+    this.#run(connection, command, args, calls);
   }
 
   /** Replies to a request that the parser discarded because it exceeded a limit. */
-  rejectOversized(session: DispatchSession, excess: Excess): void {
-    this.#reject(session, undefined, oversizedRequest(excess));
+  rejectOversized(connection: Connection, excess: Excess): void {
+    this.#reject(connection, undefined, oversizedRequest(excess));
   }
 
   /**
    * @param calls the command, or those of the transaction; omitted if it is expected to be quick
    */
   #run(
-    session: DispatchSession,
+    connection: Connection,
     command: Command,
     args: readonly ByteString[],
     calls?: readonly QueuedCommand[],
   ): void {
+    const { session } = connection;
     session.lastCommandName = command.name;
     const { monitors } = this.#observer;
     const isMonitored = monitors.isActive;
@@ -144,24 +134,24 @@ export class Dispatcher {
     let reply: Reply;
     let storingMicros = 0;
     if (command.runs === 'session') {
-      reply = runInSession(command, session.context, args);
-      const outcome = session.takeOutcome();
+      reply = runInSession(command, connection.context, args);
+      const outcome = connection.takeOutcome();
       if (outcome === undefined) {
-        session.reply(reply);
+        connection.reply(reply);
       } else {
         storingMicros = outcome.micros;
         reply = outcome.reply;
-        session.replyLater(outcome);
+        connection.replyLater(outcome);
       }
     } else {
       assert(command.runs !== 'container', 'the arity of a container requires a subcommand');
       const outcome = this.#router.execute(session, command, args);
       storingMicros = outcome.micros;
       reply = outcome.reply;
-      session.replyLater(outcome);
+      connection.replyLater(outcome);
     }
     if (session.tracking !== undefined) {
-      session.context.server.tracking.addReads(session, calls ?? [{ command, args }]);
+      connection.context.server.tracking.addReads(session, calls ?? [{ command, args }]);
       endCaching(session, command);
     }
     if (isMonitored && !isShownFirst) monitors.show(session, command, args);
@@ -171,7 +161,7 @@ export class Dispatcher {
     const mayBeSlow =
       calls !== undefined || durationMicros + storingMicros >= limits.slowRequestMicros;
     if (mayBeSlow && reply !== NONE) {
-      const { isSubstantial } = session.context.server.timeLimit;
+      const { isSubstantial } = connection.context.server.timeLimit;
       const { runTimes, isRunningSlow } = this.#turn;
       const micros = storingMicros + (isSubstantial ? durationMicros : 0);
       // A request that was quick, as expected, adds no information.
@@ -185,7 +175,7 @@ export class Dispatcher {
   }
 
   #queue(
-    session: DispatchSession,
+    connection: Connection,
     transaction: Transaction,
     command: Command,
     args: readonly ByteString[],
@@ -193,28 +183,26 @@ export class Dispatcher {
     let bytes = transaction.bytes + commandOverheadBytes + argumentOverheadBytes * args.length;
     for (const argument of args) bytes += argument.length;
     const rejection = oversizedTransaction(transaction.queue.length + 1, bytes);
-    if (rejection !== undefined) return this.#reject(session, command, rejection);
+    if (rejection !== undefined) return this.#reject(connection, command, rejection);
     transaction.bytes = bytes;
-    const prepared = prepareArguments(command, session.context, args);
-    if ('kind' in prepared) return this.#reject(session, command, prepared);
+    const prepared = prepareArguments(command, connection.context, args);
+    if ('kind' in prepared) return this.#reject(connection, command, prepared);
     // After an error the transaction can only be discarded, so its commands aren't kept.
     if (!transaction.failed) transaction.queue.push({ command, args: prepared });
-    session.reply(QUEUED);
+    connection.reply(QUEUED);
   }
 
-  #rejectUnknown(
-    session: DispatchSession,
-    args: readonly ByteString[],
-    rejection: ErrorReply,
-  ): void {
+  #rejectUnknown(connection: Connection, args: readonly ByteString[], rejection: ErrorReply): void {
+    const { session } = connection;
     // A client that hasn't logged in must not be able to raise an alert.
     const name = session.authenticated ? findMissingName(this.#commands, args) : undefined;
     if (name !== undefined) this.#observer.commandMissing(session, name);
-    this.#reject(session, undefined, rejection);
+    this.#reject(connection, undefined, rejection);
   }
 
   /** Replies with an error. An open transaction can then only be discarded. */
-  #reject(session: DispatchSession, command: Command | undefined, rejection: ErrorReply): void {
+  #reject(connection: Connection, command: Command | undefined, rejection: ErrorReply): void {
+    const { session } = connection;
     let reply = rejection;
     if (session.transaction !== undefined) {
       session.transaction.failed = true;
@@ -222,11 +210,11 @@ export class Dispatcher {
     }
     if (command?.name === 'exec') {
       session.transaction = undefined;
-      session.unwatch();
+      connection.unwatch();
       reply = execAborted(rejection);
     }
     this.#observer.commandRefused(command, reply);
-    session.reply(reply);
+    connection.reply(reply);
     endCaching(session, command);
   }
 }
@@ -235,8 +223,9 @@ export class Dispatcher {
  * Whether a request would otherwise leave the order of its connection. Like a slow request, it then
  * waits for the earlier ones, and the later ones wait for it.
  */
-function mustRunAlone(session: DispatchSession, command: Command): boolean {
-  if (!clusterOf(session.context.server).enabled) return false;
+function mustRunAlone(connection: Connection, command: Command): boolean {
+  const { session } = connection;
+  if (!clusterOf(connection.context.server).enabled) return false;
   // Partition 0 has its own leader and its own queue.
   if (command.runs === 'meta') return true;
   // With watched keys, only the leader's reply shows whether commands such as SELECT run at all.
@@ -322,10 +311,11 @@ const commandOverheadBytes = 64;
 
 /** Returns the error for a request that may not run now. */
 function findRejection(
-  session: DispatchSession,
+  connection: Connection,
   entry: Entry,
   args: readonly ByteString[],
 ): ErrorReply | undefined {
+  const { session } = connection;
   const { command } = entry;
   if (!hasArity(command, args.length)) return wrongArity(command.name);
   if (!session.authenticated && entry.needsLogin) return NOAUTH;
@@ -335,13 +325,13 @@ function findRejection(
   if (session.protocol === 2 && !entry.isAllowedWhileSubscribed && subscriptionCount(session) > 0) {
     return notWhileSubscribed(command);
   }
-  const { server } = session.context;
+  const { server } = connection.context;
   if (!server.users.isCurrent && session.passwordHash === '' && !entry.isHarmless) {
     return usersUnknown(server);
   }
   const tooLong = refuseLongArguments(command, args);
   if (tooLong !== undefined || session.account.permissions === undefined) return tooLong;
-  return refuseForbidden(session.context, command, args);
+  return refuseForbidden(connection.context, command, args);
 }
 
 /** Returns the reply to clients without a password while this node may not know the users. */

@@ -1,15 +1,15 @@
-import { Duplex, PassThrough, Writable } from 'node:stream';
+import { Duplex, PassThrough } from 'node:stream';
 import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { clientList, heldBytesOf } from '../../src/commands/connection/client.ts';
-import { NO_BUFFERS } from '../../src/commands/context.ts';
+import { NO_BUFFERS, type Session } from '../../src/commands/connection/session.ts';
+import { connectionLimits } from '../../src/connection/connection.ts';
+import { Replies } from '../../src/connection/replies.ts';
 import { Outcome } from '../../src/partition/outcome.ts';
 import { bulk, error, integer, NONE, NULL, OK, type Reply } from '../../src/resp/reply.ts';
 import { argumentOverheadBytes } from '../../src/resp/request-parser.ts';
-import { SessionOutput } from '../../src/server/output.ts';
-import { type Session, sessionLimits } from '../../src/server/session.ts';
 import { requestOf } from '../harness/request.ts';
-import { TestServer } from './test-server.ts';
+import { TestServer } from '../server/test-server.ts';
 
 describe('replies', () => {
   test('replies wait for the commit and are sent in request order', async () => {
@@ -166,7 +166,7 @@ describe('the limits of a session', () => {
     await rest(20);
     const stalledAt = ran(server);
     expect(stalledAt).toBeLessThan(20);
-    expect(client.session.outputBytes).toBeLessThan(200_000);
+    expect(client.session.connection.outputBytes).toBeLessThan(200_000);
     await turn();
     expect(ran(server)).toBe(stalledAt);
     client.stream.resume();
@@ -184,7 +184,7 @@ describe('the limits of a session', () => {
     while (server.router.heldCount < 1_001) await turn();
     server.commit();
     await rest(5);
-    expect(client.session.outputBytes).toBeLessThan(150_000);
+    expect(client.session.connection.outputBytes).toBeLessThan(150_000);
     client.stream.resume();
     const replies = `+OK\r\n${`$30000\r\n${value}\r\n`.repeat(1_000)}`;
     expect((await client.read(replies)) === replies).toBe(true);
@@ -230,7 +230,7 @@ describe('the limits of a session', () => {
     client.stream.pause();
     for (let count = 0; count < 100 && server.registry.size > 0; count += 1) {
       server.subscriptions.deliver('a', 'm'.repeat(10_000));
-      expect(client.session.outputBytes).toBeLessThan(350_000);
+      expect(client.session.connection.outputBytes).toBeLessThan(350_000);
       await turn();
     }
     expect(server.events).toContain('closed 1: output buffer limit exceeded');
@@ -246,13 +246,13 @@ describe('the limits of a session', () => {
   });
 
   test('an oversized request is discarded while it arrives, and then rejected', async () => {
-    const parser = { ...sessionLimits.parser, requestBytesMax: 100_000 };
+    const parser = { ...connectionLimits.parser, requestBytesMax: 100_000 };
     const server = new TestServer({ limits: { queryBytesMax: 100_000, parser } });
     const client = server.connect();
     const argument = `$20000\r\n${'x'.repeat(20_000)}\r\n`;
     client.send(`PING\r\n*100\r\n${argument.repeat(99)}`);
     expect(await client.read('+PONG\r\n')).toBe('+PONG\r\n');
-    expect(client.session.queryBytes).toBe(0);
+    expect(client.session.connection.queryBytes).toBe(0);
     client.send(argument);
     const reply = "-ERR a request is larger than 'client-query-buffer-limit'\r\n";
     expect(await client.read(reply)).toBe(reply);
@@ -297,7 +297,7 @@ describe('a slow request', () => {
     const [first, second, third] = [server.connect(), server.connect(), server.connect()];
     for (const client of [first, second, third]) client.send('KEYS *\r\n');
     await rest(5);
-    for (const { session } of [first, second]) session.destroy();
+    for (const { session } of [first, second]) session.connection.close('closed by a command');
     server.commit();
     await rest(5);
     expect(done(server)).toEqual(['keys', 'keys']);
@@ -333,19 +333,19 @@ test('a session reports the memory used by its requests and replies', async () =
   const client = server.connect();
   client.send('PING\r\n');
   await client.read('+PONG\r\n');
-  expect(client.session.buffers).toEqual(NO_BUFFERS);
+  expect(client.session.connection.buffers).toEqual(NO_BUFFERS);
   client.send('*3\r\n$3\r\nSET\r\n$4\r\nname\r\n$100\r\nabc');
-  while (client.session.buffers.argumentBytes === 0) await turn();
-  expect(client.session.buffers).toMatchObject({
+  while (client.session.connection.buffers.argumentBytes === 0) await turn();
+  expect(client.session.connection.buffers).toMatchObject({
     queryBytes: 'abc'.length,
     argumentBytes: 'SETname'.length + 2 * argumentOverheadBytes,
   });
   client.send(`${'x'.repeat(97)}\r\nPING\r\n`);
-  while (client.session.buffers.waitingReplyCount < 2) await turn();
-  expect(client.session.buffers).toMatchObject({ queryBytes: 0, waitingReplyCount: 2 });
+  while (client.session.connection.buffers.waitingReplyCount < 2) await turn();
+  expect(client.session.connection.buffers).toMatchObject({ queryBytes: 0, waitingReplyCount: 2 });
   server.commit();
   await client.read('+OK\r\n+PONG\r\n');
-  while (client.session.buffers.waitingReplyBytes > 0) await turn();
+  while (client.session.connection.buffers.waitingReplyBytes > 0) await turn();
 });
 
 describe('the memory use of a session', () => {
@@ -360,7 +360,7 @@ describe('the memory use of a session', () => {
     queueing.send(`MULTI\r\n${request}`);
     expect(await queueing.read('+OK\r\n+QUEUED\r\n')).toBe('+OK\r\n+QUEUED\r\n');
     sending.send(request.slice(0, -1));
-    while (sending.session.buffers.queryBytes === 0) await turn();
+    while (sending.session.connection.buffers.queryBytes === 0) await turn();
     for (const { session } of [queueing, sending]) {
       expect(heldBy(server, session)).toBeGreaterThanOrEqual(8 * count);
     }
@@ -395,7 +395,8 @@ test('CLIENT LIST returns an error if its reply would exceed the maximum string 
   session.name = 'n'.repeat(limits.clientNameBytesMax);
   const ids = new Array<string>(limits.argumentCountMax - 3).fill(String(session.id));
   const args = ['CLIENT', 'LIST', 'ID', ...ids];
-  const reply = clientList.runs === 'session' && clientList.execute(session.context, args);
+  const reply =
+    clientList.runs === 'session' && clientList.execute(session.connection.context, args);
   expect(reply).toMatchObject({ kind: 'error' });
 });
 
@@ -434,7 +435,7 @@ describe('a session', () => {
     const [killer, victim] = [server.connect(), server.connect()];
     expect(await killer.ask(`CLIENT KILL ${victim.session.id}`)).toBe('+OK\r\n');
     expect(await victim.readToEnd()).toBe('');
-    victim.session.destroy();
+    victim.session.connection.close('closed by a command');
     const closed = server.events.filter((event) => event.startsWith('closed'));
     expect(closed).toEqual(['closed 2: closed by a command']);
   });
@@ -442,7 +443,7 @@ describe('a session', () => {
   test('never reuses an ID', () => {
     const server = new TestServer();
     const first = server.connect().session;
-    first.destroy();
+    first.connection.close('closed by a command');
     expect(server.connect().session.id).toBeGreaterThan(first.id);
   });
 
@@ -450,7 +451,7 @@ describe('a session', () => {
     const server = new TestServer();
     const [idle, busy, subscriber] = [server.connect(), server.connect(), server.connect()];
     subscriber.send('SUBSCRIBE a\r\n');
-    while (!subscriber.session.mayBeIdle) await turn();
+    while (!subscriber.session.connection.mayBeIdle) await turn();
     server.nowMs += 10_000;
     await busy.ask('PING');
     server.registry.sweep(server.nowMs, 0);
@@ -464,10 +465,10 @@ describe('a session', () => {
   test('has no idle timeout while a command waits, or just after', async () => {
     const server = new TestServer();
     const client = server.connect();
-    client.session.replyLater(waitingOutcome());
+    client.session.connection.replyLater(waitingOutcome());
     server.nowMs += 10_000;
     server.registry.sweep(server.nowMs, 9_000);
-    expect(client.session.endWait()).toBe(true);
+    expect(client.session.connection.endWait()).toBe(true);
     server.registry.sweep(server.nowMs, 9_000);
     expect(await client.ask('PING')).toBe('$-1\r\n+PONG\r\n');
   });
@@ -476,9 +477,9 @@ describe('a session', () => {
     const client = new TestServer().connect();
     const { session } = client;
     const outcome = waitingOutcome();
-    session.replyLater(outcome);
+    session.connection.replyLater(outcome);
     for (const message of ['one', 'two']) {
-      session.push(bulk(message));
+      session.connection.push(bulk(message));
       const text = `$3\r\n${message}\r\n`;
       expect(await client.read(text)).toBe(text);
     }
@@ -496,11 +497,11 @@ describe('a session', () => {
     const session = server.accept(neverRead);
     const onCancel = vi.fn();
     const outcome = waitingOutcome(onCancel);
-    session.replyLater(outcome);
+    session.connection.replyLater(outcome);
     if (stage > 0) outcome.replace(integer(1));
     if (stage > 1) while (neverRead.writableLength === 0) await turn();
     expect(onCancel).not.toHaveBeenCalled();
-    session.destroy();
+    session.connection.close('closed by a command');
     await turn();
     expect(onCancel.mock.calls.length > 0).toBe(isCancelled);
   });
@@ -509,7 +510,7 @@ describe('a session', () => {
     const server = new TestServer({ commitByHand: true });
     const client = server.connect();
     client.send('SET k v\r\nQUIT\r\n');
-    while (!client.session.closing) await turn();
+    while (!client.session.connection.closing) await turn();
     server.registry.sweep(server.nowMs + 9_000, 0);
     expect(server.registry.size).toBe(1);
     server.registry.sweep(server.nowMs + 11_000, 0);
@@ -538,7 +539,7 @@ function ran(server: TestServer): number {
 
 describe('replies from other nodes', () => {
   /** Adds outcomes until the output is congested, and returns them. */
-  function fill(output: SessionOutput): readonly Outcome[] {
+  function fill(output: Replies): readonly Outcome[] {
     const outcomes: Outcome[] = [];
     while (!output.congested) {
       const outcome = new Outcome(NONE, 1);
@@ -548,16 +549,13 @@ describe('replies from other nodes', () => {
     return outcomes;
   }
 
-  function answer(output: SessionOutput, outcomes: readonly Outcome[], text: string): void {
+  function answer(output: Replies, outcomes: readonly Outcome[], text: string): void {
     for (const outcome of outcomes) outcome.replace(bulk(text));
     output.flush();
   }
 
   test('are counted in whole bytes, although their size is only estimated', () => {
-    const stream = new PassThrough();
-    stream.resume();
-    const options = { stream, limits: sessionLimits, onWritable: () => {}, onWritten: () => {} };
-    const output = new SessionOutput(options);
+    const output = repliesOf();
     for (let round = 0; round < 5; round += 1) {
       const outcomes = fill(output);
       expect(Number.isInteger(output.waitingBytes)).toBe(true);
@@ -566,16 +564,13 @@ describe('replies from other nodes', () => {
   });
 
   test('are limited in flight to a number that depends on their size', () => {
-    const stream = new PassThrough();
-    stream.resume();
-    const options = { stream, limits: sessionLimits, onWritable: () => {}, onWritten: () => {} };
-    const output = new SessionOutput(options);
+    const output = repliesOf();
     const first = fill(output);
     expect(first.length).toBeLessThan(8);
     answer(output, first, 'small');
     for (let round = 0; round < 5; round += 1) answer(output, fill(output), 'small');
     const many = fill(output);
-    expect(many).toHaveLength(sessionLimits.heldReplyCountMax);
+    expect(many).toHaveLength(connectionLimits.heldReplyCountMax);
     answer(output, many.slice(0, -1), 'small');
     answer(output, many.slice(-1), 'x'.repeat(limits.outputPauseBytes / 2));
     expect(fill(output).length).toBeLessThan(4);
@@ -584,11 +579,8 @@ describe('replies from other nodes', () => {
 
 test('a connection writes only one large reply per turn', () => {
   const written: number[] = [];
-  const stream = new Writable({ write: (_bytes, _encoding, done) => done() });
   let isWritable = false;
-  const output = new SessionOutput({
-    stream,
-    limits: sessionLimits,
+  const output = repliesOf({
     onWritable: () => {
       isWritable = true;
     },
@@ -607,6 +599,21 @@ test('a connection writes only one large reply per turn', () => {
   expect(output.empty).toBe(true);
 });
 
+/** Returns the replies of a client that reads everything at once. */
+function repliesOf({
+  onWritable = (): void => {},
+  onWritten = (_: number): void => {},
+} = {}): Replies {
+  const socket = { unsentBytes: 0, write: () => true };
+  return new Replies({
+    socket,
+    session: { protocol: 2 },
+    limits: connectionLimits,
+    onWritable,
+    onWritten,
+  });
+}
+
 /** Returns the outcome of a command that waits for its keys. */
 function waitingOutcome(cancel = (): void => undefined): Outcome {
   const outcome = new Outcome(NONE, 1);
@@ -622,7 +629,7 @@ test('a client shows signs of life by sending, and while it waits for a reply', 
   const server = new TestServer({ commitByHand: true });
   const client = server.connect();
   const [session] = [...server.registry.all()];
-  const takeThree = () => [1, 2, 3].map(() => session?.takeSignOfLife());
+  const takeThree = () => [1, 2, 3].map(() => session?.connection.takeSignOfLife());
   client.send('PING\r\n');
   await client.read('+PONG\r\n');
   expect(takeThree()).toEqual([true, false, false]);

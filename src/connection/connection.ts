@@ -1,19 +1,18 @@
-import type { Duplex } from 'node:stream';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import {
+  type CloseReason,
+  type ConnectionBuffers,
+  type ConnectionPort,
+  Session,
+  type SessionOrigin,
+} from '../commands/connection/session.ts';
+import {
+  type CommandObserver,
   type QueuedCommand,
-  type SessionBuffers,
   type SessionContext,
-  type SessionPort,
   subscriptionCount,
-  type TrackingMode,
-  type Transaction,
-  type WatchedKey,
 } from '../commands/context.ts';
-import { discoveryOf } from '../commands/server/discovery.ts';
-import type { Handshake } from '../commands/server/presentation.ts';
-import type { Account } from '../commands/users/users.ts';
 import { Outcome, withListener } from '../partition/outcome.ts';
 import { error, NONE, type Reply } from '../resp/reply.ts';
 import {
@@ -26,84 +25,55 @@ import type { RouterPort } from '../routing/router.ts';
 import type { Pace } from '../scheduler/run-times.ts';
 import type { SlowRequests, SlowSession } from '../scheduler/slow-requests.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
-import type { CloseReason, SessionObserver } from '../telemetry/process-observer.ts';
-import type { Dispatcher, DispatchSession } from './dispatch.ts';
-import { isTimeout } from './keep-alive.ts';
-import { type OutputLimits, SessionOutput } from './output.ts';
+import type { Dispatcher } from './dispatch.ts';
+import { Replies, type ReplyLimits, type Socket } from './replies.ts';
 import type { SessionRegistry } from './session-registry.ts';
 import type { Subscriptions } from './subscriptions.ts';
 import {
   type FailedLogins,
   loginDelayMs,
-  type UnauthenticatedSession,
   type UnauthenticatedSessions,
 } from './unauthenticated.ts';
 
 /**
- * The server's side of one client connection.
+ * The server's side of one client connection: bytes in, bytes out. The owner of the socket calls
+ * `read`, `endInput`, `drained` and `close`.
  *
  * A request takes these steps:
  *
  * 1. `read` passes bytes from the socket to the parser.
  * 2. `work` takes complete requests from the parser and hands each to the `Dispatcher`. It runs
- *    immediately if the turn has time left, and otherwise when this session reaches the front of
+ *    immediately if the turn has time left, and otherwise when this connection reaches the front of
  *    the queue.
  * 3. The dispatcher runs the command and calls `reply`, or `replyLater` if the reply has to wait
  *    for the log.
  * 4. `flush`, at the end of the turn, writes all replies that are ready, in request order.
  *
  * `work` stops while the client doesn't read its replies, while too many replies wait for the log,
- * and while a slow request runs. If too many request bytes accumulate in the meantime, the session
- * stops reading from its socket.
+ * and while a slow request runs. If too many request bytes accumulate in the meantime, the
+ * connection stops reading from its socket.
  */
-export class Session implements DispatchSession, SlowSession, UnauthenticatedSession {
-  readonly id: number;
-  readonly peerAddress: string;
-  readonly peerHost: string;
-  readonly localAddress: string;
-  readonly usesTls: boolean;
-  readonly isInternal: boolean;
-  readonly connectedAtMs: number;
-  /** Passed to commands that run in the session. */
+export class Connection implements ConnectionPort, SlowSession {
+  readonly session: Session<Connection>;
+  /** Passed to commands that run on this node. */
   readonly context: SessionContext;
-  lastActiveAtMs: number;
-  lastCommandName = '';
-  db = 0;
-  account: Account;
-  passwordHash: ByteString = '';
-  name: ByteString = '';
-  handshake: Handshake = 'started';
-  usedKeysAtMicros = 0;
-  stagedRole: SessionPort['stagedRole'];
-  noEvict = false;
-  noTouch = false;
-  tracking: TrackingMode | undefined;
-  author: ByteString = '';
-  replyMode: SessionPort['replyMode'] = 'on';
-  transaction: Transaction | undefined;
-  readonly watchedKeys: WatchedKey[] = [];
-  readonly channels = new Set<ByteString>();
-  readonly shardChannels = new Set<ByteString>();
-  readonly patterns = new Set<ByteString>();
-  /** Whether the session is queued for its turn to run requests. */
+  readonly peerHost: string;
+  /** Whether the connection is queued for its turn to run requests. */
   isQueued = false;
   longRunCount = busyRunCount;
   /** Wall-clock time in ms at which `closeAfterReply` was called; 0 before. */
   closingSinceMs = 0;
   hasTimedOut = false;
 
-  readonly #services: SessionServices;
-  readonly #stream: Duplex;
+  readonly #services: ConnectionServices;
+  readonly #socket: Socket;
   readonly #parser: RequestParser;
-  readonly #output: SessionOutput;
+  readonly #replies: Replies;
   /**
    * `closing`: runs no more requests, but still writes replies. `ended`: has written all replies
-   * and ended its side of the stream.
+   * and ended its side of the socket.
    */
   #state: 'open' | 'closing' | 'ended' | 'closed' = 'open';
-  #authenticated = true;
-  #libraryName: ByteString = '';
-  #libraryVersion: ByteString = '';
   #isStalled = false;
   /** Whether `flush` will be called at the end of this turn. */
   #isFlushQueued = false;
@@ -125,42 +95,35 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   #waiting: Outcome | undefined;
   /** Called when the slow request that is being dispatched has its outcome. */
   #onSlowOutcome: (() => void) | undefined;
-  /** Delays the reply to a wrong password; see `#isSuspended`. */
-  #loginDelay: NodeJS.Timeout | undefined;
+  /** Set while the reply to a wrong password is delayed. */
+  #cancelLoginDelay: (() => void) | undefined;
   /** Memory used by `watchedKeys`. */
   #watchedKeyBytes = 0;
 
-  constructor({ stream, services, ...options }: SessionOptions) {
-    const { limits, observer, server, commands } = services;
-    this.id = services.registry.nextId();
-    this.peerAddress = options.peerAddress;
-    this.peerHost = options.peerAddress.slice(0, options.peerAddress.lastIndexOf(':'));
-    this.localAddress = options.localAddress;
-    this.usesTls = options.usesTls === true;
-    this.isInternal = options.isInternal === true;
-    this.connectedAtMs = services.wallMs();
-    this.lastActiveAtMs = this.connectedAtMs;
-    this.context = { session: this, server, commands, meter: server.timeLimit };
-    this.account = options.account ?? server.users.default;
+  constructor(socket: Socket, origin: ConnectionOrigin, services: ConnectionServices) {
+    const { limits, observer, registry, server, commands } = services;
+    const session = new Session(this, {
+      ...origin,
+      id: registry.nextId(),
+      connectedAtMs: services.wallMs(),
+      account: origin.account ?? server.users.default,
+    });
+    this.session = session;
+    this.context = { session, server, commands, meter: server.timeLimit };
+    this.peerHost = origin.peerAddress.slice(0, origin.peerAddress.lastIndexOf(':'));
     this.#services = services;
-    this.#stream = stream;
+    this.#socket = socket;
     this.#parser = new RequestParser(limits.parser);
-    this.#output = new SessionOutput({
-      stream,
+    this.#replies = new Replies({
+      socket,
+      session,
       limits,
       onWritable: () => this.#queueFlush(),
       onWritten: (bytes) => observer.bytesSent(bytes),
     });
-    this.authenticated = options.authenticated;
-    services.registry.add(this);
-    observer.sessionOpened(this);
-    stream.on('data', (chunk: Buffer) => this.read(chunk, chunk.length));
-    stream.on('end', () => this.#endInput());
-    stream.on('error', (failure) => {
-      this.hasTimedOut = isTimeout(failure);
-      this.close('connection error');
-    });
-    stream.on('close', () => this.close('closed by the client'));
+    this.followLogin();
+    registry.add(session);
+    observer.sessionOpened(session);
   }
 
   /** Parses the first `length` bytes of `buffer`, which the caller may overwrite afterwards. */
@@ -169,14 +132,14 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     observer.bytesReceived(length);
     this.#hasSignOfLife = true;
     if (this.#state !== 'open') return this.#discard(length);
-    this.lastActiveAtMs = wallMs();
+    this.session.lastActiveAtMs = wallMs();
     this.#parser.feed(buffer, length);
-    if (this.#authenticated && !this.#isBlocked()) turn.offer(this);
+    if (this.session.authenticated && !this.#isBlocked()) turn.offer(this);
     else this.#queueWork();
     this.#parser.keepRest();
     const { pendingBytes } = this.#parser;
     // The limit doesn't include the argument that is still incomplete.
-    const incompleteBytesMax = this.#authenticated ? limits.parser.argumentBytesMax : 0;
+    const incompleteBytesMax = this.session.authenticated ? limits.parser.argumentBytesMax : 0;
     if (pendingBytes > this.#queryBytesMax() + incompleteBytesMax) {
       this.close('query buffer limit exceeded');
     } else if (this.#isBlocked() && pendingBytes > limits.readAheadBytesMax && !this.isWaiting) {
@@ -184,16 +147,32 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     }
   }
 
-  /** Runs requests until none is left, the turn is over, or this session has used up its share. */
+  /** The client has ended its side of the connection. It still gets all its replies. */
+  endInput(): void {
+    this.#inputEnded = true;
+    // As in Redis, a client that ends its side of the connection no longer waits.
+    if (this.isWaiting) return this.close('closed by the client');
+    if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();
+    else if (this.#state === 'ended') this.close('closed by the client');
+  }
+
+  /** The socket has passed all its bytes to the kernel, after `write` returned false. */
+  drained(): void {
+    this.#replies.unblock();
+  }
+
+  /**
+   * Runs requests until none is left, the turn is over, or this connection has used up its share.
+   */
   work(): void {
     const { dispatcher, turn, unauthenticated } = this.#services;
     dispatcher.beginRequests();
-    let left = this.#authenticated ? turn.share : unauthenticated.share;
+    let left = this.session.authenticated ? turn.share : unauthenticated.share;
     for (; this.#state === 'open'; left -= 1) {
       this.#isCongested = this.#mustWait();
       if (this.#isCongested || this.#isSuspended()) return;
       if (left === 0 || turn.isOver) {
-        if (!this.#authenticated) unauthenticated.countExcess(this);
+        if (!this.session.authenticated) unauthenticated.countExcess(this.session);
         return this.#queueWork();
       }
       const args = this.#parser.next();
@@ -201,7 +180,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
         dispatcher.dispatch(this, args);
         if (this.#slow !== undefined) return;
         if (this.isWaiting) {
-          if (this.replyMode !== 'on') this.#advanceReplyMode();
+          if (this.session.replyMode !== 'on') this.#advanceReplyMode();
           return;
         }
       } else {
@@ -209,14 +188,14 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
         if (excess === undefined) return this.#finishRequests();
         dispatcher.rejectOversized(this, excess);
       }
-      if (this.replyMode !== 'on') this.#advanceReplyMode();
+      if (this.session.replyMode !== 'on') this.#advanceReplyMode();
     }
     this.#releaseIfClosed();
   }
 
   reply(reply: Reply): void {
     // CLIENT REPLY doesn't suppress subscription confirmations: they count as messages.
-    if (this.replyMode === 'on' || reply.kind === 'several') this.#output.add(reply);
+    if (this.session.replyMode === 'on' || reply.kind === 'several') this.#replies.add(reply);
   }
 
   replyLater(outcome: Outcome): void {
@@ -229,27 +208,27 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
 
   push(reply: Reply): void {
     if (this.#state !== 'open') return;
-    this.#output.add(reply);
-    // The message overtakes the reply of a command that waits; see `SessionOutput`.
+    this.#replies.add(reply);
+    // The message overtakes the reply of a command that waits; see `Replies`.
     if (this.isWaiting) this.#queueFlush();
   }
 
   afterReplies(action: () => void, bytes: number): void {
-    if (this.#state === 'open') this.#output.addAction(action, bytes);
+    if (this.#state === 'open') this.#replies.addAction(action, bytes);
   }
 
   get hasLargeReplies(): boolean {
-    return this.#output.isLarge;
+    return this.#replies.isLarge;
   }
 
   /** Writes the replies that are ready, and resumes requests that were waiting for this. */
   flush(): void {
     this.#isFlushQueued = false;
     if (this.#state === 'closed' || this.#isSuspended()) return;
-    this.#output.flush();
-    if (this.#output.overflowed) return this.close('output buffer limit exceeded');
+    this.#replies.flush();
+    if (this.#replies.overflowed) return this.close('output buffer limit exceeded');
     if (this.#state === 'closing') {
-      this.#endStreamIfIdle();
+      this.#endSocketIfIdle();
     } else if (this.#isCongested && !this.#mustWait()) {
       this.#isCongested = false;
       this.#queueWork();
@@ -276,7 +255,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     dispatcher.beginRequests();
     dispatcher.dispatch(this, this.#slow.args);
     this.#releaseIfClosed();
-    if (this.replyMode !== 'on') this.#advanceReplyMode();
+    if (this.session.replyMode !== 'on') this.#advanceReplyMode();
     if (this.#onSlowOutcome === undefined) return;
     // The reply was ready immediately, so `replyLater` didn't register `finish`.
     this.#onSlowOutcome = undefined;
@@ -284,15 +263,15 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   }
 
   executeTransaction(queue: readonly QueuedCommand[]): Reply {
-    this.#outcome = this.#services.router.executeTransaction(this, queue);
+    this.#outcome = this.#services.router.executeTransaction(this.session, queue);
     return NONE;
   }
 
   watch(keys: readonly ByteString[]): Reply {
-    const { watchedKeys } = this;
+    const { watchedKeys } = this.session;
     const knownCount = watchedKeys.length;
-    this.#outcome = this.#services.router.watch(this, keys);
-    // The router may have emptied `watchedKeys` without notifying the session.
+    this.#outcome = this.#services.router.watch(this.session, keys);
+    // The router may have emptied `watchedKeys` without notifying the connection.
     if (knownCount === 0) this.#watchedKeyBytes = 0;
     for (let at = knownCount; at < watchedKeys.length; at += 1) {
       this.#watchedKeyBytes += watchOverheadBytes + (watchedKeys[at]?.key.length ?? 0);
@@ -301,7 +280,7 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   }
 
   unwatch(): void {
-    if (this.watchedKeys.length > 0) this.#services.router.unwatch(this);
+    if (this.session.watchedKeys.length > 0) this.#services.router.unwatch(this.session);
   }
 
   get isWaiting(): boolean {
@@ -310,7 +289,8 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
 
   takeSignOfLife(): boolean {
     const isRunning = this.isQueued || this.#slow !== undefined || this.#isSuspended();
-    const isExcused = isRunning || this.isWaiting || !this.#output.settled || this.#isReadingPaused;
+    const isExcused =
+      isRunning || this.isWaiting || !this.#replies.settled || this.#isReadingPaused;
     const hasSignOfLife = this.#hasSignOfLife || isExcused;
     // The excuse ends at some time before the next call.
     this.#hasSignOfLife = isExcused;
@@ -333,52 +313,33 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     return outcome;
   }
 
-  get authenticated(): boolean {
-    return this.#authenticated;
-  }
-
-  set authenticated(authenticated: boolean) {
+  followLogin(): void {
     const { limits, unauthenticated } = this.#services;
-    this.#authenticated = authenticated;
+    const { authenticated } = this.session;
     this.#parser.limits = authenticated ? limits.parser : limits.unauthenticatedParser;
-    this.#output.bytesMax = authenticated
+    this.#replies.bytesMax = authenticated
       ? limits.outputBytesMax
       : limits.unauthenticatedOutputBytesMax;
-    if (authenticated) unauthenticated.remove(this);
-    else unauthenticated.add(this);
+    if (authenticated) unauthenticated.remove(this.session);
+    else unauthenticated.add(this.session);
   }
 
   failLogin(): void {
     const { failedLogins, observer, wallMs } = this.#services;
     const count = failedLogins.add(this.peerHost, wallMs());
-    observer.loginFailed(this, count);
-    clearTimeout(this.#loginDelay);
-    this.#loginDelay = setTimeout(() => {
-      this.#loginDelay = undefined;
+    observer.loginFailed(this.session, count);
+    this.#cancelLoginDelay?.();
+    this.#cancelLoginDelay = this.#services.delay(loginDelayMs(count), () => {
+      this.#cancelLoginDelay = undefined;
       this.#queueFlush();
       this.#queueWork();
-    }, loginDelayMs(count));
+    });
   }
 
-  get clientLibraryName(): ByteString {
-    return this.#libraryName;
+  stall(): void {
+    this.#isStalled = true;
   }
 
-  set clientLibraryName(name: ByteString) {
-    this.#libraryName = name;
-    this.#isStalled ||= discoveryOf(this.context.server).stalls(this);
-  }
-
-  get clientLibraryVersion(): ByteString {
-    return this.#libraryVersion;
-  }
-
-  set clientLibraryVersion(version: ByteString) {
-    this.#libraryVersion = version;
-    this.#isStalled ||= discoveryOf(this.context.server).stalls(this);
-  }
-
-  /** Whether the handshake gets no reply, so that the client looks for another node. */
   get isStalled(): boolean {
     return this.#isStalled;
   }
@@ -390,26 +351,19 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     this.#queueWork();
   }
 
-  get protocol(): 2 | 3 {
-    return this.#output.protocol;
-  }
-
-  set protocol(protocol: 2 | 3) {
-    this.#output.protocol = protocol;
-  }
-
   /**
-   * Whether the session has no idle timeout. As in Redis, this applies to clients that wait for
-   * messages or a reply. It also applies to clients whose locks end with the connection. Sessions
+   * Whether the connection has no idle timeout. As in Redis, this applies to clients that wait for
+   * messages or a reply. It also applies to clients whose locks end with the connection. Those
    * of HTTP requests end with the request.
    */
   get mayBeIdle(): boolean {
-    const isListening = subscriptionCount(this) > 0 || this.#services.observer.monitors.has(this);
-    return this.isInternal || this.isWaiting || isListening || this.holdsLocks;
+    const isListening =
+      subscriptionCount(this.session) > 0 || this.#services.observer.monitors.has(this.session);
+    return this.session.isInternal || this.isWaiting || isListening || this.holdsLocks;
   }
 
   get holdsLocks(): boolean {
-    return this.#services.router.holdsLocks(this);
+    return this.#services.router.holdsLocks(this.session);
   }
 
   get queryBytes(): number {
@@ -417,17 +371,17 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   }
 
   get outputBytes(): number {
-    return this.#output.bytes;
+    return this.#replies.bytes;
   }
 
-  get buffers(): SessionBuffers {
+  get buffers(): ConnectionBuffers {
     const { bufferedBytes, freeBytes, argumentBytes } = this.#parser;
-    const { readyBytes, waitingCount, waitingBytes } = this.#output;
+    const { readyBytes, waitingCount, waitingBytes } = this.#replies;
     return {
       queryBytes: bufferedBytes,
       queryFreeBytes: freeBytes,
       argumentBytes: argumentBytes + (this.#slow?.bytes ?? 0),
-      watchedKeyBytes: this.watchedKeys.length === 0 ? 0 : this.#watchedKeyBytes,
+      watchedKeyBytes: this.session.watchedKeys.length === 0 ? 0 : this.#watchedKeyBytes,
       replyBytes: readyBytes,
       waitingReplyCount: waitingCount,
       waitingReplyBytes: waitingBytes,
@@ -446,21 +400,16 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     this.#queueFlush();
   }
 
-  destroy(reason: CloseReason = 'closed by a command'): void {
-    this.close(reason);
-  }
-
-  /** Closes the connection now, without waiting for replies. Later calls have no effect. */
   close(reason: CloseReason): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
     const { registry, observer, unauthenticated } = this.#services;
     this.#release();
-    clearTimeout(this.#loginDelay);
-    unauthenticated.remove(this);
-    registry.remove(this);
-    this.#stream.destroy();
-    observer.sessionClosed(this, reason);
+    this.#cancelLoginDelay?.();
+    unauthenticated.remove(this.session);
+    registry.remove(this.session);
+    this.#socket.destroy();
+    observer.sessionClosed(this.session, reason);
   }
 
   /** Runs no further requests until a command that waits for its keys has its reply. */
@@ -472,14 +421,14 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     // Other slow requests don't wait for this one: `runSlow` finishes it at once.
     const resumed = withListener(outcome, () => {
       this.#waiting = undefined;
-      this.lastActiveAtMs = this.#services.wallMs();
+      this.session.lastActiveAtMs = this.#services.wallMs();
       this.#queueWork();
     });
     this.#addOutcome(resumed);
   }
 
   #addOutcome(outcome: Outcome): void {
-    if (this.replyMode === 'on') return this.#output.addOutcome(outcome);
+    if (this.session.replyMode === 'on') return this.#replies.addOutcome(outcome);
     if (outcome.ready) return;
     this.#suppressedCount += 1;
     outcome.onReady(() => {
@@ -491,10 +440,10 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   /** Whether requests have to wait until the client reads its replies or the log catches up. */
   #mustWait(): boolean {
     const { heldReplyCountMax } = this.#services.limits;
-    return this.#output.congested || this.#suppressedCount >= heldReplyCountMax;
+    return this.#replies.congested || this.#suppressedCount >= heldReplyCountMax;
   }
 
-  /** Whether requests have to wait, or the session is already queued to run them. */
+  /** Whether requests have to wait, or the connection is already queued to run them. */
   #isBlocked(): boolean {
     return (
       this.isQueued ||
@@ -505,15 +454,15 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
     );
   }
 
-  /** Whether the session runs no requests and writes nothing. */
+  /** Whether the connection runs no requests and writes nothing. */
   #isSuspended(): boolean {
-    return this.#loginDelay !== undefined || this.#isStalled;
+    return this.#cancelLoginDelay !== undefined || this.#isStalled;
   }
 
-  /** Queues this session, so that `work` is called when its turn comes. */
+  /** Queues this connection, so that `work` is called when its turn comes. */
   #queueWork(): void {
     if (this.#state !== 'open' || this.#isBlocked()) return;
-    if (this.#authenticated) this.#services.turn.enqueue(this);
+    if (this.session.authenticated) this.#services.turn.enqueue(this);
     else this.#services.turn.unauthenticated.add(this);
   }
 
@@ -525,13 +474,13 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   }
 
   /**
-   * Queues the slow request once no earlier request of this session is in flight. Otherwise, it
+   * Queues the slow request once no earlier request of this connection is in flight. Otherwise, it
    * could overtake them on the way to the leader.
    */
   #queueSlowIfIdle(): void {
     const slow = this.#slow;
     if (slow === undefined || slow.isQueued) return;
-    if (!this.#output.settled || this.#suppressedCount > 0) return;
+    if (!this.#replies.settled || this.#suppressedCount > 0) return;
     slow.isQueued = true;
     slow.queue.add(this);
   }
@@ -566,32 +515,23 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
 
   /** CLIENT REPLY SKIP suppresses only the reply to the next command. */
   #advanceReplyMode(): void {
-    if (this.replyMode === 'skip') this.replyMode = 'on';
-    else if (this.replyMode === 'skip-next') this.replyMode = 'skip';
+    if (this.session.replyMode === 'skip') this.session.replyMode = 'on';
+    else if (this.session.replyMode === 'skip-next') this.session.replyMode = 'skip';
   }
 
-  /** The client has ended its side of the connection. It still gets all its replies. */
-  #endInput(): void {
-    this.#inputEnded = true;
-    // As in Redis, a client that ends its side of the connection no longer waits.
-    if (this.isWaiting) return this.close('closed by the client');
-    if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();
-    else if (this.#state === 'ended') this.close('closed by the client');
-  }
-
-  #endStreamIfIdle(): void {
-    if (!this.#output.empty) return;
+  #endSocketIfIdle(): void {
+    if (!this.#replies.empty) return;
     this.#state = 'ended';
     // After a malformed request the client may still be writing. It gets time to read the error;
     // `SessionRegistry.sweep` limits that time.
     const mayStillWrite = this.#discardableBytes > 0 && !this.#inputEnded;
-    this.#stream.end(() => {
+    this.#socket.end(() => {
       if (!mayStillWrite) this.close('closed by the client');
     });
   }
 
   /**
-   * Cleans up again, because a transaction can close its own session and then subscribe or watch
+   * Cleans up again, because a transaction can close its own connection and then subscribe or watch
    * keys.
    */
   #releaseIfClosed(): void {
@@ -599,31 +539,32 @@ export class Session implements DispatchSession, SlowSession, UnauthenticatedSes
   }
 
   #release(): void {
-    this.transaction = undefined;
+    this.session.transaction = undefined;
     this.#waiting?.wait?.cancel();
-    this.#services.router.releaseLocks(this);
+    this.#services.router.releaseLocks(this.session);
     this.unwatch();
-    this.#services.subscriptions.removeAll(this);
-    if (this.tracking !== undefined) this.context.server.tracking.setMode(this, undefined);
-    this.#services.observer.monitors.remove(this);
-    this.#output.clear();
+    this.#services.subscriptions.removeAll(this.session);
+    if (this.session.tracking !== undefined)
+      this.context.server.tracking.setMode(this.session, undefined);
+    this.#services.observer.monitors.remove(this.session);
+    this.#replies.clear();
   }
 
   #pauseReading(): void {
     if (this.#isReadingPaused) return;
     this.#isReadingPaused = true;
-    this.#stream.pause();
+    this.#socket.pause();
   }
 
   #resumeReading(): void {
     if (!this.#isReadingPaused) return;
     this.#isReadingPaused = false;
-    this.#stream.resume();
+    this.#socket.resume();
   }
 
   #queryBytesMax(): number {
     const { limits, unauthenticated } = this.#services;
-    return this.#authenticated ? limits.queryBytesMax : unauthenticated.queryBytesMax;
+    return this.session.authenticated ? limits.queryBytesMax : unauthenticated.queryBytesMax;
   }
 }
 
@@ -637,23 +578,22 @@ interface SlowRequest {
 /** Memory that a watched key takes in addition to its name, here and in `WatchRegistry`. */
 const watchOverheadBytes = 200;
 
-export interface SessionOptions {
-  readonly stream: Duplex;
-  readonly peerAddress: string;
-  readonly localAddress: string;
-  /** False by default. */
-  readonly usesTls?: boolean;
-  /** Whether the session runs the commands of an HTTP request. False by default. */
-  readonly isInternal?: boolean;
-  /** The account of the client's certificate; that of `default` if it has none. */
-  readonly account?: Account | undefined;
-  /** True if the server has no password, or the client has an account. */
-  readonly authenticated: boolean;
-  readonly services: SessionServices;
+/** Without an account, the client is `default`. */
+export type ConnectionOrigin = Pick<SessionOrigin, 'peerAddress'> &
+  Partial<Omit<SessionOrigin, 'id' | 'connectedAtMs'>>;
+
+/** Receives events from connections, for INFO, the slow log and the server log. */
+export interface ConnectionObserver extends CommandObserver {
+  sessionOpened(session: Session): void;
+  sessionClosed(session: Session, reason: CloseReason): void;
+  /** @param count how many wrong passwords this address has sent recently */
+  loginFailed(session: Session, count: number): void;
+  bytesReceived(count: number): void;
+  bytesSent(count: number): void;
 }
 
-/** Objects that all sessions of a process share. */
-export interface SessionServices {
+/** Objects that all connections of a process share. */
+export interface ConnectionServices {
   readonly dispatcher: Dispatcher;
   readonly router: RouterPort;
   readonly registry: SessionRegistry;
@@ -661,16 +601,18 @@ export interface SessionServices {
   readonly turn: Turn;
   readonly unauthenticated: UnauthenticatedSessions;
   readonly failedLogins: FailedLogins;
-  readonly observer: SessionObserver;
-  readonly limits: SessionLimits;
+  readonly observer: ConnectionObserver;
+  readonly limits: ConnectionLimits;
   readonly server: SessionContext['server'];
   readonly commands: SessionContext['commands'];
   /** Returns the wall-clock time in milliseconds since 1970. */
   readonly wallMs: () => number;
+  /** Calls `action` after `ms`, unless the returned function is called before. */
+  readonly delay: (ms: number, action: () => void) => () => void;
 }
 
-/** Limits of one session. Tests use smaller ones. */
-export interface SessionLimits extends OutputLimits {
+/** Limits of one connection. Tests use smaller ones. */
+export interface ConnectionLimits extends ReplyLimits {
   readonly queryBytesMax: number;
   readonly readAheadBytesMax: number;
   readonly unauthenticatedOutputBytesMax: number;
@@ -680,7 +622,7 @@ export interface SessionLimits extends OutputLimits {
 
 const { inlineBytesMax } = limits;
 
-export const sessionLimits: SessionLimits = {
+export const connectionLimits: ConnectionLimits = {
   queryBytesMax: limits.queryBytesMax,
   readAheadBytesMax: limits.readAheadBytesMax,
   unauthenticatedOutputBytesMax: limits.unauthenticatedOutputBytesMax,

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import type { Worker } from '../../src/scheduler/work-queue.ts';
 import { StillClock, turnBy } from '../scheduler/turn-clock.ts';
-import { TestServer } from './test-server.ts';
+import { TestServer } from '../server/test-server.ts';
 
 const password = 'secret';
 const NOAUTH = '-NOAUTH Authentication required.\r\n';
@@ -59,13 +59,13 @@ describe('all unauthenticated connections together', () => {
     const server = new TestServer({ password });
     const early = server.connect();
     early.send(unfinished);
-    while (early.session.queryBytes < unfinished.length) await turn();
+    while (early.session.connection.queryBytes < unfinished.length) await turn();
     const count = Math.ceil(limits.unauthenticatedTotalBytesMax / unfinished.length);
     const late = Array.from({ length: count }, () => server.connect()).at(-1);
     late?.send(unfinished);
     expect(await late?.readToEnd()).toBe('');
     expect(server.events).toContain(`closed ${count + 1}: query buffer limit exceeded`);
-    expect(early.session.closing).toBe(false);
+    expect(early.session.connection.closing).toBe(false);
   });
 });
 
@@ -79,7 +79,7 @@ test('an unauthenticated connection is closed after a few unread replies', async
     await turn();
   }
   expect(server.events).toContain('closed 1: output buffer limit exceeded');
-  expect(client.session.closing).toBe(false);
+  expect(client.session.connection.closing).toBe(false);
 });
 
 test('an unauthenticated connection that floods the server is closed', async () => {
@@ -92,7 +92,7 @@ test('an unauthenticated connection that floods the server is closed', async () 
   flooder.send('PING\r\n'.repeat(1_000));
   await flooder.readToEnd();
   expect(server.events).toContain('closed 1: too many requests before authentication');
-  expect(prober.session.closing).toBe(false);
+  expect(prober.session.connection.closing).toBe(false);
 });
 
 describe('a wrong password', () => {

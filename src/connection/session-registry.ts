@@ -1,6 +1,7 @@
 import { heldBytesOf } from '../commands/connection/client.ts';
+import type { Session } from '../commands/connection/session.ts';
 import type { ServerPort } from '../commands/context.ts';
-import type { Session } from './session.ts';
+import type { Connection } from './connection.ts';
 
 type SessionsPort = ServerPort['sessions'];
 
@@ -9,7 +10,7 @@ const closingMsMax = 10_000;
 
 /** All sessions of the process. */
 export class SessionRegistry implements SessionsPort {
-  readonly #sessions = new Map<number, Session>();
+  readonly #sessions = new Map<number, Session<Connection>>();
   #lastId = 0;
   #heldBytes = 0;
   #onEmpty: (() => void) | undefined;
@@ -29,7 +30,7 @@ export class SessionRegistry implements SessionsPort {
     return this.#lastId;
   }
 
-  find(id: number): Session | undefined {
+  find(id: number): Session<Connection> | undefined {
     return this.#sessions.get(id);
   }
 
@@ -37,15 +38,15 @@ export class SessionRegistry implements SessionsPort {
    * Iterates over the sessions in the order in which they connected. Sessions may close during the
    * iteration.
    */
-  all(): Iterable<Session> {
+  all(): Iterable<Session<Connection>> {
     return this.#sessions.values();
   }
 
-  add(session: Session): void {
+  add(session: Session<Connection>): void {
     this.#sessions.set(session.id, session);
   }
 
-  remove(session: Session): void {
+  remove(session: Session<Connection>): void {
     this.#sessions.delete(session.id);
     if (this.#sessions.size === 0) {
       this.#onEmpty?.();
@@ -64,12 +65,12 @@ export class SessionRegistry implements SessionsPort {
    * an idle timeout. Also closes sessions that have been in the closing state for too long.
    */
   sweep(nowMs: number, idleMsMax: number): void {
-    for (const session of this.#sessions.values()) {
-      const idleMs = nowMs - session.lastActiveAtMs;
-      if (session.closing) {
-        if (nowMs - session.closingSinceMs > closingMsMax) session.close('connection error');
-      } else if (idleMsMax > 0 && idleMs > idleMsMax && !session.mayBeIdle) {
-        session.close('idle timeout');
+    for (const { connection, lastActiveAtMs } of this.#sessions.values()) {
+      const idleMs = nowMs - lastActiveAtMs;
+      if (connection.closing) {
+        if (nowMs - connection.closingSinceMs > closingMsMax) connection.close('connection error');
+      } else if (idleMsMax > 0 && idleMs > idleMsMax && !connection.mayBeIdle) {
+        connection.close('idle timeout');
       }
     }
   }
@@ -88,7 +89,7 @@ export class SessionRegistry implements SessionsPort {
       );
       for (const [session, bytes] of held.sort(([, left], [, right]) => right - left)) {
         if (total <= bytesMax) break;
-        session.close('evicted because all clients together exceed maxmemory-clients');
+        session.connection.close('evicted because all clients together exceed maxmemory-clients');
         total -= bytes;
       }
     }

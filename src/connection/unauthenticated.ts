@@ -1,14 +1,6 @@
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
-import type { CloseReason } from '../telemetry/process-observer.ts';
-
-/** A session that has to authenticate before it may run most commands. */
-export interface UnauthenticatedSession {
-  readonly connectedAtMs: number;
-  /** Whether it belongs to an HTTP request, and so has no connection of its own. */
-  readonly isInternal?: boolean;
-  close(reason: CloseReason): void;
-}
+import type { Session } from '../commands/connection/session.ts';
 
 /**
  * All unauthenticated sessions of this node. Anyone who can reach the port can open them, so
@@ -19,7 +11,7 @@ export class UnauthenticatedSessions {
   /** Requests that a session may run before the next session's turn: enough to authenticate. */
   readonly share = 16;
   /** How often each session has exceeded its share. The oldest connection comes first. */
-  readonly #excessCounts = new Map<UnauthenticatedSession, number>();
+  readonly #excessCounts = new Map<Session, number>();
 
   /** The query buffer limit of each session. */
   get queryBytesMax(): number {
@@ -27,12 +19,12 @@ export class UnauthenticatedSessions {
     return Math.min(limits.unauthenticatedQueryBytesMax, share);
   }
 
-  add(session: UnauthenticatedSession): void {
+  add(session: Session): void {
     this.#excessCounts.set(session, 0);
   }
 
   /** Called when a session has authenticated or closed. */
-  remove(session: UnauthenticatedSession): void {
+  remove(session: Session): void {
     this.#excessCounts.delete(session);
   }
 
@@ -45,7 +37,7 @@ export class UnauthenticatedSessions {
     for (const session of this.#excessCounts.keys()) {
       if (nowMs - session.connectedAtMs < limits.loginMs) break;
       if (session.isInternal) continue;
-      session.close('not authenticated while maxclients was reached');
+      session.connection.close('not authenticated while maxclients was reached');
       return true;
     }
     return false;
@@ -55,9 +47,9 @@ export class UnauthenticatedSessions {
    * Notes that a session has requests left after its share, and closes it if it floods the server.
    * Redis closes such a connection after about 500 requests.
    */
-  countExcess(session: UnauthenticatedSession): void {
+  countExcess(session: Session): void {
     const count = (this.#excessCounts.get(session) ?? 0) + 1;
-    if (count > excessCountMax) session.close('too many requests before authentication');
+    if (count > excessCountMax) session.connection.close('too many requests before authentication');
     else if (this.#excessCounts.has(session)) this.#excessCounts.set(session, count);
   }
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { requestOf } from '../harness/request.ts';
-import { TestServer } from './test-server.ts';
+import { TestServer } from '../server/test-server.ts';
 
 describe("a rejected request gets Redis' error message", () => {
   test.each([

@@ -1,0 +1,66 @@
+import type { Duplex } from 'node:stream';
+import type { ByteString } from '../base/byte-string.ts';
+import {
+  Connection,
+  type ConnectionOrigin,
+  type ConnectionServices,
+} from '../connection/connection.ts';
+import type { Socket } from '../connection/replies.ts';
+import { isTimeout } from './keep-alive.ts';
+
+/** Creates the connection for a TCP, TLS or in-memory stream. */
+export function connectStream(
+  stream: Duplex,
+  origin: ConnectionOrigin,
+  services: ConnectionServices,
+): Connection {
+  const connection = new Connection(new StreamSocket(stream), origin, services);
+  stream.on('data', (chunk: Buffer) => connection.read(chunk, chunk.length));
+  stream.on('end', () => connection.endInput());
+  stream.on('drain', () => connection.drained());
+  stream.on('error', (failure) => {
+    connection.hasTimedOut = isTimeout(failure);
+    connection.close('connection error');
+  });
+  stream.on('close', () => connection.close('closed by the client'));
+  return connection;
+}
+
+/** Implements `ConnectionServices.delay`. */
+export function delay(ms: number, action: () => void): () => void {
+  const timer = setTimeout(action, ms);
+  return () => clearTimeout(timer);
+}
+
+class StreamSocket implements Socket {
+  readonly #stream: Duplex;
+
+  constructor(stream: Duplex) {
+    this.#stream = stream;
+  }
+
+  get unsentBytes(): number {
+    return this.#stream.writableLength;
+  }
+
+  write(text: ByteString): boolean {
+    this.#stream.write(text, 'latin1');
+    return !this.#stream.writableNeedDrain;
+  }
+
+  pause(): void {
+    this.#stream.pause();
+  }
+
+  resume(): void {
+    this.#stream.resume();
+  }
+
+  end(onSent: () => void): void {
+    this.#stream.end(onSent);
+  }
+
+  destroy(): void {
+    this.#stream.destroy();
+  }
+}
