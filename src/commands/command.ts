@@ -4,7 +4,12 @@ import { limits } from '../base/limits.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { array, type ErrorReply, error, integer, type Reply, simple } from '../resp/reply.ts';
 import { parseInteger } from './arguments.ts';
-import { type KeyContext, type SessionContext, timeLimitReply } from './context.ts';
+import {
+  type CommandContext,
+  type KeyContext,
+  type SessionContext,
+  timeLimitReply,
+} from './context.ts';
 
 /** Command flags, as COMMAND INFO reports them (redis.io/commands/command). */
 export type CommandFlag =
@@ -144,6 +149,8 @@ export interface CommandInfo {
   readonly complexity: string;
   readonly arguments: readonly ArgumentDoc[];
   readonly subcommands?: readonly Command[];
+  /** Set on the `session` commands that scripts may call: the session may be on another node. */
+  readonly needsOnlyCaller?: true | undefined;
   /**
    * Set if the command can wait for its keys to change instead of returning nil. In a script or
    * transaction, it doesn't wait.
@@ -193,7 +200,13 @@ export type Command = CommandInfo &
   (
     | {
         readonly runs: 'session';
+        readonly needsOnlyCaller?: undefined;
         readonly execute: (context: SessionContext, args: readonly ByteString[]) => Reply;
+      }
+    | {
+        readonly runs: 'session';
+        readonly needsOnlyCaller: true;
+        readonly execute: (context: CommandContext, args: readonly ByteString[]) => Reply;
       }
     | {
         readonly runs: 'keys' | 'cursor';
@@ -203,7 +216,7 @@ export type Command = CommandInfo &
         readonly runs: 'meta';
         /** Runs on the client's node first. Returns the arguments for `execute`, or an error. */
         readonly prepare?: (
-          context: SessionContext,
+          context: CommandContext,
           args: readonly ByteString[],
         ) => readonly ByteString[] | ErrorReply;
         readonly execute: (context: KeyContext, args: readonly ByteString[]) => Reply;
@@ -212,7 +225,7 @@ export type Command = CommandInfo &
         readonly runs: 'channel';
         readonly execute: (context: KeyContext, args: readonly ByteString[]) => Reply;
         /** Computes the reply on the client's node if another node ran the command. */
-        readonly localReply: (context: SessionContext, args: readonly ByteString[]) => Reply;
+        readonly localReply: (context: CommandContext, args: readonly ByteString[]) => Reply;
       }
     | {
         readonly runs: 'every';
@@ -227,7 +240,7 @@ export type KeyCommand = Extract<Command, { readonly runs: 'keys' | 'cursor' }>;
 /** Runs `prepare`, if the command has it. Returns the arguments for `execute`, or an error. */
 export function prepareArguments(
   command: Command,
-  context: SessionContext,
+  context: CommandContext,
   args: readonly ByteString[],
 ): readonly ByteString[] | ErrorReply {
   if (command.runs !== 'meta' || command.prepare === undefined) return args;
@@ -520,6 +533,7 @@ export function helpOf({ name, group, subcommands = [] }: Command): Command {
     complexity: 'O(1)',
     arguments: [],
     runs: 'session',
+    needsOnlyCaller: true,
     execute: () => helpText(name, subcommands),
   };
 }

@@ -2,19 +2,33 @@ import type { ByteString } from '../base/byte-string.ts';
 import type { Glob } from '../base/glob.ts';
 import { type Meter, type TimeLimit, TimeLimitExceeded } from '../base/meter.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Holder } from '../keyspace/lease.ts';
+import type { KeyspaceCaller } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { Session } from './connection/session.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
-import type { DiscoveryPort } from './server/discovery.ts';
-import type { RedisMode } from './server/presentation.ts';
-import type { Users } from './users/users.ts';
+import type { ClientRoute, DiscoveryPort } from './server/discovery.ts';
+import type { Handshake, RedisMode } from './server/presentation.ts';
+import type { Account, Users } from './users/users.ts';
 
-/** The context of commands that run on the client's node. */
-export interface SessionContext {
-  readonly session: SessionPort;
+/**
+ * The client that sent a command, as the node that runs it knows the client. A session is the
+ * caller of the commands that run at once. Requests that run later, or on another node, carry a
+ * copy.
+ */
+export interface Caller extends KeyspaceCaller, ClientRoute {
+  /** The user, which is `default` until the client logs in as another one. */
+  readonly account: Account;
+  readonly protocol: 2 | 3;
+  /** The ID and the handshake of the session. Absent in a copy. */
+  readonly id?: number;
+  readonly handshake?: Handshake;
+}
+
+/** The context of every command. */
+export interface CommandContext {
+  readonly caller: Caller;
   readonly server: ServerPort;
   readonly commands: CommandTable;
   /** Counts the work of commands whose cost depends on the request or the data. */
@@ -23,8 +37,13 @@ export interface SessionContext {
   readonly within?: 'nothing' | 'script' | 'transaction';
 }
 
+/** The context of commands that use the client's connection. */
+export interface SessionContext extends CommandContext {
+  readonly session: SessionPort;
+}
+
 /** The context of commands that run on the leader of a partition. */
-export interface KeyContext extends SessionContext {
+export interface KeyContext extends CommandContext {
   readonly keyspace: Keyspace;
   /** The keyspace of partition 0, which stores the cluster's scripts. */
   readonly meta: Keyspace;
@@ -39,7 +58,9 @@ export interface KeyContext extends SessionContext {
    * replies.
    */
   readonly wallMs: number;
-  readonly within: NonNullable<SessionContext['within']>;
+  readonly within: NonNullable<CommandContext['within']>;
+  /** Whether the request comes from the wait queue. */
+  readonly hasWaited: boolean;
   /**
    * Whether the reply may be sent before the disks confirm the change. The initial value is the
    * server's default. Within a script, a command can only set it to false.
@@ -73,7 +94,7 @@ export interface Counted<Item> extends Iterable<Item> {
 
 /** A request that waits for its keys to change. */
 export interface WaitingCommand {
-  readonly work: { readonly sender: Sender; readonly args: readonly ByteString[] };
+  readonly work: { readonly caller: Caller; readonly args: readonly ByteString[] };
   /** `sinceMs`: the log time at which the request was queued. */
   readonly ticket: { readonly sinceMs: number };
 }
@@ -148,12 +169,6 @@ export interface SlowlogEntry {
   readonly clientName: ByteString;
 }
 
-/** What the node that runs a command knows about the client that sent it. */
-export interface Sender extends Holder, Pick<SessionPort, 'noTouch' | 'author'> {
-  /** Whether the rules of the user apply to the commands in scripts. */
-  readonly isRestricted?: boolean;
-}
-
 /** The clients that called MONITOR. */
 export interface MonitorsPort {
   /** Whether there are any. Callers check this before they call `show`. */
@@ -185,7 +200,7 @@ export interface CommandObserver {
    * @param micros the run time, excluding the wait for the commit
    */
   commandDone(
-    sender: Sender,
+    caller: Caller,
     command: Command,
     args: readonly ByteString[],
     micros: number,
@@ -195,7 +210,7 @@ export interface CommandObserver {
    * Called for each further partition if a command runs on all partitions but is counted only once.
    */
   partitionDone(
-    sender: Sender,
+    caller: Caller,
     command: Command,
     args: readonly ByteString[],
     micros: number,
@@ -215,9 +230,9 @@ export interface CommandObserver {
    * @param name see `findMissingName`
    * @param script the request that runs the script, if a script called the command
    */
-  commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void;
+  commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void;
   /** Called if a limit rolled back a script or a transaction. */
-  rolledBack(sender: Sender, rollback: Rollback): void;
+  rolledBack(caller: Caller, rollback: Rollback): void;
 }
 
 /** Why the requests of a Redlock library got no votes. */

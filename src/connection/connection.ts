@@ -109,7 +109,7 @@ export class Connection implements ConnectionPort, SlowSession {
       account: origin.account ?? server.users.default,
     });
     this.session = session;
-    this.context = { session, server, commands, meter: server.timeLimit };
+    this.context = { session, caller: session, server, commands, meter: server.timeLimit };
     this.peerHost = origin.peerAddress.slice(0, origin.peerAddress.lastIndexOf(':'));
     this.#services = services;
     this.#socket = socket;

@@ -3,6 +3,7 @@ import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type CommandTable, keysOf } from '../commands/command.ts';
 import {
+  type Caller,
   isRefused,
   type KeyContext,
   mayAddData,
@@ -12,7 +13,6 @@ import {
   outOfMemory,
   type QueuedCommand,
   type Rollback,
-  type Sender,
   type ServerPort,
   type SessionContext,
   type SessionPort,
@@ -20,6 +20,7 @@ import {
   stepsOf,
   timeLimitReply,
 } from '../commands/context.ts';
+import { deletedAccount } from '../commands/users/users.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
@@ -42,10 +43,15 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
-import { RemoteSession } from './remote-session.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
 import { type Watched, type Watcher, WatchRegistry } from './watch-registry.ts';
-import { commandsOf, type ForwardedCommand, NEW_TICKET, type Work } from './work.ts';
+import {
+  type CommandWork,
+  commandsOf,
+  type ForwardedCommand,
+  NEW_TICKET,
+  type Work,
+} from './work.ts';
 
 export interface ExecutionOptions {
   readonly nodeId: number;
@@ -65,6 +71,17 @@ export interface Order {
   /** Set if the reply must be recoverable from the log. */
   readonly receipt?: ReceiptOrder | undefined;
 }
+
+/** The client of a transaction. */
+interface TransactionSource {
+  readonly caller: Caller;
+  readonly nodeId: number;
+  /** Set if the queue includes the commands that use the session. */
+  readonly session?: SessionPort;
+}
+
+/** Without `db`, the command runs in the database that the session has selected. */
+type TransactionCommand = QueuedCommand & { readonly db?: number };
 
 const TOO_LARGE = error(
   `ERR the transaction would write more than ${limits.transactionEffectBytesMax} bytes; ` +
@@ -119,8 +136,6 @@ export class Execution {
   readonly #server: ServerPort;
   readonly #meta: PartitionContext;
   readonly #watches: readonly WatchRegistry[];
-  readonly #remoteSession: RemoteSession;
-  readonly #waitingSession: RemoteSession;
   /** One per partition. Each is queued while `serveWaiters` has to continue in the next turn. */
   readonly #waiters: readonly Worker[];
   readonly #redlockDetector = new RedlockDetector();
@@ -128,8 +143,6 @@ export class Execution {
   constructor(options: ExecutionOptions) {
     this.#options = options;
     this.#server = options.server;
-    this.#remoteSession = new RemoteSession(options.server);
-    this.#waitingSession = new RemoteSession(options.server, true);
     this.#meta = options.partitions.meta;
     this.#watches = options.partitions.all.map(
       ({ partition }) => new WatchRegistry(partition, options.nodeId),
@@ -161,24 +174,17 @@ export class Execution {
     return outcome;
   }
 
-  /**
-   * @param requestId stored in the lease that the command acquires; '' if it acquires none
-   * @param nodeId the node that the client is connected to
-   */
+  /** @param context as returned by `enter` */
   runCommand(
     context: PartitionContext,
-    session: SessionPort,
     command: PartitionCommand,
     args: readonly ByteString[],
-    requestId: ByteString,
-    nodeId = this.#options.nodeId,
   ): Outcome {
     const { effectBytes: bytesBefore, effectCount } = context.keyspace;
-    context.nodeId = nodeId;
-    const reply = this.#executeAs(requestId, context, session, command, args);
+    const reply = this.#execute(context, command, args);
     const changedBytes = context.keyspace.effectBytes - bytesBefore;
     const commandName = command.name;
-    this.#redlockDetector.check(context, { session, commandName, args, reply, effectCount });
+    this.#redlockDetector.check(context, { commandName, args, reply, effectCount });
     const isEarly = this.#repliesEarly(context, command);
     const outcome =
       command.group === 'scripting'
@@ -191,34 +197,28 @@ export class Execution {
   /**
    * Runs queued commands as one unit, with one time limit for all of them. Rolls them back if they
    * would write more than fits in one log entry, or if their replies would take too much memory.
-   *
-   * @param sessionFor returns the session of a command; its database may differ between commands
-   * @param nodeId the node that the client is connected to
    */
-  runTransaction<Queued extends QueuedCommand>(
+  runTransaction(
     context: PartitionContext,
-    queue: readonly Queued[],
-    sessionFor: (queued: Queued) => SessionPort,
-    nodeId = this.#options.nodeId,
+    queue: readonly TransactionCommand[],
+    source: TransactionSource,
   ): Outcome {
-    context.nodeId = nodeId;
     const keyspaces = [context.keyspace, this.#meta.keyspace];
     const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
     const bytesBefore = context.keyspace.effectBytes;
     this.#server.timeLimit.begin();
     let reply: Reply;
     try {
-      reply = this.#runQueue(context, queue, sessionFor);
+      reply = this.#runQueue(context, queue, source);
     } catch (thrown) {
       reply = timeLimitReply(thrown);
     }
-    context.keyspace.author = '';
-    context.keyspace.client = undefined;
+    context.leave();
+    this.#meta.leave();
     if (reply.kind === 'error') {
       for (const { keyspace, point } of savepoints) keyspace.rollback(point);
-      const [first] = queue;
       const rollback = { limit: transactionLimits.get(reply) ?? 'time', refusal: reply };
-      if (first !== undefined) this.#server.observer.rolledBack(sessionFor(first), rollback);
+      this.#server.observer.rolledBack(source.caller, rollback);
     }
     const changesMeta = queue.some(({ command }) => command.runs === 'meta');
     const outcome = this.#holdWithMeta(context, reply, { changesMeta });
@@ -280,23 +280,23 @@ export class Execution {
   sessionContext(session: SessionPort, within: KeyContext['within']): SessionContext {
     const server = this.#server;
     const { commands } = this.#options;
-    return { session, server, commands, meter: server.timeLimit, within };
+    return { session, caller: session, server, commands, meter: server.timeLimit, within };
   }
 
   /**
    * Returns a function that runs the commands of a transaction one after the other and reports each
    * to the observer. It reads the clock once per command.
    */
-  observed(): (sender: Sender, queued: QueuedCommand, execute: () => Reply) => Reply {
+  observed(): (caller: Caller, queued: QueuedCommand, execute: () => Reply) => Reply {
     const { observer } = this.#server;
     let beganMicros = observer.micros();
-    return (sender, { command, args }, execute) => {
+    return (caller, { command, args }, execute) => {
       let reply: Reply = STOPPED;
       try {
         reply = execute();
       } finally {
         const endMicros = observer.micros();
-        observer.commandDone(sender, command, args, endMicros - beganMicros, reply);
+        observer.commandDone(caller, command, args, endMicros - beganMicros, reply);
         beganMicros = endMicros;
       }
       return reply;
@@ -322,15 +322,9 @@ export class Execution {
       case 'command': {
         const command = this.#options.commands.find(work.args);
         if (!isPartitionCommand(command)) return new Outcome(unknownHere(work.args));
-        const session = this.#remoteSession.impersonate(work.sender, work.db, work.protocol);
-        return work.ticket === undefined
-          ? this.runCommand(context, session, command, work.args, work.requestId, nodeId)
-          : this.#runOrWait(
-              context,
-              { nodeId, work, receipt, ticket: work.ticket },
-              command,
-              session,
-            );
+        this.#enter(context, work, nodeId, false);
+        if (work.ticket === undefined) return this.runCommand(context, command, work.args);
+        return this.#runOrWait(context, { nodeId, work, receipt, ticket: work.ticket }, command);
       }
       case 'end-wait':
         return this.#endWait(context, work);
@@ -359,9 +353,8 @@ export class Execution {
     context: PartitionContext,
     { nodeId, work, receipt, ticket }: Omit<WaitingRequest, 'command' | 'outcome'>,
     command: PartitionCommand,
-    session: SessionPort,
   ): Outcome {
-    const reply = this.#executeAs(work.requestId, context, session, command, work.args);
+    const reply = this.#execute(context, command, work.args);
     if (reply.kind !== 'null' && reply.kind !== 'null-array') {
       return withhold(context, reply, this.#repliesEarly(context, command));
     }
@@ -384,14 +377,15 @@ export class Execution {
     const request = queue.take(requestId);
     if (request !== undefined) {
       const { work, command, outcome } = request;
-      const session = this.#remoteSession.impersonate(work.sender, db, work.protocol);
+      this.#enter(context, work, request.nodeId, true);
       this.#server.timeLimit.begin();
       try {
-        const reply = command.wait?.endReply?.(context.enter(session, 'nothing'), work.args);
+        const reply = command.wait?.endReply?.(context, work.args);
         if (reply !== undefined) outcome.settle(reply);
       } catch (thrown) {
         outcome.settle(timeLimitReply(thrown));
       }
+      context.leave();
       partition.withhold(outcome);
       // With keys, the client has disconnected.
       if (keys.length === 0) keyspace.history.counts.timeoutCount += 1;
@@ -439,10 +433,10 @@ export class Execution {
       beginTurn();
       const { work, command, outcome, ticket, receipt } = next;
       assert(isPartitionCommand(command), 'commands that wait run in a partition');
-      const session = this.#waitingSession.impersonate(work.sender, work.db, work.protocol);
       queue.take(work.requestId);
       const { effectCount } = context.keyspace;
-      outcome.settle(this.#executeAs(work.requestId, context, session, command, work.args));
+      this.#enter(context, work, next.nodeId, true);
+      outcome.settle(this.#execute(context, command, work.args));
       this.#record(context, receipt, outcome, effectCount);
       outcome.isEarly = this.#repliesEarly(context, command);
       partition.withhold(outcome);
@@ -460,44 +454,36 @@ export class Execution {
     return isEphemeral && runs === 'keys' && !flags.includes('readonly');
   }
 
-  /** @param requestId stored in the leases that the command acquires */
-  #executeAs(
-    requestId: ByteString,
-    context: PartitionContext,
-    session: SessionPort,
-    command: PartitionCommand,
-    args: readonly ByteString[],
-  ): Reply {
-    const { keyspace } = context;
-    keyspace.requestId = requestId;
-    keyspace.author = session.author;
-    keyspace.client = session;
-    const reply = this.#execute(context, session, command, args);
-    keyspace.requestId = '';
-    keyspace.author = '';
-    keyspace.client = undefined;
-    return reply;
+  #enter(context: PartitionContext, work: CommandWork, nodeId: number, hasWaited: boolean): void {
+    const caller = this.#withRules(work.caller);
+    context.enter(caller, work.db, 'nothing', work.requestId, nodeId, hasWaited);
+  }
+
+  /** `ScriptGate` ensures that this node knows the rules that the client's node knew. */
+  #withRules(caller: Caller): Caller {
+    const { name, permissions } = caller.account;
+    if (permissions === undefined) return caller;
+    return { ...caller, account: this.#server.users.find(name) ?? deletedAccount(name) };
   }
 
   #report(
     { partition }: PartitionContext,
-    { sender, args }: Extract<Work, { readonly kind: 'command' }>,
+    { caller, args }: Extract<Work, { readonly kind: 'command' }>,
     micros: number,
     reply: Reply,
   ): void {
-    if (sender.peerAddress === '') return;
+    if (caller.peerAddress === '') return;
     const command = this.#options.commands.find(args);
     if (command === undefined) return;
     const { observer } = this.#server;
     const isFurtherPart = command.runs === 'every' && partition.id > 1;
-    if (isFurtherPart) observer.partitionDone(sender, command, args, micros);
-    else observer.commandDone(sender, command, args, micros, reply);
+    if (isFurtherPart) observer.partitionDone(caller, command, args, micros);
+    else observer.commandDone(caller, command, args, micros, reply);
   }
 
-  /** Runs one command. Rolls it back if it exceeds a limit. */
+  /** Runs the command for which the context was entered. Rolls it back if it exceeds a limit. */
   #execute(
     context: PartitionContext,
-    session: SessionPort,
     command: PartitionCommand,
     args: readonly ByteString[],
   ): Reply {
@@ -508,7 +494,7 @@ export class Execution {
     let refusal = outOfMemory(keyspace);
     let limit: Rollback['limit'] = 'maxmemory';
     try {
-      const reply = command.execute(context.enter(session, 'nothing'), args);
+      const reply = command.execute(context, args);
       if (replyBytes(reply) > limits.replyBytesMax) {
         refusal = replyTooLong(remedyFor(command));
         limit = 'reply_size';
@@ -516,9 +502,11 @@ export class Execution {
     } catch (thrown) {
       refusal = timeLimitReply(thrown, remedyFor(command));
       limit = 'time';
+    } finally {
+      context.leave();
     }
     if (command.group === 'scripting' && command.runs === 'keys') {
-      this.#server.observer.rolledBack(session, { limit, refusal, script: args });
+      this.#server.observer.rolledBack(context.caller, { limit, refusal, script: args });
     }
     keyspace.rollback(savepoint);
     return refusal;
@@ -526,7 +514,7 @@ export class Execution {
 
   #runForwardedQueue(
     context: PartitionContext,
-    { sender, protocol, queue }: Extract<Work, { readonly kind: 'transaction' }>,
+    { caller, queue }: Extract<Work, { readonly kind: 'transaction' }>,
     nodeId: number,
   ): Outcome {
     const found: (QueuedCommand & ForwardedCommand)[] = [];
@@ -535,19 +523,17 @@ export class Execution {
       if (!isPartitionCommand(command)) return new Outcome(unknownHere(args));
       found.push({ command, db, args });
     }
-    const sessionFor = ({ db }: ForwardedCommand): SessionPort =>
-      this.#remoteSession.impersonate(sender, db, protocol);
-    return this.runTransaction(context, found, sessionFor, nodeId);
+    return this.runTransaction(context, found, { caller: this.#withRules(caller), nodeId });
   }
 
   /**
    * Returns the replies of all commands, or the error that requires the transaction to be rolled
    * back.
    */
-  #runQueue<Queued extends QueuedCommand>(
+  #runQueue(
     context: PartitionContext,
-    queue: readonly Queued[],
-    sessionFor: (queued: Queued) => SessionPort,
+    queue: readonly TransactionCommand[],
+    source: TransactionSource,
   ): Reply {
     const { keyspace } = context;
     const { effectCount } = keyspace;
@@ -559,10 +545,7 @@ export class Execution {
     for (const queued of queue) {
       this.#server.timeLimit.step(stepsOf(queued.command));
       if (isRefused(keyspace, queued.command, queued.args)) return full;
-      const session = sessionFor(queued);
-      keyspace.author = session.author;
-      keyspace.client = session;
-      const reply = run(session, queued, () => this.#executeQueued(context, session, queued));
+      const reply = run(source.caller, queued, () => this.#executeQueued(context, source, queued));
       replies.push(reply);
       bytes += replyBytes(reply);
       if (bytes > limits.replyBytesMax) return REPLY_TOO_LONG;
@@ -575,8 +558,8 @@ export class Execution {
 
   #executeQueued(
     context: PartitionContext,
-    session: SessionPort,
-    { command, args }: QueuedCommand,
+    { caller, nodeId, session }: TransactionSource,
+    { command, args, db = session?.db ?? 0 }: TransactionCommand,
   ): Reply {
     switch (command.runs) {
       case 'every':
@@ -584,16 +567,20 @@ export class Execution {
         if (this.#options.partitions.data.length > 1) {
           return error(`ERR '${command.name}' in a transaction needs a server with one partition`);
         }
-        return command.execute(context.enter(session, 'transaction'), args);
+        return command.execute(context.enter(caller, db, 'transaction', '', nodeId, false), args);
       case 'keys':
       case 'channel':
-        return command.execute(context.enter(session, 'transaction'), args);
+        return command.execute(context.enter(caller, db, 'transaction', '', nodeId, false), args);
       case 'meta':
         if (!this.#meta.partition.ready) {
           return error(`ERR '${command.name}' in a transaction needs the leader of partition 0`);
         }
-        return command.execute(this.#meta.enter(session, 'transaction'), args);
+        return command.execute(
+          this.#meta.enter(caller, db, 'transaction', '', nodeId, false),
+          args,
+        );
       case 'session':
+        assert(session !== undefined, 'commands that use the session stay on its node');
         return command.execute(this.sessionContext(session, 'transaction'), args);
       case 'container':
         throw new TypeError(`${command.name} can't run without a subcommand`);

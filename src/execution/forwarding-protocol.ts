@@ -3,7 +3,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { protocolVersions } from '../base/versions.ts';
-import type { Sender } from '../commands/context.ts';
+import type { Caller } from '../commands/context.ts';
+import { deletedAccount, UNLIMITED } from '../commands/users/users.ts';
 import { addressWithUser, splitAddress } from '../keyspace/lease.ts';
 import type { Reply } from '../resp/reply.ts';
 import { readReply, writeReply } from '../resp/reply-codec.ts';
@@ -188,13 +189,11 @@ function writeWork(work: Work): void {
   switch (work.kind) {
     case 'command':
       if (work.ticket !== undefined) writeTicket(writer, work.ticket);
-      writeSender(work.sender);
-      writer.u8(work.protocol);
+      writeCaller(work.caller);
       writer.string(work.requestId);
       return writeCommand(work);
     case 'transaction':
-      writeSender(work.sender);
-      writer.u8(work.protocol);
+      writeCaller(work.caller);
       writer.varint(work.watchId);
       writer.varint(work.watchedCount);
       writer.varint(work.queue.length);
@@ -241,19 +240,21 @@ function readTicket(reader: ByteReader): Ticket {
   return { term: reader.varint(), sequence: reader.varint(), sinceMs: reader.varint() };
 }
 
-const senderFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4 } as const;
+const callerFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4 } as const;
 
-function writeSender(sender: Sender): void {
-  const { name, account, noTouch, author, isRestricted } = sender;
-  writer.string(addressWithUser(sender));
+function writeCaller(caller: Caller): void {
+  const { name, account, noTouch, author, protocol } = caller;
+  const isRestricted = account.permissions !== undefined;
+  writer.string(addressWithUser(caller));
   writer.string(name);
   writer.u8(
-    (noTouch ? senderFlags.noTouch : 0) |
-      (author === '' ? 0 : senderFlags.hasAuthor) |
-      (isRestricted === true ? senderFlags.isRestricted : 0),
+    (noTouch ? callerFlags.noTouch : 0) |
+      (author === '' ? 0 : callerFlags.hasAuthor) |
+      (isRestricted ? callerFlags.isRestricted : 0),
   );
   if (author !== '') writer.string(author);
-  if (isRestricted === true) writer.string(account.name);
+  if (isRestricted) writer.string(account.name);
+  writer.u8(protocol);
 }
 
 function writeCommand({ db, args }: ForwardedCommand): void {
@@ -276,12 +277,11 @@ function readWork(reader: ByteReader): Work {
       return { ...readCommandWork(reader), ticket };
     }
     case workTags.transaction: {
-      const sender = readSender(reader);
-      const protocol = readProtocol(reader);
+      const caller = readCaller(reader);
       const watchId = reader.varint();
       const watchedCount = reader.varint();
       const queue = readMany(reader, readCommand);
-      return { kind: 'transaction', sender, protocol, watchId, watchedCount, watched: [], queue };
+      return { kind: 'transaction', caller, watchId, watchedCount, watched: [], queue };
     }
     case workTags.watch: {
       const watchId = reader.varint();
@@ -303,20 +303,21 @@ function readWork(reader: ByteReader): Work {
 }
 
 function readCommandWork(reader: ByteReader): CommandWork {
-  const sender = readSender(reader);
-  const protocol = readProtocol(reader);
+  const caller = readCaller(reader);
   const requestId = reader.string();
-  return { kind: 'command', sender, protocol, requestId, ...readCommand(reader) };
+  return { kind: 'command', caller, requestId, ...readCommand(reader) };
 }
 
-function readSender(reader: ByteReader): Sender {
-  const client = { ...splitAddress(reader.string()), name: reader.string() };
+/** A user with rules may do nothing until the leader has looked them up. */
+function readCaller(reader: ByteReader): Caller {
+  const { peerAddress, account: user } = splitAddress(reader.string());
+  const name = reader.string();
   const flags = reader.u8();
-  const noTouch = (flags & senderFlags.noTouch) !== 0;
-  const author = (flags & senderFlags.hasAuthor) === 0 ? '' : reader.string();
-  if ((flags & senderFlags.isRestricted) === 0) return { ...client, noTouch, author };
-  const account = { name: reader.string() };
-  return { ...client, account, noTouch, author, isRestricted: true };
+  const noTouch = (flags & callerFlags.noTouch) !== 0;
+  const author = (flags & callerFlags.hasAuthor) === 0 ? '' : reader.string();
+  let account = user.name === UNLIMITED.name ? UNLIMITED : { ...UNLIMITED, name: user.name };
+  if ((flags & callerFlags.isRestricted) !== 0) account = deletedAccount(reader.string());
+  return { peerAddress, name, account, protocol: readProtocol(reader), noTouch, author };
 }
 
 function readCommand(reader: ByteReader): ForwardedCommand {

@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Command, type CommandTable, keysOf } from '../commands/command.ts';
-import type { Counted, KeyContext, ServerPort, SessionPort } from '../commands/context.ts';
+import type { Caller, Counted, KeyContext, ServerPort } from '../commands/context.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -87,10 +87,11 @@ export class PartitionContext implements KeyContext {
   readonly #map: PartitionMap;
   readonly #wallMs: () => number;
   readonly #cluster: ContextOptions['cluster'];
-  #session: SessionPort | undefined;
+  #caller: Caller | undefined;
   db = 0;
   nodeId = 0;
   within: KeyContext['within'] = 'nothing';
+  hasWaited = false;
   isEphemeral = false;
 
   constructor(
@@ -123,9 +124,9 @@ export class PartitionContext implements KeyContext {
     return this.#meta.ready;
   }
 
-  get session(): SessionPort {
-    assert(this.#session !== undefined, '`enter` is called before a command runs');
-    return this.#session;
+  get caller(): Caller {
+    assert(this.#caller !== undefined, '`enter` is called before a command runs');
+    return this.#caller;
   }
 
   get wallMs(): number {
@@ -164,12 +165,32 @@ export class PartitionContext implements KeyContext {
     return this.queue.sizes(db);
   }
 
-  enter(session: SessionPort, within: KeyContext['within']): this {
-    this.#session = session;
-    this.db = session.db;
+  /**
+   * Prepares the context and the keyspace for one command. Call `leave` after it has run.
+   *
+   * @param requestId stored in the leases that the command acquires; '' if no request refers to it
+   * @param nodeId the node that the client is connected to
+   */
+  enter(
+    caller: Caller,
+    db: number,
+    within: KeyContext['within'],
+    requestId: ByteString,
+    nodeId: number,
+    hasWaited: boolean,
+  ): this {
+    this.#caller = caller;
+    this.db = db;
     this.within = within;
+    this.nodeId = nodeId;
+    this.hasWaited = hasWaited;
     this.isEphemeral = this.server.isEphemeral === true;
-    this.keyspace.marksUse = !session.noTouch;
+    this.keyspace.enter(caller, requestId);
     return this;
+  }
+
+  /** Later changes of the keyspace, such as expiries, belong to no client. */
+  leave(): void {
+    this.keyspace.leave();
   }
 }

@@ -3,7 +3,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
-import type { RedlockProblem, SessionPort } from '../commands/context.ts';
+import type { RedlockProblem } from '../commands/context.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { grantedAtMs, holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
@@ -12,7 +12,6 @@ import type { Reply } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 
 interface LockCommand {
-  readonly session: Pick<SessionPort, 'peerAddress' | 'db'>;
   readonly commandName: ByteString;
   readonly args: readonly ByteString[];
   readonly reply: Reply;
@@ -44,21 +43,21 @@ export class RedlockDetector {
 
   /** Called after each command. */
   check(context: PartitionContext, command: LockCommand): void {
-    const { keyspace, nodeId, server } = context;
-    const { session, commandName, args, reply, effectCount } = command;
+    const { keyspace, caller, db, nodeId, server } = context;
+    const { commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);
     if (keyAt === undefined) return;
     const isRefused = keyspace.effectCount === effectCount;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return;
     const key = args[keyAt] ?? '';
     // The script of `@sesamecare-oss/redlock` selects a database, by default 0.
-    const lease = keyspace.peek(session.db, key) ?? keyspace.peek(0, key);
+    const lease = keyspace.peek(db, key) ?? keyspace.peek(0, key);
     if (lease === undefined) return;
     const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
     const owner = values.findLast((value) => isHeldBy(lease, value));
     if (owner === undefined || key.length + owner.length > limits.lockBytesMax) return;
     if (!mayBeUnique(owner) && server.uniqueOwners?.(key) !== true) return;
-    const repeat = { owner, nodeId, peerAddress: session.peerAddress, atMs: keyspace.nowMs };
+    const repeat = { owner, nodeId, peerAddress: caller.peerAddress, atMs: keyspace.nowMs };
     const name = `${lease.db} ${key}`;
     const last = this.#repeats.find(name);
     this.#repeats.set(name, repeat, 1);

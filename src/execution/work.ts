@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Sender, WatchedKey } from '../commands/context.ts';
-import { defaultUserName } from '../keyspace/lease.ts';
+import type { Caller, WatchedKey } from '../commands/context.ts';
+import { UNLIMITED } from '../commands/users/users.ts';
 import type { Ticket } from '../partition/outcome.ts';
 
 /** A command that another node runs. Its name is the first argument. */
@@ -9,11 +9,12 @@ export interface ForwardedCommand {
   readonly args: readonly ByteString[];
 }
 
-/** The sender of commands that the node itself runs. INFO and the slow log omit them. */
-export const NOT_REPORTED: Sender = {
+/** The caller of commands that the node itself runs. INFO and the slow log omit them. */
+export const NOT_REPORTED: Caller = {
   peerAddress: '',
   name: '',
-  account: { name: defaultUserName },
+  account: UNLIMITED,
+  protocol: 2,
   noTouch: false,
   author: '',
 };
@@ -33,8 +34,7 @@ export type Work =
    */
   | ({
       readonly kind: 'command';
-      readonly sender: Sender;
-      readonly protocol: 2 | 3;
+      readonly caller: Caller;
       readonly requestId: ByteString;
       readonly ticket?: Ticket;
     } & ForwardedCommand)
@@ -54,8 +54,7 @@ export type Work =
    */
   | {
       readonly kind: 'transaction';
-      readonly sender: Sender;
-      readonly protocol: 2 | 3;
+      readonly caller: Caller;
       readonly watchId: number;
       readonly watchedCount: number;
       readonly watched: readonly WatchStart[];

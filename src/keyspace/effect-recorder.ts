@@ -11,7 +11,7 @@ import {
   leaseAfter,
 } from './effect.ts';
 import { KeyCounts } from './key-counts.ts';
-import type { Lease, Token } from './lease.ts';
+import type { KeyspaceCaller, Lease, Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import { Overlay } from './overlay.ts';
 import type { GrowthLimit } from './reserve.ts';
@@ -71,9 +71,8 @@ export abstract class EffectRecorder {
   /** The last `author` effect of this turn; undefined if there is none. */
   #recordedAuthor: ByteString | undefined;
   #lastToken: Token;
-
-  /** The `SessionPort.author` of the current command; '' outside commands. */
-  author: ByteString = '';
+  #caller: KeyspaceCaller | undefined;
+  #requestId: ByteString = '';
 
   constructor(committed: CommittedState, options: RecorderOptions) {
     this.committed = committed;
@@ -82,6 +81,27 @@ export abstract class EffectRecorder {
     this.overlay = new Overlay(committed);
     this.#lastToken = committed.lastToken;
     this.#reportedUntilMs = options.reportedUntilMs ?? 0;
+  }
+
+  /** Attributes the following changes to a request, until `leave` is called. */
+  enter(caller: KeyspaceCaller, requestId: ByteString): void {
+    this.#caller = caller;
+    this.#requestId = requestId;
+  }
+
+  leave(): void {
+    this.#caller = undefined;
+    this.#requestId = '';
+  }
+
+  /** The client of the current command; undefined outside commands. */
+  protected get caller(): KeyspaceCaller | undefined {
+    return this.#caller;
+  }
+
+  /** The id of the current request, which is stored in the leases that it creates; '' if none. */
+  get requestId(): ByteString {
+    return this.#requestId;
   }
 
   /** The token of the last grant, committed or not. */
@@ -274,7 +294,7 @@ export abstract class EffectRecorder {
 
   /** Precedes the effect that changes a key. */
   #noteChange(db: number, key: ByteString): void {
-    const { author } = this;
+    const author = this.#caller?.author ?? '';
     if (author !== (this.#recordedAuthor ?? '')) {
       this.addWithoutChange({ kind: 'author', author }, author.length);
       this.#recordedAuthor = author;

@@ -45,7 +45,7 @@ export type AppliedEffect =
   | { readonly kind: 'spublish'; readonly channel: ByteString; readonly message: ByteString }
   /**
    * Names the client that caused the following changes of keys in this entry; '' if it needn't be
-   * known. Changes nothing itself. See `SessionPort.author`.
+   * known. Changes nothing itself. See `Caller.author`.
    */
   | { readonly kind: 'author'; readonly author: ByteString }
   /**

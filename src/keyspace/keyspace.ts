@@ -36,7 +36,6 @@ import {
 } from './holders.ts';
 import {
   addressWithUser,
-  type Holder,
   isCollection,
   type Lease,
   leaseOf,
@@ -87,18 +86,6 @@ export class Keyspace extends EffectRecorder {
   /** Log time, in seconds, at which this replica first ran commands. */
   #startSeconds = 0;
   #mask: KeyMask | undefined;
-
-  /** The id of the current request, which is stored in the leases that it creates; '' if none. */
-  requestId: ByteString = '';
-
-  /**
-   * The client of the current command, which is stored in the leases that it acquires; undefined
-   * outside commands.
-   */
-  client: Holder | undefined;
-
-  /** Whether the current command updates the last-use time of its keys (CLIENT NO-TOUCH). */
-  marksUse = true;
 
   /** Returns whether every member can apply `edit` effects. Until then, collections are packed. */
   mayEdit = (): boolean => true;
@@ -209,7 +196,12 @@ export class Keyspace extends EffectRecorder {
    * of the key; see `idleSeconds`.
    */
   find(db: number, key: ByteString): Lease | undefined {
-    return this.#find(db, key, this.marksUse ? secondsOf(this.#nowMs) : 0);
+    return this.#find(db, key, this.caller?.noTouch === true ? 0 : secondsOf(this.#nowMs));
+  }
+
+  /** Like `read`, but counts as a use even after CLIENT NO-TOUCH, as TOUCH does in Redis. */
+  touch(db: number, key: ByteString): Lease | undefined {
+    return this.counts.countRead(this.#find(db, key, secondsOf(this.#nowMs)));
   }
 
   /** Like `find`, but counts a hit or a miss for INFO. */
@@ -415,9 +407,9 @@ export class Keyspace extends EffectRecorder {
    * change, and why.
    */
   force(reason: ByteString): void {
-    assert(this.client !== undefined, 'only a command forces a release');
-    const { name } = this.client;
-    const peerAddress = addressWithUser(this.client);
+    assert(this.caller !== undefined, 'only a command forces a release');
+    const { name } = this.caller;
+    const peerAddress = addressWithUser(this.caller);
     this.addWithoutChange(
       { kind: 'force', peerAddress, name, reason },
       name.length + reason.length,
@@ -569,9 +561,9 @@ export class Keyspace extends EffectRecorder {
 
   /** Returns the `grant` of a lease that the current request acquires. */
   #newGrant(): PackedGrant {
-    const { requestId, client } = this;
-    if (client === undefined) return encodeGrant({ kind: 'anonymous', requestId });
-    return encodeClientGrant(requestId, this.#nowMs, client);
+    const { requestId, caller } = this;
+    if (caller === undefined) return encodeGrant({ kind: 'anonymous', requestId });
+    return encodeClientGrant(requestId, this.#nowMs, caller);
   }
 
   /** Removes the holders whose time is over. Returns undefined if none is left. */
@@ -623,12 +615,12 @@ export class Keyspace extends EffectRecorder {
 
   /** Precedes a change of a hold, so that its history can name another client that makes it. */
   #noteActor(hold: Hold | undefined): void {
-    const { client } = this;
-    if (client === undefined || client.peerAddress === '') return;
-    if ((hold !== undefined && isGrantTo(hold, client)) || !this.mayEdit()) return;
-    const name = client.name.slice(0, limits.forwardedNameBytesMax);
+    const { caller } = this;
+    if (caller === undefined || caller.peerAddress === '') return;
+    if ((hold !== undefined && isGrantTo(hold, caller)) || !this.mayEdit()) return;
+    const name = caller.name.slice(0, limits.forwardedNameBytesMax);
     this.addWithoutChange(
-      { kind: 'actor', peerAddress: addressWithUser(client), name },
+      { kind: 'actor', peerAddress: addressWithUser(caller), name },
       name.length,
     );
   }

@@ -82,6 +82,17 @@ export interface Holder {
   readonly account: { readonly name: ByteString };
 }
 
+/** The client of a command, as far as the keyspace depends on it. */
+export interface KeyspaceCaller extends Holder {
+  /**
+   * Identifies the connection in the log entries with its changes, so that its node can recognize
+   * them (NOLOOP, locks with SESSION). '' if the node needn't recognize them.
+   */
+  readonly author: ByteString;
+  /** Whether its commands leave the last-use time of keys unchanged (CLIENT NO-TOUCH). */
+  readonly noTouch: boolean;
+}
+
 /** The name of the user of clients that send no user name. */
 export const defaultUserName = 'default';
 

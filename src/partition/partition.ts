@@ -36,7 +36,7 @@ import { WithheldOutcomes } from './withheld-outcomes.ts';
 export interface Invalidations {
   /** False while no client tracks keys. The other functions then needn't be called. */
   readonly isActive: boolean;
-  /** @param author the client that changed the key, see `SessionPort.author`; '' if unknown */
+  /** @param author the client that changed the key, see `Caller.author`; '' if unknown */
   keyChanged(key: ByteString, author: ByteString): void;
   allChanged(): void;
 }
@@ -92,7 +92,7 @@ export class Partition {
     proposals: 0,
     installedSnapshots: 0,
   };
-  /** Receives each applied effect, and the `SessionPort.author` of the client that caused it. */
+  /** Receives each applied effect, and the `Caller.author` of the client that caused it. */
   onEffect:
     | ((effect: AppliedEffect, previous: Lease | undefined, author: ByteString) => void)
     | undefined;

@@ -129,8 +129,8 @@ export class Forwarder {
 
   /** Runs a command that reads or changes the cluster's scripts, which partition 0 stores. */
   askMeta(args: readonly ByteString[], complete: (reply: Reply) => void): void {
-    const sender = NOT_REPORTED;
-    const work: Work = { kind: 'command', sender, db: 0, protocol: 2, requestId: '', args };
+    const caller = NOT_REPORTED;
+    const work: Work = { kind: 'command', caller, db: 0, requestId: '', args };
     const context = this.#options.partitions.meta;
     this.#enqueue({ context, work, policy: IDEMPOTENT_WRITE, complete });
   }

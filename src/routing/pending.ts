@@ -168,7 +168,7 @@ export class Pending {
 
   /** Answers with an error that no leader has counted. */
   #refuse(reply: ErrorReply): void {
-    const isForClient = 'sender' in this.#work && this.#work.sender.peerAddress !== '';
+    const isForClient = 'caller' in this.#work && this.#work.caller.peerAddress !== '';
     const { observer } = this.#request.context.server;
     if (!this.#done && isForClient) observer.commandRefused(undefined, reply);
     this.finish(reply);

@@ -4,8 +4,8 @@ import { limits } from '../base/limits.ts';
 import { editsVersion } from '../base/versions.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import type {
+  Caller,
   QueuedCommand,
-  Sender,
   ServerPort,
   SessionPort,
   WatchedKey,
@@ -182,7 +182,7 @@ export class Router implements RouterPort {
       context,
       session,
       queue,
-      sender: this.#senderOf(session),
+      caller: this.#callerOf(session),
       execution: this.#execution,
       endWatches: (watchId) => this.#endWatches(context, session, watchId),
     });
@@ -338,7 +338,8 @@ export class Router implements RouterPort {
       return this.#submit(session, request, (reply) => chooseReply(own[0], reply));
     }
     if (context.queue.size > 0) this.#execution.serveFirst(context, [{ db: session.db, args }]);
-    const outcome = this.#execution.runCommand(context, session, command, args, requestId);
+    context.enter(session, session.db, 'nothing', requestId, this.#cluster.nodeId, false);
+    const outcome = this.#execution.runCommand(context, command, args);
     // Without peers, no other leader could run the command.
     if (!outcome.ready && this.#cluster !== NO_PEERS) {
       this.#recoverIfLost(outcome, context, session, command, args, requestId);
@@ -424,11 +425,11 @@ export class Router implements RouterPort {
     args: readonly ByteString[],
     requestId: ByteString,
   ): void {
-    const { db, protocol } = session;
+    const { db } = session;
     const arrival = this.#forwarder.arrive();
     const ownReply = command.runs === 'channel' ? outcome.reply : undefined;
     outcome.onLoss((loss, reason) => {
-      const work = { ...this.#workOf(session, args, requestId), db, protocol };
+      const work = { ...this.#workOf(session, args, requestId), db };
       const policy = retryPolicyOf(command, requestId);
       const complete = (reply: Reply): void => outcome.replace(chooseReply(ownReply, reply));
       const request = { context, work, policy, connectionId: session.id, complete };
@@ -485,20 +486,20 @@ export class Router implements RouterPort {
   }
 
   #workOf(session: SessionPort, args: readonly ByteString[], requestId = ''): CommandWork {
-    const { db, protocol } = session;
-    return { kind: 'command', sender: this.#senderOf(session), db, protocol, requestId, args };
+    const { db } = session;
+    return { kind: 'command', caller: this.#callerOf(session), db, requestId, args };
   }
 
   /** Describes the client to the node that runs its command. Truncates long client names. */
-  #senderOf(session: SessionPort): Sender {
-    const { peerAddress, name, noTouch, account } = session;
+  #callerOf(session: SessionPort): Caller {
+    const { peerAddress, name, account, protocol, noTouch, author } = session;
     return {
       peerAddress,
       name: name.slice(0, limits.forwardedNameBytesMax),
-      noTouch,
-      author: session.author,
       account,
-      isRestricted: account.permissions !== undefined,
+      protocol,
+      noTouch,
+      author,
     };
   }
 

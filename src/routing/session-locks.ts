@@ -265,8 +265,7 @@ export class SessionLocks {
     lock.isInFlight = true;
     const extension: CommandWork = {
       kind: 'command',
-      sender: NOT_REPORTED,
-      protocol: 2,
+      caller: NOT_REPORTED,
       db,
       requestId,
       args: ['KEXTEND', key, owner, `${ttlMs}`],

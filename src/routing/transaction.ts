@@ -1,10 +1,10 @@
 import { limits } from '../base/limits.ts';
 import { selectDatabase } from '../commands/connection/connection.ts';
 import {
+  type Caller,
   NOTHING_WRITTEN,
   type QueuedCommand,
   type Rollback,
-  type Sender,
   type SessionPort,
   stepsOf,
   timeLimitReply,
@@ -21,7 +21,7 @@ import { type Request, retryPolicyOf } from './request.ts';
 export interface TransactionOptions {
   readonly context: PartitionContext;
   readonly session: SessionPort;
-  readonly sender: Sender;
+  readonly caller: Caller;
   readonly queue: readonly QueuedCommand[];
   readonly execution: Execution;
   /** Has the leader forget the session's watches. */
@@ -39,7 +39,6 @@ export class Transaction {
   readonly #options: TransactionOptions;
   /** The session's state when EXEC arrived. */
   readonly #db: number;
-  readonly #protocol: 2 | 3;
   readonly #watchId: number;
   readonly #watchedCount: number;
   readonly #watched: readonly WatchedKey[];
@@ -50,10 +49,9 @@ export class Transaction {
 
   /** Takes over the session's watches. */
   constructor(options: TransactionOptions) {
-    const { db, protocol, watchedKeys } = options.session;
+    const { db, watchedKeys } = options.session;
     this.#options = options;
     this.#db = db;
-    this.#protocol = protocol;
     this.#watchId = watchedKeys[0]?.watchId ?? 0;
     this.#watchedCount = watchedKeys.length;
     this.#watched = watchedKeys.length > limits.recheckedWatchCountMax ? [] : [...watchedKeys];
@@ -69,7 +67,7 @@ export class Transaction {
       return withhold(context, NULL_ARRAY);
     }
     this.#show();
-    const outcome = execution.runTransaction(context, queue, () => session);
+    const outcome = execution.runTransaction(context, queue, { caller: session, nodeId, session });
     const { reply } = outcome;
     if (reply.kind === 'array') {
       this.#selectedDb = session.db;
@@ -101,13 +99,12 @@ export class Transaction {
 
   /** Returns the request that has a leader run the transaction, and completes `outcome`. */
   requestFor(outcome: Outcome): Request {
-    const { context, session, sender, queue } = this.#options;
+    const { context, session, caller, queue } = this.#options;
     const commands = queue.map(({ command }) => command).filter(({ runs }) => runs !== 'session');
     const writes = commands.filter((command) => retryPolicyOf(command).mutates);
     const work: Work = {
       kind: 'transaction',
-      sender,
-      protocol: this.#protocol,
+      caller,
       watchId: this.#watchId,
       watchedCount: this.#watchedCount,
       watched: this.#watched,

@@ -126,7 +126,7 @@ export class Discovery implements DiscoveryPort {
     const port = portFor(client, node);
     // With forwarded ports, as in Docker, the operator announces loopback on purpose.
     if (announced !== '' || !isLoopback(node.clientHost)) return { host: node.clientHost, port };
-    const localHost = hostOf(client.localAddress);
+    const localHost = hostOf(client.localAddress ?? '');
     if (localHost === '' || isLoopback(localHost)) return { host: node.clientHost, port };
     // A peer on loopback runs on this machine, which the client has reached at `localHost`.
     const peerHost = hostOf(node.peerAddress);
@@ -400,12 +400,12 @@ function singleNodeAddress(config: Config, client: ClientRoute): ClientAddress {
   const announced = config.text('announce');
   const { host, port } =
     announced === ''
-      ? { host: hostOf(client.localAddress), port: config.number('port') }
+      ? { host: hostOf(client.localAddress ?? ''), port: config.number('port') }
       : splitAddress(announced);
   return { host, port: client.usesTls ? config.number('tls-port') : port };
 }
 
-function portOf({ localAddress }: ClientRoute): string {
+function portOf({ localAddress = '' }: ClientRoute): string {
   return localAddress.slice(localAddress.lastIndexOf(':') + 1);
 }
 

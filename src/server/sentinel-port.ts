@@ -128,7 +128,7 @@ function forSentinelPort(command: Command): readonly Command[] {
     const subcommands = command.subcommands?.flatMap(forSentinelPort) ?? [];
     return subcommands.length === 0 ? [] : [{ ...command, subcommands }];
   }
-  if (command.runs !== 'session') return [];
+  if (command.runs !== 'session' || command.needsOnlyCaller === true) return [];
   const subscribe: typeof command.execute = (context, args) => {
     const fits =
       subscriptionCount(context.session) + args.length - 1 <= limits.sentinelSubscriptionCountMax;

@@ -8,10 +8,10 @@ import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type { CloseReason } from '../commands/connection/session.ts';
 import type {
+  Caller,
   MonitorsPort,
   RedlockProblem,
   Rollback,
-  Sender,
   SessionPort,
 } from '../commands/context.ts';
 import { probes } from '../commands/redis-names.ts';
@@ -136,7 +136,7 @@ export class ProcessObserver implements SessionObserver {
   }
 
   commandDone(
-    sender: Sender,
+    caller: Caller,
     command: Command,
     args: readonly ByteString[],
     micros: number,
@@ -144,18 +144,18 @@ export class ProcessObserver implements SessionObserver {
   ): void {
     const failure = reply.kind === 'error' ? reply : undefined;
     this.#statistics.countCommand(command.name, micros, failure);
-    this.#noteTime(sender, command, args, micros);
-    if (administrative.has(command.name) && failure === undefined) this.#logCommand(sender, args);
+    this.#noteTime(caller, command, args, micros);
+    if (administrative.has(command.name) && failure === undefined) this.#logCommand(caller, args);
   }
 
   partitionDone(
-    sender: Sender,
+    caller: Caller,
     command: Command,
     args: readonly ByteString[],
     micros: number,
   ): void {
     this.#statistics.addTime(command.name, micros);
-    this.#noteTime(sender, command, args, micros);
+    this.#noteTime(caller, command, args, micros);
   }
 
   commandReplaced(name: ByteString): void {
@@ -173,31 +173,31 @@ export class ProcessObserver implements SessionObserver {
     this.#log.warn({ key: decodeText(key) }, message);
   }
 
-  commandMissing(sender: Sender, name: ByteString, script?: readonly ByteString[]): void {
+  commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void {
     const isProbe = probes.has(name) && script === undefined;
     if (!isProbe) this.#statistics.countMissing(name);
     const level = isProbe ? 'debug' : 'warn';
     if (!this.#log.isLevelEnabled(level)) return;
-    const suppressed = this.#missingLimiter.admit(hostOf(sender.peerAddress), name);
+    const suppressed = this.#missingLimiter.admit(hostOf(caller.peerAddress), name);
     if (suppressed === undefined) return;
     const command = name.toUpperCase().replace('|', ' ');
-    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    const details = { ...clientFields(caller, suppressed), ...(script && scriptFields(script)) };
     const message =
       `a ${script === undefined ? 'client' : 'script'} called a Redis command that Fencepost ` +
       'lacks, and got an error (docs/migrate.md#missing-commands)';
     this.#log[level]({ command, ...details }, message);
   }
 
-  rolledBack(sender: Sender, { limit, refusal, script }: Rollback): void {
+  rolledBack(caller: Caller, { limit, refusal, script }: Rollback): void {
     this.#statistics.countRollback(limit);
     const message =
       `a ${script === undefined ? 'transaction' : 'script'} exceeded a limit and was rolled ` +
       'back (docs/reference/limits.md)';
-    const host = hostOf(sender.peerAddress);
+    const host = hostOf(caller.peerAddress);
     const suppressed = this.#rollbackLimiter.admit(host, `${limit} ${message}`);
     if (suppressed === undefined) return;
     const command = (script?.[0] ?? 'exec').toUpperCase();
-    const details = { ...clientFields(sender, suppressed), ...(script && scriptFields(script)) };
+    const details = { ...clientFields(caller, suppressed), ...(script && scriptFields(script)) };
     this.#log.warn({ command, limit, ...details, error: decodeText(refusal.text) }, message);
   }
 
@@ -210,12 +210,12 @@ export class ProcessObserver implements SessionObserver {
     this.#statistics.sample(monotonicMs);
   }
 
-  #noteTime(sender: Sender, command: Command, args: readonly ByteString[], micros: number): void {
-    this.#slowlog.note(sender, command, args, micros);
+  #noteTime(caller: Caller, command: Command, args: readonly ByteString[], micros: number): void {
+    this.#slowlog.note(caller, command, args, micros);
     if (micros <= (this.#longest?.micros ?? longMicrosMin)) return;
     // The commands of a transaction are reported individually.
     if (command.name === 'exec') return;
-    const { peerAddress, name } = sender;
+    const { peerAddress, name } = caller;
     this.#longest = { name: command.name, micros, peerAddress, clientName: name };
   }
 
@@ -232,14 +232,14 @@ export class ProcessObserver implements SessionObserver {
     this.#warn(peerAddress, `${name.toUpperCase()} blocked the event loop`, details);
   }
 
-  #logCommand(sender: Sender, args: readonly ByteString[]): void {
-    const { peerAddress, account, name } = sender;
+  #logCommand(caller: Caller, args: readonly ByteString[]): void {
+    const { peerAddress, account, name } = caller;
     const command = shownCommand(args);
     const user = decodeText(account.name);
     const source = `${user}@${hostOf(peerAddress)} ${name}`;
     const suppressed = this.#administrationLimiter.admit(source, command);
     if (suppressed === undefined) return;
-    const client = clientFields(sender, suppressed);
+    const client = clientFields(caller, suppressed);
     this.#log.info({ command, ...client }, 'a client ran an administrative command');
   }
 
@@ -318,7 +318,7 @@ function shortened(bytes: ByteString): string {
 }
 
 /** @param suppressed how many such lines about the client were omitted */
-function clientFields({ peerAddress, account, name }: Sender, suppressed: number): object {
+function clientFields({ peerAddress, account, name }: Caller, suppressed: number): object {
   return {
     client: peerAddress,
     user: decodeText(account.name),

@@ -1,7 +1,7 @@
 import { type ByteString, copyPrefix } from '../base/byte-string.ts';
 import { redactPasswords } from '../commands/arguments.ts';
 import type { Command } from '../commands/command.ts';
-import type { Sender, ServerPort, SlowlogEntry } from '../commands/context.ts';
+import type { Caller, ServerPort, SlowlogEntry } from '../commands/context.ts';
 
 interface SlowlogOptions {
   /** -1 disables the slow log. */
@@ -36,7 +36,7 @@ export class Slowlog implements Readonly<ServerPort['slowlog']> {
   }
 
   /** Records a command that took `micros`, if it was slow. */
-  note(sender: Sender, { flags }: Command, args: readonly ByteString[], micros: number): void {
+  note(caller: Caller, { flags }: Command, args: readonly ByteString[], micros: number): void {
     const slowerThanMicros = this.#options.slowerThanMicros();
     if (slowerThanMicros < 0 || micros < slowerThanMicros) return;
     if (flags.includes('skip_slowlog')) return;
@@ -45,8 +45,8 @@ export class Slowlog implements Readonly<ServerPort['slowlog']> {
       atSeconds: Math.floor(this.#options.wallMicros() / 1_000_000),
       durationMicros: Math.round(micros),
       args: truncate(redactPasswords(args)),
-      peerAddress: sender.peerAddress,
-      clientName: sender.name,
+      peerAddress: caller.peerAddress,
+      clientName: caller.name,
     });
     this.#nextId += 1;
     this.trim();

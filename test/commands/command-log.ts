@@ -1,6 +1,7 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import type { Command } from '../../src/commands/command.ts';
-import type { CommandObserver, Sender } from '../../src/commands/context.ts';
+import type { Caller, CommandObserver } from '../../src/commands/context.ts';
+import type { KeyspaceCaller } from '../../src/keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
 import { Monitors } from '../../src/server/monitors.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
@@ -12,7 +13,7 @@ import { noDeliveries } from '../scheduler/turn-clock.ts';
 export class CommandLog implements CommandObserver {
   readonly monitors = new Monitors({ wallMicros: () => 0, deliveries: noDeliveries });
   readonly lines: string[] = [];
-  readonly senders: Sender[] = [];
+  readonly senders: KeyspaceCaller[] = [];
   /** How far the clock advances each time it is read. */
   stepMicros = 0;
   #nowMicros = 0;
@@ -23,20 +24,20 @@ export class CommandLog implements CommandObserver {
   }
 
   commandDone(
-    sender: Sender,
+    caller: Caller,
     { name }: Command,
     _args: readonly ByteString[],
     _micros: number,
     reply: Reply,
   ): void {
-    const { peerAddress, name: clientName, noTouch, author } = sender;
-    const account = { name: sender.account.name };
+    const { peerAddress, name: clientName, noTouch, author } = caller;
+    const account = { name: caller.account.name };
     this.senders.push({ peerAddress, name: clientName, account, noTouch, author });
     const failure = reply.kind === 'error' && reply.isCounted !== true ? `: ${reply.text}` : '';
     this.lines.push(`${name}${failure}`);
   }
 
-  partitionDone(_sender: Sender, { name }: Command): void {
+  partitionDone(_caller: Caller, { name }: Command): void {
     this.lines.push(`part of ${name}`);
   }
 

@@ -1,11 +1,21 @@
 import { expect, test } from 'vitest';
 import {
   COUNTED_KEYS_AFTER_TIMEOUT,
+  createCommandTable,
   DESTINATION_AND_COUNTED_KEYS,
   keysOf,
   SpellingMap,
 } from '../../src/commands/command.ts';
 import { kfence } from '../../src/commands/locks/fence.ts';
+import { allCommands } from '../../src/commands/table.ts';
+
+test('the session commands that scripts may call need only the caller, except SELECT', () => {
+  const all = createCommandTable(allCommands).all.flatMap((each) => each.subcommands ?? each);
+  const allowed = all.filter(
+    ({ runs, flags }) => runs === 'session' && !flags.includes('noscript'),
+  );
+  expect(allowed.filter((each) => !each.needsOnlyCaller)).toMatchObject([{ name: 'select' }]);
+});
 
 test('looks up names case-insensitively', () => {
   const values = new SpellingMap(new Map([['get', 1]]));

@@ -10,7 +10,12 @@ import {
   wrongArity,
 } from '../../src/commands/command.ts';
 import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
-import type { KeyContext, ServerPort, SessionPort } from '../../src/commands/context.ts';
+import type {
+  KeyContext,
+  ServerPort,
+  SessionContext,
+  SessionPort,
+} from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Users } from '../../src/commands/users/users.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
@@ -102,7 +107,7 @@ export class OnePartition {
     return error(`ERR unknown subcommand '${shown}'. Try ${container} HELP.`);
   }
 
-  #context(keyspace: Keyspace): KeyContext {
+  #context(keyspace: Keyspace): KeyContext & SessionContext {
     return {
       keyspace,
       meta: this.meta,
@@ -116,6 +121,8 @@ export class OnePartition {
       term: 1,
       waitedKeys: () => [],
       session: this.session,
+      caller: this.session,
+      hasWaited: false,
       server: this.#server,
       commands: this.#commands,
       meter: this.#server.timeLimit,

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { deletedAccount, UNLIMITED } from '../../src/commands/users/users.ts';
 import {
   decodeRequest,
   decodeResponse,
@@ -27,24 +28,23 @@ const protocol = fc.constantFrom<2 | 3>(2, 3);
 const args = fc.array(text, { minLength: 1 });
 const command = fc.record({ db, args });
 
-const sender = fc.record(
-  {
-    peerAddress: text.map((address) => address.replaceAll('@', '')),
-    name: text,
-    account: fc.record({ name: text }),
-    noTouch: fc.boolean(),
-    author: text,
-    isRestricted: fc.constant(true),
-  },
-  { requiredKeys: ['peerAddress', 'name', 'account', 'noTouch', 'author'] },
-);
+const caller = fc.record({
+  peerAddress: text.map((address) => address.replaceAll('@', '')),
+  name: text,
+  account: fc.oneof(
+    text.map(deletedAccount),
+    text.map((name) => ({ ...UNLIMITED, name })),
+  ),
+  protocol,
+  noTouch: fc.boolean(),
+  author: text,
+});
 
 const work: fc.Arbitrary<Work> = fc.oneof(
-  fc.record({ kind: fc.constant('command' as const), sender, db, protocol, requestId: text, args }),
+  fc.record({ kind: fc.constant('command' as const), caller, db, requestId: text, args }),
   fc.record({
     kind: fc.constant('transaction' as const),
-    sender,
-    protocol,
+    caller,
     watchId: count,
     watchedCount: count,
     watched: fc.constant([]),

@@ -13,7 +13,7 @@ const short = ['GET', 'k'];
 const long = ['EVAL', 'while true do end', '0'];
 
 function commandOf(args: string[], requestId = ''): Work {
-  return { kind: 'command', sender: NOT_REPORTED, protocol: 2, db: 0, requestId, args };
+  return { kind: 'command', caller: NOT_REPORTED, db: 0, requestId, args };
 }
 
 /** A lane that receives requests from connections with one-letter names. */

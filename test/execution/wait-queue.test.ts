@@ -42,9 +42,8 @@ function msToQueue(sequences: readonly number[]): number {
       outcome: new Outcome(NULL, 1),
       work: {
         kind: 'command',
-        sender: NOT_REPORTED,
+        caller: NOT_REPORTED,
         db: 0,
-        protocol: 2,
         requestId: `request ${sequence}`,
         args: ['KLOCK', 'pool', `owner ${sequence}`, '60000', 'LIMIT', '1', 'WAIT', '60000'],
       },

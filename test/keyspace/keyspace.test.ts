@@ -4,6 +4,7 @@ import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
+import { callerWith } from '../caller.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
 import { putElements } from './collections/put-elements.ts';
@@ -212,7 +213,7 @@ describe('the idle time of a key', () => {
     expect(at(keyspace, 1_010)).toBe(9);
     keyspace.find(0, 'k');
     expect(at(keyspace, 1_015)).toBe(5);
-    keyspace.marksUse = false;
+    keyspace.enter(callerWith({ noTouch: true }), '');
     keyspace.find(0, 'k');
     expect(at(keyspace, 1_020)).toBe(10);
   });

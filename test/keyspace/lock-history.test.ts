@@ -2,11 +2,15 @@ import { expect, test } from 'vitest';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { LockCounts, LockHistory } from '../../src/keyspace/lock-history.ts';
+import { callerWith } from '../caller.ts';
 
 /** Takes and releases the lock `key` in each call. */
 function userOf(history: LockHistory): (key: string) => void {
   const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 0, history });
-  keyspace.client = { peerAddress: '10.0.0.1:1', name: '', account: { name: 'default' } };
+  keyspace.enter(
+    callerWith({ peerAddress: '10.0.0.1:1', name: '', account: { name: 'default' } }),
+    '',
+  );
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   let index = 0;
   return (key) => {

@@ -8,6 +8,7 @@ import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
 import { effectiveBytesMax, Memory } from '../../src/node/memory.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { callerWith } from '../caller.ts';
 
 const megabyte = 1024 * 1024;
 
@@ -97,7 +98,7 @@ describe('the memory of a node', () => {
     let grantedBytes = 0;
     for (let bytes = 64; bytes <= 1_024; bytes += 64) {
       const savepoint = keyspace.savepoint();
-      keyspace.requestId = `1000:${'x'.repeat(8)}:${Number.MAX_SAFE_INTEGER.toString(36)}`;
+      keyspace.enter(callerWith(), `1000:${'x'.repeat(8)}:${Number.MAX_SAFE_INTEGER.toString(36)}`);
       keyspace.put(0, `lock${bytes}`.padEnd(40), 'x'.repeat(bytes - 40), 5_000);
       if (keyspace.fitsReserve(savepoint)) grantedBytes = bytes;
       else keyspace.rollback(savepoint);

@@ -8,6 +8,7 @@ import { expandFlags, findCanonicalFlags } from '../../src/partition/key-events.
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
+import { callerWith } from '../caller.ts';
 import { putElements } from '../keyspace/collections/put-elements.ts';
 
 const [leaderId, followerId] = [1, 2].map(replicaIdOf) as [ReplicaId, ReplicaId];
@@ -292,9 +293,9 @@ describe('the events of entries', () => {
 
 describe('the invalidations of entries', () => {
   const put = (keyspace: Keyspace, value: string, author = ''): void => {
-    keyspace.author = author;
+    keyspace.enter(callerWith({ author }), '');
     keyspace.put(0, 'k', value, 100);
-    keyspace.author = '';
+    keyspace.leave();
   };
 
   test('include the client that made each change, except for an expiry', () => {
@@ -312,9 +313,9 @@ describe('the invalidations of entries', () => {
     const made = ['k by one', 'k by one', 'k by two', 'k by others', 'k by others'];
     expect(bench.invalidations).toEqual(made);
     bench.events((keyspace) => {
-      keyspace.author = 'one';
+      keyspace.enter(callerWith({ author: 'one' }), '');
       expect(keyspace.find(0, 'k')).toBeUndefined();
-      keyspace.author = '';
+      keyspace.leave();
     }, 100);
     expect(bench.invalidations).toEqual([...made, 'k by others']);
   });

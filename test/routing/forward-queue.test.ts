@@ -11,12 +11,10 @@ test('a cancelled wait leaves the queue while an earlier one stays', () => {
   const queue = new ForwardQueue(context, { count: 0, bytes: 0 }, () => undefined);
   const add = (sequence: number): Pending => {
     const args = ['KLOCK', 'a', `${sequence}`, '1000', 'WAIT', '1000'];
-    const sender = NOT_REPORTED;
     const work: Work = {
       kind: 'command',
-      sender,
+      caller: NOT_REPORTED,
       db: 0,
-      protocol: 2,
       requestId: `${sequence}`,
       args,
       ticket: NEW_TICKET,

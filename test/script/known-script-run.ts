@@ -13,6 +13,7 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { KnownScript } from '../../src/script/known-scripts.ts';
 import { compileScript } from '../../src/script/script.ts';
+import { callerWith } from '../caller.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { OnePartition } from '../commands/one-partition.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
@@ -117,7 +118,8 @@ export function contextOf(keyspace: Keyspace, db: number, owns: KeyContext['owns
     lags: new Map(),
     term: 1,
     waitedKeys: () => [],
-    session,
+    caller: session,
+    hasWaited: false,
     server,
     commands,
     meter: server.timeLimit,
@@ -128,13 +130,13 @@ function keyspaceOf(state: State): Keyspace {
   const { leaseGuardPercent, lagMs } = state;
   const keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent });
   keyspace.setTime({ nowMs: 1000, horizonMs: 1000 });
-  keyspace.requestId = 'first';
+  keyspace.enter(callerWith(), 'first');
   putAll(keyspace, state.committed);
   keyspace.seal(1);
   keyspace.commit(1, 1000);
   const nowMs = 1000 + elapsedMs;
   keyspace.setTime({ nowMs, horizonMs: nowMs - lagMs });
-  keyspace.requestId = 'second';
+  keyspace.enter(callerWith(), 'second');
   putAll(keyspace, state.executed);
   return keyspace;
 }

@@ -128,6 +128,8 @@ export class TestRouter implements RouterPort {
     return command.execute(
       {
         session,
+        caller: session,
+        hasWaited: false,
         server: this.#server,
         commands: this.#commands,
         meter: this.#server.timeLimit,

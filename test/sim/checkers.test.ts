@@ -316,7 +316,7 @@ test('EphemeralChecker detects a token that is granted twice', () => {
 });
 
 describe('QueueChecker', () => {
-  const work = { kind: 'command', sender: NOT_REPORTED, db: 0, protocol: 2 } as const;
+  const work = { kind: 'command', caller: NOT_REPORTED, db: 0 } as const;
 
   /** Writes the grant of the lock `a` to `owner` while these requests wait for it, in order. */
   function grant(owner: string, requestId: string, ...ids: readonly string[]): void {

@@ -77,7 +77,12 @@ export class SimSession {
 
   get context(): SessionContext {
     const { context } = this.#reached;
-    return { session: this.session, ...context, meter: context.server.timeLimit };
+    return {
+      session: this.session,
+      caller: this.session,
+      ...context,
+      meter: context.server.timeLimit,
+    };
   }
 
   get waitingCount(): number {

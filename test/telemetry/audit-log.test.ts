@@ -9,6 +9,7 @@ import { tokenOf } from '../../src/keyspace/lease.ts';
 import { LockHistory } from '../../src/keyspace/lock-history.ts';
 import { AuditLog } from '../../src/telemetry/audit-log.ts';
 import { Statistics } from '../../src/telemetry/info.ts';
+import { callerWith } from '../caller.ts';
 
 let folder = '';
 let statistics: Statistics;
@@ -41,7 +42,7 @@ function auditedBy(audit: AuditLog) {
     leaseGuardPercent: 0,
     history,
   });
-  keyspace.client = client;
+  keyspace.enter(callerWith(client), '');
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   let index = 0;
   return (change: (keyspace: Keyspace) => void): void => {
@@ -60,7 +61,7 @@ test('each line names the event, the lock, its owner and the client', async () =
   run((keyspace) => keyspace.put(0, 'report', 'worker-1', 200));
   run((keyspace) => keyspace.put(0, 'report', 'worker-2', 200));
   run((keyspace) => {
-    keyspace.client = { ...client, account: { name: 'default' } };
+    keyspace.enter(callerWith({ ...client, account: { name: 'default' } }), '');
     keyspace.force('stuck');
     keyspace.delete(0, 'report');
   });
@@ -97,7 +98,10 @@ test('a line names another client that acts on a lock, or flushes it', async () 
     keyspace.put(0, 'd', 'owner', 200);
   });
   run((keyspace) => {
-    keyspace.client = { peerAddress: '10.0.0.2:1', name: 'cleaner', account: { name: 'bob' } };
+    keyspace.enter(
+      callerWith({ peerAddress: '10.0.0.2:1', name: 'cleaner', account: { name: 'bob' } }),
+      '',
+    );
     keyspace.put(0, 'a', 'owner', 200);
     keyspace.put(0, 'b', 'other', 200);
     keyspace.delete(0, 'c');

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { exec } from '../../src/commands/connection/transactions.ts';
 import { keys } from '../../src/commands/keys/keys.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { OK } from '../../src/resp/reply.ts';
 import { Monitors } from '../../src/server/monitors.ts';
@@ -68,7 +69,11 @@ test('lines about administrative commands name the user', () => {
   const force = { ...keys, name: 'kforce' };
   for (const name of ['ann', 'bob']) {
     // As for two operators who use the HTTP port through the same proxy.
-    const sender = { ...NOT_REPORTED, peerAddress: '10.0.0.1:5000', account: { name } };
+    const sender = {
+      ...NOT_REPORTED,
+      peerAddress: '10.0.0.1:5000',
+      account: { ...UNLIMITED, name },
+    };
     observer.commandDone(sender, force, ['KFORCE', 'report'], 1, OK);
   }
   const line = { client: '10.0.0.1:5000', command: 'KFORCE report' };

@@ -91,7 +91,7 @@ export function parseMultiPop<End extends string>(
  * values of other types, which it ignores.
  */
 export function popFirst(
-  { keyspace, db, meter, session }: KeyContext,
+  { keyspace, db, meter, hasWaited }: KeyContext,
   keys: readonly ByteString[],
   type: CollectionType,
   pop: (key: ByteString) => Reply,
@@ -100,7 +100,7 @@ export function popFirst(
     meter.step(stepsPerKey);
     const lease = keyspace.find(db, key);
     if (lease?.type === type) return pop(key);
-    if (lease !== undefined && !session.connection.isWaiting) return WRONG_TYPE;
+    if (lease !== undefined && !hasWaited) return WRONG_TYPE;
   }
   return NULL_ARRAY;
 }

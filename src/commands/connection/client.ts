@@ -23,6 +23,7 @@ import {
   word,
 } from '../command.ts';
 import {
+  type Caller,
   type ServerPort,
   type SessionContext,
   type SessionPort,
@@ -290,6 +291,14 @@ export function describeClient(
     totalBytes: idleBytes + heldBytesOf(session, server.subscriptions) + requestBytes,
     isMonitor: server.observer.monitors.has(session),
   });
+}
+
+/** Like `describeClient`, but has only a few fields if the caller's session isn't known here. */
+export function describeCaller(server: ServerPort, caller: Caller): ByteString {
+  const session = server.sessions.find(caller.id ?? 0);
+  if (session !== undefined) return describeClient(server, session);
+  const { peerAddress, name, account, protocol } = caller;
+  return `id=0 addr=${peerAddress} name=${name} user=${account.name} resp=${protocol}`;
 }
 
 /** Estimated memory use of a connection with empty buffers, including kernel memory. */

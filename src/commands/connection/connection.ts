@@ -15,7 +15,7 @@ import {
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
 import { type Command, NO_KEYS, wrongArity } from '../command.ts';
-import { type SessionContext, subscriptionCount } from '../context.ts';
+import { type CommandContext, type SessionContext, subscriptionCount } from '../context.ts';
 import { helloModeOf } from '../server/presentation.ts';
 import { describeClient, nameProblem } from './client.ts';
 
@@ -209,11 +209,12 @@ export const ping: Command = {
   complexity: 'O(1)',
   arguments: [{ name: 'message', type: 'string', optional: true }],
   runs: 'session',
-  execute: ({ session }, args) => {
+  needsOnlyCaller: true,
+  execute: ({ session }: CommandContext & Partial<SessionContext>, args: readonly ByteString[]) => {
     if (args.length > 2) return wrongArity('ping');
     const [, message] = args;
     // In RESP2, subscribers expect every reply to be formatted like a pub/sub message.
-    if (session.protocol === 2 && subscriptionCount(session) > 0) {
+    if (session?.protocol === 2 && subscriptionCount(session) > 0) {
       return bulks(['pong', message ?? '']);
     }
     return message === undefined ? simple('PONG') : bulk(message);
@@ -232,6 +233,7 @@ export const echo: Command = {
   complexity: 'O(1)',
   arguments: [{ name: 'message', type: 'string' }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: (_context, [, message = '']) => bulk(message),
 };
 

@@ -10,7 +10,12 @@ import {
   NO_KEYS,
   ONE_KEY,
 } from '../command.ts';
-import { type SessionContext, type SessionPort, subscriptionCount } from '../context.ts';
+import {
+  type CommandContext,
+  type SessionContext,
+  type SessionPort,
+  subscriptionCount,
+} from '../context.ts';
 import { switchMasterChannel } from '../server/discovery.ts';
 import { modeOf } from '../server/presentation.ts';
 
@@ -47,7 +52,7 @@ export const publish: Command = {
 const RESERVED_CHANNEL = error(`ERR only the server may publish on ${switchMasterChannel}`);
 
 function countReceivers(
-  { server, meter }: SessionContext,
+  { server, meter }: CommandContext,
   [, channel = '']: readonly ByteString[],
 ): Reply {
   return integer(server.subscriptions.receiverCount(channel, meter));
@@ -82,7 +87,7 @@ export const spublish: Command = {
 };
 
 function countShardReceivers(
-  { server }: SessionContext,
+  { server }: CommandContext,
   [, channel = '']: readonly ByteString[],
 ): Reply {
   return integer(server.subscriptions.subscriberCount(channel, 'shard'));
@@ -292,6 +297,7 @@ const pubsubChannels: Command = {
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'pattern', type: 'pattern', optional: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute({ server, meter }, args) {
     if (args.length > 3) return tooManyArguments(args);
     return bulks(server.subscriptions.channels(args[2], meter));
@@ -308,6 +314,7 @@ const pubsubNumsub: Command = {
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'channel', type: 'string', optional: true, multiple: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }, [, , ...channels]) =>
     array(
       channels.flatMap((channel) => [
@@ -327,6 +334,7 @@ const pubsubNumpat: Command = {
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }) => integer(server.subscriptions.patternCount()),
 };
 
@@ -340,6 +348,7 @@ const pubsubShardchannels: Command = {
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'pattern', type: 'pattern', optional: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute({ server, meter }, args) {
     if (args.length > 3) return tooManyArguments(args);
     return bulks(server.subscriptions.channels(args[2], meter, 'shard'));
@@ -366,6 +375,7 @@ const pubsubShardnumsub: Command = {
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'shardchannel', type: 'string', optional: true, multiple: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute(context, [, , ...channels]) {
     const { server } = context;
     if (modeOf(context) === 'cluster') return NO_SHARD_COUNTS;

@@ -39,10 +39,6 @@ export class Session<Link extends ConnectionPort = ConnectionPort> {
   noTouch = false;
   /** Undefined unless the client tracks keys. Only `ServerPort.tracking` changes it. */
   tracking: TrackingMode | undefined;
-  /**
-   * Identifies the session in the log entries with its changes, so that the node of the session can
-   * recognize them (NOLOOP, locks with SESSION). '' if it needn't recognize them.
-   */
   author: ByteString = '';
   /** Set by CLIENT REPLY. `skip-next` becomes `skip` for one command. */
   replyMode: 'on' | 'off' | 'skip-next' | 'skip' = 'on';

@@ -103,18 +103,14 @@ const touch: Command = {
   complexity: 'O(N), where N is the number of keys',
   arguments: [KEYS],
   runs: 'keys',
-  execute(context, args) {
-    // As in Redis, TOUCH ignores CLIENT NO-TOUCH.
-    context.keyspace.marksUse = true;
-    return countKeys(context, args, 'read');
-  },
+  execute: (context, args) => countKeys(context, args, 'touch'),
 };
 
 /** Counts the keys that exist. As in Redis, a key that is given twice counts twice. */
 function countKeys(
   { keyspace, db, meter }: KeyContext,
   args: readonly ByteString[],
-  lookup: 'read' | 'inspect',
+  lookup: 'touch' | 'inspect',
 ): Reply {
   let count = 0;
   for (let at = 1; at < args.length; at += 1) {

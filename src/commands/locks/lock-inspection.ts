@@ -139,7 +139,7 @@ const klocks: Command = {
     const step = scanLeases(context, cursor ?? '0', ['COUNT', defaultCount, ...others], source);
     if ('kind' in step) return step;
     const mayExpire = !words.has('NOEXPIRY');
-    const { permissions } = context.session.account;
+    const { permissions } = context.caller.account;
     const leases = step.leases.filter(
       (lease) =>
         (mayExpire || lease.expiresAtMs === NEVER) &&
@@ -222,7 +222,7 @@ function describeWaiter({ keyspace }: KeyContext, { work, ticket }: WaitingComma
     owner: isLock ? bulkOrNull(work.args[isGroup ? 2 + Number(words[1]) : 2]) : NULL,
     mode: isLock ? bulk(options.includes('SHARED') ? 'shared' : others) : NULL,
     'waiting-ms': integer(Math.max(0, keyspace.nowMs - ticket.sinceMs)),
-    ...clientFields(work.sender),
+    ...clientFields(work.caller),
   });
 }
 

@@ -130,7 +130,7 @@ const klock: Command = {
 
 /** Describes the holder of a lock, unless the user may not read the key. */
 function holderFor(context: KeyContext, lease: Lease): Reply {
-  const { permissions } = context.session.account;
+  const { permissions } = context.caller.account;
   const mayRead = permissions?.allowsReading(lease.key, context.meter) !== false;
   return mayRead ? describeLock(context, lease) : NULL;
 }
@@ -160,9 +160,7 @@ function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
 
 /** Returns whether a new holder would overtake a client that waits for the lock. */
 function isOvertaking(context: KeyContext, key: ByteString): boolean {
-  return (
-    !context.session.connection.isWaiting && context.waitersOf(context.db, key, klock).length > 0
-  );
+  return !context.hasWaited && context.waitersOf(context.db, key, klock).length > 0;
 }
 
 /** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */

@@ -39,13 +39,13 @@ import {
 } from '../command.ts';
 import { selectDatabase } from '../connection/connection.ts';
 import {
+  type Caller,
   type Counted,
   isRefused,
   type KeyContext,
   outOfMemory,
   type Rollback,
   type ServerPort,
-  type SessionPort,
   STOPPED,
   stepsOf,
   type WaitingCommand,
@@ -240,8 +240,8 @@ export function runOverKeyspace(
 }
 
 /** Whether the user may run all commands that the well-known scripts call. */
-function allowsKnownScripts({ session, commands }: KeyContext): boolean {
-  const { permissions } = session.account;
+function allowsKnownScripts({ caller, commands }: KeyContext): boolean {
+  const { permissions } = caller.account;
   if (permissions === undefined) return true;
   return permissions.allowsInScripts(replacedCommands.map((name) => commands.findByName(name)));
 }
@@ -250,11 +250,12 @@ function allowsKnownScripts({ session, commands }: KeyContext): boolean {
 class ScriptRun implements ScriptHost, KeyContext {
   readonly keyspace: Keyspace;
   readonly meta: Keyspace;
-  readonly session: SessionPort;
+  readonly caller: Caller;
   readonly server: ServerPort;
   readonly commands: CommandTable;
   readonly wallMs: number;
   readonly within = 'script';
+  readonly hasWaited = false;
   readonly meter: Meter;
   db: number;
   /**
@@ -275,7 +276,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   constructor(outer: KeyContext, request: readonly ByteString[], readOnly: boolean) {
     this.keyspace = outer.keyspace;
     this.meta = outer.meta;
-    this.session = outer.session;
+    this.caller = outer.caller;
     this.server = outer.server;
     this.meter = outer.meter;
     this.commands = outer.commands;
@@ -338,7 +339,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   mayRun(args: readonly ByteString[]): boolean | undefined {
     const command = this.commands.find(args);
     if (command === undefined) return undefined;
-    const { permissions } = this.session.account;
+    const { permissions } = this.caller.account;
     return permissions?.findDenial(command, args, this.meter) === undefined;
   }
 
@@ -372,7 +373,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
     const { observer, timeLimit } = this.server;
     const rollback = { limit, refusal, script: this.#request };
-    timeLimit.whenCounted(() => observer.rolledBack(this.session, rollback));
+    timeLimit.whenCounted(() => observer.rolledBack(this.caller, rollback));
   }
 
   /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
@@ -393,7 +394,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     const name = findMissingName(this.commands, args);
     const { observer, timeLimit } = this.server;
     if (name !== undefined) {
-      timeLimit.whenCounted(() => observer.commandMissing(this.session, name, this.#request));
+      timeLimit.whenCounted(() => observer.commandMissing(this.caller, name, this.#request));
     }
     return this.#refuse(undefined, UNKNOWN);
   }
@@ -407,7 +408,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   #findRefusal(command: Command, args: readonly ByteString[]): ErrorReply | undefined {
     if (!hasArity(command, args.length)) return WRONG_COUNT;
     if (command.flags.includes('noscript')) return NOT_ALLOWED;
-    if (this.session.account.permissions !== undefined) {
+    if (this.caller.account.permissions !== undefined) {
       const reason = findDenial(this, command, args, 'lua');
       if (reason !== undefined) return error(`ERR ACL failure in script: ${reason}`);
     }
@@ -439,7 +440,7 @@ class ScriptRun implements ScriptHost, KeyContext {
       reply = this.#execute(command, args);
     } finally {
       const micros = isShort ? 0 : observer.micros() - beganMicros;
-      timeLimit.whenCounted(() => observer.commandDone(this.session, command, args, micros, reply));
+      timeLimit.whenCounted(() => observer.commandDone(this.caller, command, args, micros, reply));
     }
     if (reply.kind === 'error') this.#lastError = reply.text;
     const { monitors } = observer;
@@ -457,7 +458,7 @@ class ScriptRun implements ScriptHost, KeyContext {
         return command.execute(this, args);
       case 'session':
         if (command.name === 'select') return selectDatabase(this, args[1] ?? '');
-        return command.execute(this, args);
+        return command.needsOnlyCaller === true ? command.execute(this, args) : NOT_ALLOWED;
       case 'every':
       case 'cursor':
         if (this.#ownsEverything) return command.execute(this, args);

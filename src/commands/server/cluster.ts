@@ -12,7 +12,7 @@ import {
   mergeSum,
   NO_KEYS,
 } from '../command.ts';
-import type { KeyContext, ServerPort, SessionContext } from '../context.ts';
+import type { CommandContext, KeyContext, ServerPort } from '../context.ts';
 import {
   type ClusterGroup,
   type ClusterNode,
@@ -161,11 +161,12 @@ const DISABLED = error('ERR This instance has cluster support disabled');
 /** Creates a command that returns an error unless the connection sees a cluster. */
 function clusterCommand(
   info: ClusterCommandInfo,
-  execute: (view: ClusterView, context: SessionContext, args: readonly ByteString[]) => Reply,
+  execute: (view: ClusterView, context: CommandContext, args: readonly ByteString[]) => Reply,
 ): Command {
   return {
     ...clusterCommandInfo(info),
     runs: 'session',
+    needsOnlyCaller: true,
     execute: (context, args) =>
       modeOf(context) === 'cluster' ? execute(clusterOf(context.server), context, args) : DISABLED,
   };
@@ -188,10 +189,10 @@ const clusterSlots = topologyCommand(
     since: '3.0.0',
     summary: 'Returns the slot ranges and the nodes that serve them, owner first.',
   },
-  (view, { server, session }) => {
+  (view, { server, caller }) => {
     const nodeReply = (node: ClusterNode): Reply => {
       const id = redisNodeId(server, view, node.nodeId);
-      const { host, port } = discoveryOf(server).addressOf(node, session);
+      const { host, port } = discoveryOf(server).addressOf(node, caller);
       return array([bulk(host), integer(port), bulk(id), map({})]);
     };
     return array(
@@ -211,12 +212,12 @@ const clusterShards = topologyCommand(
     since: '7.0.0',
     summary: 'Returns the slots that each node owns, and their replicas.',
   },
-  (view, { server, session }) => {
+  (view, { server, caller }) => {
     const shards: Reply[] = [];
     for (const { master, ranges, replicas } of shardsOf(view)) {
       const offset = offsetOf(view, ranges);
       const nodeReply = (node: ClusterNode, role: ByteString): Reply => {
-        const { host, port } = discoveryOf(server).addressOf(node, session);
+        const { host, port } = discoveryOf(server).addressOf(node, caller);
         return map({
           id: bulk(redisNodeId(server, view, node.nodeId)),
           port: integer(port),
@@ -281,10 +282,10 @@ function nodeLine(
   node: ClusterNode,
   shard: Shard | undefined,
   view: ClusterView,
-  { server, session }: SessionContext,
+  { server, caller }: CommandContext,
 ): ByteString {
   const { nodeId, peerAddress, state } = node;
-  const { host, port } = discoveryOf(server).addressOf(node, session);
+  const { host, port } = discoveryOf(server).addressOf(node, caller);
   const peerPort = peerAddress.slice(peerAddress.lastIndexOf(':') + 1) || 0;
   const masterId = shard?.master.nodeId ?? nodeId;
   const isMaster = masterId === nodeId;
@@ -551,7 +552,7 @@ const clusterSaveconfig = clusterCommand(
 function nodeCommand(
   name: string,
   summary: string,
-  reply: (node: ClusterNode, view: ClusterView, context: SessionContext) => Reply,
+  reply: (node: ClusterNode, view: ClusterView, context: CommandContext) => Reply,
 ): Command {
   return clusterCommand(
     {
@@ -572,7 +573,7 @@ function nodeCommand(
 }
 
 /** redis.io/commands/cluster-replicas */
-function replicasReply({ nodeId }: ClusterNode, view: ClusterView, context: SessionContext): Reply {
+function replicasReply({ nodeId }: ClusterNode, view: ClusterView, context: CommandContext): Reply {
   const shard = findShard(shardsOf(view), nodeId);
   if (shard?.master.nodeId !== nodeId) return error('ERR The specified node is not a master');
   return bulks(shard.replicas.map((node) => nodeLine(node, shard, view, context)));

@@ -11,8 +11,11 @@ export interface ClientAddress {
   readonly port: number;
 }
 
-/** How a client has reached this node. */
-export type ClientRoute = Pick<SessionPort, 'localAddress'> & { readonly usesTls?: boolean };
+/** How a client has reached this node. Empty for the clients of other nodes. */
+export interface ClientRoute {
+  readonly localAddress?: string;
+  readonly usesTls?: boolean;
+}
 
 /** Tells cluster and Sentinel clients which nodes to use. `server/discovery.ts` implements it. */
 export interface DiscoveryPort {

@@ -58,6 +58,7 @@ const commandCount: Command = {
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }) => integer(commands.all.length),
 };
 
@@ -71,6 +72,7 @@ const commandDocs: Command = {
   summary: 'Returns the documentation of one, several or all commands.',
   arguments: COMMAND_NAMES,
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }, [, , ...names]) => {
     if (names.length === 0) return docsReply(commands.all);
     const found = names.flatMap((name) => findByFullName(commands, name) ?? []);
@@ -88,6 +90,7 @@ const commandInfo: Command = {
   summary: 'Returns the arity, flags and key positions of one, several or all commands.',
   arguments: COMMAND_NAMES,
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }, [, , ...names]): Reply => {
     if (names.length === 0) return array(commands.all.map(infoReply));
     if (names.length > limits.commandInfoCountMax) {
@@ -120,6 +123,7 @@ const commandList: Command = {
     },
   ],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }, [, , ...options]): Reply => {
     const all = commandsAndSubcommands(commands);
     if (options.length === 0) return bulks(all.map(({ name }) => name));
@@ -156,6 +160,7 @@ const commandGetkeys: Command = {
   complexity: 'O(N), where N is the number of arguments',
   arguments: FULL_COMMAND,
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }, [, , ...request]): Reply => {
     const found = findKeys(commands, request);
     return 'kind' in found ? found : bulks(found.keys);
@@ -172,6 +177,7 @@ const commandGetkeysandflags: Command = {
   complexity: 'O(N), where N is the number of arguments',
   arguments: FULL_COMMAND,
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }, [, , ...request]): Reply => {
     const found = findKeys(commands, request);
     if ('kind' in found) return found;
@@ -219,6 +225,7 @@ export const command: Command = {
     commandList,
   ],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ commands }) => array(commands.all.map(infoReply)),
 };
 

@@ -1,7 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { bulk, type Reply } from '../../resp/reply.ts';
 import type { Command } from '../command.ts';
-import type { SessionContext, SessionPort } from '../context.ts';
+import type { CommandContext, SessionContext, SessionPort } from '../context.ts';
 import { clusterOf } from './cluster-view.ts';
 import { discoveryOf } from './discovery.ts';
 
@@ -42,12 +42,12 @@ export type Handshake =
  * Returns the kind of Redis server that this node is to a connection. HELLO, INFO, ROLE, CLUSTER
  * and CONFIG GET all ask here, so that they agree. It never changes how commands with keys run.
  */
-export function modeOf({ server, session }: SessionContext): RedisMode {
+export function modeOf({ server, caller }: CommandContext): RedisMode {
   if (server.isSentinel === true) return 'sentinel';
   if (!clusterOf(server).enabled || server.clusterEnabled === 'no') return 'standalone';
   if (server.clusterEnabled === 'yes') return 'cluster';
-  if (session.handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
-  return session.handshake === 'StackExchange.Redis' ? 'standalone' : 'cluster';
+  if (caller.handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
+  return caller.handshake === 'StackExchange.Redis' ? 'standalone' : 'cluster';
 }
 
 /**

@@ -39,6 +39,7 @@ const info: Command = {
   complexity: 'O(1)',
   arguments: [{ name: 'section', type: 'string', optional: true, multiple: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: (context, [, ...sections]) => {
     const { server } = context;
     const mode = modeOf(context);
@@ -64,6 +65,7 @@ const time: Command = {
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }) => {
     const micros = server.wallMicros();
     const seconds = Math.floor(micros / 1_000_000);
@@ -274,6 +276,7 @@ const slowlogGet: Command = {
   complexity: 'O(N), where N is the number of entries',
   arguments: [{ name: 'count', type: 'integer', optional: true }],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }, [, name = '', countText = '10', ...more]): Reply => {
     if (more.length > 0) {
       const text = `unknown subcommand or wrong number of arguments for '${name}'`;
@@ -313,6 +316,7 @@ const slowlogLen: Command = {
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }) => integer(server.slowlog.length),
 };
 
@@ -329,6 +333,7 @@ const slowlogReset: Command = {
   complexity: 'O(N), where N is the number of entries',
   arguments: [],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }) => {
     server.slowlog.reset();
     return OK;

@@ -27,8 +27,13 @@ import {
   word,
   wrongArity,
 } from '../command.ts';
-import { describeClient } from '../connection/client.ts';
-import { type KeyContext, type SessionContext, timeLimitReply } from '../context.ts';
+import { describeCaller } from '../connection/client.ts';
+import {
+  type CommandContext,
+  type KeyContext,
+  type SessionContext,
+  timeLimitReply,
+} from '../context.ts';
 import { categories, categoriesOf, commandsAndSubcommands } from './categories.ts';
 import { type Denial, permissionsOf } from './permissions.ts';
 import {
@@ -65,25 +70,25 @@ const open = { ...common, flags: ['noscript', 'loading', 'stale'] } satisfies Pa
 const USER_NAME = { name: 'username', type: 'string' } as const;
 
 /**
- * Checks whether the user of the session may run the command. If not, adds an entry to ACL LOG.
+ * Checks whether the caller may run the command. If not, adds an entry to ACL LOG.
  *
  * @returns the reason for the error reply
  */
 export function findDenial(
-  context: SessionContext,
+  context: CommandContext,
   command: Command,
   args: readonly ByteString[],
   within: 'toplevel' | 'multi' | 'lua',
 ): ByteString | undefined {
-  const { session, server, meter } = context;
-  const { name, permissions } = session.account;
+  const { caller, server, meter } = context;
+  const { name, permissions } = caller.account;
   const denial = permissions?.findDenial(command, args, meter);
   if (denial === undefined) return undefined;
   const entry = {
     ...denial,
     context: within,
     userName: name,
-    clientInfo: describeClient(server, session),
+    clientInfo: describeCaller(server, caller),
     atMs: Math.floor(server.wallMicros() / 1000),
   };
   server.timeLimit.whenCounted(() => server.users.denials.add(entry));
@@ -451,7 +456,7 @@ function wrongSubcommand(name: ByteString): ErrorReply {
   return error(`ERR unknown subcommand or wrong number of arguments for '${name}'. Try ACL HELP.`);
 }
 
-function ruleContext({ commands, server, meter }: SessionContext): RuleContext {
+function ruleContext({ commands, server, meter }: CommandContext): RuleContext {
   return { commands, sha256Hex: server.users.sha256Hex, meter };
 }
 

@@ -51,8 +51,10 @@ export const UNLIMITED: Account = {
 
 /** The account of a user that no longer exists, who may do nothing. */
 export function deletedAccount(name: ByteString): Account {
-  return { name, user: NEW_USER, permissions: new Permissions(NEW_USER), isDeleted: true };
+  return { name, user: NEW_USER, permissions: NO_PERMISSIONS, isDeleted: true };
 }
+
+const NO_PERMISSIONS = new Permissions(NEW_USER);
 
 /** A successful login. */
 export interface Login {

@@ -1,8 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { cancellableIdOf } from '../../../src/keyspace/grant.ts';
+import { cancellableIdOf, requestIdOf } from '../../../src/keyspace/grant.ts';
 import { holdersOf } from '../../../src/keyspace/holders.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
+import { callerWith } from '../../caller.ts';
 import { shownReply } from '../../routing/small-cluster.ts';
 import { OnePartition } from '../one-partition.ts';
 
@@ -182,14 +183,14 @@ describe.each(['SHARED', 'LIMIT 9'])('a lock with several holders (%s)', (mode) 
   test('stores the request that created each hold', () => {
     const { partition, run } = start();
     for (const owner of ['one', 'two']) {
-      partition.keyspace.requestId = cancellableIdOf(owner);
+      partition.keyspace.enter(callerWith(), cancellableIdOf(owner));
       run(`KLOCK a ${owner} 1000 ${mode}`);
     }
-    partition.keyspace.requestId = '';
+    partition.keyspace.leave();
     // The owner uses its lease again, so its first request can't be cancelled any more.
     run(`KLOCK a one 10 ${mode}`);
-    const grants = [...partition.keyspace.leases(0)].flatMap(holdersOf).map(({ grant }) => grant);
-    expect(grants).toEqual(['', 'wtwo']);
+    const ids = [...partition.keyspace.leases(0)].flatMap(holdersOf).map(requestIdOf);
+    expect(ids).toEqual(['', 'wtwo']);
   });
 
   test('is unchanged after a transaction is rolled back', () => {

@@ -1,16 +1,20 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { encodeReply, type Reply } from '../../../src/resp/reply.ts';
+import { callerWith } from '../../caller.ts';
 import { OnePartition } from '../one-partition.ts';
 
 /** Returns a partition whose leases name the client `worker` at 10.0.0.1:5000. */
 function onePartition(): OnePartition {
   const partition = new OnePartition();
-  partition.keyspace.client = {
-    peerAddress: '10.0.0.1:5000',
-    name: 'worker',
-    account: { name: 'default' },
-  };
+  partition.keyspace.enter(
+    callerWith({
+      peerAddress: '10.0.0.1:5000',
+      name: 'worker',
+      account: { name: 'default' },
+    }),
+    '',
+  );
   partition.advanceClock(1);
   return partition;
 }
@@ -243,11 +247,14 @@ describe('KFORCE', () => {
   test('releases a lock, and the history names the client and its reason', () => {
     const partition = onePartition();
     partition.runLine('KLOCK a me 1000');
-    partition.keyspace.client = {
-      peerAddress: '10.0.0.9:9',
-      name: 'operator',
-      account: { name: 'ann@example' },
-    };
+    partition.keyspace.enter(
+      callerWith({
+        peerAddress: '10.0.0.9:9',
+        name: 'operator',
+        account: { name: 'ann@example' },
+      }),
+      '',
+    );
     expect(plain(partition.run('KFORCE', 'a', 'worker is stuck'))).toBe(1);
     expect(plain(partition.runLine('KGET a'))).toBeNull();
     expect(plain(partition.runLine('KLOCK a you 1000'))).toBe(2);

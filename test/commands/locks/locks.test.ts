@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { cancellableIdOf } from '../../../src/keyspace/grant.ts';
 import { encodeReply, type Reply } from '../../../src/resp/reply.ts';
+import { callerWith } from '../../caller.ts';
 import { OnePartition } from '../one-partition.ts';
 
 function onePartition(leaseGuardPercent = 0): OnePartition {
@@ -95,9 +96,9 @@ describe('KLOCK', () => {
 
   test.each([50, 150])('repeated with %i ms left keeps the margin for clock drift', (ttlMs) => {
     const partition = onePartition(10);
-    partition.keyspace.requestId = cancellableIdOf('1');
+    partition.keyspace.enter(callerWith(), cancellableIdOf('1'));
     partition.runLine('KLOCK a me 1000');
-    partition.keyspace.requestId = '';
+    partition.keyspace.leave();
     partition.advanceClock(900);
     expect(text(partition.runLine(`KLOCK a me ${ttlMs}`))).toBe(':1');
     partition.advanceClock(199);

@@ -14,6 +14,7 @@ import { decodeEffects, encodeEffects } from '../../../src/keyspace/effect.ts';
 import { findHold, findOwnerOfRequest, holdersOf } from '../../../src/keyspace/holders.ts';
 import { Keyspace } from '../../../src/keyspace/keyspace.ts';
 import type { CollectionType } from '../../../src/keyspace/lease.ts';
+import { callerWith } from '../../caller.ts';
 import { seedOf } from '../../seed.ts';
 
 /** A leader, a follower that applies its encoded log, and the leader's rows on disk. */
@@ -176,7 +177,7 @@ function filled(count: number): Replicas {
     for (let at = 0; at < count; at += 1) draft.setScore(`member ${at}`, at);
   });
   for (let at = 0; at < count; at += 1) {
-    replicas.leader.requestId = `w${at}`;
+    replicas.leader.enter(callerWith(), `w${at}`);
     replicas.leader.join(0, 'lock', `owner ${at}`, 1_000 + at, 'limit');
   }
   replicas.seal();
