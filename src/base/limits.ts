@@ -18,8 +18,6 @@ export const limits = {
   /** Collections with at most this many elements and bytes are packed into one string. */
   packedElementCountMax: 8,
   packedBytesMax: 384,
-  /** Maximum number of elements while a member of the cluster stores only packed collections. */
-  olderElementCountMax: 10_000,
   /**
    * Maximum total length of the key and the owner of a lock that may use the memory reserve.
    * Together with the request ID, they stay below 512 bytes. Longer strings are stored on V8's

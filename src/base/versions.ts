@@ -11,16 +11,7 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 10, current: 13 };
-
-/** The first protocol version in which log entries contain receipts. */
-export const receiptsVersion = 11;
-
-/** The first protocol version in which log entries contain edits, and snapshots element rows. */
-export const editsVersion = 12;
-
-/** The first protocol version whose nodes accept ACL rules for commands that only Redis has. */
-export const redisRulesVersion = 12;
+export const protocolVersions: VersionRange = { oldest: 12, current: 13 };
 
 /** The first protocol version whose leaders count the votes of unique owners. */
 export const votesVersion = 13;

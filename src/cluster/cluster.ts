@@ -139,7 +139,8 @@ export class Cluster {
       const { current } = this.helloOf(nodeId)?.protocolVersions ?? {};
       return current ?? recorded ?? protocolVersions.oldest;
     });
-    return Math.min(protocolVersions.current, ...versions);
+    // Data of earlier releases can name a version that this build no longer speaks.
+    return Math.max(protocolVersions.oldest, Math.min(protocolVersions.current, ...versions));
   }
 
   /** Whether a member is alive at an address other than `address`. */

@@ -61,7 +61,7 @@ export type AppliedEffect =
     }
   /**
    * Names the client that makes the next change, if it isn't the one that acquired the lease, or
-   * that flushes a database. Changes nothing itself. Needs `editsVersion`.
+   * that flushes a database. Changes nothing itself.
    */
   | { readonly kind: 'actor'; readonly peerAddress: ByteString; readonly name: ByteString }
   /** Adds a script to the script cache (SCRIPT LOAD, EVAL). */

@@ -4,7 +4,7 @@ import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { Draft } from './collections/collection.ts';
 import { collectionOf } from './collections/packed.ts';
-import { effectsOfDraft, effectsOfLease, type Update } from './collections/update.ts';
+import { effectsOfDraft, effectsOfLease } from './collections/update.ts';
 import { type CommittedState, secondsOf } from './committed-state.ts';
 import type { PublishEffect } from './effect.ts';
 import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-recorder.ts';
@@ -87,9 +87,6 @@ export class Keyspace extends EffectRecorder {
   #startSeconds = 0;
   #mask: KeyMask | undefined;
 
-  /** Returns whether every member can apply `edit` effects. Until then, collections are packed. */
-  mayEdit = (): boolean => true;
-
   constructor(committed: CommittedState, options: KeyspaceOptions) {
     super(committed, options);
     this.#options = options;
@@ -139,14 +136,7 @@ export class Keyspace extends EffectRecorder {
    */
   withCommitted(committed: CommittedState): Keyspace {
     const { counts, history } = this;
-    const keyspace = new Keyspace(committed, {
-      ...this.#options,
-      counts,
-      history,
-      reportedUntilMs: 0,
-    });
-    keyspace.mayEdit = this.mayEdit;
-    return keyspace;
+    return new Keyspace(committed, { ...this.#options, counts, history, reportedUntilMs: 0 });
   }
 
   /** Counts a request for a lock that is refused at once because the lock has an owner. */
@@ -265,9 +255,8 @@ export class Keyspace extends EffectRecorder {
    *
    * @param source the lease from which the draft was made, as returned by `find`. It passes on its
    *   expiry. Without one, the collection replaces any value of the key.
-   * @returns false if nothing has changed, because older members can't store so large a collection
    */
-  putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): boolean {
+  putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): void {
     const replaced = source === undefined ? this.find(db, key) : undefined;
     const held = source !== undefined || replaced !== undefined;
     // The additions of the script or transaction that got the token are one acquisition.
@@ -279,7 +268,8 @@ export class Keyspace extends EffectRecorder {
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
     const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
-    return this.#putDraft(draft, { lease, source, minted, isExtension: false }, held, replaced);
+    if (replaced !== undefined) this.#noteActor(replaced);
+    this.addUpdate(effectsOfDraft(draft, { lease, source, minted, isExtension: false }), held);
   }
 
   /**
@@ -289,7 +279,10 @@ export class Keyspace extends EffectRecorder {
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
     const moved = leaseOf({ ...lease, ...this.#moveExpiry(lease, expiresAtMs) });
     this.#noteActor(lease);
-    this.#putLease({ lease: moved, source: lease, minted: false, isExtension: true }, true);
+    this.addUpdate(
+      effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),
+      true,
+    );
     return moved;
   }
 
@@ -304,7 +297,7 @@ export class Keyspace extends EffectRecorder {
    * Adds an owner to a lock with several holders. Readers share one token. The key must be free, or
    * hold a lock of the same mode.
    *
-   * @returns the owner's token; undefined if older members can't store so many holders
+   * @returns the owner's token
    */
   join(
     db: number,
@@ -312,7 +305,7 @@ export class Keyspace extends EffectRecorder {
     owner: ByteString,
     expiresAtMs: number,
     mode: HolderMode,
-  ): Token | undefined {
+  ): Token {
     const source = this.find(db, key);
     const isReader = source !== undefined && mode === 'shared';
     const token = isReader ? source.token : tokenOf(this.lastToken + 1);
@@ -320,7 +313,8 @@ export class Keyspace extends EffectRecorder {
     setHold(holders, owner, { token, ...this.#expiryAt(expiresAtMs), grant: this.#newGrant() });
     const lease = leaseOfHolders({ db, key, token }, mode, holders);
     const update = { lease, source, minted: !isReader, isExtension: false };
-    return this.#putDraft(holders, update, source !== undefined) ? token : undefined;
+    this.addUpdate(effectsOfDraft(holders, update), source !== undefined);
+    return token;
   }
 
   /** Like `setExpiry`, for one holder of the lock. Returns its token. */
@@ -360,7 +354,10 @@ export class Keyspace extends EffectRecorder {
     if (replaced !== undefined) this.#noteActor(replaced);
     const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
     const lease = leaseOf({ ...source, key, token: tokenOf(this.lastToken + 1), grant });
-    this.#putLease({ lease, source, minted: true, isExtension: false }, replaced !== undefined);
+    this.addUpdate(
+      effectsOfLease({ lease, source, minted: true, isExtension: false }),
+      replaced !== undefined,
+    );
     if (source.elements !== undefined) this.delete(db, source.key);
   }
 
@@ -544,19 +541,7 @@ export class Keyspace extends EffectRecorder {
 
   #putHolders(source: Lease, holders: Draft, isExtension: boolean): void {
     const lease = leaseOfHolders(source, modeOf(source), holders);
-    this.#putDraft(holders, { lease, source, minted: false, isExtension }, true);
-  }
-
-  #putDraft(draft: Draft, update: Update, held: boolean, replaced?: Lease): boolean {
-    const effects = effectsOfDraft(draft, update, this.mayEdit);
-    if (effects === undefined) return false;
-    if (replaced !== undefined) this.#noteActor(replaced);
-    this.addUpdate(effects, held);
-    return true;
-  }
-
-  #putLease(update: Update, held: boolean): void {
-    this.addUpdate(effectsOfLease(update, this.mayEdit), held);
+    this.addUpdate(effectsOfDraft(holders, { lease, source, minted: false, isExtension }), true);
   }
 
   /** Returns the `grant` of a lease that the current request acquires. */
@@ -617,7 +602,7 @@ export class Keyspace extends EffectRecorder {
   #noteActor(hold: Hold | undefined): void {
     const { caller } = this;
     if (caller === undefined || caller.peerAddress === '') return;
-    if ((hold !== undefined && isGrantTo(hold, caller)) || !this.mayEdit()) return;
+    if (hold !== undefined && isGrantTo(hold, caller)) return;
     const name = caller.name.slice(0, limits.forwardedNameBytesMax);
     this.addWithoutChange(
       { kind: 'actor', peerAddress: addressWithUser(caller), name },

@@ -1,5 +1,4 @@
 import { asciiUpper, type ByteString } from '../base/byte-string.ts';
-import { receiptsVersion } from '../base/versions.ts';
 import type { Command } from '../commands/command.ts';
 import { isComparison } from '../commands/keys/set-options.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
@@ -14,7 +13,7 @@ import type { PeerPort } from '../execution/forwarding-protocol.ts';
 
 /** Whether every member can apply log entries that contain receipts. */
 export function supportsReceipts({ protocolVersion }: PeerPort): boolean {
-  return protocolVersion >= receiptsVersion;
+  return protocolVersion > 10;
 }
 
 /**

@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { editsVersion } from '../base/versions.ts';
 import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import type {
   Caller,
@@ -107,9 +106,6 @@ export class Router implements RouterPort {
       catchUpWithMeta: (done) => this.#forwarder.catchUp(partitions.meta, done),
       clock: this.#clock,
     });
-    for (const { keyspace } of options.partitions) {
-      keyspace.mayEdit = () => cluster.protocolVersion >= editsVersion;
-    }
     const { turn } = options;
     const parts = { cluster, partitions, execution, gate, turn, clock: this.#clock };
     this.#options = options;

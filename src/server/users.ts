@@ -170,7 +170,6 @@ function storeFirstUsers(users: Users, node: Node, options: UsersAtStart, hasWar
       if (isStored) log.warn({ file: file.path }, 'replaced all users with those in the ACL file');
       else log.warn({ reason: reply.text }, 'cannot replace the users yet');
     }
-    // An older leader rejects rules for commands that it doesn't know.
     const isRefused = !isStored && reply.text.startsWith('ERR');
     if (isRefused && !loadsFile && !hasWarned) {
       log.warn({ reason: reply.text }, 'cannot store the users of the ACL file yet');

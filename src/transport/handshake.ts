@@ -154,7 +154,7 @@ export class DiallerHandshake {
   #receiveRefusal({ refusal, bytes, proof }: RefusalFrame): HandshakeStep {
     const proven =
       this.#peerGreeting !== undefined && isSameProof(proof, this.#prove('refusal', bytes));
-    return { kind: 'refused', send: undefined, refusal: { ...refusal, proven } };
+    return { kind: 'refused', send: undefined, refusal: { ...withUpgradeAdvice(refusal), proven } };
   }
 
   #prove(purpose: ProofParts['purpose'], answer: Buffer): Buffer {
@@ -278,7 +278,17 @@ function findVersionRefusal(ours: VersionRange, theirs: VersionRange): Refusal |
   const text =
     `no common protocol version: this node supports ${describeVersions(ours)}, ` +
     `the other node ${describeVersions(theirs)}`;
-  return { code: refusalCodes.protocolVersion, text };
+  return withUpgradeAdvice({ code: refusalCodes.protocolVersion, text });
+}
+
+/** Reads the text, because a node of 16c10793 that refuses this one sends nothing else. */
+function withUpgradeAdvice(refusal: Refusal): Refusal {
+  const { code, text } = refusal;
+  if (code !== refusalCodes.protocolVersion || !/ 10(, [^;]+)?$/.test(text)) return refusal;
+  const advice =
+    'protocol 10 is that of release 16c10793. Upgrade all nodes to 08eebd17 first, or stop all ' +
+    'nodes once and start them with the new version; the data stays whole either way';
+  return { code, text: `${text}; ${advice}` };
 }
 
 function refuse(refusal: Refusal, send: Buffer | undefined): HandshakeStep {

@@ -83,7 +83,7 @@ class Trio {
 
   link(from: number, to: number, current = protocolVersions.current): void {
     const helloOf = (nodeId: number) =>
-      ({ nodeId, incarnation: 1, protocolVersions: { oldest: 10, current } }) as PeerHello;
+      ({ nodeId, incarnation: 1, protocolVersions: { oldest: 12, current } }) as PeerHello;
     this.#links.add(`${from}>${to}`);
     this.at(to).health.linkUp(helloOf(from), 'incoming');
     this.at(from).health.linkUp(helloOf(to), 'dialled');

@@ -122,9 +122,12 @@ test('a restarted node knows the protocol version although another member is dow
     keyspace,
     raft: { lastIndex: 1, configuration: { voters: [] } },
   } as unknown as Partition;
-  recordProtocolVersion(keyspace, current);
+  recordProtocolVersion(keyspace, 10);
   commit();
   const cluster = clusterOf([meta], undefined, { peers });
+  expect(cluster.protocolVersion).toBe(protocolVersions.oldest);
+  recordProtocolVersion(keyspace, current);
+  commit();
   expect(cluster.protocolVersion).toBe(current);
   // Older builds couldn't apply the log, so the handshake refuses them.
   expect(cluster.hello().protocolVersions).toEqual({ oldest: current, current });

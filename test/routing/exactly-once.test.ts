@@ -10,9 +10,8 @@ import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.t
 const uncertain = expect.stringMatching(/^UNCERTAIN /);
 const down = expect.stringMatching(/^CLUSTERDOWN /);
 
-function start(protocolVersion?: number): { cluster: SmallCluster; client: Client } {
+function start(): { cluster: SmallCluster; client: Client } {
   const cluster = new SmallCluster();
-  cluster.protocolVersion = protocolVersion ?? cluster.protocolVersion;
   return { cluster: cluster.lead(1), client: cluster.node(2).open() };
 }
 
@@ -299,80 +298,6 @@ test('after a snapshot, writes are uncertain, and no read runs again after one o
   cluster.kill(1);
   cluster.run(2_000);
   expect(outcomes.map(plainReply)).toEqual([down, uncertain, null]);
-});
-
-describe('while a member speaks protocol 10', () => {
-  test('the log has no receipts', () => {
-    const { cluster, client } = start(10);
-    client.say('INCR n');
-    cluster.deliver(2, 1);
-    const entries = cluster
-      .link(1, 3)
-      .packets.flatMap((packet) =>
-        'message' in packet && 'entries' in packet.message ? packet.message.entries : [],
-      );
-    expect(entries.map(({ payload }) => findReceipts(payload))).toEqual([undefined]);
-  });
-
-  test('acquisitions and reads are repeated, and other writes are uncertain', () => {
-    const { cluster } = start(10);
-    const lines = ['SET k me NX', 'KLOCK a me 60000', 'GET k', 'INCR n', 'BLPOP q 0'];
-    const outcomes = lines.map((line) => cluster.node(2).open().say(line));
-    commitUnheard(cluster);
-    cluster.kill(1);
-    cluster.run(2_000);
-    const unblocked = expect.stringMatching(/^UNBLOCKED /);
-    expect(outcomes.map(plainReply)).toEqual(['OK', 2, 'me', uncertain, unblocked]);
-  });
-
-  test('pipelined acquisitions are all repeated', () => {
-    const { cluster, client } = start(10);
-    const outcomes = ['SET a me NX', 'SET b me NX'].map((line) => client.say(line));
-    commitUnheard(cluster);
-    cluster.kill(1);
-    cluster.run(2_000);
-    expect(outcomes.map(plainReply)).toEqual(['OK', 'OK']);
-  });
-
-  test('nothing is repeated after a later write of its connection', () => {
-    const { cluster, client } = start(10);
-    const lines = ['GET k', 'SET k x', 'KLOCK a me 60000', 'KUNLOCK a me'];
-    const outcomes = lines.map((line) => client.say(line));
-    commitUnheard(cluster);
-    cluster.kill(1);
-    cluster.run(2_000);
-    expect(outcomes.map(plainReply)).toEqual([down, uncertain, uncertain, uncertain]);
-    expect(ask(cluster, 'GET a')).toBeNull();
-  });
-
-  test.each([
-    [false, limits.formerLeaderMs],
-    [true, limits.formerLeaderReachableMs],
-  ])('a former leader gets time to reply (reachable: %s)', (isReachable, ms) => {
-    const { cluster, client } = start(10);
-    cluster.isReachable = isReachable;
-    const outcome = client.say('INCR n');
-    cluster.link(2, 1).packets = [];
-    cluster.leadOne(3, 1);
-    const ranMs = 6 * tickMs;
-    cluster.run(ms - ranMs - tickMs);
-    expect(plainReply(outcome)).toBe('waits');
-    cluster.run(ranMs + tickMs);
-    expect(plainReply(outcome)).toEqual(uncertain);
-  });
-
-  test('a request that was sent before the last upgrade is never taken for not run', () => {
-    const { cluster, client } = start(10);
-    const before = client.say('INCR n');
-    commitUnheard(cluster);
-    cluster.protocolVersion = 11;
-    cluster.node(2).tick();
-    const after = client.say('INCR n');
-    commitUnheard(cluster);
-    cluster.kill(1);
-    cluster.run(2_000);
-    expect([before, after].map(plainReply)).toEqual([uncertain, 2]);
-  });
 });
 
 test('a request that times out behind one without a deadline is fenced off', () => {

@@ -34,19 +34,12 @@ function errorsOf(options: Omit<RunOptions, 'seed'>): readonly string[] {
   return errors;
 }
 
-test.each([10, 11])(
-  'commands run in order and at most once, whatever fails (protocol %i)',
-  (protocolVersion) => {
-    expect(errorsOf({ protocolVersion, recovers: false })).not.toEqual([]);
-  },
-);
+test('commands run in order and at most once, whatever fails', () => {
+  expect(errorsOf({ recovers: false })).not.toEqual([]);
+});
 
 test('every command gets its real reply if a leader is reachable before the deadline', () => {
   expect(errorsOf({ recovers: true })).toEqual([]);
-});
-
-test('negative control: without receipts, the same faults cause errors', () => {
-  expect(errorsOf({ protocolVersion: 10, recovers: true })).not.toEqual([]);
 });
 
 test('the checker finds elements that were lost or delivered twice', () => {

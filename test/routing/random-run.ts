@@ -65,10 +65,9 @@ export class Run {
   readonly earlyErrors: string[] = [];
   readonly #leaders = new Map<number, number>();
 
-  constructor(seed: number, protocolVersion?: number) {
+  constructor(seed: number) {
     this.#prng = new Prng(seed);
     this.cluster = new SmallCluster({ nodeCount, partitionCount, seed });
-    this.cluster.protocolVersion = protocolVersion ?? this.cluster.protocolVersion;
     this.#burstCount = seed % 3 === 0 ? 4 : 1;
     this.#hasSlow = seed % 2 === 0;
     // Some commands take so long that others wait for the next turn.
@@ -272,7 +271,6 @@ export function findFault(
 
 export interface RunOptions {
   readonly seed: number;
-  readonly protocolVersion?: number;
   /** Whether the cluster recovers so often that no command reaches its deadline. */
   readonly recovers: boolean;
 }
@@ -285,8 +283,8 @@ export interface RunResult {
 }
 
 /** Runs one seed and checks it. */
-export function runRandomly({ seed, protocolVersion, recovers }: RunOptions): RunResult {
-  const run = new Run(seed, protocolVersion);
+export function runRandomly({ seed, recovers }: RunOptions): RunResult {
+  const run = new Run(seed);
   for (let at = 0; at < stepCount; at += 1) {
     run.step();
     // In some runs, the links are so slow that most commands fail.
@@ -303,7 +301,7 @@ export function runRandomly({ seed, protocolVersion, recovers }: RunOptions): Ru
     bases.map((committed) => committed.find(0, key)?.value).find((value) => value !== undefined);
   const faults = run.writers.map((writer) => findFault(writer, heldBy));
   faults.push(...run.lists.map(findListFault));
-  if (protocolVersion !== 10) faults.push(run.earlyErrors.map((text) => `too early: ${text}`)[0]);
+  faults.push(run.earlyErrors.map((text) => `too early: ${text}`)[0]);
   if (others.some((other) => digestOf(other) !== digestOf(bases))) faults.push('replicas differ');
   const outcomes = [...run.writers, ...run.lists].flatMap(({ sent }) =>
     sent.map((it) => it.outcome),

@@ -11,8 +11,6 @@ export interface Circumstances {
   readonly isStopping: boolean;
   /** Whether the request is a transaction that also changes partition 0. */
   readonly spansLogs: boolean;
-  /** Whether the cluster spoke protocol 10. */
-  readonly isLegacy: boolean;
 }
 
 /** Called when a node reads a request. `find` describes the time until now, or until the reply. */
@@ -28,7 +26,7 @@ export function checkCertainty(args: readonly string[], reply: Reply, seen: Circ
 
 /** Whether the node may be unable to find out if the request ran. */
 export function mayBeUncertain(seen: Circumstances): boolean {
-  const { waitedMs, hasInstalledSnapshot, isStopping, spansLogs, isLegacy } = seen;
+  const { waitedMs, hasInstalledSnapshot, isStopping, spansLogs } = seen;
   const isLate = waitedMs >= limits.leaderWaitMs;
-  return isLate || hasInstalledSnapshot || isStopping || spansLogs || isLegacy;
+  return isLate || hasInstalledSnapshot || isStopping || spansLogs;
 }

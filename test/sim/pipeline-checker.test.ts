@@ -16,7 +16,6 @@ const calm: Circumstances = {
   hasInstalledSnapshot: false,
   isStopping: false,
   spansLogs: false,
-  isLegacy: false,
 };
 
 /** One connection that has sent steps with the ids 1, 2, … */
@@ -194,11 +193,12 @@ describe('the pipeline checker', () => {
     expect(() => history.put('lock', '1')).toThrow(order);
   });
 
-  test('lets protocol 10 repeat an acquisition, but no other write', () => {
-    const history = new History('lock', 'unlock', 'incr');
-    for (const id of [1, 2, 3]) history.checker.read(id, () => ({ ...calm, isLegacy: true }));
-    history.put('lock', '1').remove('lock').put('count', '3').put('lock', '1');
-    expect(() => history.put('count', '6')).toThrow(twice);
+  test('lets a node that needed a snapshot repeat an acquisition, but no other write', () => {
+    const history = new History('incr', 'lock');
+    for (const id of [1, 2])
+      history.checker.read(id, () => ({ ...calm, hasInstalledSnapshot: true }));
+    history.put('count', '1').put('lock', '2').put('lock', '2');
+    expect(() => history.put('count', '2')).toThrow(twice);
   });
 });
 
@@ -212,7 +212,6 @@ describe.each([UNCERTAIN, error('UNBLOCKED the leader was lost')])('$text', (rep
     { hasInstalledSnapshot: true },
     { isStopping: true },
     { spansLogs: true },
-    { isLegacy: true },
   ])('is accepted with %j', (cause) => {
     expect(() => checkCertainty(['INCR', 'k'], reply, { ...calm, ...cause })).not.toThrow();
   });

@@ -22,8 +22,6 @@ interface Sent {
   readonly connection: readonly Sent[];
   readonly sentAt: number;
   readonly powerLossCount: number;
-  /** Whether the rules of protocol 10 may apply: they keep no order. */
-  isLegacy: boolean;
   /** Undefined until a node has read the step. */
   findCircumstances?: () => Circumstances;
   /** The position after its effect. */
@@ -63,7 +61,6 @@ export class PipelineChecker {
       connection,
       sentAt: this.#position,
       powerLossCount: this.#powerLossCount,
-      isLegacy: false,
       ranAt: undefined,
       answer: undefined,
     };
@@ -75,7 +72,6 @@ export class PipelineChecker {
   read(id: number, findCircumstances: () => Circumstances): void {
     const sent = this.#get(id);
     sent.findCircumstances = findCircumstances;
-    sent.isLegacy = findCircumstances().isLegacy;
   }
 
   /** Records that a machine has lost power, which can undo ephemeral steps. */
@@ -175,10 +171,10 @@ export class PipelineChecker {
     check(sent.ranAt === undefined || mayRepeat(sent), 'no command runs twice', () => nameOf(sent));
     sent.ranAt = this.#position;
     checkUnrefused(sent);
-    const overtaker = laterThan(sent).find(({ ranAt, answer, isLegacy }) => {
-      return !isLegacy && (ranAt !== undefined || answer === 'no-effect');
-    });
-    if (overtaker === undefined || sent.isLegacy) return;
+    const overtaker = laterThan(sent).find(
+      ({ ranAt, answer }) => ranAt !== undefined || answer === 'no-effect',
+    );
+    if (overtaker === undefined) return;
     throw new Violation(inOrder, `${nameOf(sent)} ran after ${nameOf(overtaker)}`);
   }
 
@@ -203,7 +199,7 @@ export class PipelineChecker {
     if (isRead) checkUnrefused(sent);
     else check(sent.ranAt !== undefined, 'an acknowledged command ran', got);
     // A repeated acquisition may find that the lock has gone to another owner.
-    if (sent.isLegacy || (isRead && sent.ranAt !== undefined)) return;
+    if (isRead && sent.ranAt !== undefined) return;
     const { first, last } = this.#boundsOf(sent);
     if (sent.ranAt === undefined) {
       const states = this.#states.slice(first, last + 1);
@@ -227,7 +223,7 @@ export class PipelineChecker {
   /** Returns the positions between the earlier and the later writes of the step's connection. */
   #boundsOf(sent: Sent): { readonly first: number; readonly last: number } {
     const positionsOf = (steps: readonly Sent[]): readonly number[] =>
-      steps.flatMap(({ ranAt, isLegacy }) => (ranAt === undefined || isLegacy ? [] : [ranAt]));
+      steps.flatMap(({ ranAt }) => ranAt ?? []);
     const earlier = sent.connection.slice(0, sent.connection.lastIndexOf(sent));
     return {
       first: Math.max(sent.sentAt, ...positionsOf(earlier)),

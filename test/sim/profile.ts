@@ -56,7 +56,7 @@ export interface Profile {
   readonly pipelineClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
-  /** The nodes announce protocol 10 until this time, as before a rolling upgrade. */
+  /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
   readonly upgradeAtMs: number;
   readonly keyCount: number;
   /** The longest time that a client waits between a reply and its next command. */
@@ -118,9 +118,6 @@ export interface ProfileOptions {
   /** Whether the only faults are those of `SickParts`. */
   readonly isPartial?: boolean;
 }
-
-/** The last peer protocol without receipts. */
-export const legacyProtocol = 10;
 
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;

@@ -18,7 +18,7 @@ import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts';
-import { legacyProtocol, type Profile } from './profile.ts';
+import type { Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
@@ -93,10 +93,6 @@ export class SimProcess implements DiskUser {
   });
   #alive = true;
   #isFailing = false;
-  /** The router follows the cluster's protocol version on each tick, and starts with 10. */
-  #isLegacy = false;
-  /** The last tick at which the process spoke protocol 10. */
-  #legacyAtMicros = Number.NEGATIVE_INFINITY;
   #paused = false;
   #isResuming = false;
   #tickDue = false;
@@ -169,7 +165,6 @@ export class SimProcess implements DiskUser {
       written: (append) => this.#noteAppended(append),
     });
     this.#data = data;
-    this.#isLegacy = data.peers !== undefined;
     this.#checkpointer = new Checkpointer(watchCheckpoints(data.store, mayResume), partitions);
     if (data.peers !== undefined) {
       this.#cluster = this.#clusterParts(data, data.peers);
@@ -323,7 +318,6 @@ export class SimProcess implements DiskUser {
     const { scheduler, profile } = this.#options;
     const readAtMicros = scheduler.nowMicros;
     const snapshotCount = this.#countSnapshots();
-    const wasLegacy = this.#isLegacy;
     const queue = name === 'EXEC' ? (transaction?.queue ?? []) : [];
     const spansLogs = queue.some(({ command }) => /^(pubsub|scripting)$/.test(command.group));
     return () => {
@@ -334,18 +328,12 @@ export class SimProcess implements DiskUser {
         hasInstalledSnapshot: this.#countSnapshots() > snapshotCount,
         isStopping: this.#isFailing,
         spansLogs,
-        isLegacy: wasLegacy || this.#legacyAtMicros >= readAtMicros,
       };
     };
   }
 
   #countSnapshots(): number {
     return (this.partitions ?? []).reduce((sum, { counts }) => sum + counts.installedSnapshots, 0);
-  }
-
-  #noteProtocol(): void {
-    this.#isLegacy = this.cluster?.protocolVersion === legacyProtocol;
-    if (this.#isLegacy) this.#legacyAtMicros = this.#options.scheduler.nowMicros;
   }
 
   #clusterParts(
@@ -402,7 +390,6 @@ export class SimProcess implements DiskUser {
   #tick(): void {
     this.#tickDue = false;
     this.#loop.tick();
-    this.#noteProtocol();
     this.#settle();
   }
 

@@ -1,3 +1,4 @@
+import { protocolVersions } from '../../src/base/versions.ts';
 import { CrashDetector } from '../../src/transport/crash-detector.ts';
 import type { PeerAddress, PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import {
@@ -10,7 +11,6 @@ import {
 import { Transport } from '../../src/transport/transport.ts';
 import type { TransportOptions, TransportPort } from '../../src/transport/types.ts';
 import type { Network } from './network.ts';
-import { legacyProtocol } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 
@@ -139,7 +139,8 @@ export class SimTransport implements TransportPort {
     const hello = this.events.hello();
     const { scheduler, upgradeAtMs } = this.#options;
     if (scheduler.nowMs >= upgradeAtMs) return hello;
-    return { ...hello, protocolVersions: { oldest: legacyProtocol, current: legacyProtocol } };
+    const { oldest } = protocolVersions;
+    return { ...hello, protocolVersions: { oldest, current: oldest } };
   }
 }
 

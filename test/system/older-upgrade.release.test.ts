@@ -1,6 +1,6 @@
 import { test } from 'vitest';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test('replacing the nodes of 16c10793 one by one causes no client error', async (context) => {
-  await upgradeUnderLoad({ release: '16c10793', protocolVersion: 10 }, context);
-}, 300_000);
+test('a cluster of 16c10793 goes through 08eebd17 without a client error', async (context) => {
+  await upgradeUnderLoad('16c10793', context);
+}, 600_000);

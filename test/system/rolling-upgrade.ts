@@ -19,15 +19,15 @@ const settleMsMax = 60_000;
 
 const patientNode = new URL('../harness/patient-node.js', import.meta.url);
 
-/** Replaces the nodes of a release one by one under load, which must cause no client error. */
-export async function upgradeUnderLoad(
-  { release, protocolVersion }: { readonly release: Release; readonly protocolVersion: number },
-  { skip }: TestContext,
-): Promise<void> {
+/**
+ * Replaces the nodes of 08eebd17 one by one under load, which must cause no client error. A cluster
+ * of an earlier release first goes through 08eebd17.
+ */
+export async function upgradeUnderLoad(release: Release, { skip }: TestContext): Promise<void> {
   if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
-  const oldBuild = await buildRelease(release);
+  const oldBuild = await buildRelease('08eebd17');
   const group = await NodeGroup.start({
-    build: oldBuild,
+    build: await buildRelease(release),
     partitionCount: 2,
     args: ['--command-time-limit', '1000'],
     // On an idle machine, the nodes keep the timeouts that users have.
@@ -44,6 +44,10 @@ export async function upgradeUnderLoad(
   const stored = await storeLastingData(group);
   for (const id of ids) load.attach(group.place(id).port, { isOld: true });
   await load.progress();
+  if (release !== '08eebd17') {
+    for (const id of ids) await restart(group, load, { id, build: oldBuild });
+    await awaitVersion(group, protocolVersions.oldest);
+  }
 
   for (const id of [1, 2]) {
     await restart(group, load, { id, build: repositoryFolder() });
@@ -55,7 +59,7 @@ export async function upgradeUnderLoad(
       expect(await sendToAll(group, acquire)).toEqual(['OK', null, null]);
       expect(await sendToAll(group, unlock)).toEqual([1, 0, 0]);
     }
-    for (const each of ids) expect(await versionOf(group, each)).toBe(protocolVersion);
+    for (const each of ids) expect(await versionOf(group, each)).toBe(protocolVersions.oldest);
   }
 
   // The last old node loses its data, so it has to read the snapshots of this build.
@@ -66,11 +70,7 @@ export async function upgradeUnderLoad(
   expect(await readLastingData(group, 3)).toEqual(stored);
 
   await restart(group, load, { id: 3, build: repositoryFolder() });
-  for (const id of ids) {
-    await eventually(`node ${id} uses the current protocol version`, settleMsMax, async () =>
-      (await versionOf(group, id)) === protocolVersions.current ? true : undefined,
-    );
-  }
+  await awaitVersion(group, protocolVersions.current);
   // The formats that the new protocol version allows must survive a restart, too.
   await load.progress();
   expect(await readLastingData(group, 1)).toEqual(stored);
@@ -181,7 +181,7 @@ async function readLastingData(group: NodeGroup, id: number): Promise<readonly P
     ['LRANGE', 'lasting:list', '0', '-1'],
     ['SMEMBERS', 'lasting:set'],
     ['ZRANGE', 'lasting:zset', '0', '-1', 'WITHSCORES'],
-    // These change large values, which this build stores differently once all nodes support that.
+    // These change large values, which 16c10793 stored in another form.
     ['ZINCRBY', 'lasting:queue', '1', 'name 7'],
     ['ZINCRBY', 'lasting:queue', '-1', 'name 7'],
     ['ZRANGE', 'lasting:queue', '0', '-1', 'WITHSCORES'],
@@ -193,6 +193,14 @@ async function readLastingData(group: NodeGroup, id: number): Promise<readonly P
   ]);
   connection.close();
   return replies;
+}
+
+async function awaitVersion(group: NodeGroup, version: number): Promise<void> {
+  for (const id of ids) {
+    await eventually(`node ${id} uses protocol ${version}`, settleMsMax, async () =>
+      (await versionOf(group, id)) === version ? true : undefined,
+    );
+  }
 }
 
 async function versionOf(group: NodeGroup, id: number): Promise<number> {

@@ -141,6 +141,16 @@ describe('a handshake', () => {
     });
   });
 
+  test.each([dialler, acceptor])('tells how to upgrade a node that speaks protocol 10', (old) => {
+    const options = (side: unknown) =>
+      side === old ? { hello: helloOf(1, { protocolVersions: { oldest: 10, current: 10 } }) } : {};
+    const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
+    const text = expect.stringMatching(
+      /^[^;]+; [^;]+ to 08eebd17 first, or stop all nodes[^;]+;[^;]+$/,
+    );
+    expect([dialled, accepted]).toMatchObject([{ refusal: { text } }, { refusal: { text } }]);
+  });
+
   test('transfers the reason with a proof if the acceptor refuses it', () => {
     const text = 'node 1 was here before';
     const refusal = { code: 'USED_INCARNATION', text, usedIncarnation: 7 };

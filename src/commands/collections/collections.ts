@@ -98,7 +98,7 @@ function store(
   // A command can set one field many times.
   if (bytesOfEdits(draft.edits) > 2 * limits.collectionBytesMax) return COLLECTION_TOO_LONG;
   if (draft.size === 0) keyspace.delete(db, key);
-  else if (!keyspace.putCollection(db, key, draft, source)) return TOO_LARGE_FOR_OLDER;
+  else keyspace.putCollection(db, key, draft, source);
   return undefined;
 }
 
@@ -108,11 +108,6 @@ const TOO_MANY_ELEMENTS = error(
 
 const COLLECTION_TOO_LONG = error(
   `ERR a collection can have at most ${limits.collectionBytesMax} bytes`,
-);
-
-export const TOO_LARGE_FOR_OLDER = error(
-  `ERR a key can have at most ${limits.olderElementCountMax} elements and ` +
-    `${limits.valueBytesMax} bytes until all nodes are upgraded`,
 );
 
 /** Returns the encoding that Redis 7.0 chooses with its default settings (OBJECT ENCODING). */

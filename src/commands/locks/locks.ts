@@ -19,7 +19,6 @@ import {
   ZERO,
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
-import { TOO_LARGE_FOR_OLDER } from '../collections/collections.ts';
 import {
   type ArgumentDoc,
   COUNTED_KEYS,
@@ -123,8 +122,7 @@ const klock: Command = {
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
     if (mode === 'exclusive') return integer(keyspace.put(db, key, owner, expiresAtMs).token);
-    const token = keyspace.join(db, key, owner, expiresAtMs, mode);
-    return token === undefined ? TOO_LARGE_FOR_OLDER : integer(token);
+    return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
   },
 };
 

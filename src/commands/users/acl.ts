@@ -1,7 +1,6 @@
 import { asciiLower, asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { messageOf } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { redisRulesVersion } from '../../base/versions.ts';
 import { defaultUserName } from '../../keyspace/lease.ts';
 import {
   array,
@@ -41,7 +40,6 @@ import {
   describeChannels,
   describeKeyPattern,
   FIRST_USER,
-  findRedisRule,
   flagsOf,
   hasSpaces,
   isPasswordRule,
@@ -474,24 +472,6 @@ function storeUsers(context: KeyContext, users: UserMap): ErrorReply | undefined
       return error(`ERR the rules of a user are longer than ${limits.userBytesMax} bytes`);
     }
   }
-  const refusal = refuseRedisRules(context, users);
-  if (refusal === undefined) server.users.store(keyspace, users);
-  return refusal;
-}
-
-/** An older node would write such a rule with ACL SAVE, and then fail to start with that file. */
-function refuseRedisRules(context: KeyContext, users: UserMap): ErrorReply | undefined {
-  const { server, keyspace } = context;
-  if ((server.cluster?.protocolVersion ?? Infinity) >= redisRulesVersion) return undefined;
-  const stored = server.users.areStoredIn(keyspace)
-    ? server.users.latestStored(keyspace)
-    : undefined;
-  const { commands } = ruleContext(context);
-  for (const [name, user] of users) {
-    const rule = findRedisRule(user, commands);
-    const known = stored?.get(name);
-    if (rule === undefined || (known && findRedisRule(known, commands))) continue;
-    return error(`ERR the rule '${rule}' names a missing command; upgrade all nodes first`);
-  }
+  server.users.store(keyspace, users);
   return undefined;
 }

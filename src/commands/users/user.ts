@@ -273,12 +273,6 @@ function findCommandProblem(rule: ByteString, table: CommandTable): ByteString |
   return command.subcommands === undefined ? undefined : UNKNOWN_COMMAND;
 }
 
-/** Returns a rule for a command that Fencepost lacks, if the user has one. */
-export function findRedisRule(user: User, table: CommandTable): ByteString | undefined {
-  const rules = [user, ...user.selectors].flatMap(({ commands }) => commands);
-  return rules.find((rule) => isOnlyInRedis(table, rule.slice(1)));
-}
-
 /** Adds a rule for commands, which replaces earlier rules for the same name or its subcommands. */
 function addCommandRule(rules: readonly ByteString[], added: ByteString): readonly ByteString[] {
   const name = added.slice(1);

@@ -2,7 +2,7 @@ import { limits } from '../../base/limits.ts';
 import { type Lease, leaseOf, valueBytesOf } from '../lease.ts';
 import type { Draft, Edit } from './collection.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './edit.ts';
-import { collectionOf, isPackable, pack, rememberUnpacked } from './packed.ts';
+import { isPackable, pack, rememberUnpacked } from './packed.ts';
 
 /* Decides how the log describes a changed lease: whole, or by its difference from the last one. */
 
@@ -25,44 +25,25 @@ export interface UpdateEffects {
   readonly grownBytes: number;
 }
 
-/**
- * Returns the effects of an update that keeps the value of its source.
- *
- * @param mayEdit see `Keyspace.mayEdit`
- */
-export function effectsOfLease(update: Update, mayEdit: () => boolean): UpdateEffects {
+/** Returns the effects of an update that keeps the value of its source. */
+export function effectsOfLease(update: Update): UpdateEffects {
   const { lease, isExtension } = update;
   const isLong = lease.type !== 'string' || lease.value.length > limits.packedBytesMax;
-  const isEdit = lease.elements !== undefined || (isExtension && isLong && mayEdit());
+  const isEdit = lease.elements !== undefined || (isExtension && isLong);
   return isEdit ? asEdit(update, undefined) : asWhole(update, lease);
 }
 
-/**
- * Returns the effects of an update whose lease gets the elements of a draft; undefined if older
- * members can't store that many.
- */
-export function effectsOfDraft(
-  draft: Draft,
-  update: Update,
-  mayEdit: () => boolean,
-): UpdateEffects | undefined {
+/** Returns the effects of an update whose lease gets the elements of a draft. */
+export function effectsOfDraft(draft: Draft, update: Update): UpdateEffects {
   const { lease, source } = update;
-  if (source?.elements !== undefined) return asEdit(update, draft);
   // Edits don't contain the mode of a lock, so its first holder is always packed.
-  const isSmall = isPackable(draft) || (source === undefined && lease.type === 'holders');
-  if (!isSmall && mayEdit()) return asEdit(update, draft);
+  const isFirstHolder = source === undefined && lease.type === 'holders';
+  if (source?.elements !== undefined || !(isFirstHolder || isPackable(draft))) {
+    return asEdit(update, draft);
+  }
   const packed = leaseOf({ ...lease, value: lease.value + pack(draft) });
-  if (!isSmall && isTooLargeForOlder(draft, packed, update)) return undefined;
   rememberUnpacked(packed, draft.finish(0));
   return asWhole(update, packed);
-}
-
-/** Extensions and releases are never refused. */
-function isTooLargeForOlder(draft: Draft, { value }: Lease, { source }: Update): boolean {
-  const isHolders = source?.type === 'holders';
-  if (isHolders && draft.size <= collectionOf(source).size) return false;
-  if (value.length <= (source?.value.length ?? 0)) return false;
-  return value.length > limits.valueBytesMax || draft.size > limits.olderElementCountMax;
 }
 
 function asWhole({ minted, isExtension }: Update, lease: Lease): UpdateEffects {

@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { limits } from '../../../src/base/limits.ts';
 import { Prng } from '../../../src/base/prng.ts';
 import {
   beginRestore,
@@ -8,7 +7,7 @@ import {
   takeCheckpoint,
 } from '../../../src/keyspace/checkpoint.ts';
 import { Draft } from '../../../src/keyspace/collections/collection.ts';
-import { collectionOf } from '../../../src/keyspace/collections/packed.ts';
+import { collectionOf, pack } from '../../../src/keyspace/collections/packed.ts';
 import { CommittedState } from '../../../src/keyspace/committed-state.ts';
 import { decodeEffects, encodeEffects } from '../../../src/keyspace/effect.ts';
 import { findHold, findOwnerOfRequest, holdersOf } from '../../../src/keyspace/holders.ts';
@@ -25,12 +24,12 @@ class Replicas {
   readonly sealed: Buffer[] = [];
   #index = 0;
 
-  change(key: string, type: CollectionType, change: (draft: Draft) => void): boolean {
+  change(key: string, type: CollectionType, change: (draft: Draft) => void): void {
     const source = this.leader.find(0, key);
     const draft = source === undefined ? new Draft(type) : collectionOf(source).draft();
     change(draft);
-    if (draft.size === 0) return this.leader.delete(0, key);
-    return this.leader.putCollection(0, key, draft, source);
+    if (draft.size === 0) this.leader.delete(0, key);
+    else this.leader.putCollection(0, key, draft, source);
   }
 
   /** Ends the turn, and returns the size of its entry. */
@@ -147,7 +146,6 @@ test.each([1, 2, 3, 4, 5, 6].map((offset) => seedOf() + offset))(
       replicas.commit(prng.below(3));
     };
     for (let turn = 0; turn < 300; turn += 1) {
-      leader.mayEdit = () => turn > 40;
       runTurn();
       if (prng.oneIn(50)) {
         replicas.sealed.length = 0;
@@ -242,24 +240,22 @@ describe('with 5,000 elements', () => {
   });
 });
 
-test('until every member supports edits, values stay packed, within the earlier limits', () => {
+test('a large collection that an earlier release has packed can be edited', () => {
   const replicas = new Replicas();
-  const { leader } = replicas;
-  leader.mayEdit = () => false;
-  const add = (start: number, end: number): boolean =>
-    replicas.change('s', 'set', (set) => {
-      for (let at = start; at < end; at += 1) set.set(`${at}`);
-    });
-  expect(add(0, limits.olderElementCountMax)).toBe(true);
+  const { leader, follower } = replicas;
+  replicas.change('s', 'set', (set) => set.set('first'));
+  const draft = new Draft('set');
+  for (let at = 0; at < 10_000; at += 1) draft.set(`${at}`);
+  const lease = { ...leaseOf(replicas, 's'), value: pack(draft) };
+  for (const each of [leader, follower]) {
+    each.drop();
+    each.apply([{ kind: 'put', lease, minted: true }], 0);
+    each.drop();
+  }
   leader.setExpiry(leaseOf(replicas, 's'), 9_000);
-  for (let at = 0; at < 20; at += 1) leader.join(0, 'lock', `${at}`, 9_000, 'shared');
-  expect(add(-1, 0)).toBe(false);
-  expect(leader.effects.filter(({ kind }) => kind === 'edit')).toEqual([]);
-  leader.mayEdit = () => true;
-  expect(add(-1, 0)).toBe(true);
-  replicas.seal();
+  replicas.change('s', 'set', (set) => set.set('last'));
+  expect(replicas.seal()).toBeLessThan(200);
   replicas.commit();
-  const stored = replicas.follower.committed.find(0, 's');
-  expect(stored?.elements?.size).toBe(limits.olderElementCountMax + 1);
-  expect(replicas.follower.committed.stateDigest).toBe(leader.committed.stateDigest);
+  expect(follower.committed.find(0, 's')?.elements?.size).toBe(10_001);
+  expect(follower.committed.stateDigest).toBe(leader.committed.stateDigest);
 });

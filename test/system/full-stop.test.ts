@@ -1,0 +1,70 @@
+import { expect, test } from 'vitest';
+import { repositoryFolder } from '../harness/product.ts';
+import { buildRelease, isInHistory } from '../harness/release-build.ts';
+import { expectContents, open, type Stored, unpack } from '../store/release-checks.ts';
+import { day, type Sample, samples } from '../store/release-samples.ts';
+import { settleMsMax } from '../store/stored-site.ts';
+
+const options = { timeout: 300_000, skip: !isInHistory('ca9a0cd4') };
+
+const clusters = samples.filter(
+  ({ release, nodeCount, signal }) =>
+    release !== '08eebd17' && nodeCount === 3 && signal === 'SIGKILL',
+);
+
+test.for(clusters)(
+  'a full stop keeps the uncommitted tail of $release',
+  options,
+  async (sample, { skip }) => {
+    const stored = await startWith(sample);
+    const { site } = stored;
+    await site.lead(
+      1,
+      Array.from({ length: sample.partitionCount + 1 }, (_, id) => id),
+    );
+    const connection = await site.group.connect(1);
+    // The samples don't use this database.
+    await connection.send('SELECT', '7');
+    for (const id of [2, 3]) site.group.server(id).signal('SIGSTOP');
+    const reply = await connection.send('KLOCK', 'tail', 'owner', day);
+    skip(!String(reply).includes('UNCERTAIN'), `node 1 stepped down before the write: ${reply}`);
+    await site.endAll('SIGKILL');
+
+    site.useBuild(repositoryFolder());
+    // Node 1 has the longer log, so it becomes the leader and commits the tail.
+    await Promise.all([site.start(1), site.start(2)]);
+    await site.group.leaders(settleMsMax);
+    await site.start(3);
+    await expectContents(stored);
+    const [, owner] = await site.run([
+      ['SELECT', '7'],
+      ['GET', 'tail'],
+    ]);
+    expect(owner).toBe('owner');
+    for (const id of site.ids)
+      expect(site.group.server(id).output).not.toMatch(/not usable|damaged/);
+  },
+);
+
+test.for(clusters.slice(1))(
+  'a node among those of $release says what to do',
+  options,
+  async (sample) => {
+    const stored = await startWith(sample);
+    const { site } = stored;
+    site.useBuild(repositoryFolder());
+    await site.group.end(2, 'SIGTERM');
+    await site.start(2);
+    const advice = 'Upgrade all nodes to 08eebd17 first, or stop all nodes once';
+    await expect.poll(() => site.group.server(2).output).toContain(advice);
+    await site.endAll('SIGTERM');
+    await open(stored);
+  },
+);
+
+async function startWith(sample: Sample): Promise<Stored> {
+  const stored = await unpack(sample);
+  stored.site.useBuild(await buildRelease(sample.release));
+  await stored.site.startAll();
+  return stored;
+}
