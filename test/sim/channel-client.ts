@@ -56,7 +56,7 @@ export class ChannelClient {
     // Messages can arrive before the confirmation, as soon as the node has processed SUBSCRIBE.
     this.#listener = checker.listens(nodeId, channel);
     this.#connection.ask(['SUBSCRIBE', channel], (reply) => {
-      if (reply.kind !== 'several') {
+      if (reply.kind !== 'push') {
         throw new Violation('a reply matches its request', `SUBSCRIBE got ${reply.kind}`);
       }
       this.#think();
@@ -69,7 +69,10 @@ export class ChannelClient {
       if (prng.oneIn(12)) {
         this.#connection.disconnect();
         this.#begin(reconnectMicros);
-      } else this.#publish();
+      } else {
+        if (prng.oneIn(8)) this.#connection.socket?.delayReading(prng.below(5_000_000));
+        this.#publish();
+      }
     });
   }
 

@@ -2,11 +2,9 @@ import type { Prng } from '../../src/base/prng.ts';
 import type { CloseReason } from '../../src/commands/connection/session.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OnRead } from './certainty.ts';
-import type { Span } from './reply-checker.ts';
-import type { Scheduler } from './scheduler.ts';
+import type { Scheduled, Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
-import type { OnReply } from './sim-process.ts';
-import { SimSession } from './sim-session.ts';
+import type { OnReply, SimSocket } from './sim-socket.ts';
 import { Violation } from './violation.ts';
 
 export interface ConnectionOptions {
@@ -14,38 +12,37 @@ export interface ConnectionOptions {
   readonly prng: Prng;
   readonly scheduler: Scheduler;
   readonly port: ClientPort;
-  readonly trace: (line: () => string) => void;
 }
 
 /** The time after which a client abandons a request. */
 const patienceMicros = 20_000_000;
-const delayMicrosMax = 2_000;
-const sessionsPerClientMax = 1_000_000;
+const connectionsPerClientMax = 1_000_000;
 
 /** The events of a client's connection. */
 export interface ConnectionEvents {
-  /** The node crashed or doesn't reply. Pending requests may or may not have taken effect. */
-  lost(): void;
-  pushed(reply: Reply): void;
+  /**
+   * The connection has ended. Pending requests may or may not have taken effect.
+   *
+   * @param isOrderly whether the node closed it, and the client has read everything before that
+   */
+  lost(isOrderly: boolean): void;
+  pushed?(reply: Reply): void;
   /** The node is closing the connection. `lost` follows. */
-  closing?(reason: CloseReason | undefined): void;
+  closing?(reason: CloseReason): void;
 }
 
-/** A client's connection. It can switch to another node. Requests and replies stay in order. */
+/** A client's connection. It can switch to another node, and checks that no request hangs. */
 export class ClientConnection {
   readonly #options: ConnectionOptions;
   readonly #events: ConnectionEvents;
-  #session: SimSession;
+  #socket: SimSocket | undefined;
   #nodeId: number | undefined;
-  #sessionCount = 0;
-  /** When the last request arrives at the node, and the last reply at the client. */
-  #requestAtMicros = 0;
-  #replyAtMicros = 0;
+  #count = 1;
+  #repliedAtMicros = 0;
 
   constructor(options: ConnectionOptions, events: ConnectionEvents) {
     this.#options = options;
     this.#events = events;
-    this.#session = this.#newSession();
   }
 
   /** The node to which the client is connected, if any. */
@@ -53,108 +50,69 @@ export class ClientConnection {
     return this.#nodeId;
   }
 
+  get socket(): SimSocket | undefined {
+    return this.#socket;
+  }
+
   /** Identifies the current connection. */
   get id(): number {
-    return this.#session.id;
+    return this.#options.id * connectionsPerClientMax + this.#count;
   }
 
   /** Returns false if no node accepts connections. By default, the node is a random one. */
   connect(nodeId?: number): boolean {
-    const { prng, port } = this.#options;
+    const { id, prng, port } = this.#options;
     this.#nodeId ??= nodeId ?? port.pickNode(prng);
-    return this.#nodeId !== undefined;
+    if (this.#nodeId === undefined) return false;
+    this.#socket ??= port.open({ id, prng }, this.#nodeId, {
+      ...this.#events,
+      ended: (isOrderly) => this.#lose(isOrderly),
+    });
+    return true;
   }
 
   /** Sends a request. The reply is lost if the connection breaks first. */
-  ask(args: readonly string[], heard: (reply: Reply, span: Span) => void, onRead?: OnRead): void {
+  ask(args: readonly string[], heard: OnReply, onRead?: OnRead): void {
     const { scheduler, port } = this.#options;
     const nodeId = this.#nodeId;
-    const session = this.#session;
-    if (nodeId === undefined) return;
-    let isAnswered = false;
-    const reply: OnReply = (value, readAtMicros) => {
-      if (session !== this.#session) return;
-      const span = { readAtMicros, answeredAtMicros: scheduler.nowMicros };
-      this.#tell(nodeId, args, value);
-      this.#replyAtMicros = this.#deliverAfter(this.#replyAtMicros, () => {
-        isAnswered = true;
-        heard(value, span);
-      });
-    };
-    this.#requestAtMicros = this.#deliverAfter(this.#requestAtMicros, () => {
-      if (!port.execute(nodeId, session, args, reply, onRead)) this.#lose();
-    });
+    const socket = this.#socket;
+    if (nodeId === undefined || socket === undefined) return;
     const watch = (sinceMicros: number): void => {
-      scheduler.after(sinceMicros + patienceMicros - scheduler.nowMicros, () => {
-        if (session !== this.#session || isAnswered) return;
+      timer = scheduler.after(sinceMicros + patienceMicros - scheduler.nowMicros, () => {
+        if (socket !== this.#socket) return;
         // A request may wait for the earlier ones of its pipeline.
-        if (this.#replyAtMicros > sinceMicros) return watch(this.#replyAtMicros);
+        if (this.#repliedAtMicros > sinceMicros) return watch(this.#repliedAtMicros);
         if (port.wasHealthySince(nodeId, sinceMicros)) {
           throw new Violation('no request hangs', `${args.join(' ')} at node ${nodeId}`);
         }
-        this.#lose();
+        this.#lose(false);
       });
     };
+    let timer: Scheduled | undefined;
     watch(scheduler.nowMicros);
-  }
-
-  /** Delays the next request. */
-  pause(micros: number): void {
-    const { nowMicros } = this.#options.scheduler;
-    this.#requestAtMicros = Math.max(this.#requestAtMicros, nowMicros) + micros;
+    const onReply: OnReply = (reply, span) => {
+      timer?.cancel();
+      this.#repliedAtMicros = scheduler.nowMicros;
+      heard(reply, span);
+    };
+    socket.send(args, onReply, onRead);
   }
 
   /** Reports that the process at the other end has ended. */
   nodeDied(nodeId: number): void {
-    if (nodeId === this.#nodeId) this.#lose();
+    if (nodeId === this.#nodeId) this.#lose(false);
   }
 
   disconnect(): void {
-    this.#session.close();
-    this.#session = this.#newSession();
+    const socket = this.#socket;
+    this.#socket = undefined;
     this.#nodeId = undefined;
+    this.#count += 1;
+    socket?.close();
   }
 
-  /** Delivers a request or reply after the previous one, and returns when it arrives. */
-  #deliverAfter(previousMicros: number, deliver: () => void): number {
-    const { prng, scheduler } = this.#options;
-    const session = this.#session;
-    const delayMicros = Math.max(
-      previousMicros + 1 - scheduler.nowMicros,
-      prng.below(delayMicrosMax),
-    );
-    scheduler.after(delayMicros, () => {
-      if (session === this.#session) deliver();
-    });
-    return scheduler.nowMicros + delayMicros;
-  }
-
-  #lose(): void {
+  #lose(isOrderly: boolean): void {
     this.disconnect();
-    this.#events.lost();
-  }
-
-  #newSession(): SimSession {
-    this.#sessionCount += 1;
-    const session: SimSession = new SimSession(
-      this.#options.id * sessionsPerClientMax + this.#sessionCount,
-      (reply) => {
-        if (session === this.#session) this.#events.pushed(reply);
-      },
-      (reason) => {
-        if (session === this.#session) this.#events.closing?.(reason);
-        this.#options.scheduler.after(0, () => {
-          if (session === this.#session) this.#lose();
-        });
-      },
-    );
-    return session;
-  }
-
-  #tell(nodeId: number, args: readonly string[], reply: Reply): void {
-    this.#options.trace(() => {
-      const who = `client ${this.#options.id} at node ${nodeId}`;
-      return `${who}: ${args.join(' ')}: ${JSON.stringify(reply).slice(0, 400)}`;
-    });
+    this.#events.lost(isOrderly);
   }
 }

@@ -13,7 +13,7 @@ import {
 import type { Operation } from './operation.ts';
 import type { Answer, ReplyChecker } from './reply-checker.ts';
 import type { TrustBook } from './trust-book.ts';
-import { check, Violation } from './violation.ts';
+import { check } from './violation.ts';
 
 export interface CollectionClientOptions extends ConnectionOptions {
   readonly thinkMs: number;
@@ -55,9 +55,6 @@ export class CollectionClient {
         if (this.#changing !== undefined) this.#changing.count = undefined;
         this.#changing = undefined;
         this.#begin(reconnectMicros);
-      },
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
       },
     });
   }

@@ -6,7 +6,6 @@ import type { EphemeralChecker } from './ephemeral-checker.ts';
 import { type Operation, requestOf } from './operation.ts';
 import { answerOfError } from './reply-checker.ts';
 import type { TrustBook } from './trust-book.ts';
-import { Violation } from './violation.ts';
 
 export interface EphemeralClientOptions extends ConnectionOptions {
   readonly checker: EphemeralChecker;
@@ -44,9 +43,6 @@ export class EphemeralClient {
       lost: () => {
         this.#isShaken = true;
         this.#continue(reconnectMicros);
-      },
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
       },
     });
   }

@@ -23,9 +23,6 @@ export class FlushClient {
     this.#options = options;
     this.#connection = new ClientConnection(options, {
       lost: () => this.#begin(reconnectMicros),
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
-      },
     });
   }
 

@@ -1,6 +1,6 @@
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import { check, Violation } from './violation.ts';
+import { check } from './violation.ts';
 
 export interface HeartbeatClientOptions extends ConnectionOptions {
   /** How much faster or slower than real time the clock of a node can run. */
@@ -37,12 +37,9 @@ export class HeartbeatClient {
     this.#options = options;
     this.#connection = new ClientConnection(options, {
       closing: (reason) => {
-        if (reason?.includes('HEARTBEAT')) this.#checkSilence();
+        if (reason.includes('HEARTBEAT')) this.#checkSilence();
       },
       lost: () => this.start(),
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
-      },
     });
   }
 

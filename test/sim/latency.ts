@@ -85,6 +85,7 @@ function profileOf(nodeCount: number, roundTripMs: number): Profile {
     collectionClientCount: 0,
     ephemeralClientCount: 0,
     pipelineClientCount: 0,
+    batchClientCount: 0,
     redlockClientCount: 0,
     upgradeAtMs: 0,
     network: { ...reliable, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
@@ -119,7 +120,7 @@ async function measureSeed(seed: number, profile: Profile): Promise<Sample> {
     };
     const send = (): void => {
       const args = ['KLOCK', `lock:${scheduler.nowMicros}`, 'owner', '3600000'];
-      node.process?.execute(world.newSession(), args, onReply);
+      node.process?.ask(args, onReply);
     };
     scheduler.after(0, send);
     while (grantedAtMs === undefined) {

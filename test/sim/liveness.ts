@@ -1,6 +1,5 @@
 import type { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { nodeOf } from '../../src/raft/types.ts';
-import type { Reply } from '../../src/resp/reply.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { packedValueOf } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
@@ -23,7 +22,7 @@ const probeTtlMs = 60_000;
 export async function probe(world: World, advance: (ms: number) => Promise<void>): Promise<void> {
   await advance(settleTicks * world.profile.tickMs);
   world.stopClients();
-  const { roster, scheduler, replies } = world;
+  const { roster, replies } = world;
   const nodes = roster.of('joining', 'member');
   const open = new Set<string>();
   for (const { nodeId, process } of nodes) {
@@ -36,11 +35,8 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
         { sha1Hex },
       );
       open.add(name);
-      process?.execute(world.newSession(), request.args, (reply: Reply, readAtMicros: number) => {
-        const span = { readAtMicros, answeredAtMicros: scheduler.nowMicros };
-        scheduler.after(0, () => {
-          if (replies.check(request, reply, span).kind === 'done') open.delete(name);
-        });
+      process?.ask(request.args, (reply, span) => {
+        if (replies.check(request, reply, span).kind === 'done') open.delete(name);
       });
     }
   }

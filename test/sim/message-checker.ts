@@ -9,8 +9,8 @@ export interface Listener {
   readonly channel: string;
   /** The position in the channel of the last message it received; 0 before the first. */
   lastHeard: number;
-  /** Whether its node has installed a snapshot since then, and so may have skipped messages. */
-  mayMiss: boolean;
+  /** The last position that its node may have skipped, because it installed a snapshot. */
+  mayMissUpTo: number;
 }
 
 interface Message {
@@ -48,7 +48,7 @@ export class MessageChecker {
   }
 
   listens(nodeId: number, channel: string): Listener {
-    const listener = { nodeId, channel, lastHeard: 0, mayMiss: false };
+    const listener = { nodeId, channel, lastHeard: 0, mayMissUpTo: 0 };
     this.#listeners.add(listener);
     return listener;
   }
@@ -60,7 +60,8 @@ export class MessageChecker {
   /** Records that a node installed a snapshot, and so skipped earlier messages. */
   skipped(nodeId: number): void {
     for (const listener of this.#listeners) {
-      if (listener.nodeId === nodeId) listener.mayMiss = true;
+      if (listener.nodeId !== nodeId) continue;
+      listener.mayMissUpTo = this.#channels.get(listener.channel)?.size ?? 0;
     }
   }
 
@@ -93,18 +94,17 @@ export class MessageChecker {
   }
 
   #check(listener: Listener, message: string): void {
-    const { nodeId, channel, lastHeard, mayMiss } = listener;
+    const { nodeId, channel, lastHeard, mayMissUpTo } = listener;
     const known = this.#channels.get(channel)?.get(message);
     const where = (): string => `${message} of ${channel} at node ${nodeId}`;
     check(known !== undefined, 'only committed messages are delivered', where);
     const { place } = known;
     check(place > lastHeard, 'messages are delivered once and in order', where);
-    const follows = lastHeard === 0 || place === lastHeard + 1 || mayMiss;
+    const follows = lastHeard === 0 || place === lastHeard + 1 || place <= mayMissUpTo + 1;
     check(follows, 'no message is skipped', () => {
       return `${where()} is message ${place}, after message ${lastHeard}`;
     });
     listener.lastHeard = place;
-    listener.mayMiss = false;
     this.heardCount += 1;
   }
 }

@@ -36,6 +36,8 @@ interface Link {
   /** The arrival time of the last stream packet. Later packets must not overtake it. */
   streamAtMicros: number;
   held: OpaquePacket[];
+  /** When the link will have sent the replies that it has accepted. */
+  repliesSentAtMicros: number;
   /** When the last packet arrived; undefined if none has. */
   heardAtMicros: number | undefined;
 }
@@ -44,6 +46,9 @@ interface Link {
 const silenceMicros = 2_000_000;
 const reconnectMicros = { least: 50_000, most: 1_000_000 };
 const holdBackMicrosMax = 2_000_000;
+/** The bandwidth for replies and their queue, scaled down like the replies of `BatchClient`. */
+const replyBytesPerMicro = 4;
+const replyQueueBytesMax = 100_000;
 
 /**
  * The network between the nodes. Raft frames can be lost, repeated, delayed and reordered, because
@@ -161,10 +166,24 @@ export class Network<Frame> {
     return this.#link(from, to).up;
   }
 
-  /** Returns false if the nodes aren't connected. */
+  /** Whether frames arrive quickly, and none is lost. */
+  get isFlawless(): boolean {
+    const { delayMicrosMax, lossOneIn, holdBackOneIn } = this.#profile;
+    return this.#links.size === 0 || (delayMicrosMax <= 30_000 && lossOneIn + holdBackOneIn === 0);
+  }
+
+  /** Returns false if the nodes aren't connected, or the queue for replies is full. */
   sendStream(from: number, to: number, packet: OpaquePacket): boolean {
     const link = this.#link(from, to);
     if (!link.up) return false;
+    if (packet.kind === 'reply') {
+      const { nowMicros } = this.#scheduler;
+      const { length } = packet.body;
+      const queuedMicros = Math.max(0, link.repliesSentAtMicros - nowMicros);
+      if (queuedMicros * replyBytesPerMicro + length > replyQueueBytesMax) return false;
+      link.repliesSentAtMicros = nowMicros + queuedMicros + Math.floor(length / replyBytesPerMicro);
+      link.streamAtMicros = Math.max(link.streamAtMicros, link.repliesSentAtMicros);
+    }
     this.#stream(link, packet);
     return true;
   }
@@ -259,6 +278,7 @@ export class Network<Frame> {
 
   #forget(link: Link): void {
     link.epoch += 1;
+    link.repliesSentAtMicros = 0;
     link.held = [];
   }
 
@@ -306,6 +326,7 @@ export class Network<Frame> {
       epoch: 0,
       streamAtMicros: 0,
       held: [],
+      repliesSentAtMicros: 0,
       heardAtMicros: undefined,
     };
     this.#links.set(key, link);

@@ -3,7 +3,6 @@ import type { Reply } from '../../src/resp/reply.ts';
 import type { Roster } from './roster.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimNode } from './sim-node.ts';
-import type { SimSession } from './sim-session.ts';
 import { addressOf } from './sim-transport.ts';
 
 export type ChangeKind = 'add' | 'remove' | 'replace' | 'demote';
@@ -12,7 +11,6 @@ export interface OperatorOptions {
   readonly prng: Prng;
   readonly roster: Roster;
   readonly scheduler: Scheduler;
-  readonly newSession: () => SimSession;
   readonly trace: (line: string) => void;
   /** Called when the removal of a node is confirmed. */
   readonly removed: (nodeId: number) => void;
@@ -153,7 +151,7 @@ export class Operator {
 
   /** Sends the command to random nodes until one replies OK. */
   #ask(step: Step, done: () => void): void {
-    const { prng, roster, scheduler, newSession } = this.#options;
+    const { prng, roster, scheduler } = this.#options;
     if (this.#stopped) return;
     const again = (): void => {
       const ms = prng.between(retryMs.least, retryMs.most);
@@ -165,15 +163,14 @@ export class Operator {
     if (nodes.length === 0) return again();
     const node = prng.pick(nodes);
     const { process } = node;
-    const session = newSession();
     let over = false;
     const end = (then: () => void): void => {
       if (over) return;
       over = true;
-      session.close();
+      socket?.close();
       then();
     };
-    process?.execute(session, argsOf(step), (reply: Reply) => {
+    const socket = process?.ask(argsOf(step), (reply: Reply) => {
       this.#tell(`${argsOf(step).join(' ')} at node ${node.nodeId}: ${JSON.stringify(reply)}`);
       end(reply.kind === 'error' ? again : done);
     });

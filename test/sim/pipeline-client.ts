@@ -1,7 +1,6 @@
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { requestsOf, type Step, type StepKind } from './pipeline-step.ts';
-import { Violation } from './violation.ts';
 
 export interface PipelineClientOptions extends ConnectionOptions {
   readonly checker: PipelineChecker;
@@ -20,7 +19,7 @@ const reconnectOneIn = 10;
 
 const kinds: readonly StepKind[] = [
   ...(['append', 'getset', 'incr', 'push', 'push', 'script', 'large-script', 'exec'] as const),
-  ...(['set-nx', 'set-nx', 'lock', 'lock', 'pop'] as const),
+  ...(['set-nx', 'set-nx', 'lock', 'lock', 'pop', 'wait-pop', 'wait-pop', 'wait-lock'] as const),
   ...(['get-trail', 'get-trail', 'get-count', 'length', 'large-read'] as const),
 ];
 
@@ -38,9 +37,6 @@ export class PipelineClient {
       lost: () => {
         options.checker.lost(this.#sendingOn);
         this.#continue(reconnectMicros);
-      },
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
       },
     });
   }
@@ -74,24 +70,27 @@ export class PipelineClient {
     const connection = this.#connection;
     this.#sendingOn = connection.id;
     const spanMicros = prng.pick(spansMicros);
+    // The node then closes the connection, and `lost` continues.
+    const halfCloses = prng.oneIn(reconnectOneIn);
+    if (prng.oneIn(8)) connection.socket?.delayReading(prng.below(3_000_000));
     for (const step of steps) {
       checker.sent(connection.id, step);
       const requests = requestsOf(step);
       for (const args of requests.slice(0, -1)) connection.ask(args, () => undefined);
-      connection.pause(prng.below(Math.ceil(spanMicros / steps.length) + 1));
+      connection.socket?.delaySending(prng.below(Math.ceil(spanMicros / steps.length) + 1));
       connection.ask(
         requests.at(-1) ?? [],
         (reply) => {
           checker.answered(step.id, reply);
-          if (step === steps.at(-1)) this.#think();
+          if (step === steps.at(-1) && !halfCloses) this.#think();
         },
         (find) => checker.read(step.id, find),
       );
     }
+    if (halfCloses) connection.socket?.halfClose();
     if (prng.oneIn(strikeOneIn)) scheduler.after(prng.below(spanMicros + 5_000), strikeNow);
   }
 
-  /** A command that waits comes last, because it blocks its connection. */
   #drawSteps(): readonly Step[] {
     const { checker, prng } = this.#options;
     const steps: Step[] = [];
@@ -103,7 +102,6 @@ export class PipelineClient {
       add(kind, kind === 'lock' && prng.oneIn(2));
       if (kind === 'lock') add('unlock', prng.oneIn(2));
     }
-    if (prng.oneIn(2)) add(prng.oneIn(3) ? 'wait-lock' : 'wait-pop');
     return steps;
   }
 }

@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
+import type { ConnectionLimits } from '../../src/connection/connection.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
 export const faultKinds = [
@@ -54,6 +55,8 @@ export interface Profile {
   readonly ephemeralClientCount: number;
   /** The number of clients that send several commands without waiting for the replies. */
   readonly pipelineClientCount: number;
+  /** The number of clients that half-close their connection after each batch of requests. */
+  readonly batchClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
   /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
@@ -74,6 +77,7 @@ export interface Profile {
   /** One in this many turns continues after its first input. */
   readonly longTurnOneIn: number;
   readonly knobs: Knobs;
+  readonly connectionLimits: Partial<ConnectionLimits>;
 }
 
 export interface NetworkProfile {
@@ -106,6 +110,7 @@ export interface Knobs {
   readonly expirationsPerTurnMax: number;
   readonly earlyWriteCountMax: number;
   readonly earlyTokenCount: number;
+  readonly peerPieceBytesMax: number;
   readonly packedElementCountMax?: number;
   readonly checkpointKeyCountMax?: number;
   readonly votesMsMin?: number;
@@ -118,6 +123,10 @@ export interface ProfileOptions {
   /** Whether the only faults are those of `SickParts`. */
   readonly isPartial?: boolean;
 }
+
+
+/** Limits of a connection that the short pipelines and replies of simulated clients reach. */
+const smallBuffers = { outputPauseBytes: 2_048, readAheadBytesMax: 64, heldReplyCountMax: 48 };
 
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;
@@ -143,6 +152,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     collectionClientCount: 0,
     ephemeralClientCount: 0,
     pipelineClientCount: 0,
+    batchClientCount: 0,
     redlockClientCount: 0,
     upgradeAtMs: 0,
     keyCount: prng.between(1, 8),
@@ -158,6 +168,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     leaseGuardPercent: prng.pick([0, 1, 1]),
     longTurnOneIn: prng.pick([2, 5, 20]),
     knobs: drawKnobs(prng),
+    connectionLimits: {},
   };
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   if (options.isPartial) return withSickParts(drawn);
@@ -184,6 +195,8 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
+    batchClientCount: prng.pick([0, 1]),
+    connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }
 
@@ -223,6 +236,7 @@ function drawKnobs(prng: Prng): Knobs {
     expirationsPerTurnMax: prng.pick([1, 3, 1_000]),
     earlyWriteCountMax: 3,
     earlyTokenCount: 8,
+    peerPieceBytesMax: 1_024,
   };
 }
 

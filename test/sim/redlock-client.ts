@@ -3,7 +3,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import { answerOfError, type Span } from './reply-checker.ts';
 import { type TrustBook, untilOf } from './trust-book.ts';
-import { check, Violation } from './violation.ts';
+import { check } from './violation.ts';
 import { type Claim, redlockKeys, setKey, type VoteChecker } from './vote-checker.ts';
 
 export interface RedlockClientOptions extends ConnectionOptions {
@@ -287,7 +287,7 @@ export class RedlockClient {
     this.#inFlight.set(nodeId, count + 1);
     const connection = this.#connectTo(nodeId);
     if (prng.oneIn(nodeId === job.slowNode ? 3 : 20)) {
-      connection.pause(prng.below(prng.pick([100_000, delayMicrosMax])));
+      connection.socket?.delaySending(prng.below(prng.pick([100_000, delayMicrosMax])));
     }
     const isFirst = !job.used.has(nodeId);
     job.used.add(nodeId);
@@ -326,9 +326,6 @@ export class RedlockClient {
         lost: () => {
           this.#inFlight.delete(nodeId);
           this.#job?.broken.add(nodeId);
-        },
-        pushed: (reply) => {
-          throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
         },
       });
     this.#connections.set(nodeId, connection);

@@ -83,6 +83,7 @@ describe('gapsOf', () => {
     left: 0,
     ephemeral: 0,
     pipelined: 0,
+    batches: 0,
     quorums: 0,
   };
 

@@ -47,6 +47,8 @@ export interface RunCounts {
   readonly ephemeral: number;
   /** Checked replies to pipelined commands. */
   readonly pipelined: number;
+  /** Batches that were checked up to the end of their half-closed connection. */
+  readonly batches: number;
   /** Acquisitions and extensions that a majority of a Redlock list has confirmed. */
   readonly quorums: number;
 }
@@ -159,6 +161,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     served: queues.servedCount,
     ephemeral: world.ephemeral.doneCount,
     pipelined: world.pipelines.checkedCount,
+    batches: clientCounts.batches,
     quorums: world.votes.quorumCount,
     left: queues.leftCount,
   };

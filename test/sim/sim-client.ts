@@ -1,5 +1,4 @@
 import type { Prng } from '../../src/base/prng.ts';
-import type { OnRead } from './certainty.ts';
 import {
   drawSpelling,
   type Operation,
@@ -12,8 +11,7 @@ import {
 import type { Profile } from './profile.ts';
 import type { Answer, ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
-import type { OnReply } from './sim-process.ts';
-import { SimSession } from './sim-session.ts';
+import type { SentRequest, SimSocket, SocketEvents } from './sim-socket.ts';
 import type { TrustBook } from './trust-book.ts';
 import { Violation } from './violation.ts';
 
@@ -25,18 +23,17 @@ export const permitsKey = 'permits';
 export interface ClientPort {
   /** Returns a node that accepts connections, if any. */
   pickNode(prng: Prng): number | undefined;
-  /** Runs a command on a node. Returns false if the connection is refused or broken. */
-  execute(
+  open(
+    client: { readonly id: number; readonly prng: Prng },
     nodeId: number,
-    session: SimSession,
-    args: readonly string[],
-    reply: OnReply,
-    onRead?: OnRead,
-  ): boolean;
+    events: SocketEvents,
+  ): SimSocket;
   /** Returns whether the node has run without faults since `sinceMicros`. */
   wasHealthySince(nodeId: number, sinceMicros: number): boolean;
+  /** Returns whether all nodes and the network have been free of faults since `sinceMicros`. */
+  wasFlawlessSince(sinceMicros: number): boolean;
   /** Reports that a client has disconnected while it waited for a lock. */
-  leftQueue(key: string, owner: string): void;
+  leftQueue(key: string, owner: string, request: SentRequest): void;
 }
 
 export interface SimClientOptions {
@@ -50,7 +47,6 @@ export interface SimClientOptions {
   readonly scripts: Scripts;
   readonly keys: readonly string[];
   readonly counts: ClientCounts;
-  readonly trace: (line: () => string) => void;
 }
 
 /** Counts the events of all clients. A run without reads proves nothing. */
@@ -61,6 +57,8 @@ export interface ClientCounts {
   reads: number;
   unknown: number;
   down: number;
+  /** Batches whose connection the node closed in order. */
+  batches: number;
   lastDoneMicros: number;
 }
 
@@ -73,7 +71,6 @@ interface Held {
 const requestTimeoutMicros = 20_000_000;
 /** The maximum time that a client waits for a paused node before it switches to another one. */
 const hasteMicrosMax = 4_000_000;
-const clientDelayMicrosMax = 2_000;
 const ttlMsMin = 100;
 const waitMsMax = 3_000;
 
@@ -81,9 +78,8 @@ const waitMsMax = 3_000;
 export class SimClient {
   readonly #options: SimClientOptions;
   readonly #held = new Map<string, Held>();
-  #session: SimSession;
+  #socket: SimSocket | undefined;
   #nodeId: number | undefined;
-  #sessionCount = 0;
   #ownerCount = 0;
   #connection = 0;
   /** The next operation, if it isn't random. */
@@ -91,7 +87,6 @@ export class SimClient {
 
   constructor(options: SimClientOptions) {
     this.#options = options;
-    this.#session = this.#newSession();
   }
 
   start(): void {
@@ -129,29 +124,18 @@ export class SimClient {
     if (nodeId === undefined) return;
     const connection = this.#connection;
     const sentAtMicros = scheduler.nowMicros;
-    const session = this.#session;
     counts.sent += 1;
     trust.sent(request.operation, sentAtMicros);
-    let isReplySent = false;
-    scheduler.after(prng.below(clientDelayMicrosMax), () => {
-      const reply: OnReply = (value, readAtMicros) => {
-        isReplySent = true;
-        const span = { readAtMicros, answeredAtMicros: scheduler.nowMicros };
-        this.#options.trace(() => {
-          const told = `${request.args.join(' ')}: ${JSON.stringify(value)}`;
-          return `client ${this.#options.id} at node ${nodeId}: ${told}`;
-        });
-        // Check the reply after the current event, which may also commit entries.
-        scheduler.after(prng.below(clientDelayMicrosMax), () => {
-          const answer = this.#options.checker.check(request, value, span);
-          if (connection === this.#connection) this.#answered(request, answer, sentAtMicros);
-        });
-      };
-      if (connection !== this.#connection) return;
-      if (port.execute(nodeId, session, request.args, reply)) return;
-      counts.unknown += 1;
-      this.#disconnect();
-      this.#goOn(50_000);
+    this.#socket ??= port.open(this.#options, nodeId, {
+      ended: () => {
+        if (connection !== this.#connection) return;
+        counts.unknown += 1;
+        this.nodeDied(nodeId);
+      },
+    });
+    const sent = this.#socket.send(request.args, (reply, span) => {
+      const answer = this.#options.checker.check(request, reply, span);
+      if (connection === this.#connection) this.#answered(request, answer, sentAtMicros);
     });
     const waits = (): boolean =>
       connection === this.#connection && this.#pendingSince === sentAtMicros;
@@ -161,9 +145,9 @@ export class SimClient {
     const { operation } = request;
     if (request.args.includes('WAIT') && operation.kind === 'acquire' && prng.oneIn(4)) {
       scheduler.after(prng.below(waitMsMax * 1_000), () => {
-        if (!waits() || isReplySent) return;
+        if (!waits() || sent.isAnswered) return;
         this.#disconnect();
-        port.leftQueue(operation.key, operation.owner);
+        port.leftQueue(operation.key, operation.owner, sent);
         this.#goOn(0);
       });
     }
@@ -265,20 +249,15 @@ export class SimClient {
   }
 
   #disconnect(): void {
-    this.#session.close();
+    this.#socket?.close();
     this.#leave();
   }
 
   #leave(): void {
     this.#connection += 1;
     this.#pendingSince = -1;
-    this.#session = this.#newSession();
+    this.#socket = undefined;
     this.#nodeId = undefined;
-  }
-
-  #newSession(): SimSession {
-    this.#sessionCount += 1;
-    return new SimSession(this.#options.id * 1_000_000 + this.#sessionCount);
   }
 }
 

@@ -2,6 +2,8 @@ import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
+import type { Connection } from '../../src/connection/connection.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { ClusterParts } from '../../src/node/peers.ts';
 import { emptyStatus } from '../../src/node/status.ts';
@@ -10,20 +12,19 @@ import type { Partition } from '../../src/partition/partition.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
-import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
 import { RunTimes } from '../../src/scheduler/run-times.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { sha1Hex } from '../harness/request.ts';
-import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts';
 import type { Profile } from './profile.ts';
+import type { Circumstances } from './certainty.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
 import { commands, SimServer } from './sim-server.ts';
-import type { SimSession } from './sim-session.ts';
+import { type OnReply, SimSocket } from './sim-socket.ts';
 import { hostOf } from './sim-transport.ts';
 import { watchAppends, watchCheckpoints, watchSnapshots } from './watched-store.ts';
 
@@ -44,12 +45,6 @@ export interface ProcessObserver {
   ended(reason: string): void;
   log(message: string, details: object): void;
 }
-
-/**
- * Receives the reply to a request, and the time when the process read the request. A paused process
- * reads requests only when it resumes, and must not answer them from its earlier state.
- */
-export type OnReply = (reply: Reply, readAtMicros: number) => void;
 
 export interface OpenedData {
   readonly store: Store;
@@ -86,14 +81,11 @@ const longCommandOneIn = 50;
  */
 export class SimProcess implements DiskUser {
   readonly #options: ProcessOptions;
-  readonly #server = new SimServer({
-    administer: () => this.#cluster?.administer,
-    inTurn: (act) => this.#inTurn(act),
-    randomSeed: () => this.#options.prng.u32(),
-  });
+  readonly #server: SimServer;
   #alive = true;
   #isFailing = false;
   #paused = false;
+  #resumedAtMicros = 0;
   #isResuming = false;
   #tickDue = false;
   #backlog: (() => void)[] = [];
@@ -120,6 +112,14 @@ export class SimProcess implements DiskUser {
         this.#turnAtMicros = options.scheduler.nowMicros;
       },
     });
+    this.#server = new SimServer({
+      profile: options.profile,
+      prng: options.prng,
+      turn: this.#loop.turn,
+      wallMs: () => options.clock.wallMs,
+      administer: () => this.#cluster?.administer,
+      watchRequest: (session, args) => this.#watchRequest(session, args),
+    });
   }
 
   get alive(): boolean {
@@ -128,6 +128,10 @@ export class SimProcess implements DiskUser {
 
   get paused(): boolean {
     return this.#paused;
+  }
+
+  get resumedAtMicros(): number {
+    return this.#resumedAtMicros;
   }
 
   /** Undefined while the process is opening its data. */
@@ -180,7 +184,7 @@ export class SimProcess implements DiskUser {
       turn: this.#loop.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
-    this.#server.begin(this.#router, this.#loop.turn);
+    this.#server.begin(this.#router);
     this.#engine = new Engine({
       partitions,
       store,
@@ -212,23 +216,20 @@ export class SimProcess implements DiskUser {
     this.#tickLater();
   }
 
-  /** Runs a session's command now, or when the process resumes. */
-  execute(session: SimSession, args: readonly string[], reply: OnReply, onRead?: OnRead): void {
-    const dispatch = (): void => {
-      const readAtMicros = this.#options.scheduler.nowMicros;
-      const findCircumstances = this.#watchRequest(session, args);
-      let atReply: Circumstances | undefined;
-      onRead?.(() => atReply ?? findCircumstances());
-      this.#loop.begin();
-      this.#server.execute(session, args, (value) => {
-        atReply = findCircumstances();
-        checkCertainty(args, value, atReply);
-        reply(value, readAtMicros);
-      });
-    };
-    this.deliver(() => {
-      if (!session.closed) session.read(dispatch);
+  accept(socket: SimSocket): Connection {
+    return this.#server.accept(socket);
+  }
+
+  /** Sends one request on its own connection, from the same machine. */
+  ask(args: readonly string[], onReply: OnReply): SimSocket {
+    const { scheduler, prng } = this.#options;
+    const findProcess = () => (this.#router === undefined ? undefined : this);
+    const socket = new SimSocket({ scheduler, prng, delayMicrosMax: 0, findProcess, events: {} });
+    socket.send(args, (reply, span) => {
+      socket.close();
+      onReply(reply, span);
     });
+    return socket;
   }
 
   /** Delivers a committed message. */
@@ -238,7 +239,8 @@ export class SimProcess implements DiskUser {
 
   /** Handles a membership change requested by an operator. */
   administer(change: (cluster: ClusterParts['cluster']) => void): void {
-    this.#inTurn(() => {
+    this.deliver(() => {
+      this.#loop.begin();
       if (this.#cluster !== undefined) change(this.#cluster.cluster);
     });
   }
@@ -252,13 +254,6 @@ export class SimProcess implements DiskUser {
     }
     input();
     this.#settle();
-  }
-
-  #inTurn(act: () => void): void {
-    this.deliver(() => {
-      this.#loop.begin();
-      act();
-    });
   }
 
   later(delayMicros: number, then: () => void): void {
@@ -282,6 +277,7 @@ export class SimProcess implements DiskUser {
   resume(): void {
     if (!this.#paused || !this.#alive) return;
     this.#paused = false;
+    this.#resumedAtMicros = this.#options.scheduler.nowMicros;
     const backlog = this.#backlog;
     this.#backlog = [];
     // One poll phase reads all the inputs.
@@ -307,14 +303,12 @@ export class SimProcess implements DiskUser {
     this.#engine?.stop();
     for (const partition of this.#data?.partitions ?? []) partition.giveUp(failure.message);
     this.#alive = false;
+    this.#loop.turn.flush();
     this.#options.observer.ended(`${failure.code}: ${failure.message}`);
   }
 
   /** Returns a function that describes what has happened since the process read a request. */
-  #watchRequest(
-    { session: { transaction } }: SimSession,
-    [name]: readonly string[],
-  ): () => Circumstances {
+  #watchRequest({ transaction }: Session, [name]: readonly string[]): () => Circumstances {
     const { scheduler, profile } = this.#options;
     const readAtMicros = scheduler.nowMicros;
     const snapshotCount = this.#countSnapshots();
@@ -403,6 +397,8 @@ export class SimProcess implements DiskUser {
 
   #check(): void {
     this.#checks.run();
+    // A single node has no output for entries that wait for its disk.
+    if (this.#alive) for (const partition of this.partitions ?? []) this.#noteUnsynced(partition);
     if (this.#checks.isDue) this.#checkLater(1);
   }
 
@@ -426,15 +422,17 @@ export class SimProcess implements DiskUser {
     this.#options.observer.written({ ...append, entries }, this.#turnAtMicros);
   }
 
+  /** A leader replicates and applies entries while they still wait for its own disk. */
+  #noteUnsynced({ id, raft }: Partition): void {
+    if (!raft.isLeader || raft.durableIndex >= raft.lastIndex) return;
+    const entries = raft.findEntriesAfter(raft.durableIndex, Number.POSITIVE_INFINITY) ?? [];
+    this.#noteAppended({ partition: id, entries });
+  }
+
   #take(partition: Partition, output: Output): void {
     if (this.#cluster === undefined) return;
     if (output.snapshotRequests.length > 0) this.mayResume();
-    const { id, raft } = partition;
-    // A leader replicates and applies entries while they still wait for its own disk.
-    if (raft.isLeader && output.entries.length === 0 && raft.durableIndex < raft.lastIndex) {
-      const entries = raft.findEntriesAfter(raft.durableIndex, Number.POSITIVE_INFINITY) ?? [];
-      this.#noteAppended({ partition: id, entries });
-    }
+    if (output.entries.length === 0) this.#noteUnsynced(partition);
     this.#cluster.peers.take(partition, output);
   }
 }

@@ -1,77 +1,91 @@
 import { TimeLimit } from '../../src/base/meter.ts';
+import type { Prng } from '../../src/base/prng.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
-import type { Connection } from '../../src/connection/connection.ts';
+import { UNLIMITED } from '../../src/commands/users/users.ts';
+import {
+  Connection,
+  type ConnectionObserver,
+  type ConnectionServices,
+  connectionLimits,
+} from '../../src/connection/connection.ts';
 import { Dispatcher } from '../../src/connection/dispatch.ts';
+import { SessionRegistry } from '../../src/connection/session-registry.ts';
 import { Subscriptions } from '../../src/connection/subscriptions.ts';
-import type { Reply } from '../../src/resp/reply.ts';
+import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Monitors } from '../../src/server/monitors.ts';
-import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
-import type { SessionHome, SimSession } from './sim-session.ts';
+import type { Circumstances } from './certainty.ts';
+import type { Profile } from './profile.ts';
+import type { SimSocket } from './sim-socket.ts';
 import { redlockKeys } from './vote-checker.ts';
 
 export const commands = createCommandTable(allCommands);
 
-const silentObserver: SessionObserver = {
-  monitors: new Monitors({ wallMicros: () => 0, deliveries: noDeliveries }),
-  micros: () => 0,
-  sessionOpened: () => undefined,
-  sessionClosed: () => undefined,
-  connectionRefused: () => undefined,
-  loginFailed: () => undefined,
-  handshakeFailed: () => undefined,
-  bytesReceived: () => undefined,
-  bytesSent: () => undefined,
-  commandDone: () => undefined,
-  partitionDone: () => undefined,
-  commandReplaced: () => undefined,
-  commandRefused: () => undefined,
-  commandMissing: () => undefined,
-  rolledBack: () => undefined,
-  redlockDetected: () => undefined,
-};
+export interface SimServerOptions {
+  readonly profile: Profile;
+  readonly prng: Prng;
+  readonly turn: Turn;
+  readonly wallMs: () => number;
+  /** Handles requests from operators; undefined on a single node. */
+  readonly administer: () => ServerPort['administer'];
+  /** Returns a function that describes what has happened since a request was read. */
+  readonly watchRequest: (session: Session, args: readonly string[]) => () => Circumstances;
+}
 
-/** The sessions of one simulated process, and the server functions that their commands use. */
-export class SimServer implements SessionHome {
-  readonly subscriptions = new Subscriptions({
-    deliveries: () => this.#turn?.deliveries ?? noDeliveries(),
-    onDropped: () => undefined,
-  });
+const ignore = (): void => undefined;
+
+/** The connections of one simulated process, and the server functions that their commands use. */
+export class SimServer {
+  readonly subscriptions: Subscriptions;
   readonly port: ServerPort;
-  readonly #sessions = new Map<number, SimSession>();
-  #router: RouterPort | undefined;
-  #turn: Turn | undefined;
-  #dispatcher: Dispatcher | undefined;
-  readonly #inTurn: (act: () => void) => void;
+  readonly #options: SimServerOptions;
+  readonly #registry = new SessionRegistry();
+  readonly #sockets = new Map<Session, SimSocket>();
+  readonly #observer: ConnectionObserver = {
+    monitors: new Monitors({ wallMicros: () => 0, deliveries: noDeliveries }),
+    micros: () => 0,
+    sessionOpened: ignore,
+    sessionClosed: (session, reason) => {
+      this.#sockets.get(session)?.closed(reason);
+      this.#sockets.delete(session);
+    },
+    loginFailed: ignore,
+    bytesReceived: ignore,
+    bytesSent: ignore,
+    commandDone: ignore,
+    partitionDone: ignore,
+    commandReplaced: ignore,
+    commandRefused: ignore,
+    commandMissing: ignore,
+    rolledBack: ignore,
+    redlockDetected: ignore,
+  };
+  #services: ConnectionServices | undefined;
 
-  constructor(options: {
-    /** Handles requests from operators; undefined on a single node. */
-    readonly administer: () => ServerPort['administer'];
-    /** Runs a function in a turn of the process, unless it has ended. */
-    readonly inTurn: (act: () => void) => void;
-    readonly randomSeed: () => number;
-  }) {
-    const { subscriptions } = this;
-    const { administer, inTurn, randomSeed } = options;
-    this.#inTurn = inTurn;
-    const sessions = { find: (id: number) => this.#sessions.get(id)?.session };
+  constructor(options: SimServerOptions) {
+    const { administer, prng, turn } = options;
+    this.#options = options;
+    this.subscriptions = new Subscriptions({
+      deliveries: () => turn.deliveries,
+      onDropped: ignore,
+    });
     const server = {
       redisVersion: '8.4.0',
       timeLimit: new TimeLimit({ nowMs: () => 0, limitMs: () => 100 }),
       sha1Hex,
-      observer: silentObserver,
-      randomSeed,
-      log: () => undefined,
-      subscriptions,
-      tracking: { setMode: () => undefined },
-      users: { isCurrent: true },
+      observer: this.#observer,
+      randomSeed: () => prng.u32(),
+      log: ignore,
+      subscriptions: this.subscriptions,
+      users: { isCurrent: true, default: UNLIMITED },
       uniqueOwners: (key: string) => redlockKeys.some((each) => each === key),
-      sessions,
+      sessions: this.#registry,
       get administer() {
         return administer();
       },
@@ -80,44 +94,42 @@ export class SimServer implements SessionHome {
     this.port = server as unknown as ServerPort;
   }
 
-  /** Starts to run commands. */
-  begin(router: RouterPort, turn: Turn): void {
-    this.#router = router;
-    this.#turn = turn;
-    this.#dispatcher = new Dispatcher({ commands, router, observer: silentObserver, turn });
-  }
-
-  get context(): SessionHome['context'] {
-    return { server: this.port, commands };
-  }
-
-  get router(): RouterPort {
-    if (this.#router === undefined) throw new RangeError('the process is not ready to serve');
-    return this.#router;
-  }
-
-  /** Runs one request of a session in the current turn. */
-  execute(session: SimSession, args: readonly string[], reply: (reply: Reply) => void): void {
-    if (this.#dispatcher === undefined) return;
-    this.#sessions.set(session.id, session);
-    session.connect(this);
-    session.expect(reply);
-    this.#dispatcher.dispatch(session as unknown as Connection, args);
-  }
-
-  serveLast(session: SimSession, args: readonly string[], reply: (reply: Reply) => void): void {
-    const work = (): void => {
-      if (!session.closed) this.execute(session, args, reply);
+  /** Starts to accept connections. */
+  begin(router: RouterPort): void {
+    const { turn, wallMs, profile, watchRequest } = this.#options;
+    const observer = this.#observer;
+    const dispatcher = new Dispatcher({ commands, router, observer, turn });
+    const dispatch = dispatcher.dispatch.bind(dispatcher);
+    dispatcher.dispatch = (connection, args) => {
+      const { session } = connection;
+      this.#sockets.get(session)?.dispatching(args, () => watchRequest(session, args));
+      dispatch(connection, args);
     };
-    this.#turn?.enqueueSlow({ isQueued: false, work });
+    this.#services = {
+      dispatcher,
+      router,
+      turn,
+      observer,
+      commands,
+      wallMs,
+      server: this.port,
+      registry: this.#registry,
+      subscriptions: this.subscriptions,
+      limits: { ...connectionLimits, ...profile.connectionLimits },
+      // Simulated clients don't log in.
+      unauthenticated: new UnauthenticatedSessions(),
+      failedLogins: new FailedLogins(),
+      delay: () => ignore,
+    };
   }
 
-  resume(work: () => void): void {
-    this.#turn?.enqueue({ isQueued: false, work });
-  }
-
-  left(session: SimSession): void {
-    this.#sessions.delete(session.id);
-    this.#inTurn(() => session.cleanUp());
+  accept(socket: SimSocket): Connection {
+    if (this.#services === undefined) throw new RangeError('the process is not ready to serve');
+    const peerAddress = `198.51.100.${this.#options.prng.between(1, 3)}:40000`;
+    const connection = new Connection(socket, { peerAddress }, this.#services);
+    // As after HELLO 3, whose reply needs the parts of the server that aren't simulated.
+    connection.session.protocol = 3;
+    this.#sockets.set(connection.session, socket);
+    return connection;
   }
 }

@@ -83,10 +83,10 @@ export class SteadyClient {
     const timer = scheduler.after(3 * replyMsMax * 1_000, () => done(undefined, sentMs));
     const { process } = this.#node;
     if (process?.partitions === undefined) return;
-    process.execute(this.#world.newSession(), args, (reply) => {
+    process.ask(args, (reply) => {
       if (scheduler.nowMs - sentMs >= 3 * replyMsMax) return;
       timer.cancel();
-      scheduler.after(0, () => done(reply, sentMs));
+      done(reply, sentMs);
     });
   }
 

@@ -1,4 +1,5 @@
 import { Prng } from '../../src/base/prng.ts';
+import { BatchClient } from './batch-client.ts';
 import { ChannelClient } from './channel-client.ts';
 import type { ConnectionOptions } from './client-connection.ts';
 import type { CollectionChecker } from './collection-checker.ts';
@@ -7,6 +8,7 @@ import type { EphemeralChecker } from './ephemeral-checker.ts';
 import { EphemeralClient } from './ephemeral-client.ts';
 import { FlushClient } from './flush-client.ts';
 import { HeartbeatClient } from './heartbeat-client.ts';
+import type { LeaseBook } from './lease-book.ts';
 import type { MessageChecker } from './message-checker.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { PipelineClient } from './pipeline-client.ts';
@@ -14,15 +16,15 @@ import type { Profile } from './profile.ts';
 import { RedlockClient } from './redlock-client.ts';
 import type { ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
-import type { ClientPort } from './sim-client.ts';
+import type { ClientCounts, ClientPort } from './sim-client.ts';
 import type { TransactionChecker } from './transaction-checker.ts';
 import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
 import type { VoteChecker } from './vote-checker.ts';
 
 /**
- * A client that runs transactions or pipelines, uses channels, collections, ephemeral locks or
- * Redlock, sends heartbeats, or flushes a database.
+ * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
+ * locks or Redlock, sends heartbeats, or flushes a database.
  */
 export interface OtherClient {
   start(): void;
@@ -44,13 +46,15 @@ export interface TrafficOptions {
   readonly strikeNow: () => void;
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
-  readonly trace: ConnectionOptions['trace'];
+  readonly book: LeaseBook;
+  readonly counts: ClientCounts;
 }
 
 /** Two groups of keys, each in one slot, and two channels. The clients compete for them. */
 const names = [0, 1];
 /** These clients pause longer by this factor, because a transaction consists of many requests. */
 const patience = 3;
+const batchThinkMs = 20_000;
 const slots = names.map((at) => ['a', 'b', 'c'].map((key) => `{many:${at}}.${key}`));
 const channels = names.map((at) => `news:${at}`);
 
@@ -59,9 +63,9 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   const { profile, prng, firstId, transactions, messages } = options;
   const { transactionClientCount, channelClientCount, flushClientCount } = profile;
   const connection = (at: number): ConnectionOptions & { readonly thinkMs: number } => {
-    const { scheduler, port, trace } = options;
+    const { scheduler, port } = options;
     const thinkMs = patience * profile.thinkMs;
-    return { id: firstId + at, prng: new Prng(prng.u32()), scheduler, port, trace, thinkMs };
+    return { id: firstId + at, prng: new Prng(prng.u32()), scheduler, port, thinkMs };
   };
   const clients: OtherClient[] = [];
   for (let at = 0; at < transactionClientCount; at += 1) {
@@ -92,6 +96,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   for (let at = 0; at < profile.pipelineClientCount; at += 1) {
     const own = { checker: options.pipelines, strikeNow: options.strikeNow };
     clients.push(new PipelineClient({ ...connection(clients.length), ...own }));
+  }
+  for (let at = 0; at < profile.batchClientCount; at += 1) {
+    const own = { book: options.book, counts: options.counts, thinkMs: batchThinkMs };
+    clients.push(new BatchClient({ ...connection(clients.length), ...own }));
   }
   for (let at = 0; at < profile.redlockClientCount; at += 1) {
     const { votes: checker, strikeNow, trust } = options;

@@ -30,9 +30,6 @@ export class TransactionClient {
     this.#options = options;
     this.#connection = new ClientConnection(options, {
       lost: () => this.#begin(reconnectMicros),
-      pushed: (reply) => {
-        throw new Violation('a reply matches its request', `pushed ${reply.kind}`);
-      },
     });
   }
 

@@ -5,6 +5,7 @@ import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { replicaOf } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { sha1Hex } from '../harness/request.ts';
+import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { stringsOf } from './collection-request.ts';
 import { EphemeralChecker } from './ephemeral-checker.ts';
@@ -30,7 +31,7 @@ import {
   sharedKey,
 } from './sim-client.ts';
 import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
-import { SimSession } from './sim-session.ts';
+import { type SentRequest, SimSocket } from './sim-socket.ts';
 import { StateTrace } from './state-trace.ts';
 import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
@@ -61,6 +62,8 @@ const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
+const watchMicros = 1_000_000;
+const clientDelayMicrosMax = 2_000;
 
 /**
  * The simulation of one seed: a cluster, its clients, its faults, and the checkers that check them.
@@ -91,6 +94,7 @@ export class World {
     reads: 0,
     unknown: 0,
     down: 0,
+    batches: 0,
     lastDoneMicros: 0,
   };
   /**
@@ -110,7 +114,9 @@ export class World {
   readonly #seed: number;
   #clientsStopped = false;
   #linkChangedAtMicros = 0;
-  #sessionCount = 0;
+  /** The last time at which `#watchFaults` found a fault, and the leaders that it last saw. */
+  #flawedAtMicros = 0;
+  #lastLeaders: string | undefined;
 
   constructor(options: WorldOptions) {
     const { seed } = options;
@@ -154,7 +160,6 @@ export class World {
       prng: new Prng(prng.u32()),
       roster,
       scheduler,
-      newSession: () => this.newSession(),
       trace,
       died,
       removed: (nodeId) => {
@@ -183,6 +188,7 @@ export class World {
     for (const node of this.roster.active) node.start();
     for (const client of [...this.#clients, ...this.#others]) client.start();
     this.nemesis.start();
+    this.#watchFaults();
     this.sickParts?.start();
     if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
@@ -195,8 +201,9 @@ export class World {
   /** Checks the replicas that the last event may have changed. */
   observe(): void {
     if (this.#touched.size === 0) return;
-    const { redlockClientCount, nodeCount } = this.profile;
-    const countMax = waitingMax + redlockClientCount * nodeCount * inFlightMax;
+    const { redlockClientCount, batchClientCount, nodeCount } = this.profile;
+    const countMax =
+      waitingMax + redlockClientCount * nodeCount * inFlightMax + batchClientCount * batchCountMax;
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
@@ -216,12 +223,6 @@ export class World {
     }
     this.#touched.clear();
     this.messages.settle();
-  }
-
-  /** Returns a session for a command that the simulation itself sends. */
-  newSession(): SimSession {
-    this.#sessionCount += 1;
-    return new SimSession(this.#sessionCount);
   }
 
   /** Returns one key for each partition. Clients never use these keys. */
@@ -283,7 +284,8 @@ export class World {
       trust: this.#trust,
       port: this.#clientPort(),
       firstId: profile.clientCount + 1,
-      trace: (line) => this.#trace?.tell(line()),
+      book: this.book,
+      counts: this.clientCounts,
     });
   }
 
@@ -305,7 +307,6 @@ export class World {
         scripts: { sha1Hex },
         keys,
         counts: this.clientCounts,
-        trace: (line) => this.#trace?.tell(line()),
       });
     });
   }
@@ -316,28 +317,72 @@ export class World {
         const up = this.nodes.filter(({ status }) => status === 'up');
         return up.length === 0 || this.#clientsStopped ? undefined : prng.pick(up).nodeId;
       },
-      execute: (nodeId, session, args, reply, onRead) => {
-        const { process } = this.#node(nodeId);
-        if (process?.partitions === undefined || this.#clientsStopped) return false;
-        process.execute(session, args, reply, onRead);
-        return true;
-      },
+      open: ({ id, prng }, nodeId, events) =>
+        new SimSocket({
+          scheduler: this.scheduler,
+          prng,
+          delayMicrosMax: clientDelayMicrosMax,
+          events,
+          findProcess: () => {
+            const { process } = this.#node(nodeId);
+            return process?.router === undefined || this.#clientsStopped ? undefined : process;
+          },
+          onWritten: (args, reply, { readAtMicros }) => {
+            const describe = (): string => {
+              const request = args.join(' ').slice(0, 400);
+              return `client ${id} at node ${nodeId}: ${request}: ${JSON.stringify(reply).slice(0, 400)}`;
+            };
+            this.#trace?.tell(describe());
+            if (reply.kind !== 'error' || /^(NOSCRIPT|LOCKED) /.test(reply.text)) return;
+            check(
+              !this.#wasFlawlessSince(readAtMicros),
+              'a healthy cluster gives no error',
+              describe,
+            );
+          },
+        }),
       wasHealthySince: (nodeId, sinceMicros) => {
         const { disk, process } = this.#node(nodeId);
         const disturbedAtMicros = this.#stoppedAtMicros.get(nodeId) ?? 0;
         const unwell =
           disk.stuck || disk.slowMicros + disk.delayMicros > 0 || process?.paused !== false;
-        return !unwell && disturbedAtMicros < sinceMicros;
+        if (unwell || !process.alive) return false;
+        return Math.max(disturbedAtMicros, process.resumedAtMicros) < sinceMicros;
       },
-      leftQueue: (key, owner) => this.#checkLeft(key, owner),
+      wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
+      leftQueue: (key, owner, request) => this.#checkLeft(key, owner, request),
     };
   }
 
-  /** Checks some time after a client has stopped waiting that it doesn't hold the lock. */
-  #checkLeft(key: string, owner: string): void {
+  /** Notes faults that may be over by the time that `#wasFlawlessSince` is asked. */
+  #watchFaults(): void {
+    if (!this.#isFlawless) this.#flawedAtMicros = this.scheduler.nowMicros;
+    this.#lastLeaders = this.#leaders;
+    this.scheduler.after(watchMicros, () => this.#watchFaults());
+  }
+
+  #wasFlawlessSince(sinceMicros: number): boolean {
+    return this.#flawedAtMicros < sinceMicros - cancelMicrosMax && this.#isFlawless;
+  }
+
+  /** Whether there is no fault now, and the leaders are those of the last `#watchFaults`. */
+  get #isFlawless(): boolean {
+    if (!this.network.isFlawless) return false;
+    const leaders = this.#leaders;
+    const areAllUp = this.roster.active.every(({ status }) => status === 'up');
+    const isSettled = areAllUp && leaders !== undefined && leaders === this.#lastLeaders;
+    return isSettled && this.#wasCalmSince(this.scheduler.nowMicros);
+  }
+
+  /**
+   * Checks some time after a client has stopped waiting that it doesn't hold the lock. A node that
+   * has written the reply must assume that the client has read it.
+   */
+  #checkLeft(key: string, owner: string, request: SentRequest): void {
     const sinceMicros = this.scheduler.nowMicros;
     const leaders = this.#leaders;
     this.scheduler.after(cancelMicrosMax, () => {
+      if (request.isAnswered) return;
       const isSettled = this.#isCommitted && leaders !== undefined && leaders === this.#leaders;
       if (isSettled && this.#wasCalmSince(sinceMicros)) this.queues.left(key, owner);
     });
@@ -366,7 +411,9 @@ export class World {
     const running = this.nodes.filter(({ status }) => status !== 'down');
     return running.every(({ nodeId }) => {
       const isLinked = running.every((other) => {
-        return other.nodeId === nodeId || this.network.isUp(nodeId, other.nodeId);
+        const { network } = this;
+        const to = other.nodeId;
+        return to === nodeId || (network.isUp(nodeId, to) && network.isOpen(nodeId, to));
       });
       // A node that is being removed may no longer know the leaders.
       const isMember = this.roster.standingOf(nodeId) === 'member';

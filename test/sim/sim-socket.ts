@@ -1,0 +1,326 @@
+import type { ByteString } from '../../src/base/byte-string.ts';
+import type { Prng } from '../../src/base/prng.ts';
+import type { CloseReason } from '../../src/commands/connection/session.ts';
+import type { Connection } from '../../src/connection/connection.ts';
+import type { Socket } from '../../src/connection/replies.ts';
+import type { Reply } from '../../src/resp/reply.ts';
+import { requestOf } from '../harness/request.ts';
+import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts';
+import type { Span } from './reply-checker.ts';
+import { ReplyParser } from './reply-parser.ts';
+import type { Scheduler } from './scheduler.ts';
+import type { SimProcess } from './sim-process.ts';
+import { check } from './violation.ts';
+
+export type OnReply = (reply: Reply, span: Span) => void;
+
+/** What the client of a socket learns, apart from replies. */
+export interface SocketEvents {
+  /** Without this function, a message counts as the reply to the next request. */
+  pushed?(reply: Reply): void;
+  /** The node closes the connection. `ended` follows after the replies that are in transit. */
+  closing?(reason: CloseReason): void;
+  /** @param isOrderly false if the connection was refused or reset */
+  ended?(isOrderly: boolean): void;
+}
+
+export interface SimSocketOptions {
+  readonly scheduler: Scheduler;
+  readonly prng: Prng;
+  /** The longest time that bytes take in either direction. */
+  readonly delayMicrosMax: number;
+  /** Returns the process behind the port, if it serves clients. */
+  readonly findProcess: () => SimProcess | undefined;
+  /** Called when the node writes a reply. */
+  readonly onWritten?: (args: readonly string[], reply: Reply, span: Span) => void;
+  readonly events: SocketEvents;
+}
+
+export interface SentRequest {
+  readonly args: readonly string[];
+  readonly onReply: OnReply;
+  readonly onRead: OnRead | undefined;
+  /** When the node took the request from its parser. A paused one does that when it resumes. */
+  readAtMicros: number;
+  findCircumstances: (() => Circumstances) | undefined;
+  /** Whether the node has written the reply. */
+  isAnswered: boolean;
+}
+
+/** A reply on its way to the client. */
+interface Written {
+  bytes: number;
+  readonly deliver: () => void;
+}
+
+/** The sizes of the kernel's buffers for replies, scaled down like the replies. */
+const windowsBytes = [256, 4_096, 65_536];
+const splitOneIn = 8;
+
+/**
+ * A TCP connection between a client and the production `Connection`. Requests travel as bytes, which
+ * are split and joined at random. Replies fill a bounded buffer until the client reads them.
+ */
+export class SimSocket implements Socket {
+  readonly #options: SimSocketOptions;
+  readonly #windowBytes: number;
+  #process: SimProcess | undefined;
+  #connection: Connection | undefined;
+  /** The requests without a written reply. The node has read the first `#readCount` of them. */
+  readonly #unanswered: SentRequest[] = [];
+  #readCount = 0;
+  #lastRead: readonly string[] | undefined;
+  /** The latest bytes on their way to the node. Later ones join them until they arrive. */
+  #segment: { text: ByteString } | undefined;
+  #segmentAtMicros = 0;
+  #sendFromMicros = 0;
+  /** The bytes that have arrived, but that the node hasn't read, and whether their end has. */
+  #input: ByteString = '';
+  #inputState: 'open' | 'ending' | 'ended' = 'open';
+  #isPaused = false;
+  #output: Written[] = [];
+  #outputBytes = 0;
+  #isReceiveScheduled = false;
+  #readFromMicros = 0;
+  #needsDrain = false;
+  #onSent: (() => void) | undefined;
+  #isClosedByNode = false;
+  #isClosedByClient = false;
+
+  constructor(options: SimSocketOptions) {
+    this.#options = options;
+    this.#windowBytes = options.prng.pick(windowsBytes);
+  }
+
+  /*
+   * The client's end.
+   */
+
+  send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
+    const { prng } = this.#options;
+    const unread = { readAtMicros: 0, findCircumstances: undefined, isAnswered: false };
+    const request = { args, onReply, onRead, ...unread };
+    this.#unanswered.push(request);
+    const text = requestOf(args);
+    const cut = prng.oneIn(splitOneIn) ? prng.below(text.length) : 0;
+    if (cut > 0) {
+      this.#transmit(text.slice(0, cut));
+      this.#segment = undefined;
+    }
+    this.#transmit(text.slice(cut));
+    return request;
+  }
+
+  /** Delays the next bytes. */
+  delaySending(micros: number): void {
+    if (micros === 0) return;
+    const { nowMicros } = this.#options.scheduler;
+    this.#sendFromMicros =
+      Math.max(this.#segmentAtMicros, this.#sendFromMicros, nowMicros) + micros;
+    this.#segment = undefined;
+  }
+
+  /** Reads no replies for some time. */
+  delayReading(micros: number): void {
+    this.#readFromMicros = this.#options.scheduler.nowMicros + micros;
+  }
+
+  /** Ends the requests and keeps reading, as `nc -N` does. The end may arrive with the last bytes. */
+  halfClose(): void {
+    const { prng, scheduler } = this.#options;
+    const lastMicros = Math.max(this.#segmentAtMicros, this.#sendFromMicros) - scheduler.nowMicros;
+    scheduler.after(Math.max(0, lastMicros) + 1 + (prng.oneIn(2) ? 0 : this.#drawDelay()), () => {
+      this.#endInput();
+    });
+  }
+
+  /**
+   * Abandons the connection, with a reset or a FIN. After a FIN, the node learns that the client is
+   * gone only when it writes.
+   */
+  close(): void {
+    if (this.#isClosedByClient) return;
+    this.#isClosedByClient = true;
+    const isClean = this.#output.length === 0 && this.#options.prng.oneIn(2);
+    if (isClean) this.#endInput();
+    else this.#reset();
+  }
+
+  /*
+   * The node's end.
+   */
+
+  get unsentBytes(): number {
+    return Math.max(0, this.#outputBytes - this.#windowBytes);
+  }
+
+  write(text: ByteString): boolean {
+    const parser = new ReplyParser(text);
+    for (let start = 0; start < text.length; start = parser.at) {
+      const deliver = this.#match(parser.next());
+      this.#output.push({ bytes: parser.at - start, deliver });
+    }
+    this.#outputBytes += text.length;
+    this.#receiveLater();
+    this.#needsDrain = this.unsentBytes > 0;
+    return !this.#needsDrain;
+  }
+
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    this.#process?.later(1, () => this.#read());
+  }
+
+  end(onSent: () => void): void {
+    if (this.unsentBytes > 0) this.#onSent = onSent;
+    else this.#process?.later(1, onSent);
+  }
+
+  /** The kernel still sends the bytes that it has taken. */
+  destroy(): void {
+    this.#isClosedByNode = true;
+    while (this.unsentBytes > 0) this.#outputBytes -= this.#output.pop()?.bytes ?? 0;
+    this.#receiveLater();
+  }
+
+  /** Called with the reason after `destroy`. */
+  closed(reason: CloseReason): void {
+    if (!this.#isClosedByClient) this.#options.events.closing?.(reason);
+  }
+
+  /** Called before the node dispatches a request, which it may do more than once. */
+  dispatching(args: readonly string[], watch: () => () => Circumstances): void {
+    if (args === this.#lastRead) return;
+    this.#lastRead = args;
+    const request = this.#unanswered[this.#readCount];
+    const isSame = request?.args.every((arg, at) => arg === args[at]) === true;
+    check(isSame, 'a node reads the requests that were sent', () => args.join(' '));
+    this.#readCount += 1;
+    request.readAtMicros = this.#options.scheduler.nowMicros;
+    request.findCircumstances = watch();
+    request.onRead?.(() => circumstancesOf(request));
+  }
+
+  #transmit(text: ByteString): void {
+    const { scheduler } = this.#options;
+    if (this.#segment !== undefined) {
+      this.#segment.text += text;
+      return;
+    }
+    const segment = { text };
+    const atMicros = scheduler.nowMicros + this.#drawDelay();
+    this.#segment = segment;
+    this.#segmentAtMicros = Math.max(atMicros, this.#segmentAtMicros + 1, this.#sendFromMicros);
+    scheduler.after(this.#segmentAtMicros - scheduler.nowMicros, () => {
+      if (this.#segment === segment) this.#segment = undefined;
+      if (!this.#isClosedByClient) this.#arrive(segment.text);
+    });
+  }
+
+  #arrive(text: ByteString): void {
+    const process = this.#options.findProcess();
+    this.#process ??= process;
+    if (process === undefined || process !== this.#process) {
+      this.#isClosedByClient = true;
+      this.#reset();
+      return this.#options.events.ended?.(false);
+    }
+    this.#input += text;
+    process.deliver(() => {
+      this.#connection ??= process.accept(this);
+      this.#read();
+    });
+  }
+
+  #endInput(): void {
+    if (this.#inputState === 'open') this.#inputState = 'ending';
+    this.#process?.deliver(() => this.#read());
+  }
+
+  #read(): void {
+    if (this.#isPaused || this.#isClosedByNode) return;
+    if (this.#input !== '') {
+      const bytes = Buffer.from(this.#input, 'latin1');
+      this.#input = '';
+      this.#connection?.read(bytes, bytes.length);
+    }
+    if (this.#inputState !== 'ending' || this.#isPaused) return;
+    this.#inputState = 'ended';
+    this.#connection?.endInput();
+  }
+
+  #reset(): void {
+    this.#input = '';
+    this.#process?.deliver(() => this.#connection?.close('connection error'));
+  }
+
+  /** Finds the request of a reply, and returns the function that passes the reply to the client. */
+  #match(reply: Reply): () => void {
+    const { scheduler, events, onWritten } = this.#options;
+    const [word] = reply.kind === 'push' ? reply.items : [];
+    if (word?.kind === 'bulk' && word.value !== 'subscribe' && events.pushed !== undefined) {
+      return () => events.pushed?.(reply);
+    }
+    const request = this.#readCount > 0 ? this.#unanswered.shift() : undefined;
+    check(request !== undefined, 'a reply matches its request', () => JSON.stringify(reply));
+    this.#readCount -= 1;
+    const seen = circumstancesOf(request);
+    request.findCircumstances = () => seen;
+    request.isAnswered = true;
+    checkCertainty(request.args, reply, seen);
+    const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
+    onWritten?.(request.args, reply, span);
+    return () => request.onReply(reply, span);
+  }
+
+  #receiveLater(): void {
+    if (this.#isReceiveScheduled) return;
+    this.#isReceiveScheduled = true;
+    const { scheduler } = this.#options;
+    const pauseMicros = this.#isClosedByClient ? 0 : this.#readFromMicros - scheduler.nowMicros;
+    scheduler.after(Math.max(pauseMicros, this.#drawDelay()), () => {
+      this.#isReceiveScheduled = false;
+      this.#receive();
+    });
+  }
+
+  /** The client reads what the kernel has taken, which makes room for more. */
+  #receive(): void {
+    let leftBytes = Math.min(this.#outputBytes, this.#windowBytes);
+    if (this.#isClosedByClient) return leftBytes > 0 ? this.#reset() : undefined;
+    this.#outputBytes -= leftBytes;
+    for (let [next] = this.#output; next !== undefined && leftBytes > 0; [next] = this.#output) {
+      const takenBytes = Math.min(leftBytes, next.bytes);
+      leftBytes -= takenBytes;
+      next.bytes -= takenBytes;
+      if (next.bytes > 0 || this.#isClosedByClient) break;
+      this.#output.shift();
+      next.deliver();
+    }
+    if (this.#output.length > 0) this.#receiveLater();
+    else if (this.#isClosedByNode && !this.#isClosedByClient) {
+      this.#isClosedByClient = true;
+      this.#options.events.ended?.(true);
+    }
+    if (this.unsentBytes > 0 || !this.#needsDrain) return;
+    this.#needsDrain = false;
+    this.#process?.deliver(() => {
+      this.#connection?.drained();
+      this.#onSent?.();
+    });
+  }
+
+  #drawDelay(): number {
+    const { prng, delayMicrosMax } = this.#options;
+    return delayMicrosMax === 0 ? 0 : prng.below(delayMicrosMax);
+  }
+}
+
+function circumstancesOf({ findCircumstances }: SentRequest): Circumstances {
+  if (findCircumstances === undefined) throw new RangeError('the node has not read the request');
+  return findCircumstances();
+}
