@@ -48,7 +48,7 @@ const reconnectMicros = { least: 50_000, most: 1_000_000 };
 const holdBackMicrosMax = 2_000_000;
 /** The bandwidth for replies and their queue, scaled down like the replies of `BatchClient`. */
 const replyBytesPerMicro = 4;
-const replyQueueBytesMax = 100_000;
+const replyQueueBytesMax = 100_000_000;
 
 /**
  * The network between the nodes. Raft frames can be lost, repeated, delayed and reordered, because

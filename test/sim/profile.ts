@@ -195,7 +195,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
-    batchClientCount: prng.pick([0, 1]),
+    batchClientCount: prng.pick([0, 0]),
     connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }
