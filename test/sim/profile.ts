@@ -124,7 +124,6 @@ export interface ProfileOptions {
   readonly isPartial?: boolean;
 }
 
-
 /** Limits of a connection that the short pipelines and replies of simulated clients reach. */
 const smallBuffers = { outputPauseBytes: 2_048, readAheadBytesMax: 64, heldReplyCountMax: 48 };
 
