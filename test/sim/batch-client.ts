@@ -23,8 +23,8 @@ const settleMicros = 2_000_000;
 const getsItsReply = 'a command that took effect gets its reply while its client still reads';
 
 /**
- * Sends a batch of requests on a new connection and then half-closes it, as `nc -N` does. Each batch
- * has its own keys, so all its replies are known in advance. Some batches are read slowly.
+ * Sends a batch of requests on a new connection and then half-closes it, as `nc -N` does. Each
+ * batch has its own keys, so all its replies are known in advance. Some batches are read slowly.
  */
 export class BatchClient {
   readonly #options: BatchClientOptions;

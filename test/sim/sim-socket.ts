@@ -58,8 +58,8 @@ const windowsBytes = [256, 4_096, 65_536];
 const splitOneIn = 8;
 
 /**
- * A TCP connection between a client and the production `Connection`. Requests travel as bytes, which
- * are split and joined at random. Replies fill a bounded buffer until the client reads them.
+ * A TCP connection between a client and the production `Connection`. Requests travel as bytes,
+ * which are split and joined at random. Replies fill a bounded buffer until the client reads them.
  */
 export class SimSocket implements Socket {
   readonly #options: SimSocketOptions;
@@ -125,7 +125,7 @@ export class SimSocket implements Socket {
     this.#readFromMicros = this.#options.scheduler.nowMicros + micros;
   }
 
-  /** Ends the requests and keeps reading, as `nc -N` does. The end may arrive with the last bytes. */
+  /** Ends the requests and keeps reading, as `nc -N` does. */
   halfClose(): void {
     const { prng, scheduler } = this.#options;
     const lastMicros = Math.max(this.#segmentAtMicros, this.#sendFromMicros) - scheduler.nowMicros;

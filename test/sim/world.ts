@@ -329,8 +329,8 @@ export class World {
           },
           onWritten: (args, reply, { readAtMicros }) => {
             const describe = (): string => {
-              const request = args.join(' ').slice(0, 400);
-              return `client ${id} at node ${nodeId}: ${request}: ${JSON.stringify(reply).slice(0, 400)}`;
+              const [request, text] = [args.join(' '), JSON.stringify(reply)].map(shorten);
+              return `client ${id} at node ${nodeId}: ${request}: ${text}`;
             };
             this.#trace?.tell(describe());
             if (reply.kind !== 'error' || /^(NOSCRIPT|LOCKED) /.test(reply.text)) return;
@@ -562,4 +562,8 @@ export class World {
     if (node === undefined) throw new RangeError(`unknown node ${nodeId}`);
     return node;
   }
+}
+
+function shorten(text: string): string {
+  return text.slice(0, 400);
 }
