@@ -219,6 +219,8 @@ export const limits = {
   expirationsPerTurnMax: 500,
   /** Number of steps between two clock reads. A lock script takes fewer steps. See `TimeLimit`. */
   stepsPerClockRead: 10_000,
+  /** More steps than any command takes for two collections of the largest size. */
+  collectionStepCountMax: 1_500_000,
   /** Maximum number of tokens in a script. Compiling takes about 4 µs per token. */
   scriptTokenCountMax: 250_000,
   /** Maximum memory use of a script's strings and tables. */

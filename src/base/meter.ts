@@ -54,6 +54,8 @@ export class TimeLimit implements Meter {
   readonly #limitMs: () => number;
   readonly #postponed: (() => void)[] = [];
   #stepsLeft = 0;
+  /** The steps that the unit may still take regardless of the limit, as of the last clock read. */
+  #stepsAllowed = 0;
   #startMs: number | undefined;
   #startCpuMs = 0;
   #trialMicros = Number.POSITIVE_INFINITY;
@@ -67,6 +69,7 @@ export class TimeLimit implements Meter {
   /** Starts a unit of work, which is a trial if it has a finite budget. */
   begin(trialMicros: number = Number.POSITIVE_INFINITY): void {
     this.#stepsLeft = limits.stepsPerClockRead;
+    this.#stepsAllowed = 0;
     this.#startMs = undefined;
     this.#trialMicros = trialMicros;
     if (this.#postponed.length > 0) this.#postponed.length = 0;
@@ -96,12 +99,18 @@ export class TimeLimit implements Meter {
     if (this.#postponed.length > 0) for (const action of this.#postponed.splice(0)) action();
   }
 
+  /** Lets the unit take so many more steps on any machine. It doesn't extend a trial. */
+  allow(stepCount: number): void {
+    this.#stepsAllowed = stepCount;
+  }
+
   step(count = 1): void {
     this.#stepsLeft -= count;
     if (this.#stepsLeft <= 0) this.#readClock();
   }
 
   #readClock(): void {
+    this.#stepsAllowed -= limits.stepsPerClockRead - this.#stepsLeft;
     this.#stepsLeft = limits.stepsPerClockRead;
     const nowMs = this.#nowMs();
     if (this.#startMs === undefined) this.#startCpuMs = this.#cpuMs?.() ?? 0;
@@ -110,7 +119,7 @@ export class TimeLimit implements Meter {
     if (elapsedMs * 1_000 > this.#trialMicros) throw new TrialOver();
     // CPU time is slower to read, and a thread can't use more of it than the time that has passed.
     const limitMs = this.#limitMs();
-    if (elapsedMs <= limitMs) return;
+    if (elapsedMs <= limitMs || this.#stepsAllowed > 0) return;
     const usedMs = this.#cpuMs === undefined ? elapsedMs : this.#cpuMs() - this.#startCpuMs;
     if (usedMs > limitMs) throw new TimeLimitExceeded(limitMs);
   }

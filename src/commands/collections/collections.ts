@@ -32,6 +32,14 @@ const EMPTY: Readonly<Record<CollectionType, Collection>> = {
   zset: new Collection('zset'),
 };
 
+/**
+ * Lets a command that a client sent on its own finish, however slow the machine is. The size limits
+ * bound its work, and it would be wrong to accept a collection that can't be used.
+ */
+export function allowToFinish({ within, server }: KeyContext): void {
+  if (within === 'nothing') server.timeLimit.allow(limits.collectionStepCountMax);
+}
+
 /** Runs a command that only reads a collection. @param read returns the reply */
 export function readCollection(
   context: KeyContext,
@@ -39,6 +47,7 @@ export function readCollection(
   type: CollectionType,
   read: (collection: Collection) => Reply,
 ): Reply {
+  allowToFinish(context);
   const found = findCollection(context, key, type);
   return found instanceof Collection ? read(found) : found;
 }
@@ -55,6 +64,7 @@ export function changeCollection(
   change: (draft: Draft) => Reply,
 ): Reply {
   const { keyspace, db, meter } = context;
+  allowToFinish(context);
   const lease = keyspace.find(db, key);
   if (lease !== undefined && lease.type !== type) return WRONG_TYPE;
   const draft = (lease === undefined ? EMPTY[type] : collectionOf(lease, meter)).draft(meter);

@@ -218,13 +218,7 @@ const hdel: Command = {
   arguments: [KEY, FIELDS],
   runs: 'keys',
   execute: (context, [, key = '', ...fields]) =>
-    changeCollection(context, key, 'hash', (hash) => {
-      const sizeBefore = hash.size;
-      context.meter.step(fields.length);
-      for (const field of fields) hash.delete(field);
-      const count = sizeBefore - hash.size;
-      return integer(count);
-    }),
+    changeCollection(context, key, 'hash', (hash) => integer(hash.deleteAll(fields))),
 };
 
 /** redis.io/commands/hlen */

@@ -1,5 +1,6 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { assertNever } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { type Meter, stepsPerKey } from '../../base/meter.ts';
 import { Collection } from '../../keyspace/collections/collection.ts';
 import { type ErrorReply, error, integer, type Reply } from '../../resp/reply.ts';
@@ -17,7 +18,7 @@ import {
   word,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { findCollection, storeCollection } from './collections.ts';
+import { allowToFinish, findCollection, storeCollection } from './collections.ts';
 import { parseScore, storedScore } from './score-ranges.ts';
 import {
   type Aggregate,
@@ -125,8 +126,12 @@ const sdiffstore: Command = {
 function storeSets(context: KeyContext, args: readonly ByteString[], operation: Operation): Reply {
   const operands = findOperands(context, args.slice(2), 'set');
   if ('kind' in operands) return operands;
-  const members = operation(operands, { meter: context.meter }).map(({ name }) => ({ name }));
-  return storeCollection(context, args[1] ?? '', 'set', members);
+  return storeCollection(
+    context,
+    args[1] ?? '',
+    'set',
+    operation(operands, { meter: context.meter }),
+  );
 }
 
 /** redis.io/commands/sintercard */
@@ -196,8 +201,10 @@ function readSortedSets(
 ): Reply {
   const query = parseQuery(context, args, 1, [...scoreOptionsOf(operation), 'WITHSCORES']);
   if ('kind' in query) return query;
+  let compareCount = 0;
   const members = operation(query.operands, query).sort((first, second) => {
-    context.meter.step();
+    // A comparison takes a fraction of a step.
+    if (compareCount++ % 8 === 0) context.meter.step();
     return compareMembers(first, second);
   });
   return membersReply(members, query.withScores);
@@ -383,6 +390,8 @@ function findOperands(
     if (!(members instanceof Collection)) return members;
     operands.push({ members, hasScores, weight: 1 });
   }
+  const memberCount = operands.reduce((count, { members }) => count + members.size, 0);
+  if (memberCount <= 2 * limits.elementCountMax) allowToFinish(context);
   return operands;
 }
 

@@ -1,7 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Meter } from '../../base/meter.ts';
 import type { Collection } from '../../keyspace/collections/collection.ts';
-import type { Element } from '../../keyspace/collections/element.ts';
+import { type Element, NameTable } from '../../keyspace/collections/element.ts';
 import type { ScoredMember } from './sorted-set-ranges.ts';
 
 /* Computes unions, intersections and differences of sets and sorted sets. */
@@ -35,28 +35,34 @@ export const aggregates: ReadonlyMap<ByteString, Aggregate> = new Map<ByteString
 ]);
 
 export const union: Operation = (operands, { meter, aggregate = sum }) => {
-  const result = new Map<ByteString, { readonly name: ByteString; score: number }>();
+  const distinct = new Set(operands.map(({ members }) => members));
+  const countMax = [...distinct].reduce((count, { size }) => count + size, 0);
+  const result = new NameTable<{ name: ByteString; nameHash: number; score: number }>(
+    countMax,
+    meter,
+  );
   for (const operand of smallestFirst(operands, meter)) {
     for (const member of membersOf(operand, meter)) {
-      const { name } = member;
       const score = zeroIfNaN(scoreOf(member, operand));
-      const found = result.get(name);
-      if (found === undefined) result.set(name, { name, score });
-      else found.score = aggregate(found.score, score);
+      const found = result.add({ name: member.name, nameHash: member.nameHash, score });
+      if (found !== undefined) found.score = aggregate(found.score, score);
     }
   }
-  return [...result.values()];
+  return result.items;
 };
 
 export const intersection: Operation = (operands, { meter, aggregate = sum, countMax }) => {
   const [smallest, ...others] = smallestFirst(operands, meter);
   const result: ScoredMember[] = [];
   if (smallest === undefined) return result;
+  const lookupCount = Math.min(smallest.members.size, countMax ?? Number.POSITIVE_INFINITY);
+  const finders: ReturnType<Collection['finderFor']>[] = [];
   for (const member of membersOf(smallest, meter)) {
     let score = zeroIfNaN(scoreOf(member, smallest));
-    const isInAll = others.every((other) => {
+    const isInAll = others.every((other, at) => {
       meter.step();
-      const found = other.members.find(member.name);
+      finders[at] ??= other.members.finderFor(lookupCount, meter);
+      const found = finders[at](member);
       if (found !== undefined) score = aggregate(score, scoreOf(found, other));
       return found !== undefined;
     });
@@ -68,22 +74,21 @@ export const intersection: Operation = (operands, { meter, aggregate = sum, coun
 
 export const difference: Operation = ([first, ...others], { meter }) => {
   if (first === undefined) return [];
-  const result = new Map<ByteString, ScoredMember>();
-  for (const member of membersOf(first, meter)) {
-    result.set(member.name, { name: member.name, score: scoreOf(member, first) });
-  }
+  const { size } = first.members;
+  const result = new NameTable<Element>(size, meter);
+  for (const member of membersOf(first, meter)) result.add(member);
+  const removed = new Set<number | undefined>();
   for (const other of others) {
     // Walking the smaller side keeps both a huge operand and many small ones cheap.
-    if (other.members.size < result.size) {
-      for (const { name } of membersOf(other, meter)) result.delete(name);
+    if (other.members.size < 16 * size) {
+      for (const member of membersOf(other, meter)) removed.add(result.find(member)?.id);
       continue;
     }
-    for (const name of result.keys()) {
-      meter.step();
-      if (other.members.find(name) !== undefined) result.delete(name);
-    }
+    meter.step(size);
+    for (const { name, id } of result.items) if (other.members.find(name)) removed.add(id);
   }
-  return [...result.values()];
+  const kept = result.items.filter(({ id }) => !removed.has(id));
+  return kept.map((member) => ({ name: member.name, score: scoreOf(member, first) }));
 };
 
 /** Redis adds scores in this order, and the order affects how a sum is rounded. */

@@ -57,11 +57,7 @@ export function removeMembers(
   type: 'set' | 'zset',
   members: readonly ByteString[],
 ): Reply {
-  return changeCollection(context, key, type, (set) => {
-    const sizeBefore = set.size;
-    for (const member of members) set.delete(member);
-    return integer(sizeBefore - set.size);
-  });
+  return changeCollection(context, key, type, (set) => integer(set.deleteAll(members)));
 }
 
 /** redis.io/commands/smove */
@@ -109,7 +105,7 @@ const spop: Command = {
     return changeCollection(context, key, 'set', (set) => {
       const members = pickDistinct(context, set, count);
       if (members.length === set.size) set.deleteRange(0, set.size);
-      else for (const { name } of members) set.delete(name);
+      else set.deleteAll(members.map(({ name }) => name));
       return countText === undefined ? bulkOrNull(members[0]?.name) : setReply(members);
     });
   },

@@ -178,6 +178,7 @@ const zrangestore: Command = {
   execute(context, [, destination = '', source = '', ...rest]) {
     const query = parseRangeQuery(rest, { withScores: false });
     if ('kind' in query) return query;
+    allowToFinish(context);
     const set = findCollection(context, source, 'zset');
     if (!(set instanceof Collection)) return set;
     const members = membersIn(set, query.select(set), context.meter);

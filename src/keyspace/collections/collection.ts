@@ -9,6 +9,7 @@ import {
   compareValues,
   type Element,
   elementOf,
+  NameTable,
   sortByName,
 } from './element.ts';
 import { RankedTree } from './ranked-tree.ts';
@@ -38,7 +39,8 @@ interface Content {
   nextId: number;
   textBytes: number;
   digest: number;
-  /** The element that was found last. A script often reads an element and then changes it. */
+  /** The last lookup. A script often reads an element and then changes it. */
+  foundName: ByteString | undefined;
   found: Element | undefined;
 }
 
@@ -88,9 +90,20 @@ export class Collection {
 
   find(name: ByteString): Element | undefined {
     const { content } = this;
-    if (content.found?.name !== name)
+    if (content.foundName !== name) {
       content.found = content.byName?.find(elementOf(name, '', 0, 0));
+      content.foundName = name;
+    }
     return content.found;
+  }
+
+  /** Returns a function like `find` that is the fastest one for so many calls. */
+  finderFor(count: number, meter: Meter | undefined): (probe: Element) => Element | undefined {
+    if (!isMany(count, this.size)) return (probe) => this.content.byName?.find(probe);
+    const table = new NameTable<Element>(this.size, meter);
+    meter?.step(this.size);
+    for (const element of this.slice()) table.add(element);
+    return (probe) => table.find(probe);
   }
 
   /** Returns the first holder whose value starts with `prefix`. */
@@ -145,7 +158,7 @@ export class Collection {
   }
 
   draft(meter?: Meter): Draft {
-    const { byScore, byName, byValue, nextId, textBytes, digest, found } = this.content;
+    const { byScore, byName, byValue, nextId, textBytes, digest, foundName, found } = this.content;
     const content = {
       byScore: byScore.copy(),
       byName: byName?.copy(),
@@ -153,6 +166,7 @@ export class Collection {
       nextId,
       textBytes,
       digest,
+      foundName,
       found,
     };
     return new Draft(this.type, this.id, content, meter);
@@ -228,6 +242,28 @@ export class Draft extends Collection {
     return true;
   }
 
+  /** Removes elements by name, and returns how many existed. */
+  deleteAll(names: readonly ByteString[]): number {
+    const { size } = this;
+    if (!isMany(names.length, size)) {
+      for (const name of names) this.delete(name);
+      return size - this.size;
+    }
+    const find = this.finderFor(names.length, this.#meter);
+    const removed = new Set<number>();
+    for (const name of names) {
+      this.#meter?.step(1 + (name.length >>> 8));
+      const element = find(elementOf(name, '', 0, 0));
+      if (element === undefined || removed.has(element.id)) continue;
+      removed.add(element.id);
+      this.#record({ kind: 'delete', name }, 0);
+      this.#count(element, -1);
+      this.#removesOwner = true;
+    }
+    if (removed.size > 0) this.#keep(({ id }) => !removed.has(id));
+    return removed.size;
+  }
+
   /** Inserts an item into a list, before the one that has this rank. */
   insert(rank: number, value: ByteString): void {
     this.#record({ kind: 'insert', rank, value }, value.length);
@@ -259,7 +295,7 @@ export class Draft extends Collection {
     const first = Math.max(0, start);
     this.#record({ kind: 'delete-range', start: first, end: first + removed.length }, 0);
     this.#meter?.step(removed.length);
-    if (removed.length > 64 + this.size / 16) this.#rebuildWithout(removed);
+    if (isMany(removed.length, this.size)) this.#rebuildWithout(removed);
     else for (const element of removed) this.#remove(element);
     const kept = this.type === 'list' ? this.slice(first - 1, first + 1) : [];
     const isRepeated = ({ value }: Element): boolean => kept.some((each) => each.value === value);
@@ -269,6 +305,9 @@ export class Draft extends Collection {
   /** Makes several changes, such as those of another replica's draft. */
   applyAll(edits: readonly Edit[]): void {
     if (this.size === 0 && edits.length > 64 && this.#load(edits)) return;
+    if (edits.length > 64 && edits.every((edit) => edit.kind === 'delete')) {
+      return void this.deleteAll(edits.map(({ name }) => name));
+    }
     for (const edit of edits) this.#apply(edit);
   }
 
@@ -315,7 +354,8 @@ export class Draft extends Collection {
       elements.push(elementOf(edit.name, edit.value, edit.kind === 'set' ? id : edit.score, id));
     }
     const byName = sortByName(elements);
-    if (byName.some((each, at) => at > 0 && byName[at - 1]?.name === each.name)) return false;
+    if (byName.some((each, at) => at > 0 && compareNames(byName[at - 1] ?? each, each) === 0))
+      return false;
     for (const element of elements) this.#count(element, 1);
     for (const edit of edits) this.edits.push(edit);
     content.nextId += elements.length;
@@ -360,20 +400,23 @@ export class Draft extends Collection {
 
   /** Removes a long range of elements, much faster than one by one. */
   #rebuildWithout(range: readonly Element[]): void {
-    const { content } = this;
     const first = range[0];
     const last = range.at(-1);
     assert(first !== undefined && last !== undefined, 'the range has an element');
-    const isKept = (element: Element): boolean =>
-      compareScores(element, first) < 0 || compareScores(element, last) > 0;
+    this.#keep((each) => compareScores(each, first) < 0 || compareScores(each, last) > 0);
+    for (const element of range) this.#count(element, -1);
+  }
+
+  #keep(isKept: (element: Element) => boolean): void {
+    const { content } = this;
     content.byScore = content.byScore.filter(isKept);
     content.byName = content.byName?.filter(isKept);
     content.byValue = content.byValue?.filter(isKept);
-    for (const element of range) this.#count(element, -1);
   }
 
   #count({ name, value, score, id, nameHash }: Element, sign: 1 | -1): void {
     const { content } = this;
+    content.foundName = undefined;
     content.found = undefined;
     content.textBytes += sign * (name.length + value.length);
     const hash = mix(hashBytes(value, nameHash), score, id) ^ ((score % 1) * 2 ** 31);
@@ -413,6 +456,11 @@ const stepsPerEdit = 2;
 /** Longer values are removed before they are replaced, so that no tree keeps them in memory. */
 const retainedBytesMax = 256;
 
+/** Whether one pass over all elements is faster than so many lookups. */
+function isMany(count: number, size: number): boolean {
+  return count > 64 + size / 16;
+}
+
 function emptyContent(type: ElementType): Content {
   return {
     byScore: RankedTree.empty(compareScores),
@@ -421,6 +469,7 @@ function emptyContent(type: ElementType): Content {
     nextId: 0,
     textBytes: 0,
     digest: 0,
+    foundName: undefined,
     found: undefined,
   };
 }

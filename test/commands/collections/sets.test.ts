@@ -178,3 +178,19 @@ test('numkeys and options do not count as keys when a command is routed', () => 
   expect(shownReply(outcome.reply)).toBe(1);
   expect(shownReply(routed.exec('ZRANGE {a}d 2 2 BYSCORE'))).toEqual([['m']]);
 });
+
+test('a command on two collections of the largest size finishes on any machine', () => {
+  const routed = new Routed(1, { timeLimit: timeLimitOf(0) }).lead();
+  const ask = (...args: string[]): string => {
+    const outcome = routed.run(...args);
+    routed.settle();
+    return outcome.reply.kind;
+  };
+  const names = Array.from({ length: limits.elementCountMax }, (_, at) => `${(at * 7_919) % 1e6}`);
+  for (const half of [names.slice(0, 50_000), names.slice(50_000)]) ask('SADD', 's', ...half);
+  const lines = ['ZINTERSTORE z 2 s s', 'ZUNION 2 s z', 'SPOP s 99999', 'ZRANGESTORE d z 0 -1'];
+  const kinds = lines.map((line) => ask(...line.split(' ')));
+  expect(kinds).toEqual(['integer', 'array', 'set', 'integer']);
+  expect(ask('ZUNION', '3', 'z', 'z', 'z')).toBe('error');
+  expect(ask('EVAL', "return redis.call('zinter', 1, 'z')", '0')).toBe('error');
+});
