@@ -18,6 +18,5 @@ test('node-redis with clientSideCache reads its own writes on a single node', as
   const hitCount = client.clientSideCache?.stats().hitCount;
   client.destroy();
   expect(hitCount).toBeGreaterThan(0);
-  // A server that is out of time for deliveries sends an invalidation one turn later.
-  expect(outdatedCount).toBeLessThan(roundCount / 4);
+  expect(outdatedCount).toBe(0);
 });

@@ -39,7 +39,8 @@ interface TrackingOptions {
  *
  * A node may apply an entry after the reply to a read that has already seen it. The client then
  * gets an unneeded invalidation, which does no harm. The changes of a turn are collected, and each
- * turn sends a limited number of invalidations.
+ * turn sends a limited number of invalidations. Those for a client's own write don't wait: if they
+ * left after the reply, the client would read its old copy.
  */
 export class Tracking implements TrackingPort, Invalidations {
   readonly #options: TrackingOptions;
@@ -53,6 +54,8 @@ export class Tracking implements TrackingPort, Invalidations {
   readonly #byPrefix = new Map<number, Map<ByteString, Set<number>>>();
   /** The changed keys, each with the clients that have read it and must be notified. */
   readonly #outdated = new Map<ByteString, Set<number>>();
+  /** The entry of `#outdated` that is being sent, which may take several turns. */
+  #sending: readonly [key: ByteString, readers: Set<number>] | undefined;
   /**
    * The changed keys about which the clients with BCAST must be notified. The value is the client
    * that made all changes of the key and uses NOLOOP; 0 if there is none.
@@ -98,8 +101,8 @@ export class Tracking implements TrackingPort, Invalidations {
     for (const prefix of session.tracking?.prefixes ?? []) this.#removePrefix(prefix, id);
     for (const prefix of mode?.prefixes ?? []) this.#addPrefix(prefix, id);
     session.tracking = mode;
-    // The author stays after NOLOOP has ended, because locks with SESSION also rely on it.
-    if (mode?.noLoop === true) session.author = `${this.#options.processId}:${id}`;
+    // The author stays after tracking has ended, because locks with SESSION also rely on it.
+    if (mode !== undefined) session.author = `${this.#options.processId}:${id}`;
     if (mode !== undefined) this.#clients.add(id);
     else this.#clients.delete(id);
     if (!this.isActive) this.#forgetReaders();
@@ -122,12 +125,13 @@ export class Tracking implements TrackingPort, Invalidations {
 
   keyChanged(key: ByteString, author: ByteString): void {
     const readers = this.#readers.get(key);
-    if (readers === undefined && this.#byPrefix.size === 0) return;
-    const authorId = this.#findAuthorId(author);
+    const session = this.#findAuthor(author);
+    const authorId = session?.tracking?.noLoop === true ? session.id : 0;
     if (readers !== undefined) this.#removeKey(key, readers);
     // The author isn't notified, so it may keep its copy.
     if (readers?.delete(authorId) === true) this.#addReader(key, authorId);
     if (readers !== undefined) this.#noteOutdated(key, readers);
+    if (session !== undefined) this.#sendEarly(key, session.id);
     if (this.#byPrefix.size > 0) this.#noteBroadcast(key, authorId);
   }
 
@@ -146,14 +150,30 @@ export class Tracking implements TrackingPort, Invalidations {
     do {
       if (this.#hasAllChanged) {
         this.#hasAllChanged = false;
-        yield* this.#sendAll(this.#clients, NULL);
+        for (const id of currentOf(this.#clients)) {
+          this.#send(id, NULL);
+          yield writingMicros(0);
+        }
       }
       for (const [key, readers] of this.#outdated) {
         this.#outdated.delete(key);
         this.#pendingBytes -= bytesOfChange(key, readers.size);
-        yield* this.#sendAll(readers, array([bulk(key)]));
+        this.#sending = [key, readers];
+        for (const id of readers) {
+          readers.delete(id);
+          this.#send(id, array([bulk(key)]));
+          yield writingMicros(0);
+        }
       }
     } while (this.#hasAllChanged);
+  }
+
+  /** Sends the invalidation of a key that a client is still owed, regardless of the budget. */
+  #sendEarly(key: ByteString, id: number): void {
+    const isQueued = this.#outdated.get(key)?.delete(id) === true;
+    if (isQueued) this.#pendingBytes -= itemBytes;
+    const isNext = this.#sending?.[0] === key && this.#sending[1].delete(id);
+    if (isQueued || isNext) this.#send(id, array([bulk(key)]));
   }
 
   /** Notifies each client of many changed keys at once. */
@@ -200,13 +220,6 @@ export class Tracking implements TrackingPort, Invalidations {
     return permissions?.allowsReading(key) !== false;
   }
 
-  *#sendAll(clients: ReadonlySet<number>, keys: Reply): Steps {
-    for (const id of currentOf(clients)) {
-      this.#send(id, keys);
-      yield writingMicros(0);
-    }
-  }
-
   /** @param keys an array of keys, or null for all keys */
   #send(id: number, keys: Reply): void {
     const session = this.#options.sessions.find(id);
@@ -233,12 +246,12 @@ export class Tracking implements TrackingPort, Invalidations {
     }
   }
 
-  /** Returns the id of the session with this author, if it uses NOLOOP; otherwise 0. */
-  #findAuthorId(author: ByteString): number {
+  /** Returns the session with this author, if it is on this node. */
+  #findAuthor(author: ByteString): SessionPort | undefined {
+    if (author === '') return undefined;
     const start = `${this.#options.processId}:`;
-    if (!author.startsWith(start)) return 0;
-    const session = this.#options.sessions.find(Number(author.slice(start.length)));
-    return session?.tracking?.noLoop === true ? session.id : 0;
+    if (!author.startsWith(start)) return undefined;
+    return this.#options.sessions.find(Number(author.slice(start.length)));
   }
 
   #noteOutdated(key: ByteString, readers: Set<number>): void {

@@ -35,7 +35,10 @@ describe('an invalidation', () => {
     const expected = `_\r\n+OK\r\n${invalidation('k')}`;
     const chunks: string[] = [];
     client.stream.on('data', (chunk) => chunks.push(String(chunk)));
+    // An earlier change is still queued, and other deliveries have used up this turn.
     server.tracking.keyChanged('k', '');
+    server.turn.deliveries.charge(limits.deliveryMicrosMax);
+    server.tracking.keyChanged('k', client.session.author);
     server.commit();
     await client.read(expected);
     expect(chunks).toEqual([expected]);
