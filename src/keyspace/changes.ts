@@ -33,6 +33,7 @@ export class Changes {
   readonly #preserved: Lease[] = [];
   #count = 0;
   #lastingCount = 0;
+  #retainedBytes = 0;
 
   constructor(rows: LeaseRows, earlier?: Changes) {
     this.#rows = rows;
@@ -51,6 +52,16 @@ export class Changes {
    */
   get lastingCount(): number {
     return this.#lastingCount;
+  }
+
+  /** The memory that only the next checkpoint needs: deleted keys and old versions of elements. */
+  get retainedBytes(): number {
+    return this.#retainedBytes;
+  }
+
+  /** The same for the last checkpoint, until it has read its changes. */
+  get frozenBytes(): number {
+    return this.#earlier?.retainedBytes ?? 0;
   }
 
   /**
@@ -75,7 +86,10 @@ export class Changes {
     const marks = this.#change(row, lease);
     if (marks & LASTING) this.#lastingCount -= 1;
     if (marks & NEW) this.#count -= 1;
-    else this.#deleted.add(lease.key);
+    else {
+      this.#deleted.add(lease.key);
+      this.#retainedBytes += lease.key.length;
+    }
     this.#rows.setMarks(row, 0);
     if (lease.elements !== undefined) this.#countElements(lease.key, lease, undefined);
   }
@@ -94,21 +108,28 @@ export class Changes {
 
   /** Iterates over the frozen changes, each of which can be read only once. */
   *read(): Iterable<FrozenLease> {
-    const stored = this.#stored;
-    const frozenOf = (key: ByteString, lease?: Lease): FrozenLease => {
-      return { key, lease, stored: stored.size === 0 ? undefined : stored.get(key) };
-    };
-    for (const key of this.#deleted) yield frozenOf(key);
-    for (const lease of this.#takeMarked()) yield frozenOf(lease.key, lease);
-    for (const lease of this.#preserved) yield frozenOf(lease.key, lease);
+    for (const key of this.#deleted) yield* this.#readOne(key, undefined);
+    for (const lease of this.#takeMarked()) yield* this.#readOne(lease.key, lease);
+    for (const lease of this.#preserved) yield* this.#readOne(lease.key, lease);
     this.#deleted.clear();
     this.#preserved.length = 0;
-    stored.clear();
+    this.#retainedBytes = 0;
+  }
+
+  *#readOne(key: ByteString, lease: Lease | undefined): Iterable<FrozenLease> {
+    const stored = this.#stored.size === 0 ? undefined : this.#stored.get(key);
+    yield { key, lease, stored };
+    if (stored === undefined) return;
+    this.#stored.delete(key);
+    this.#retainedBytes -= stored.bytesRetainedAfter(lease?.elements);
   }
 
   /** Returns the marks of a new row. */
   #add(key: ByteString): number {
-    if (this.#deleted.size > 0 && this.#deleted.delete(key)) return CHANGED;
+    if (this.#deleted.size > 0 && this.#deleted.delete(key)) {
+      this.#retainedBytes -= key.length;
+      return CHANGED;
+    }
     this.#count += 1;
     return CHANGED | NEW;
   }
@@ -119,14 +140,20 @@ export class Changes {
     const marks = (both >> this.#shift) & 0xf;
     if (marks !== 0) return marks;
     const earlier = this.#earlier;
-    if (both !== 0 && earlier !== undefined) earlier.#preserved.push(previous);
+    if (both !== 0 && earlier !== undefined) {
+      earlier.#preserved.push(previous);
+      earlier.#retainedBytes += previous.key.length + previous.value.length;
+    }
     if (previous.elements !== undefined) this.#stored.set(previous.key, previous.elements);
     this.#count += 1;
     return CHANGED;
   }
 
   #countElements(key: ByteString, before: Lease | undefined, after: Lease | undefined): void {
-    const storedSize = this.#stored.get(key)?.size ?? 0;
+    const stored = this.#stored.get(key);
+    const storedSize = stored?.size ?? 0;
+    this.#retainedBytes -= stored?.bytesRetainedAfter(before?.elements) ?? 0;
+    this.#retainedBytes += stored?.bytesRetainedAfter(after?.elements) ?? 0;
     this.#lastingCount -= Math.abs((before?.elements?.size ?? 0) - storedSize);
     this.#lastingCount += Math.abs((after?.elements?.size ?? 0) - storedSize);
   }

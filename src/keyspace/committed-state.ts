@@ -154,6 +154,16 @@ export class CommittedState {
     return this.#databases.reduce((sum, { longLeaseBytes }) => sum + longLeaseBytes, 0);
   }
 
+  /** Memory on V8's heap that the next checkpoint frees; see `Changes.retainedBytes`. */
+  get retainedBytes(): number {
+    return this.#databases.reduce((sum, { changes }) => sum + changes.retainedBytes, 0);
+  }
+
+  /** Memory on V8's heap that the running checkpoint frees. */
+  get frozenBytes(): number {
+    return this.#databases.reduce((sum, { changes }) => sum + changes.frozenBytes, 0);
+  }
+
   /** Whether any lease has an expiry. */
   get anyExpires(): boolean {
     return this.#databases.some(({ expiringCount }) => expiringCount > 0);

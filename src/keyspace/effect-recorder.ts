@@ -154,6 +154,10 @@ export abstract class EffectRecorder {
     return this.#growthLimit.bytes - this.#grownBytes >= this.byteCount;
   }
 
+  protected get refusesUpdates(): boolean {
+    return this.#growthLimit.refusesUpdates === true;
+  }
+
   /** Whether the reserve for locks has room left. */
   protected get hasRoomForLocks(): boolean {
     return this.#grownBytes <= this.#growthLimit.lockBytes;

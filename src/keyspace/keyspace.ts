@@ -108,7 +108,8 @@ export class Keyspace extends EffectRecorder {
 
   /** Returns whether the effects since `savepoint` are allowed at the limit; see `reserve.ts`. */
   fitsReserve({ effectCount }: Pick<Savepoint, 'effectCount'>): boolean {
-    const layers = { committed: this.committed, overlay: this.overlay, nowMs: this.#nowMs };
+    const { committed, overlay, refusesUpdates } = this;
+    const layers = { committed, overlay, nowMs: this.#nowMs, refusesUpdates };
     const use = reserveUseOf(this.effects.slice(effectCount), layers);
     return use === 'none' || (use === 'lock' && this.hasRoomForLocks);
   }

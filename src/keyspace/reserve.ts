@@ -20,18 +20,21 @@ export interface GrowthLimit {
   readonly lockBytes: number;
   /** Whether V8's heap determines `bytes`, and not `maxmemory`. */
   readonly isOfHeap?: boolean;
+  /** Whether old versions take so much memory that replacing elements counts as adding them. */
+  readonly refusesUpdates?: boolean;
 }
 
 interface Layers {
   readonly committed: CommittedState;
   readonly overlay: Overlay;
   readonly nowMs: number;
+  readonly refusesUpdates: boolean;
 }
 
 /** Returns whether a turn's last effects need no memory, only that of locks, or other memory. */
 export function reserveUseOf(
   effects: readonly Effect[],
-  { committed, overlay, nowMs }: Layers,
+  { committed, overlay, nowMs, refusesUpdates }: Layers,
 ): 'none' | 'lock' | 'other' {
   let use: 'none' | 'lock' = 'none';
   for (const effect of effects) {
@@ -42,7 +45,8 @@ export function reserveUseOf(
     // Check the final state, because a script may set the expiry after the value, or release the
     // lock again.
     const lease = overlay.find(db, key);
-    if (lease === undefined || hasNotGrown(lease, committed.find(db, key))) continue;
+    if (lease === undefined || hasNotGrown(lease, committed.find(db, key), refusesUpdates))
+      continue;
     if (lease.expiresAtMs === NEVER) return 'other';
     if (isExtension(effect)) continue;
     if (lease.expiresAtMs > nowMs + limits.lockMsMax) return 'other';
@@ -64,11 +68,13 @@ export function isSmall(textBytes: number): boolean {
 }
 
 /** Returns whether a collection has only lost or updated elements, as in a release or renewal. */
-function hasNotGrown(lease: Lease, previous: Lease | undefined): boolean {
+function hasNotGrown(lease: Lease, previous: Lease | undefined, refusesUpdates: boolean): boolean {
   if (previous?.type !== lease.type || !isCollection(lease)) return false;
   if (lease.expiresAtMs === NEVER && previous.expiresAtMs !== NEVER) return false;
   // The value may no longer be packed, so its length says little.
   const now = collectionOf(lease);
   const before = collectionOf(previous);
+  const isUpdate = lease.elements !== previous.elements && now.size === before.size;
+  if (refusesUpdates && isUpdate) return false;
   return now.size <= before.size && now.textBytes <= before.textBytes;
 }

@@ -1,4 +1,5 @@
 import { totalmem } from 'node:os';
+import { getHeapStatistics } from 'node:v8';
 import type { MemberMemory } from '../cluster/member-memory.ts';
 import type { GrowthLimit } from '../keyspace/reserve.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -7,7 +8,7 @@ import type { Partition } from '../partition/partition.ts';
 export interface MemoryStatus {
   /** The total: data, log entries in memory, and client connections. */
   readonly usedBytes: number;
-  /** The part used by leases and scripts. */
+  /** The part used by leases and scripts, and by old versions that a checkpoint is due for. */
   readonly dataBytes: number;
   /** The part used by client connections, mainly buffers. */
   readonly connectionBytes: number;
@@ -36,7 +37,7 @@ interface MemoryOptions {
   /** This node's own `maxmemory`. */
   readonly ownBytesMax: () => number;
   readonly connectionBytes: () => number;
-  /** V8's heap limit, in bytes; see `heapShare`. */
+  /** See `usableHeapBytes` and `heapShare`. */
   readonly heapBytesMax: number;
   readonly log: (message: string, details: object, level?: 'info' | 'warn') => void;
 }
@@ -63,6 +64,22 @@ const reserveBytesMin = 1024 * 1024;
  */
 const heapShare = 0.4;
 
+/** What the process needs on the heap without data: code, buffers and the work of one turn. */
+const heapBaseBytes = 32 * 1024 * 1024;
+
+/**
+ * Old versions of collections are kept until the next checkpoint. Above this fraction of the limit,
+ * that checkpoint is due, and the rest counts as data. So only memory that is about to be freed can
+ * cause `OOM`.
+ */
+const retainedShare = 1 / 16;
+
+/**
+ * Renewals replace elements, so they are allowed above the limit. They are refused only once the
+ * old versions that count take this fraction of the heap's share: checkpoints can't keep up then.
+ */
+const updateShare = 1 / 2;
+
 /** Memory counts as available again below this fraction of `maxmemory`. */
 const roomyShare = 0.95;
 
@@ -73,12 +90,26 @@ export function defaultMemoryBytesMax(): number {
 }
 
 /**
+ * Returns the size of V8's heap that data can use. V8 reports its limit including the young
+ * generation, which holds no lasting data, and is a large part of a small heap.
+ */
+export function usableHeapBytes(
+  flags: string = `${process.env['NODE_OPTIONS']} ${process.execArgv.join(' ')}`,
+): number {
+  const megabytes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1];
+  const oldBytes = Number(megabytes) * 1024 * 1024 || Infinity;
+  const bytes = Math.min(oldBytes, getHeapStatistics().heap_size_limit);
+  return Math.max(bytes - heapBaseBytes, bytes / 4);
+}
+
+/**
  * Applies `maxmemory`. Measures memory use every tick and tells the partitions how much they may
  * grow until the next tick, so that a command only has to compare two numbers.
  */
 export class Memory {
   readonly #options: MemoryOptions;
   #isFull = false;
+  #retainsTooMuch = false;
 
   constructor(options: MemoryOptions) {
     this.#options = options;
@@ -86,7 +117,8 @@ export class Memory {
 
   get status(): MemoryStatus {
     const { partitions, smallest } = this.#options;
-    const dataBytes = sum(partitions, ({ keyspace }) => keyspace.byteCount);
+    const oldBytes = this.#countOldBytes();
+    const dataBytes = oldBytes + sum(partitions, ({ keyspace }) => keyspace.byteCount);
     const logBytes = sum(partitions, ({ raft }) => raft.logBytes);
     const connectionBytes = this.#options.connectionBytes();
     const usedBytes = dataBytes + logBytes + connectionBytes;
@@ -95,9 +127,18 @@ export class Memory {
       dataBytes,
       connectionBytes,
       clusterBytesMax: smallest().bytesMax,
-      heapBytes: sum(partitions, ({ keyspace }) => keyspace.committed.longLeaseBytes),
+      heapBytes: oldBytes + sum(partitions, ({ keyspace }) => keyspace.committed.longLeaseBytes),
       heapBytesMax: Math.floor(this.#options.heapBytesMax * heapShare),
     };
+  }
+
+  /** Returns the partition whose checkpoint frees the most memory, if that makes one due. */
+  findRetaining(): Partition | undefined {
+    if (!this.#retainsTooMuch) return undefined;
+    const { partitions } = this.#options;
+    const bytes = partitions.map(({ keyspace }) => keyspace.committed.retainedBytes);
+    this.#retainsTooMuch = false;
+    return partitions[bytes.indexOf(Math.max(...bytes))];
   }
 
   /** Called every tick. */
@@ -110,10 +151,28 @@ export class Memory {
     const isOfHeap = bytes < usage.bytesMax - usage.usedBytes;
     const reserveBytes = Math.max(clusterBytesMax * reserveShare, reserveBytesMin);
     const lockBytes = clusterBytesMax + reserveBytes - dataBytes;
+    const oldBytes = this.#countOldBytes();
+    const limit = {
+      bytes,
+      lockBytes,
+      isOfHeap,
+      refusesUpdates: oldBytes > heapBytesMax * updateShare,
+    };
+    this.#retainsTooMuch = oldBytes > 0;
     // Partition 0 is exempt, because the cluster needs its data to run.
-    for (const { id, keyspace } of partitions)
-      if (id > 0) keyspace.setGrowthLimit({ bytes, lockBytes, isOfHeap });
-    this.#report({ bytes, lockBytes, isOfHeap }, usage, status);
+    for (const { id, keyspace } of partitions) if (id > 0) keyspace.setGrowthLimit(limit);
+    this.#report(limit, usage, status);
+  }
+
+  /** Returns the memory of old versions that counts as data; see `retainedShare`. */
+  #countOldBytes(): number {
+    const { partitions, smallest, heapBytesMax } = this.#options;
+    const bytes = sum(
+      partitions,
+      ({ keyspace: { committed } }) => committed.retainedBytes + committed.frozenBytes,
+    );
+    const bytesMax = Math.min(smallest().bytesMax, heapBytesMax * heapShare);
+    return Math.max(0, bytes - Math.floor(bytesMax * retainedShare));
   }
 
   /**

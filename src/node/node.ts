@@ -1,4 +1,3 @@
-import { getHeapStatistics } from 'node:v8';
 import type { ByteString } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -29,7 +28,7 @@ import type { Store } from '../store/store.ts';
 import type { StoreOptions } from '../store/types.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
-import { Memory } from './memory.ts';
+import { Memory, usableHeapBytes } from './memory.ts';
 import { ClusterParts, tokensRefusal } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
@@ -194,6 +193,7 @@ export class Node {
     this.#checkpointer = new Checkpointer(store, partitions, {
       streamedIndex: (partition) => this.#cluster?.peers.streamedIndex(partition),
       memoryBytesMax,
+      findRetaining: () => this.#memory.findRetaining(),
     });
     this.backups = new Backups({
       partitions,
@@ -221,7 +221,7 @@ export class Node {
         this.#cluster?.cluster.smallestMemory ?? { nodeId: 0, bytesMax: memoryBytesMax() },
       ownBytesMax: memoryBytesMax,
       connectionBytes: options.connectionBytes,
-      heapBytesMax: getHeapStatistics().heap_size_limit,
+      heapBytesMax: usableHeapBytes(),
       log: options.log,
     });
     this.router = new Router({

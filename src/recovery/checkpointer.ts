@@ -19,6 +19,8 @@ interface CheckpointerOptions {
   readonly streamedIndex?: (partition: number) => Index | undefined;
   /** `maxmemory`. It also covers the in-memory log, which only checkpoints can shorten. */
   readonly memoryBytesMax?: () => number;
+  /** Returns a partition that needs a checkpoint to free the old versions of its collections. */
+  readonly findRetaining?: () => Partition | undefined;
 }
 
 /** The fraction of `maxmemory` that the log may use before a checkpoint is due. */
@@ -29,7 +31,7 @@ const logFactorMax = 4;
 
 /**
  * Writes checkpoints, one at a time. A partition needs one if its log has grown long, if many of
- * its keys have changed, or if the oldest log segment can't be deleted without one.
+ * its keys have changed, or if memory or the oldest log segment can't be freed without one.
  */
 export class Checkpointer {
   readonly #store: CheckpointStore;
@@ -93,9 +95,11 @@ export class Checkpointer {
   }
 
   #findDue(): Partition | undefined {
+    const retaining = this.#options.findRetaining?.();
     return this.#partitions.find((partition) => {
       const { lastingChangeCount, changedKeyCount } = partition.keyspace.committed;
       const isDue =
+        partition === retaining ||
         lastingChangeCount >= limits.checkpointKeyCount ||
         changedKeyCount >= limits.checkpointKeyCountMax ||
         this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(partition);

@@ -3,10 +3,12 @@ import type { ControlMessage } from '../../src/cluster/control-message.ts';
 import { MemberMemories } from '../../src/cluster/member-memory.ts';
 import { type Member, recordMember } from '../../src/cluster/member-record.ts';
 import { outOfMemory } from '../../src/commands/context.ts';
+import { takeCheckpoint } from '../../src/keyspace/checkpoint.ts';
+import { Collection } from '../../src/keyspace/collections/collection.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
-import { effectiveBytesMax, Memory } from '../../src/node/memory.ts';
+import { effectiveBytesMax, Memory, usableHeapBytes } from '../../src/node/memory.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { callerWith } from '../caller.ts';
 
@@ -124,6 +126,45 @@ describe('the memory of a node', () => {
     const small = memoryOf([partition], megabyte, { heapBytesMax: 10 * megabyte });
     expect(effectiveBytesMax(small.memory.status)).toBe(megabyte);
     expect(outOfMemory(partition.keyspace).text).not.toContain('heap');
+  });
+
+  test('counts old versions of a collection until a checkpoint has freed them', () => {
+    const partition = partitionOf(1);
+    const { keyspace } = partition;
+    const { memory } = memoryOf([partitionOf(0), partition], 100 * megabyte, {
+      heapBytesMax: 3 * megabyte,
+    });
+    /** Sets the scores of the first members, and returns whether that is allowed. */
+    const update = (count: number): boolean => {
+      const savepoint = keyspace.savepoint();
+      const lease = keyspace.find(0, 'z');
+      const draft = (lease?.elements ?? new Collection('zset')).draft();
+      for (let at = 0; at < count; at += 1) draft.setScore(`${at}`, lastIndex);
+      keyspace.putCollection(0, 'z', draft, lease);
+      const isAllowed = !keyspace.isFull || keyspace.fitsReserve(savepoint);
+      commit(partition);
+      memory.update();
+      return isAllowed;
+    };
+    update(5_000);
+    Array.from(takeCheckpoint(keyspace.committed).changes);
+    const { heapBytes } = memory.status;
+    update(100);
+    expect([memory.status.heapBytes, memory.findRetaining()]).toEqual([heapBytes, undefined]);
+    update(2_000);
+    expect(memory.findRetaining()).toBe(partition);
+    expect([keyspace.isFull, update(5_000), update(1)]).toEqual([true, true, false]);
+    const { changes } = takeCheckpoint(keyspace.committed);
+    expect(memory.status.heapBytes).toBeGreaterThan(1.8 * heapBytes);
+    Array.from(changes);
+    memory.update();
+    expect([memory.status.heapBytes, keyspace.isFull]).toEqual([heapBytes, false]);
+  });
+
+  test('takes the share of a small heap from its old generation', () => {
+    expect(usableHeapBytes('--max-old-space-size=999 --max_old_space_size=128')).toBe(
+      96 * megabyte,
+    );
   });
 
   test('reports once that it is full, even at startup, and once that it has room again', () => {

@@ -85,6 +85,19 @@ test.each([
   },
 );
 
+test('a partition whose old versions take much memory gets a checkpoint', async () => {
+  const partition = changedPartition([self], 1);
+  const options = { findRetaining: () => partition };
+  const checkpointer = new Checkpointer(
+    storeThat(() => Promise.resolve()),
+    [partition],
+    options,
+  );
+  checkpointer.maybeBegin();
+  await checkpointer.idle();
+  expect(checkpointer.count).toBe(1);
+});
+
 test('stopping cancels the running checkpoint', async () => {
   const states: unknown[] = [];
   const checkpoint = async ({ isCancelled }: Checkpoint): Promise<void> => {

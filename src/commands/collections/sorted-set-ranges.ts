@@ -6,6 +6,7 @@ import { array, bulk, double, type ErrorReply, integer, type Reply } from '../..
 import { type ArgumentDoc, type Command, KEY, ONE_KEY, optionalChoice, word } from '../command.ts';
 import type { KeyContext } from '../context.ts';
 import {
+  allowToFinish,
   changeCollection,
   findCollection,
   readCollection,

@@ -38,6 +38,8 @@ interface Content {
   byValue: RankedTree<Element> | undefined;
   nextId: number;
   textBytes: number;
+  /** The memory of all elements that were replaced or removed, in this and earlier versions. */
+  discardedBytes: number;
   digest: number;
   /** The last lookup. A script often reads an element and then changes it. */
   foundName: ByteString | undefined;
@@ -47,7 +49,7 @@ interface Content {
 /**
  * The elements of a hash, list, set or sorted set, or the holders of a lock. It never changes: a
  * `Draft` creates the next version, which shares most of its memory. So the overlay, rollbacks and
- * checkpoints can keep a version at no cost. Lookups take O(log n).
+ * checkpoints can keep a version without a copy. Lookups take O(log n).
  */
 export class Collection {
   readonly type: ElementType;
@@ -76,6 +78,15 @@ export class Collection {
   /** Estimated memory use, which is the same on every replica. */
   get memoryBytes(): number {
     return collectionOverheadBytes + this.size * elementOverheadBytes + this.textBytes;
+  }
+
+  /**
+   * Returns the estimated memory that only this version holds once `later` has replaced it. An
+   * element that changed several times counts as often.
+   */
+  bytesRetainedAfter(later: Collection | undefined): number {
+    if (later?.id !== this.id) return this.memoryBytes;
+    return Math.min(this.memoryBytes, later.content.discardedBytes - this.content.discardedBytes);
   }
 
   /** A hash of all elements; see `StateHash`. */
@@ -165,6 +176,7 @@ export class Collection {
       byValue: byValue?.copy(),
       nextId,
       textBytes,
+      discardedBytes: this.content.discardedBytes,
       digest,
       foundName,
       found,
@@ -419,6 +431,7 @@ export class Draft extends Collection {
     content.foundName = undefined;
     content.found = undefined;
     content.textBytes += sign * (name.length + value.length);
+    if (sign < 0) content.discardedBytes += elementOverheadBytes + name.length + value.length;
     const hash = mix(hashBytes(value, nameHash), score, id) ^ ((score % 1) * 2 ** 31);
     content.digest = (content.digest + sign * hash) | 0;
   }
@@ -468,6 +481,7 @@ function emptyContent(type: ElementType): Content {
     byValue: type === 'holders' ? RankedTree.empty(compareValues) : undefined,
     nextId: 0,
     textBytes: 0,
+    discardedBytes: 0,
     digest: 0,
     foundName: undefined,
     found: undefined,
