@@ -4,7 +4,7 @@ import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FencepostError } from '../base/errors.ts';
 import type { NodeReport, NodeRequest } from '../local/node-process.ts';
-import type { RunningServer } from '../server/server.ts';
+import type { RunningServer } from '../server/start.ts';
 
 /*
  * One node of `startServer`, `fencepost dev` or `fencepost demo`, in a process of its own. The

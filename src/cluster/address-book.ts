@@ -1,4 +1,5 @@
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
@@ -16,7 +17,7 @@ export interface AddressBookOptions {
   readonly isMoving?: boolean | undefined;
   /** Called when the peers or their addresses have changed, and must be stored. */
   readonly onPeers: (peers: ReadonlyMap<number, string>) => void;
-  readonly log: (message: string, details: object, level?: 'warn') => void;
+  readonly log: Log;
 }
 
 /** A node that has connected to this one, as described by its hello. */

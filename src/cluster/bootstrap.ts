@@ -4,6 +4,7 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { crc32c } from '../base/crc32c.ts';
 import type { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import { protocolVersions } from '../base/versions.ts';
 import { type Disk, diskError, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
 import { replaceFileOn } from '../store/replace-file.ts';
@@ -126,7 +127,7 @@ export interface BootstrapOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** See `ClusterOptions`. */
   readonly onlyJoins?: boolean;
-  readonly log: TransportOptions['log'];
+  readonly log: Log;
   readonly disk?: Disk;
   /** Lets the simulator replace the random ids. */
   readonly randomId?: () => string;
@@ -435,8 +436,6 @@ export interface EnterOptions extends BootstrapOptions {
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];
-  /** Serves clients while the node waits. Returns a function that stops serving them. */
-  readonly serveClients?: (node: WaitingNode) => Promise<() => Promise<void>>;
   /** Calls `act` after a delay. Returns a function that cancels the call. */
   readonly after?: (ms: number, act: () => void) => () => void;
 }
@@ -444,13 +443,21 @@ export interface EnterOptions extends BootstrapOptions {
 /** A member dials this node at least this often: a handshake that times out, and the backoff. */
 const memberDialMsMax = limits.peerHandshakeMs + limits.peerBackoffMsMax + 500;
 
-/**
- * Waits until the node has joined or created a cluster.
- *
- * @throws FencepostError `PEER_REFUSED` if the peers report that this node can't belong to their
- *   cluster, or an error such as `ADDRESS_IN_USE` if it can't listen on the peer port
- */
-export async function enterCluster(options: EnterOptions): Promise<Entry> {
+/** A node without data whose peer port is open. Call either `enter` or `close`. */
+export interface Entrance<Result = Entry> {
+  readonly waiting: WaitingNode;
+  /**
+   * Waits until the node has joined or created a cluster, and closes the peer port.
+   *
+   * @throws FencepostError `PEER_REFUSED` if the peers report that this node can't belong to their
+   *   cluster
+   */
+  enter(): Promise<Result>;
+  close(): Promise<void>;
+}
+
+/** @throws FencepostError such as `ADDRESS_IN_USE` if the node can't listen on the peer port */
+export async function openEntrance(options: EnterOptions): Promise<Entrance> {
   const bootstrap = new Bootstrap({ ...options, waitsForMembers: true });
   const known = new Map(options.peers);
   const dialled = () => sortedPeers(known).filter(({ nodeId }) => nodeId !== options.nodeId);
@@ -480,28 +487,31 @@ export async function enterCluster(options: EnterOptions): Promise<Entry> {
     },
     onRefused: (nodeId, refusal) => bootstrap.refused(nodeId, refusal),
     // Peers that are down or still starting are normal here, but a slow step must be named.
-    log: (level, message, details) => {
-      if (isOpen) options.log(/DNS|is slow/.test(message) ? level : 'debug', message, details);
+    log: (message, details, level) => {
+      if (isOpen) options.log(message, details, /DNS|is slow/.test(message) ? level : 'debug');
     },
   });
-  let stopServing: (() => Promise<void>) | undefined;
   const { after = startTimer } = options;
   const cancelTimer = after(memberDialMsMax, () => bootstrap.allowCreation());
-  try {
-    stopServing = await options.serveClients?.(bootstrap);
-    const reconnect = (): void => {
-      transport.setPeers([]);
-      transport.setPeers(dialled());
-    };
-    transport.setPeers(dialled());
-    bootstrap.begin({ isUp: (nodeId) => transport.isUp(nodeId), reconnect });
-    return await bootstrap.result;
-  } finally {
+  const close = (): Promise<void> => {
     cancelTimer();
     isOpen = false;
-    await stopServing?.();
-    await transport.close();
-  }
+    return transport.close();
+  };
+  const reconnect = (): void => {
+    transport.setPeers([]);
+    transport.setPeers(dialled());
+  };
+  const enter = async (): Promise<Entry> => {
+    try {
+      transport.setPeers(dialled());
+      bootstrap.begin({ isUp: (nodeId) => transport.isUp(nodeId), reconnect });
+      return await bootstrap.result;
+    } finally {
+      await close();
+    }
+  };
+  return { waiting: bootstrap, enter, close };
 }
 
 function startTimer(ms: number, act: () => void): () => void {

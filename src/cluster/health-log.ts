@@ -1,3 +1,4 @@
+import type { Log } from '../base/log.ts';
 import {
   type ClusterGroup,
   type ClusterView,
@@ -8,7 +9,6 @@ import {
 } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf } from '../raft/types.ts';
-import type { LogLevel } from '../transport/types.ts';
 
 /** Longer than a restart takes, so that restarting a node causes no warnings on the others. */
 const checksUntilDegraded = 5;
@@ -18,7 +18,7 @@ const checksUntilDegraded = 5;
  * Logs one line for all partitions, and only when something changes.
  */
 export class HealthLog {
-  readonly #log: (message: string, details: object, level?: LogLevel) => void;
+  readonly #log: Log;
   #led = '';
   #leaderless = '';
   #seenLeaderless = '';
@@ -26,7 +26,7 @@ export class HealthLog {
   #seenFaults = '';
   #faultChecks = 0;
 
-  constructor(log: (message: string, details: object, level?: LogLevel) => void) {
+  constructor(log: Log) {
     this.#log = log;
   }
 

@@ -1,3 +1,4 @@
+import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { healthVersion } from '../base/versions.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
@@ -18,7 +19,7 @@ export interface HealthOptions {
   /** The monotonic time of the last message from a node; undefined if there was none. */
   readonly lastHeardMs: (nodeId: number) => number | undefined;
   readonly diskTimes: () => DiskTimes;
-  readonly log: (message: string, details: object, level?: 'warn') => void;
+  readonly log: Log;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
 }

@@ -263,14 +263,14 @@ export class Connection implements ConnectionPort, SlowSession {
   }
 
   executeTransaction(queue: readonly QueuedCommand[]): Reply {
-    this.#outcome = this.#services.router.executeTransaction(this.session, queue);
+    this.#outcome = this.#services.router?.executeTransaction(this.session, queue);
     return NONE;
   }
 
   watch(keys: readonly ByteString[]): Reply {
     const { watchedKeys } = this.session;
     const knownCount = watchedKeys.length;
-    this.#outcome = this.#services.router.watch(this.session, keys);
+    this.#outcome = this.#services.router?.watch(this.session, keys);
     // The router may have emptied `watchedKeys` without notifying the connection.
     if (knownCount === 0) this.#watchedKeyBytes = 0;
     for (let at = knownCount; at < watchedKeys.length; at += 1) {
@@ -280,7 +280,7 @@ export class Connection implements ConnectionPort, SlowSession {
   }
 
   unwatch(): void {
-    if (this.session.watchedKeys.length > 0) this.#services.router.unwatch(this.session);
+    if (this.session.watchedKeys.length > 0) this.#services.router?.unwatch(this.session);
   }
 
   get isWaiting(): boolean {
@@ -363,7 +363,7 @@ export class Connection implements ConnectionPort, SlowSession {
   }
 
   get holdsLocks(): boolean {
-    return this.#services.router.holdsLocks(this.session);
+    return this.#services.router?.holdsLocks(this.session) === true;
   }
 
   get queryBytes(): number {
@@ -541,7 +541,7 @@ export class Connection implements ConnectionPort, SlowSession {
   #release(): void {
     this.session.transaction = undefined;
     this.#waiting?.wait?.cancel();
-    this.#services.router.releaseLocks(this.session);
+    this.#services.router?.releaseLocks(this.session);
     this.unwatch();
     this.#services.subscriptions.removeAll(this.session);
     if (this.session.tracking !== undefined)
@@ -595,7 +595,8 @@ export interface ConnectionObserver extends CommandObserver {
 /** Objects that all connections of a process share. */
 export interface ConnectionServices {
   readonly dispatcher: Dispatcher;
-  readonly router: RouterPort;
+  /** Undefined on a port that has no command that needs data. */
+  readonly router: RouterPort | undefined;
   readonly registry: SessionRegistry;
   readonly subscriptions: Subscriptions;
   readonly turn: Turn;

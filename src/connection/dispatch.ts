@@ -36,7 +36,7 @@ import type { Connection } from './connection.ts';
 
 interface DispatcherOptions {
   readonly commands: CommandTable;
-  readonly router: RouterPort;
+  readonly router: RouterPort | undefined;
   readonly observer: CommandObserver;
   readonly turn: Turn;
 }
@@ -48,7 +48,7 @@ interface DispatcherOptions {
  */
 export class Dispatcher {
   readonly #commands: CommandTable;
-  readonly #router: RouterPort;
+  readonly #router: RouterPort | undefined;
   readonly #observer: CommandObserver;
   readonly #turn: Turn;
   readonly #entries: SpellingMap<Entry>;
@@ -145,6 +145,7 @@ export class Dispatcher {
       }
     } else {
       assert(command.runs !== 'container', 'the arity of a container requires a subcommand');
+      assert(this.#router !== undefined, 'only a port with a router has commands that need data');
       const outcome = this.#router.execute(session, command, args);
       storingMicros = outcome.micros;
       reply = outcome.reply;

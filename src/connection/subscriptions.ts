@@ -13,8 +13,8 @@ const PATTERN_MESSAGE = bulk('pmessage');
 type SubscriptionsPort = ServerPort['subscriptions'];
 
 export interface SubscriptionsOptions {
-  /** Returns `Turn.deliveries`. */
-  readonly deliveries: () => WorkQueue;
+  /** `Turn.deliveries`. */
+  readonly deliveries: WorkQueue;
   /** Called when a message is dropped because too many are waiting. */
   readonly onDropped: () => void;
 }

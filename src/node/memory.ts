@@ -1,5 +1,6 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
+import type { Log } from '../base/log.ts';
 import type { MemberMemory } from '../cluster/member-memory.ts';
 import type { GrowthLimit } from '../keyspace/reserve.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -39,7 +40,7 @@ interface MemoryOptions {
   readonly connectionBytes: () => number;
   /** See `usableHeapBytes` and `heapShare`. */
   readonly heapBytesMax: number;
-  readonly log: (message: string, details: object, level?: 'info' | 'warn') => void;
+  readonly log: Log;
 }
 
 /** The memory used and allowed on a member; `nodeId` is 0 for this node. */

@@ -1,15 +1,13 @@
-import type { ByteString } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import type { ClusterStart } from '../cluster/cluster.ts';
+import type { Entrance, WaitingNode } from '../cluster/bootstrap.ts';
 import { isStalled } from '../cluster/health-report.ts';
 import type { CommandTable } from '../commands/command.ts';
-import type { ChannelScope, ServerPort } from '../commands/context.ts';
+import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
-import type { LockEventListener } from '../keyspace/lock-history.ts';
-import type { Partition, PartitionOptions } from '../partition/partition.ts';
+import type { Partition, PartitionListener } from '../partition/partition.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
 import {
@@ -22,10 +20,9 @@ import {
 } from '../recovery/open-data.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
-import { RunTimes } from '../scheduler/run-times.ts';
+import type { RunTimes } from '../scheduler/run-times.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Store } from '../store/store.ts';
-import type { StoreOptions } from '../store/types.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
 import { Memory, usableHeapBytes } from './memory.ts';
@@ -33,91 +30,144 @@ import { ClusterParts, tokensRefusal } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
 
-/**
- * Opens the data folder, recovers the partitions and starts the node.
- *
- * @returns a running node; in a cluster, it may still be waiting for a quorum
- * @throws FencepostError with a `DATA_…` code, `BAD_OPTION`, or `PEER_REFUSED` if the peers report
- *   that this node doesn't belong to their cluster
- */
-export async function startNode(options: NodeOptions): Promise<Node> {
-  let node: Node | undefined;
-  const onFailure = (failure: FencepostError) => node?.fail(failure);
+/** The turn loop of a process, which runs on Node's event loop, and its clock. */
+export interface ProcessLoop {
+  readonly clock: LoopClock;
+  readonly loop: TurnLoop;
+}
+
+export function createLoop(runTimes: RunTimes): ProcessLoop {
   const clock = new LoopClock();
-  const { data, partitions } = await recover(options, clock, onFailure);
-  try {
-    node = new Node(options, { ...data, clock, partitions });
-    await node.begin();
-  } catch (failure) {
-    await (node === undefined ? data.store.close() : node.stop());
-    throw failure;
-  }
-  if (data.cluster !== undefined) return node;
-  await readiness(node);
-  const refusal = tokensRefusal(node.partitions, options.tokensAbove ?? 0);
-  if (refusal === undefined) return node;
-  await node.stop();
-  throw new FencepostError('BAD_OPTION', `the data folder already exists, but ${refusal}`);
-}
-
-/** Returns a turn loop that runs on Node's event loop. */
-export function createTurnLoop(clock: LoopClock, runTimes: RunTimes): TurnLoop {
+  const defer = (callback: () => void): unknown => setImmediate(callback);
   const lateMs = timing.tickMs + timing.lateMs;
-  return new TurnLoop({ clock, defer: (callback) => setImmediate(callback), lateMs, runTimes });
+  return { clock, loop: new TurnLoop({ clock, defer, lateMs, runTimes }) };
 }
 
-interface Recovered {
-  readonly data: OpenData;
+export interface NodeOptions extends OpenOptions, ProcessLoop {
+  /** See `KeyspaceOptions`. */
+  readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
+  readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
+  /** The `maxmemory` of this node, in bytes. */
+  readonly memoryBytesMax: () => number;
+  /** Called when the node can't continue, after all pending requests have been answered. */
+  readonly onFailure: (error: FencepostError) => void;
+}
+
+/** The parts of the server that a node needs to run commands. */
+export interface NodeHost {
+  readonly commands: CommandTable;
+  readonly server: ServerPort;
+  /** Memory used by client connections, in bytes. */
+  readonly connectionBytes: () => number;
+}
+
+/** An open data folder, and the partitions that were loaded from it. */
+export interface LoadedData extends OpenData {
   readonly partitions: readonly Partition[];
 }
 
-/** Opens the folder and loads the partitions. Damaged rows are detected only while loading. */
-async function recover(
-  options: NodeOptions,
-  clock: LoopClock,
-  onFailure: StoreOptions['onFailure'],
-): Promise<Recovered> {
-  const data = await openData(options, onFailure);
-  try {
-    return { data, partitions: await partitionsOf(data, options, clock) };
-  } catch (failure) {
-    await data.store.close();
-    if (data.cluster === undefined || !isDamage(failure)) throw failure;
-    const reopened = await reopenDamaged(options, onFailure, failure);
-    return { data: reopened, partitions: await partitionsOf(reopened, options, clock) };
+/**
+ * A node from the start of its process. It has no data at first, so that the server can be built on
+ * it and answer clients in every state:
+ *
+ *   open ─────────────────────────────┬─ start ─ `RunningNode`
+ *     └─ waiting for a cluster: enter ┘
+ */
+export class Node {
+  readonly #options: NodeOptions;
+  readonly #fail = (failure: FencepostError): void => this.#running?.fail(failure);
+  #waiting: WaitingNode | undefined;
+  #running: RunningNode | undefined;
+
+  constructor(options: NodeOptions) {
+    this.#options = options;
+  }
+
+  /** Set from the moment that the node is found to have no cluster, until it starts. */
+  get waiting(): WaitingNode | undefined {
+    return this.#waiting;
+  }
+
+  get running(): RunningNode | undefined {
+    return this.#running;
+  }
+
+  /**
+   * Opens the data folder and loads the partitions, unless the node first has to enter a cluster.
+   *
+   * @throws FencepostError with a `DATA_…` code or `BAD_OPTION`, or if the peer port can't be used
+   */
+  async open(listener?: PartitionListener): Promise<LoadedData | Entrance<LoadedData>> {
+    const opened = await openData(this.#options, this.#fail);
+    if ('waiting' in opened) return this.#wait(opened, listener);
+    try {
+      return await load(opened, this.#options, listener);
+    } catch (failure) {
+      // Damaged rows are detected only while loading.
+      if (opened.cluster === undefined || !isDamage(failure)) throw failure;
+      return this.#wait(await reopenDamaged(this.#options, this.#fail, failure), listener);
+    }
+  }
+
+  /**
+   * @returns the running node; in a cluster, it may still be waiting for a quorum
+   * @throws FencepostError `BAD_OPTION` or `DISK_FAILED`, or if the peer port can't be used
+   */
+  async start(data: LoadedData, host: NodeHost): Promise<RunningNode> {
+    try {
+      const node = new RunningNode({ ...this.#options, ...host }, data);
+      this.#running = node;
+      this.#waiting = undefined;
+      await node.begin();
+    } catch (failure) {
+      await (this.#running?.stop() ?? data.store.close());
+      throw failure;
+    }
+    const node = this.#running;
+    if (data.cluster !== undefined) return node;
+    await readiness(node);
+    const refusal = tokensRefusal(node.partitions, this.#options.tokensAbove ?? 0);
+    if (refusal === undefined) return node;
+    await node.stop();
+    throw new FencepostError('BAD_OPTION', `the data folder already exists, but ${refusal}`);
+  }
+
+  #wait(entrance: Entrance<OpenData>, listener?: PartitionListener): Entrance<LoadedData> {
+    this.#waiting = entrance.waiting;
+    const enter = async () => load(await entrance.enter(), this.#options, listener);
+    return { ...entrance, enter };
   }
 }
 
-async function partitionsOf(
-  { store, partitionCount, founders }: OpenData,
-  options: NodeOptions,
-  clock: LoopClock,
-): Promise<readonly Partition[]> {
-  const partitions = await recoverPartitions(
-    store,
-    {
-      partitionCount,
-      leaseGuardPercent: options.leaseGuardPercent,
-      ttlMsMax: options.ttlMsMax,
-      electionTimeoutTicks: timing.electionTimeoutTicks,
-      heartbeatTicks: timing.heartbeatTicks,
-      monotonicMs: clock.monotonicMs,
-      graceMs: 2 * timing.electionTimeoutTicks * timing.tickMs,
-      onPublish: ({ kind, channel, message }) =>
-        options.onPublish(channel, message, kind === 'publish' ? 'global' : 'shard'),
-      keyEventFlags: options.keyEventFlags,
-      invalidations: options.invalidations,
-      onMetaChange: options.onMetaChange,
-      onLockEvent: options.onLockEvent,
-    },
-    founders,
-  );
-  store.forgetRecovered();
-  return partitions;
+/** Closes the store if loading fails. */
+async function load(
+  data: OpenData,
+  { clock, leaseGuardPercent, ttlMsMax }: NodeOptions,
+  listener: PartitionListener | undefined,
+): Promise<LoadedData> {
+  const { store, partitionCount, founders } = data;
+  const options = {
+    partitionCount,
+    leaseGuardPercent,
+    ttlMsMax,
+    electionTimeoutTicks: timing.electionTimeoutTicks,
+    heartbeatTicks: timing.heartbeatTicks,
+    monotonicMs: clock.monotonicMs,
+    graceMs: 2 * timing.electionTimeoutTicks * timing.tickMs,
+    listener,
+  };
+  try {
+    const partitions = await recoverPartitions(store, options, founders);
+    store.forgetRecovered();
+    return { ...data, partitions };
+  } catch (failure) {
+    await store.close();
+    throw failure;
+  }
 }
 
 /** Waits until a single node leads all of its partitions and has committed its first effects. */
-async function readiness(node: Node): Promise<void> {
+async function readiness(node: RunningNode): Promise<void> {
   for (let waitedMs = 0; waitedMs < limits.leadershipWaitMs; waitedMs += 1) {
     if (node.partitions.every(isSettled)) return;
     await new Promise((resolve) => setTimeout(resolve, 1));
@@ -130,39 +180,8 @@ function isSettled({ ready, keyspace }: Partition): boolean {
   return ready && !keyspace.hasUncommitted;
 }
 
-export interface NodeOptions extends OpenOptions {
-  /** See `KeyspaceOptions`. */
-  readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
-  readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
-  /** The `maxmemory` of this node, in bytes. */
-  readonly memoryBytesMax: () => number;
-  /** Memory used by client connections, in bytes. */
-  readonly connectionBytes: () => number;
-  readonly commands: CommandTable;
-  readonly server: ServerPort;
-  /** Called when a message for this node's subscribers is committed. */
-  readonly onPublish: (channel: ByteString, message: ByteString, scope: ChannelScope) => void;
-  /** See `PartitionOptions`. The events are passed to `onPublish`. */
-  readonly keyEventFlags?: () => string;
-  /** Receives the changes of this node's replicas. */
-  readonly invalidations?: PartitionOptions['invalidations'];
-  /** See `PartitionOptions`. */
-  readonly onMetaChange?: PartitionOptions['onMetaChange'];
-  /** Receives the events of all committed changes, including those replayed after a start. */
-  readonly onLockEvent?: LockEventListener | undefined;
-  /** Called when the node can't continue, after all pending requests have been answered. */
-  readonly onFailure: (error: FencepostError) => void;
-}
-
-interface NodeParts {
-  readonly store: Store;
-  readonly clock: LoopClock;
-  readonly partitions: readonly Partition[];
-  readonly cluster: ClusterStart | undefined;
-}
-
 /** A running node: its partitions, storage, peer connections and clock, driven by a `TurnLoop`. */
-export class Node {
+export class RunningNode {
   readonly router: Router;
   readonly partitions: readonly Partition[];
   readonly turn: Turn;
@@ -181,15 +200,14 @@ export class Node {
   #failed = false;
   #onIdle: (() => void) | undefined;
 
-  constructor(options: NodeOptions, { store, clock, partitions, cluster }: NodeParts) {
+  constructor(options: NodeOptions & NodeHost, { store, partitions, cluster }: LoadedData) {
+    const { clock, loop, memoryBytesMax } = options;
     this.#options = options;
     this.#store = store;
     this.#clock = clock;
     this.partitions = partitions;
-    const loop = createTurnLoop(clock, new RunTimes(options));
     this.#loop = loop;
     this.turn = loop.turn;
-    const { memoryBytesMax } = options;
     this.#checkpointer = new Checkpointer(store, partitions, {
       streamedIndex: (partition) => this.#cluster?.peers.streamedIndex(partition),
       memoryBytesMax,
@@ -252,11 +270,6 @@ export class Node {
   /** Handles cluster changes; undefined for a single node. */
   get administer(): ServerPort['administer'] {
     return this.#cluster?.administer;
-  }
-
-  /** The wall clock in ms since 1970, as of the last command or tick. */
-  get wallMs(): number {
-    return this.#clock.wallMs;
   }
 
   status(): NodeStatus {

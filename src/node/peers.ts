@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { assertNever, FencepostError } from '../base/errors.ts';
+import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
 import { Administration } from '../cluster/administration.ts';
@@ -27,7 +28,7 @@ import type { PeerHello } from '../transport/handshake.ts';
 import type { Packet, RaftPacket } from '../transport/packet.ts';
 import type { PeerCounts } from '../transport/peer-connection.ts';
 import { Transport } from '../transport/transport.ts';
-import type { LinkDirection, LogLevel, TransportOptions } from '../transport/types.ts';
+import type { LinkDirection, TransportOptions } from '../transport/types.ts';
 import type { Engine } from './engine.ts';
 import { clusterView } from './status.ts';
 
@@ -41,7 +42,7 @@ interface ClusterPartsOptions {
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
   readonly catchUpWithMeta: ClusterDependencies['catchUpWithMeta'];
-  readonly log: (message: string, details: object, level?: LogLevel) => void;
+  readonly log: Log;
   readonly onExpelled: (reason: FencepostError) => void;
 }
 
@@ -73,7 +74,7 @@ export class ClusterParts {
       monotonicMs,
       beginTurn,
       requestTurnEnd,
-      log: (level, message, details) => log(message, details, level),
+      log,
       onExpelled: options.onExpelled,
       onRolledBack: (proof) => options.onExpelled(start.markRollback(proof)),
     });
@@ -148,7 +149,7 @@ export interface PeersOptions {
   readonly monotonicMs: () => number;
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
-  readonly log: TransportOptions['log'];
+  readonly log: Log;
   /** Called when the peers report that this node no longer belongs to the cluster. */
   readonly onExpelled: (reason: FencepostError) => void;
   /** Called when a message proves that this node has lost data. The node must stop. */
@@ -179,13 +180,12 @@ export class Peers implements PeerPort {
     this.#options = options;
     const send = (nodeId: number, body: Buffer) => this.#send(nodeId, { kind: 'snapshot', body });
     const onProgress = () => this.#parts?.engine.drive();
-    const logInfo = (message: string, details: object) => log('info', message, { ...details });
     this.#sender = new SnapshotSender({
       openSnapshot: (partition) => store.openSnapshot(partition),
       send,
       isLinked: (nodeId) => this.#transport?.isUp(nodeId) ?? false,
       onProgress,
-      log: logInfo,
+      log,
     });
     this.#receiver = new SnapshotReceiver({
       partitions,
@@ -193,7 +193,7 @@ export class Peers implements PeerPort {
       send,
       beginTurn,
       onProgress,
-      log: logInfo,
+      log,
     });
   }
 
@@ -367,7 +367,7 @@ export class Peers implements PeerPort {
     const led = partitions.filter(({ id }) => this.leaderOf(id) === nodeId);
     if (led.length === 0) return;
     beginTurn();
-    log('info', 'a leader has closed its connections, starting an election', { peer: nodeId });
+    log('a leader has closed its connections, starting an election', { peer: nodeId });
     for (const { id, raft } of led) raft.suspectLeader(id);
   }
 

@@ -1,6 +1,7 @@
+import { protocolVersions } from '../base/versions.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
-import type { DiskTimes } from '../cluster/health-report.ts';
+import { type DiskTimes, isStalled } from '../cluster/health-report.ts';
 import { isInAnyConfiguration } from '../cluster/membership.ts';
 import {
   type ClusterGroup,
@@ -254,4 +255,61 @@ function hostAndPort(address: string): { readonly host: string; readonly port: n
   if (colon === -1) return { host: '', port: 0 };
   const host = address.slice(0, colon).replace(/^\[(.*)\]$/, '$1');
   return { host, port: Number(address.slice(colon + 1)) };
+}
+
+/** The node ID of a node that isn't part of a cluster. */
+const singleNodeId = 1;
+
+/**
+ * Describes a single node as a cluster of one that leads every partition. Clients see it as a
+ * standalone server.
+ */
+export function singleNodeView(status: () => NodeStatus): ClusterView {
+  const self: ClusterNode = {
+    nodeId: singleNodeId,
+    peerAddress: '',
+    clientHost: '',
+    clientPort: 0,
+    state: 'up',
+    unreached: [],
+    role: 'voter',
+  };
+  return {
+    enabled: false,
+    clusterId: '',
+    self: singleNodeId,
+    protocolVersion: protocolVersions.current,
+    nodes: () => [isStalled(status().diskTimes) ? { ...self, state: 'stalled-disk' } : self],
+    groups: () => {
+      const { partitions } = status();
+      return partitions.map((partition) => singleNodeGroup(partition, partitions.length - 1));
+    },
+    blockingReasons: () => [],
+  };
+}
+
+/**
+ * Reports the applied index as the commit index: a single node applies entries in the turn in which
+ * they are committed.
+ */
+function singleNodeGroup(
+  { id, ready, term, appliedIndex, lastIndex }: PartitionStatus,
+  partitionCount: number,
+): ClusterGroup {
+  return {
+    partition: id,
+    leader: ready ? singleNodeId : 0,
+    owner: singleNodeId,
+    isServed: ready,
+    role: ready ? 'leader' : 'candidate',
+    term,
+    commit: appliedIndex,
+    applied: appliedIndex,
+    last: lastIndex,
+    voters: [singleNodeId],
+    unreachable: [],
+    learners: [],
+    outgoing: [],
+    ...slotRangeOf(id, partitionCount),
+  };
 }

@@ -13,6 +13,7 @@ import {
 import type { EffectListener } from '../keyspace/effect-recorder.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, type Token, tokenOf } from '../keyspace/lease.ts';
+import type { LockEventListener } from '../keyspace/lock-history.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { Output } from '../raft/replica.ts';
 import {
@@ -47,6 +48,19 @@ const NO_INVALIDATIONS: Invalidations = {
   allChanged: () => undefined,
 };
 
+/** Follows the committed changes of a node's replicas, for its clients. */
+export interface PartitionListener {
+  /** Receives published messages, including key events. */
+  readonly onPublish: (effect: PublishEffect) => void;
+  /** Returns the flags of the key events to publish (`expandFlags`). By default, there are none. */
+  readonly keyEventFlags?: () => string;
+  readonly invalidations?: Invalidations | undefined;
+  /** Called when partition 0 is restored, and after each change to it. */
+  readonly onMetaChange?: (committed: CommittedState) => void;
+  /** Receives the events of locks, including those replayed after a start; see `LockHistory`. */
+  readonly onLockEvent?: LockEventListener | undefined;
+}
+
 export interface PartitionOptions {
   readonly id: number;
   readonly raft: Raft;
@@ -62,12 +76,7 @@ export interface PartitionOptions {
   readonly graceMs: number;
   /** The highest token that may have been granted by log entries that a repair removed. */
   readonly lostToken: Token;
-  readonly onPublish: (effect: PublishEffect) => void;
-  /** Returns the flags of the key events to publish (`expandFlags`). By default, there are none. */
-  readonly keyEventFlags?: (() => string) | undefined;
-  readonly invalidations?: Invalidations | undefined;
-  /** Called when partition 0 is restored, and after each change to it. */
-  readonly onMetaChange?: ((committed: CommittedState) => void) | undefined;
+  readonly listener?: PartitionListener | undefined;
 }
 
 /** The value of `#ledTerm` while this replica isn't the leader. */
@@ -78,9 +87,9 @@ const NO_PAYLOAD = Buffer.alloc(0);
 /**
  * A replica of one partition: a Raft group and the keyspace that it replicates.
  *
- * In each turn, `setTime` sets the time, commands run on `keyspace`, and `hold` holds back their
- * outcomes. `endTurn` then proposes all effects as one entry. The node writes the output of `raft`
- * to disk and passes it to `advance`, which commits effects and releases outcomes.
+ * In each turn, `setTime` sets the time, commands run on `keyspace`, and `withhold` holds back
+ * their outcomes. `endTurn` then proposes all effects as one entry. The node writes the output of
+ * `raft` to disk and passes it to `advance`, which commits effects and releases outcomes.
  */
 export class Partition {
   readonly id: number;
@@ -102,10 +111,10 @@ export class Partition {
   onReceipt: (receipt: Receipt) => void = () => undefined;
   readonly #clock: LogClock;
   readonly #graceMs: number;
-  readonly #onPublish: PartitionOptions['onPublish'];
+  readonly #onPublish: PartitionListener['onPublish'];
   readonly #keyEventFlags: () => string;
   readonly #invalidations: Invalidations;
-  readonly #onMetaChange: PartitionOptions['onMetaChange'];
+  readonly #onMetaChange: PartitionListener['onMetaChange'];
   /** The client that caused the effects that are being applied, see the effect `author`. */
   #author: ByteString = '';
   /**
@@ -152,12 +161,13 @@ export class Partition {
     this.#keyspace = options.keyspace;
     this.#clock = new LogClock(options.raft.lastTimeMs, options.monotonicMs);
     this.#graceMs = options.graceMs;
-    this.#onPublish = options.onPublish;
+    const { listener } = options;
+    this.#onPublish = listener?.onPublish ?? (() => undefined);
     // The keys of partition 0 are internal: clients can neither read nor change them.
     const isInternal = options.id === 0;
-    this.#keyEventFlags = (isInternal ? undefined : options.keyEventFlags) ?? (() => '');
-    this.#invalidations = (isInternal ? undefined : options.invalidations) ?? NO_INVALIDATIONS;
-    this.#onMetaChange = isInternal ? options.onMetaChange : undefined;
+    this.#keyEventFlags = (isInternal ? undefined : listener?.keyEventFlags) ?? (() => '');
+    this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
+    this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.#lostToken = options.lostToken;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;

@@ -1,13 +1,15 @@
 import { randomBytes, randomInt } from 'node:crypto';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import { Prng } from '../base/prng.ts';
 import {
   deleteFounding,
-  enterCluster,
+  type Entrance,
+  type Entry,
   type Founding,
   findFounding,
-  type WaitingNode,
+  openEntrance,
 } from '../cluster/bootstrap.ts';
 import type { ClusterStart } from '../cluster/cluster.ts';
 import {
@@ -29,7 +31,7 @@ import { CommittedState } from '../keyspace/committed-state.ts';
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { tokenOf } from '../keyspace/lease.ts';
-import { type LockEventListener, LockHistory } from '../keyspace/lock-history.ts';
+import { LockHistory } from '../keyspace/lock-history.ts';
 import { Partition, type PartitionOptions } from '../partition/partition.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { Raft } from '../raft/raft.ts';
@@ -63,15 +65,11 @@ export interface OpenOptions {
   /** The tokens of a new single node start above this one. */
   readonly tokensAbove?: number;
   /**
-   * Serves clients until the node belongs to a cluster. Returns a function that stops serving them.
-   */
-  readonly serveUntilJoined?: (node: WaitingNode) => Promise<() => Promise<void>>;
-  /**
    * Rejects if the node can't listen for clients. Awaited before a single node creates its data
    * folder, so that a failed start leaves nothing behind.
    */
   readonly checkAddresses?: () => Promise<void>;
-  readonly log: (message: string, details: object, level?: 'debug' | 'info' | 'warn') => void;
+  readonly log: Log;
 }
 
 /** An open data folder, and the settings of its cluster if it has one. */
@@ -85,16 +83,18 @@ export interface OpenData {
   readonly cluster: ClusterStart | undefined;
 }
 
+/** A cluster node without usable data has to join its cluster, or wait until one is created. */
+export type Opening = OpenData | Entrance<OpenData>;
+
 /**
- * Opens the data folder of a node. A cluster node without usable data first joins its cluster, or
- * waits until an operator creates one.
+ * Opens the data folder of a node.
  *
- * @throws FencepostError as `startNode`
+ * @throws FencepostError as `Node.open`
  */
 export async function openData(
   options: OpenOptions,
   onFailure: StoreOptions['onFailure'],
-): Promise<OpenData> {
+): Promise<Opening> {
   const { dataFolder: folder } = options;
   const open = openerOf(options, onFailure);
   let store: Store;
@@ -126,13 +126,13 @@ export async function openData(
  * Rejoins the cluster as a new replica after damage was found in the data folder. The caller must
  * have closed the store.
  *
- * @throws FencepostError as `startNode`
+ * @throws FencepostError as `Node.open`
  */
 export async function reopenDamaged(
   options: OpenOptions,
   onFailure: StoreOptions['onFailure'],
   damage: FencepostError,
-): Promise<OpenData> {
+): Promise<Entrance<OpenData>> {
   return await rejoin(options, openerOf(options, onFailure), damage);
 }
 
@@ -148,7 +148,7 @@ function openerOf(options: OpenOptions, onFailure: StoreOptions['onFailure']): O
 type Open = (create?: NonNullable<StoreOptions['create']>) => Promise<Store>;
 
 /** Creates the data folder on the first start, for a single node or a cluster node. */
-async function openNew(options: OpenOptions, open: Open): Promise<OpenData> {
+async function openNew(options: OpenOptions, open: Open): Promise<Opening> {
   const { cluster, partitionCount, tokensAbove = 0 } = options;
   if (cluster === undefined || isUnconfigured(cluster)) {
     // As a single node, it would grant the same locks as the cluster that it was meant to join.
@@ -167,7 +167,7 @@ async function openNew(options: OpenOptions, open: Open): Promise<OpenData> {
   }
   checkFirstStart(cluster);
   checkTokensAbove(tokensAbove);
-  return await enter(options, open, cluster, {
+  return await apply(options, open, cluster, {
     nodeId: cluster.nodeId,
     clusterId: '',
     incarnation: firstIncarnation,
@@ -185,7 +185,11 @@ function checkTokensAbove(tokensAbove: number): void {
 }
 
 /** Moves the files of a damaged folder aside and rejoins the cluster with a new incarnation. */
-async function rejoin(options: OpenOptions, open: Open, damage: FencepostError): Promise<OpenData> {
+async function rejoin(
+  options: OpenOptions,
+  open: Open,
+  damage: FencepostError,
+): Promise<Entrance<OpenData>> {
   const known = findIdentity(options.dataFolder);
   const stored = known?.peers ?? options.cluster?.peers ?? new Map<number, string>();
   // A single node has no peers to copy its data from, so an operator has to repair it.
@@ -196,7 +200,7 @@ async function rejoin(options: OpenOptions, open: Open, damage: FencepostError):
   const { nodeId, clusterId, incarnation } = identity;
   options.log('the data folder is not usable; copying all data from the other nodes', {}, 'warn');
   const { peers, listen } = await addressesOf(options, identity);
-  return await enter(options, open, withPeers(options.cluster, nodeId, peers), {
+  return await apply(options, open, withPeers(options.cluster, nodeId, peers), {
     nodeId,
     clusterId,
     incarnation: incarnation + 1,
@@ -216,7 +220,7 @@ function findIdentity(folder: string): Identity | undefined {
   }
 }
 
-interface Entrance {
+interface Applicant {
   readonly nodeId: number;
   /** Empty for a node without data. */
   readonly clusterId: string;
@@ -227,34 +231,31 @@ interface Entrance {
   readonly listen: Endpoint;
 }
 
-/**
- * Waits until a node without data has joined or created a cluster, then creates its data folder.
- */
-async function enter(
+/** Opens the peer port of a node without data. Its folder is created once it has a cluster. */
+async function apply(
   options: OpenOptions,
   open: Open,
-  cluster: ClusterOptions,
-  entrance: Entrance,
+  flags: ClusterOptions,
+  applicant: Applicant,
+): Promise<Entrance<OpenData>> {
+  const { dataFolder: folder, log } = options;
+  const cluster = { ...flags, secret: flags.secret ?? (await storedSecret(folder)) };
+  const { secret, tls, onlyJoins = false } = cluster;
+  const entrance = await openEntrance({ ...applicant, folder, secret, tls, onlyJoins, log });
+  const enter = async (): Promise<OpenData> =>
+    createMember({ ...options, cluster }, open, applicant, await entrance.enter());
+  return { ...entrance, enter };
+}
+
+/** Creates the data folder of a node that has joined or created a cluster. */
+async function createMember(
+  options: OpenOptions & { readonly cluster: ClusterOptions },
+  open: Open,
+  { nodeId, peers, listen }: Applicant,
+  entry: Entry,
 ): Promise<OpenData> {
-  const { dataFolder: folder, log, serveUntilJoined } = options;
-  const { nodeId, peers, listen } = entrance;
-  const secret = cluster.secret ?? (await storedSecret(folder));
-  const entry = await enterCluster({
-    ...entrance,
-    folder,
-    secret,
-    tls: cluster.tls,
-    onlyJoins: cluster.onlyJoins === true,
-    log: (level, message, details) => log(message, details, level),
-    serveClients: async (node) => {
-      const stopServing = await serveUntilJoined?.(node);
-      const stopReminding = startReminders(node, log);
-      return async () => {
-        stopReminding();
-        await stopServing?.();
-      };
-    },
-  });
+  const { dataFolder: folder, cluster, log } = options;
+  const { secret } = cluster;
   if (entry.kind === 'founder') {
     const { founding } = entry;
     const store = await open({
@@ -264,7 +265,7 @@ async function enter(
       peerAddress: textOf(listen),
       lossCount: lossCountFor(founding.tokensAbove),
     });
-    return await beginAsFounder({ ...options, cluster: { ...cluster, secret } }, founding, store);
+    return await beginAsFounder(options, founding, store);
   }
   const { incarnation, member } = entry;
   const known = new Map(peers);
@@ -309,23 +310,6 @@ async function beginAsFounder(
   const common = commonPartsOf(cluster, folder, incarnation);
   const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...common };
   return { store, partitionCount, founders, cluster: start };
-}
-
-/** Longer than a restart takes, so that a node that rejoins its cluster logs no reminder. */
-const firstReminderMs = 5_000;
-const reminderMs = 300_000;
-
-/**
- * Logs reminders of why the node is waiting and how to create a cluster. Returns a function that
- * stops the reminders.
- */
-function startReminders(node: WaitingNode, log: OpenOptions['log']): () => void {
-  const remind = (): void => {
-    log(`this node has no data yet: ${node.reasonToWait()}; ${node.advice}`, {}, 'warn');
-    timer = setTimeout(remind, reminderMs);
-  };
-  let timer = setTimeout(remind, firstReminderMs);
-  return () => clearTimeout(timer);
 }
 
 /**
@@ -416,11 +400,7 @@ function withPeers(
 
 interface RecoveryOptions
   extends KeyspaceOptions,
-    Pick<
-      PartitionOptions,
-      'monotonicMs' | 'graceMs' | 'onPublish' | 'keyEventFlags' | 'invalidations' | 'onMetaChange'
-    > {
-  readonly onLockEvent?: LockEventListener | undefined;
+    Pick<PartitionOptions, 'monotonicMs' | 'graceMs' | 'listener'> {
   readonly partitionCount: number;
   readonly electionTimeoutTicks: number;
   readonly heartbeatTicks: number;
@@ -470,7 +450,7 @@ export async function recoverPartitions(
   const voters = founders?.map((founder) => replicaOf(founder, firstIncarnation)) ?? [self];
   const partitions: Partition[] = [];
   const { leaseGuardPercent } = options;
-  const history = new LockHistory(undefined, options.onLockEvent);
+  const history = new LockHistory(undefined, options.listener?.onLockEvent);
   for (let id = 0; id <= options.partitionCount; id += 1) {
     const recovered = store.recovered.get(id);
     const meta = metaOf(recovered);

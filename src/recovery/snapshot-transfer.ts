@@ -2,6 +2,7 @@ import { randomInt } from 'node:crypto';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import { formatReplica } from '../cluster/leadership.ts';
 import { beginRestore, endRestore, restoreRow } from '../keyspace/checkpoint.ts';
 import { ELEMENT_ROW } from '../keyspace/collections/element-rows.ts';
@@ -141,7 +142,7 @@ interface SnapshotSenderOptions {
   readonly isLinked: (nodeId: number) => boolean;
   /** Called when a partition's state has changed outside a turn. */
   readonly onProgress: () => void;
-  readonly log: (message: string, details: object) => void;
+  readonly log: Log;
 }
 
 interface OutgoingTransfer {
@@ -346,7 +347,7 @@ interface SnapshotReceiverOptions {
   readonly beginTurn: () => void;
   /** Called when a partition has something to process. */
   readonly onProgress: () => void;
-  readonly log: (message: string, details: object) => void;
+  readonly log: Log;
 }
 
 interface IncomingTransfer {

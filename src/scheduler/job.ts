@@ -9,28 +9,27 @@ export type Steps = Generator<number, void>;
 /** Runs steps within the budget of a queue, in as many turns as they need. */
 export class Job implements Worker {
   isQueued = false;
-  readonly #queue: () => WorkQueue;
+  readonly #queue: WorkQueue;
   readonly #begin: () => Steps;
   #steps: Steps | undefined;
 
-  /** @param queue called only once there is work, because the node starts after its services */
-  constructor(queue: () => WorkQueue, begin: () => Steps) {
+  constructor(queue: WorkQueue, begin: () => Steps) {
     this.#queue = queue;
     this.#begin = begin;
   }
 
   /** Starts the job now if the budget allows that, and otherwise in a later turn. */
   start(): void {
-    this.#queue().offer(this);
+    this.#queue.offer(this);
   }
 
   /** Starts the job at the end of the turn. */
   startLater(): void {
-    this.#queue().add(this);
+    this.#queue.add(this);
   }
 
   work(): void {
-    const queue = this.#queue();
+    const queue = this.#queue;
     this.#steps ??= this.#begin();
     for (let step = this.#steps.next(); step.done !== true; step = this.#steps.next()) {
       queue.charge(step.value);

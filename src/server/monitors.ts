@@ -17,8 +17,8 @@ interface Call {
 
 interface MonitorsOptions {
   readonly wallMicros: () => number;
-  /** Returns `Turn.deliveries`. */
-  readonly deliveries: () => WorkQueue;
+  /** `Turn.deliveries`. */
+  readonly deliveries: WorkQueue;
 }
 
 /**

@@ -13,7 +13,6 @@ type NodeSettings = Pick<
   | 'memoryBytesMax'
   | 'fsyncMode'
   | 'tokensAbove'
-  | 'keyEventFlags'
 >;
 
 /** Returns the options of a node that follow from the settings. Functions see CONFIG SET. */
@@ -26,7 +25,6 @@ export function nodeSettingsOf(config: Config): NodeSettings {
     memoryBytesMax: memoryLimitOf(config),
     fsyncMode: fsyncModeOf(config),
     tokensAbove: config.number('tokens-above'),
-    keyEventFlags: keyEventFlagsOf(config),
   };
 }
 
@@ -50,7 +48,7 @@ function ttlMsMaxOf(config: Config): () => number {
 }
 
 /** Caches the expanded flags, because they are read for every effect. */
-function keyEventFlagsOf(config: Config): () => string {
+export function keyEventFlagsOf(config: Config): () => string {
   let flags = '';
   config.onChange('notify-keyspace-events', () => {
     flags = expandFlags(config.text('notify-keyspace-events'));

@@ -1,13 +1,13 @@
 import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { Backend } from '../http/types.ts';
-import type { Node } from '../node/node.ts';
+import type { RunningNode } from '../node/node.ts';
 
 /**
  * Returns the checks of `/readyz` for a node that has its data. During a rolling update, Kubernetes
  * stops the next node as soon as this one is ready, so it must be able to replace that one: after a
  * start, it isn't ready until it has caught up with all partitions and votes in them.
  */
-export function readinessOf(node: Node, cluster: () => ClusterView): Backend['checks'] {
+export function readinessOf(node: RunningNode, cluster: () => ClusterView): Backend['checks'] {
   let joining = '';
   const join = async (): Promise<void> => {
     joining = await findReplicaProblem(node);
@@ -39,7 +39,7 @@ const lagging = 'this node has not caught up with the others yet';
 const joinRetryMs = 1_000;
 
 /** Returns '' if the node has caught up, and votes unless it is meant to be a learner. */
-async function findReplicaProblem(node: Node): Promise<string> {
+async function findReplicaProblem(node: RunningNode): Promise<string> {
   const failures = await node.catchUp();
   if (failures.length > 0) return lagging;
   const { partitions, view } = node;

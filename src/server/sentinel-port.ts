@@ -53,7 +53,7 @@ export function sentinelPortOptions(
   const commands = createCommandTable([sentinel, ...allCommands.flatMap(forSentinelPort)]);
   const registry = new SessionRegistry();
   const subscriptions = new Subscriptions({
-    deliveries: () => turn.deliveries,
+    deliveries: turn.deliveries,
     onDropped: () => undefined,
   });
   const users = createUsers(new Config(new Map()));

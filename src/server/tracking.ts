@@ -20,8 +20,8 @@ type TrackingPort = ServerPort['tracking'];
 
 interface TrackingOptions {
   readonly sessions: Pick<ServerPort['sessions'], 'find'>;
-  /** Returns `Turn.deliveries`. */
-  readonly deliveries: () => WorkQueue;
+  /** `Turn.deliveries`. */
+  readonly deliveries: WorkQueue;
   /** A random string that no other process uses. */
   readonly processId: ByteString;
 }

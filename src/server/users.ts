@@ -13,7 +13,7 @@ import { FIRST_USER } from '../commands/users/user.ts';
 import { type AclFile, parseAclLines, Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
 import type { ConnectionServices } from '../connection/connection.ts';
-import type { Node } from '../node/node.ts';
+import type { RunningNode } from '../node/node.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
 
@@ -87,7 +87,7 @@ interface UsersAtStart {
  * are deleted or lose their password.
  */
 export async function followUsers(
-  node: Node,
+  node: RunningNode,
   services: ConnectionServices,
   options: UsersAtStart,
 ): Promise<void> {
@@ -116,7 +116,7 @@ export async function followUsers(
  * need that to find out why. Without a password, they can only run harmless commands until then.
  */
 async function waitForUsers(
-  node: Node,
+  node: RunningNode,
   { server: { users }, registry }: ConnectionServices,
   onCurrent: () => void,
 ): Promise<void> {
@@ -159,7 +159,12 @@ function warnOfDifferences({ file, first, differingNames }: Users, log: Logger):
  * Stores the users of the ACL file in partition 0, if it has none or if the file replaces them.
  * Tries again after an error: the partition may have no leader yet.
  */
-function storeFirstUsers(users: Users, node: Node, options: UsersAtStart, hasWarned = false): void {
+function storeFirstUsers(
+  users: Users,
+  node: RunningNode,
+  options: UsersAtStart,
+  hasWarned = false,
+): void {
   const { loadsFile, log } = options;
   const { file, areStored, first } = users;
   if (file === undefined || (areStored && !loadsFile)) return;

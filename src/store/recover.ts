@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import path from 'node:path';
 import { assert, FencepostError } from '../base/errors.ts';
+import type { Log } from '../base/log.ts';
 import {
   bytesOfEntry,
   type HardState,
@@ -36,7 +37,7 @@ import {
 import { removeSpare } from './segment-supply.ts';
 import { State } from './state.ts';
 import type { StoredCheckpoint } from './state-rows.ts';
-import type { RecoveredPartition, StoreLog, StoreOptions } from './types.ts';
+import type { RecoveredPartition, StoreOptions } from './types.ts';
 
 /** A data folder that is locked, verified, and ready for writing. */
 export interface Recovery {
@@ -48,7 +49,7 @@ export interface Recovery {
 interface RecoverOptions extends StoreOptions {
   readonly disk: Disk;
   readonly openState: OpenState;
-  readonly log: StoreLog;
+  readonly log: Log;
 }
 
 /**

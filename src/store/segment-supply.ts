@@ -1,7 +1,7 @@
 import path from 'node:path';
+import type { Log } from '../base/log.ts';
 import { segmentFileName } from './log-format.ts';
 import { type Disk, isDiskFull, systemCode, writeAll, writeAllSync } from './platform.ts';
-import type { StoreLog } from './types.ts';
 
 export interface OpenSegment {
   readonly sequence: number;
@@ -44,7 +44,7 @@ export class SegmentSupply {
   readonly #disk: Disk;
   readonly #folder: string;
   readonly #segmentBytes: number;
-  readonly #log: StoreLog;
+  readonly #log: Log;
   #spare: Spare | undefined;
   /** Set when preparing a segment has failed. The next `take` tries again. */
   #failed = false;
@@ -54,7 +54,7 @@ export class SegmentSupply {
     readonly disk: Disk;
     readonly folder: string;
     readonly segmentBytes: number;
-    readonly log: StoreLog;
+    readonly log: Log;
   }) {
     this.#disk = options.disk;
     this.#folder = options.folder;
@@ -208,7 +208,7 @@ export function maybeAddBallast(
   disk: Disk,
   folder: string,
   bytes: number,
-  log: StoreLog,
+  log: Log,
 ): Promise<void> {
   const file = path.join(folder, fileName);
   if (bytes === 0 || hasBallast(disk, file, bytes) || disk.freeBytesSync(folder) < 4 * bytes) {

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { AssertionError, assert, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import type { Index } from '../raft/types.ts';
 import {
   FloorClock,
@@ -39,7 +40,6 @@ import type {
   SetAside,
   SnapshotReader,
   SnapshotStage,
-  StoreLog,
   StoreOptions,
 } from './types.ts';
 
@@ -49,7 +49,7 @@ type Defaulted = StoreOptions & {
   readonly disk: Disk;
   readonly openState: OpenState;
   readonly timers: StoreTimers;
-  readonly log: StoreLog;
+  readonly log: Log;
 };
 
 /**

@@ -1,4 +1,5 @@
 import type { FencepostError } from '../base/errors.ts';
+import type { Log } from '../base/log.ts';
 import type { Entry, HardState, Index, Term } from '../raft/types.ts';
 import type { Disk, KeyAndValue, OpenState, StoreTimers } from './platform.ts';
 
@@ -124,9 +125,6 @@ export interface CreateIdentity {
   readonly peerAddress?: string;
 }
 
-/** Logs a line. The default level is `info`. */
-export type StoreLog = (message: string, details: object, level?: 'info' | 'warn') => void;
-
 export interface StoreOptions {
   readonly folder: string;
   /** The identity for a new data folder. By default, node 1 of a cluster with a random id. */
@@ -137,7 +135,7 @@ export interface StoreOptions {
    * snapshot couldn't be read. No append is acknowledged afterwards.
    */
   readonly onFailure: (error: FencepostError) => void;
-  readonly log?: StoreLog;
+  readonly log?: Log;
   readonly segmentBytes?: number;
   /** Opens the folder without changing the log or the identity file. */
   readonly readOnly?: boolean;

@@ -5,6 +5,7 @@ import { ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
+import type { LogLevel } from '../base/log.ts';
 import { type HostNames, hostNames } from '../dial/host-name.ts';
 import { CrashDetector } from './crash-detector.ts';
 import { Dialler } from './dialler.ts';
@@ -31,7 +32,7 @@ import {
 } from './packet.ts';
 import { keyingMaterialOf, PacketPieces, PeerConnection, PeerCounts } from './peer-connection.ts';
 import { SendQueue } from './send-queue.ts';
-import type { LinkTimings, LogLevel, TransportEvents, TransportOptions } from './types.ts';
+import type { LinkTimings, TransportEvents, TransportOptions } from './types.ts';
 
 /** An established connection, with the packets that wait to be sent on it. */
 interface Established {
@@ -263,13 +264,13 @@ export class LinkContext {
     const details: Record<string, unknown> = { peer };
     if (detail !== undefined) details.detail = detail;
     if (suppressed > 0) details.suppressed = suppressed;
-    this.#options.log(level, reason, details);
+    this.#options.log(reason, details, level);
     return true;
   }
 
   /** Logs a line that the limiter must not suppress. The caller limits its number. */
   logAlways(level: LogLevel, peer: string, reason: string): void {
-    this.#options.log(level, reason, { peer });
+    this.#options.log(reason, { peer }, level);
   }
 
   /** Limits the size of the map, because former peers stay in it. */

@@ -1,6 +1,7 @@
 import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Log } from '../base/log.ts';
 import { lookUp } from '../dial/lookup.ts';
 import {
   isLoopbackAddress,
@@ -233,10 +234,10 @@ async function listenAddressOf({
   );
 }
 
-async function resolveAddress(host: string, log: TransportOptions['log']): Promise<string> {
+async function resolveAddress(host: string, log: Log): Promise<string> {
   // The timer also keeps the process alive, which a lookup doesn't.
   let timer = setTimeout(function remind() {
-    log('warn', "the DNS lookup of this node's name is slow", { host });
+    log("the DNS lookup of this node's name is slow", { host }, 'warn');
     timer = setTimeout(remind, limits.logIntervalMs);
   }, limits.slowLookupMs);
   try {

@@ -1,3 +1,4 @@
+import type { Log } from '../base/log.ts';
 import type { HostNames } from '../dial/host-name.ts';
 import type { PeerHello, ReceivedRefusal, Refusal } from './handshake.ts';
 import type { Packet } from './packet.ts';
@@ -5,8 +6,6 @@ import type { Certificates } from './tls-acceptor.ts';
 
 /** `dialled`: this node opened the connection and sends packets on it. `incoming`: the peer did. */
 export type LinkDirection = 'dialled' | 'incoming';
-
-export type LogLevel = 'debug' | 'info' | 'warn';
 
 /** Callbacks for transport events. None is called after the transport is closed. */
 export interface TransportEvents {
@@ -57,7 +56,7 @@ export interface TransportOptions extends TransportEvents {
    * transport logs a refusal, and sends it to the peer if the peer dialled.
    */
   accept(hello: PeerHello, direction: LinkDirection): Refusal | undefined;
-  log(level: LogLevel, message: string, details: Readonly<Record<string, unknown>>): void;
+  readonly log: Log;
   /** Replaces the process clock in tests. */
   readonly monotonicMs?: () => number;
   /** Replaces the system's resolver in tests. */

@@ -128,7 +128,7 @@ class Machines {
       process.epoch += 1;
     };
     bootstrap.begin({ isUp: (peer) => this.#processes.has(peer), reconnect });
-    // `enterCluster` gives members enough time to connect before the node may create a cluster.
+    // `openEntrance` gives members enough time to connect before the node may create a cluster.
     if (this.begun.has(addedNode)) bootstrap.linked(this.#helloOf(addedNode), false);
   }
 

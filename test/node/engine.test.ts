@@ -175,7 +175,6 @@ function partitionOf(nodeId: number, id: number): Partition {
     monotonicMs: 0,
     graceMs: 0,
     lostToken: tokenOf(0),
-    onPublish: () => undefined,
   });
 }
 

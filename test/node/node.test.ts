@@ -4,19 +4,20 @@ import path from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { type Command, createCommandTable } from '../../src/commands/command.ts';
+import type { Command } from '../../src/commands/command.ts';
 import { publish, spublish } from '../../src/commands/connection/pubsub.ts';
 import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
 import { get, set } from '../../src/commands/keys/strings.ts';
 import { kget } from '../../src/commands/locks/lock-inspection.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import { type Node, type NodeOptions, startNode } from '../../src/node/node.ts';
+import type { NodeOptions, RunningNode } from '../../src/node/node.ts';
+import type { PartitionListener } from '../../src/partition/partition.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
+import { startNode } from './start-node.ts';
 
-const commands = createCommandTable([get, kget, publish, set, spublish]);
 const session = new Session(NO_CONNECTION);
 /** The cast is safe: these commands use no other parts of the server. */
 const server = {
@@ -28,7 +29,7 @@ const server = {
 const turnOfLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 let folder: string;
-let open: Node | undefined;
+let open: RunningNode | undefined;
 
 beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), 'fencepost-node-'));
@@ -40,23 +41,11 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-async function start(options: Partial<NodeOptions> = {}): Promise<Node> {
-  open = await startNode({
-    dataFolder: folder,
-    partitionCount: 1,
-    leaseGuardPercent: 1,
-    memoryBytesMax: () => 2 ** 30,
-    connectionBytes: () => 0,
-    fsyncMode: 'auto',
-    commands,
-    server,
-    log: () => undefined,
-    onPublish: () => undefined,
-    onFailure: (failure) => {
-      throw failure;
-    },
-    ...options,
-  });
+async function start(
+  options: Partial<NodeOptions> = {},
+  listener?: PartitionListener,
+): Promise<RunningNode> {
+  open = await startNode(server, { dataFolder: folder, ...options }, listener);
   return open;
 }
 
@@ -65,7 +54,7 @@ async function stop(): Promise<void> {
   open = undefined;
 }
 
-function run(node: Node, command: Command, ...args: string[]): Promise<Reply> {
+function run(node: RunningNode, command: Command, ...args: string[]): Promise<Reply> {
   assert(isPartitionCommand(command), 'the command runs in a partition');
   const outcome = node.router.execute(session, command, [command.name, ...args]);
   return new Promise((resolve) => {
@@ -143,11 +132,14 @@ test('a turn with many bytes of effects is full until it ends', async () => {
 
 test('a message reaches local subscribers only after it is committed', async () => {
   const seen: string[] = [];
-  const node = await start({ onPublish: (...message) => seen.push(...message) });
+  const node = await start(
+    {},
+    { onPublish: ({ channel, message, kind }) => seen.push(channel, message, kind) },
+  );
   await run(node, publish, 'released', 'lock');
-  expect(seen.splice(0)).toEqual(['released', 'lock', 'global']);
+  expect(seen.splice(0)).toEqual(['released', 'lock', 'publish']);
   await run(node, spublish, 'released', 'lock');
-  expect(seen).toEqual(['released', 'lock', 'shard']);
+  expect(seen).toEqual(['released', 'lock', 'spublish']);
 });
 
 test('the data folder of a running node is rejected', async () => {

@@ -4,16 +4,15 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { assert, FencepostError } from '../../src/base/errors.ts';
-import { createCommandTable } from '../../src/commands/command.ts';
 import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
 import { set } from '../../src/commands/keys/strings.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import { type Node, startNode } from '../../src/node/node.ts';
+import type { RunningNode } from '../../src/node/node.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
+import { startNode } from './start-node.ts';
 
-const commands = createCommandTable([set]);
 const session = new Session(NO_CONNECTION);
 /** The cast is safe: these commands use no other parts of the server. */
 const server = {
@@ -40,20 +39,14 @@ function freePort(): Promise<number> {
   });
 }
 
-async function startThree(): Promise<readonly Node[]> {
+async function startThree(): Promise<readonly RunningNode[]> {
   const ids = [1, 2, 3];
   const peers = new Map<number, string>();
   for (const id of ids) peers.set(id, `127.0.0.1:${await freePort()}`);
-  const start = (nodeId: number): Promise<Node> =>
-    startNode({
+  const start = (nodeId: number): Promise<RunningNode> =>
+    startNode(server, {
       dataFolder: path.join(folder, `${nodeId}`),
-      partitionCount: 1,
-      leaseGuardPercent: 1,
-      memoryBytesMax: () => 2 ** 30,
-      connectionBytes: () => 0,
       fsyncMode: 'on-loop',
-      commands,
-      server,
       cluster: {
         nodeId,
         peers,
@@ -62,12 +55,6 @@ async function startThree(): Promise<readonly Node[]> {
         secret: undefined,
         clientAddress: () => '',
       },
-      serveUntilJoined: async (node) => {
-        node.requestCluster(0);
-        return () => Promise.resolve();
-      },
-      log: () => undefined,
-      onPublish: () => undefined,
       onFailure: () => undefined,
     });
   return Promise.all(ids.map(start));
@@ -83,7 +70,7 @@ async function until<Found>(find: () => Found | undefined): Promise<Found> {
 
 test('a leader stops even if no majority is left to commit a pending command', async () => {
   const nodes = await startThree();
-  const leads = (node: Node) => node.partitions[1]?.servingTerm !== 0;
+  const leads = (node: RunningNode) => node.partitions[1]?.servingTerm !== 0;
   const leader = await until(() => nodes.find(leads));
   const raft = leader.partitions[1]?.raft;
   const followers = nodes.filter((node) => node !== leader);

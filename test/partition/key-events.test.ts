@@ -48,12 +48,14 @@ class Bench {
       monotonicMs: 0,
       graceMs: 0,
       lostToken: tokenOf(0),
-      onPublish: ({ channel, message }) => this.#events.push(`${channel} ${message}`),
-      keyEventFlags: () => expandFlags(this.flags),
-      invalidations: {
-        isActive: true,
-        keyChanged: (key, author) => this.invalidations.push(`${key} by ${author || 'others'}`),
-        allChanged: () => this.invalidations.push('all'),
+      listener: {
+        onPublish: ({ channel, message }) => this.#events.push(`${channel} ${message}`),
+        keyEventFlags: () => expandFlags(this.flags),
+        invalidations: {
+          isActive: true,
+          keyChanged: (key, author) => this.invalidations.push(`${key} by ${author || 'others'}`),
+          allChanged: () => this.invalidations.push('all'),
+        },
       },
     });
   }

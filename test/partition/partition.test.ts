@@ -48,7 +48,7 @@ class Bench {
       monotonicMs,
       graceMs: 2_000,
       lostToken: tokenOf(lostToken),
-      onPublish: ({ message }) => this.messages.push(message),
+      listener: { onPublish: ({ message }) => this.messages.push(message) },
     });
   }
 

@@ -192,6 +192,5 @@ function changedPartition(
     graceMs: 0,
     isOnlyReplica,
     lostToken: tokenOf(0),
-    onPublish: () => undefined,
   });
 }

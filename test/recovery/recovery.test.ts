@@ -23,7 +23,6 @@ const options = {
   heartbeatTicks: timing.heartbeatTicks,
   monotonicMs: 0,
   graceMs: 0,
-  onPublish: () => undefined,
 };
 
 function open(create?: Parameters<typeof Store.open>[0]['create']): Promise<Store> {

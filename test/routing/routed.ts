@@ -149,7 +149,6 @@ function leaderless(id: number): Partition {
     monotonicMs: 0,
     graceMs: 0,
     lostToken: tokenOf(0),
-    onPublish: () => undefined,
   });
 }
 

@@ -55,7 +55,7 @@ export interface SmallClusterOptions {
   readonly partitionCount?: number;
   readonly seed?: number;
   /** Returns the receiver of a node's changes. It is called before the node exists. */
-  readonly invalidations?: (nodeId: number) => Invalidations;
+  readonly invalidations?: (nodeId: number, turn: Turn) => Invalidations;
 }
 
 /**
@@ -235,12 +235,12 @@ export class SmallNode {
   constructor(cluster: SmallCluster, id: number, ids: readonly number[], partitionCount: number) {
     this.id = id;
     this.#cluster = cluster;
+    this.#loop = loopBy(this.clock, this.#checks.defer);
+    this.turn = this.#loop.turn;
     const partitions = Array.from({ length: partitionCount + 1 }, (_, number) =>
       this.#openPartition(number, ids),
     );
     this.places = partitions.map((partition) => ({ partition }));
-    this.#loop = loopBy(this.clock, this.#checks.defer);
-    this.turn = this.#loop.turn;
     this.router = new Router({
       partitions,
       commands,
@@ -383,8 +383,10 @@ export class SmallNode {
       monotonicMs: 0,
       graceMs: 1_000,
       lostToken: tokenOf(0),
-      onPublish: ({ message }) => this.heard.push(message),
-      invalidations: this.#cluster.invalidations?.(this.id),
+      listener: {
+        onPublish: ({ message }) => this.heard.push(message),
+        invalidations: this.#cluster.invalidations?.(this.id, this.turn),
+      },
     });
   }
 }

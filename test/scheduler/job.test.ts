@@ -12,16 +12,13 @@ function deliveries() {
   let sent = '';
   const jobOf = (cost: { takes?: number; causes?: number }) => {
     const letters: string[] = [];
-    const job = new Job(
-      () => turn.deliveries,
-      function* () {
-        while (letters.length > 0) {
-          sent += letters.shift();
-          clock.micros += cost.takes ?? 0;
-          yield cost.causes ?? 0;
-        }
-      },
-    );
+    const job = new Job(turn.deliveries, function* () {
+      while (letters.length > 0) {
+        sent += letters.shift();
+        clock.micros += cost.takes ?? 0;
+        yield cost.causes ?? 0;
+      }
+    });
     return (text: string, start: 'start' | 'startLater' = 'start'): void => {
       letters.push(...text);
       job[start]();

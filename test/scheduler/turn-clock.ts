@@ -49,9 +49,7 @@ export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Tu
 }
 
 /** The deliveries of a server whose tests have no subscribers or monitors. */
-export function noDeliveries(): never {
-  throw new Error('this test has no turns');
-}
+export const noDeliveries = turnBy(new StillClock()).deliveries;
 
 /** Returns a loop that is never late, so that a test can move its clock by any amount. */
 export function loopBy(clock: TurnLoopClock, defer: TurnLoopOptions['defer']): TurnLoop {

@@ -5,7 +5,7 @@ import { pino } from 'pino';
 import { expect, test } from 'vitest';
 import type { FencepostError } from '../../src/base/errors.ts';
 import { Config } from '../../src/config/config.ts';
-import { type RunningServer, startServer } from '../../src/server/server.ts';
+import { type RunningServer, startServer } from '../../src/server/start.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 
 interface Served {

@@ -34,9 +34,8 @@ import { Dispatcher } from '../../src/connection/dispatch.ts';
 import { SessionRegistry } from '../../src/connection/session-registry.ts';
 import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
-import type { TurnLoop, TurnParts } from '../../src/node/turn-loop.ts';
+import type { TurnParts } from '../../src/node/turn-loop.ts';
 import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
-import type { Turn } from '../../src/scheduler/turn.ts';
 import { Monitors } from '../../src/server/monitors.ts';
 import { connectStream, delay } from '../../src/server/stream-socket.ts';
 import { Tracking } from '../../src/server/tracking.ts';
@@ -58,14 +57,17 @@ export interface TestServerOptions {
 /** The server's sessions, dispatcher and pub/sub, connected by in-memory streams. */
 export class TestServer {
   readonly router: TestRouter;
+  readonly #clock = new StillClock();
+  readonly #loop = loopBy(this.#clock, (callback) => setImmediate(callback));
+  readonly turn = this.#loop.turn;
   readonly registry = new SessionRegistry();
   readonly subscriptions = new Subscriptions({
-    deliveries: () => this.turn.deliveries,
+    deliveries: this.turn.deliveries,
     onDropped: () => this.events.push('dropped a message'),
   });
   readonly tracking = new Tracking({
     sessions: this.registry,
-    deliveries: () => this.turn.deliveries,
+    deliveries: this.turn.deliveries,
     processId: 'test',
   });
   readonly services: ConnectionServices & { readonly observer: SessionObserver };
@@ -74,9 +76,7 @@ export class TestServer {
   isFull = false;
   nowMs = 1_700_000_000_000;
   turnCount = 0;
-  readonly turn: Turn;
   readonly #commitsByHand: boolean;
-  readonly #loop: TurnLoop;
   readonly users = new Users({ sha256Hex });
 
   constructor({
@@ -87,11 +87,8 @@ export class TestServer {
   }: TestServerOptions = {}) {
     this.users.requirePassword(password);
     this.#commitsByHand = commitByHand;
-    const clock = new StillClock();
-    clock.nextMicros = nextMicros;
-    this.#loop = loopBy(clock, (callback) => setImmediate(callback));
+    this.#clock.nextMicros = nextMicros;
     const { turn } = this.#loop;
-    this.turn = turn;
     this.router = new TestRouter({
       onHeld: () => this.requestTurnEnd(),
       deliver: ({ kind, channel, message }) =>
@@ -182,7 +179,7 @@ export class TestServer {
     return {
       monitors: new Monitors({
         wallMicros: () => this.nowMs * 1_000,
-        deliveries: () => this.turn.deliveries,
+        deliveries: this.turn.deliveries,
       }),
       sessionOpened: ({ id }) => note(`opened ${id}`),
       sessionClosed: ({ id }, reason) => note(`closed ${id}: ${reason}`),

@@ -116,12 +116,12 @@ function countOutdated(seed: number, tracksLate: boolean): number {
   const trackings = new Map<number, Tracking>();
   const cluster = new SmallCluster({
     seed,
-    invalidations: (id) => {
+    invalidations: (id, { deliveries }) => {
       const known = trackings.get(id);
       if (known !== undefined) return known;
       const tracking = new Tracking({
         sessions: { find: (session) => cluster.node(id).sessions.get(session) },
-        deliveries: () => cluster.node(id).turn.deliveries,
+        deliveries,
         processId: `node ${id}`,
       });
       trackings.set(id, tracking);

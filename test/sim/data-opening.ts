@@ -1,7 +1,7 @@
 import { FencepostError } from '../../src/base/errors.ts';
-import { deleteFounding, enterCluster, findFounding } from '../../src/cluster/bootstrap.ts';
+import { deleteFounding, findFounding, openEntrance } from '../../src/cluster/bootstrap.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
-import type { PartitionOptions } from '../../src/partition/partition.ts';
+import type { PartitionListener } from '../../src/partition/partition.ts';
 import { createPartitions, recoverPartitions } from '../../src/recovery/open-data.ts';
 import { checkRollbackMark, markRollback } from '../../src/recovery/rollback-mark.ts';
 import { type Disk, diskError, type OpenState } from '../../src/store/platform.ts';
@@ -19,7 +19,7 @@ export interface DataOpeningOptions {
   readonly founders: ReadonlyMap<number, string>;
   /** Returns an id of 32 hexadecimal digits. */
   readonly randomId: () => string;
-  readonly onPublish: PartitionOptions['onPublish'];
+  readonly onPublish: PartitionListener['onPublish'];
   readonly clock: SimClock;
   readonly disk: Disk;
   readonly openState: OpenState;
@@ -87,7 +87,7 @@ export class DataOpening {
   ): Promise<OpenedStore> {
     const { nodeId, profile, disk, randomId, clock, after } = this.#options;
     const { partitionCount } = profile;
-    const entry = await enterCluster({
+    const entrance = await openEntrance({
       folder: dataFolder,
       nodeId,
       clusterId,
@@ -101,11 +101,9 @@ export class DataOpening {
       log: () => undefined,
       after,
       monotonicMs: () => clock.monotonicMs,
-      serveClients: async (node) => {
-        node.requestCluster(0);
-        return () => Promise.resolve();
-      },
     });
+    entrance.waiting.requestCluster(0);
+    const entry = await entrance.enter();
     if (entry.kind === 'founder') {
       const { founding } = entry;
       const identity = { clusterId: founding.clusterId, nodeId, peers: founding.peers };
@@ -173,7 +171,7 @@ export class DataOpening {
         heartbeatTicks: simTiming.heartbeatTicks,
         monotonicMs: clock.monotonicMs,
         graceMs: 2 * simTiming.electionTimeoutTicks * profile.tickMs,
-        onPublish: this.#options.onPublish,
+        listener: { onPublish: this.#options.onPublish },
       };
       const partitions = await recoverPartitions(
         store,

@@ -72,7 +72,7 @@ export class SimServer {
     const { administer, prng, turn } = options;
     this.#options = options;
     this.subscriptions = new Subscriptions({
-      deliveries: () => turn.deliveries,
+      deliveries: turn.deliveries,
       onDropped: ignore,
     });
     const server = {

@@ -9,9 +9,10 @@ import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts
 import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import { type Node, startNode } from '../../src/node/node.ts';
+import type { RunningNode } from '../../src/node/node.ts';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';
 import { CommandLog } from '../commands/command-log.ts';
+import { startNode } from '../node/start-node.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
@@ -168,29 +169,15 @@ async function writeLeases(folder: string): Promise<void> {
 }
 
 /** Publishes messages until the node writes a checkpoint. */
-async function fillLog(node: Node): Promise<void> {
+async function fillLog(node: RunningNode): Promise<void> {
   while (node.status().log.checkpointCount === 0) {
     await run(node, 'publish', 'channel', 'm'.repeat(64 * 1024));
   }
 }
 
-async function start(folder: string): Promise<Node> {
-  return await startNode({
-    dataFolder: folder,
-    partitionCount: 1,
-    leaseGuardPercent: 1,
-    // Little memory makes the node write a checkpoint after 1 MiB of log.
-    memoryBytesMax: () => 16 * 1024 * 1024,
-    connectionBytes: () => 0,
-    fsyncMode: 'auto',
-    commands,
-    server,
-    log: () => undefined,
-    onPublish: () => undefined,
-    onFailure: (failure) => {
-      throw failure;
-    },
-  });
+async function start(folder: string): Promise<RunningNode> {
+  // Little memory makes the node write a checkpoint after 1 MiB of log.
+  return await startNode(server, { dataFolder: folder, memoryBytesMax: () => 16 * 1024 * 1024 });
 }
 
 const commands = createCommandTable(allCommands);
@@ -204,7 +191,7 @@ const server = {
 } as unknown as ServerPort;
 
 /** Returns the reply as JSON. */
-async function run(node: Node, ...args: string[]): Promise<string> {
+async function run(node: RunningNode, ...args: string[]): Promise<string> {
   const command = commands.find(args);
   assert(isPartitionCommand(command), 'the command runs in a partition');
   const outcome = node.router.execute(session, command, args);

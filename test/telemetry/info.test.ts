@@ -1,8 +1,6 @@
 import { pino } from 'pino';
 import { describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
-import { SessionRegistry } from '../../src/connection/session-registry.ts';
-import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { emptyStatus } from '../../src/node/status.ts';
 import { error } from '../../src/resp/reply.ts';
 import { Server } from '../../src/server/server.ts';
@@ -23,36 +21,36 @@ function server(settings: Readonly<Record<string, string>> = {}): Server {
   return new Server({
     config: new Config(new Map(Object.entries(settings))),
     log: pino({ level: 'silent' }),
-    sessions: new SessionRegistry(),
-    subscriptions: new Subscriptions({ deliveries: noDeliveries, onDropped: () => undefined }),
     deliveries: noDeliveries,
-    node: () => ({
-      view: undefined,
-      administer: undefined,
-      status: () => ({
-        ...emptyStatus,
-        log: { segmentCount: 2, turnsInFlight: 1, bytesSinceCheckpoint: 512, checkpointCount: 4 },
-        memory: {
-          usedBytes: 3_000,
-          dataBytes: 2_000,
-          connectionBytes: 500,
-          clusterBytesMax: 10_000,
-          heapBytes: 0,
-          heapBytesMax: 5_000,
-        },
-        partitions: [
-          { ...partition, id: 0, lastToken: 0, leaseCount: 0 },
-          { ...partition, id: 1, lastToken: 41, leaseCount: 7 },
-        ],
-        databases: [
-          { db: 0, keyCount: 6, expiringCount: 5 },
-          { db: 3, keyCount: 1, expiringCount: 0 },
-        ],
-        keyCounts: { hitCount: 5, missCount: 3, expiredCount: 2 },
-        scriptCount: 2,
-        scriptBytes: 100,
-      }),
-    }),
+    node: {
+      running: {
+        view: undefined,
+        administer: undefined,
+        status: () => ({
+          ...emptyStatus,
+          log: { segmentCount: 2, turnsInFlight: 1, bytesSinceCheckpoint: 512, checkpointCount: 4 },
+          memory: {
+            usedBytes: 3_000,
+            dataBytes: 2_000,
+            connectionBytes: 500,
+            clusterBytesMax: 10_000,
+            heapBytes: 0,
+            heapBytesMax: 5_000,
+          },
+          partitions: [
+            { ...partition, id: 0, lastToken: 0, leaseCount: 0 },
+            { ...partition, id: 1, lastToken: 41, leaseCount: 7 },
+          ],
+          databases: [
+            { db: 0, keyCount: 6, expiringCount: 5 },
+            { db: 3, keyCount: 1, expiringCount: 0 },
+          ],
+          keyCounts: { hitCount: 5, missCount: 3, expiredCount: 2 },
+          scriptCount: 2,
+          scriptBytes: 100,
+        }),
+      },
+    },
     onShutdown: () => {},
   });
 }

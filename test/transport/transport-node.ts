@@ -60,7 +60,7 @@ export class TransportNode {
       onWritable: (peer) => node.#note({ what: 'writable', text: `${peer}` }),
       onRefused: (peer, refusal) =>
         node.#note({ what: 'refused', text: `${peer} ${refusal.code}`, refusal }),
-      log: (level, message, details) =>
+      log: (message, details, level = 'info') =>
         node.#note({ what: 'log', text: `${level} ${message} ${JSON.stringify(details)}` }),
       ...changes,
     });

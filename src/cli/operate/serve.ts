@@ -5,7 +5,7 @@ import { inspect } from 'node:util';
 import type { Logger } from 'pino';
 import { Config, readSettings, unknownVariables } from '../../config/config.ts';
 import { setProcessKind } from '../../dial/lookup.ts';
-import { type RunningServer, startServer } from '../../server/server.ts';
+import { type RunningServer, startServer } from '../../server/start.ts';
 import { createLogger } from '../../telemetry/logging.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
 import { exitCodeOf, exitCodes } from '../exit-codes.ts';

@@ -19,7 +19,6 @@ import { emptyStatus } from '../../../src/node/status.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
 import { Server } from '../../../src/server/server.ts';
 import { connectStream } from '../../../src/server/stream-socket.ts';
-import { noDeliveries } from '../../scheduler/turn-clock.ts';
 import { TestClient, TestServer } from '../../server/test-server.ts';
 
 export const clusterId = '0123456789abcdef0123456789abcdef';
@@ -106,24 +105,32 @@ export class ClusterServer {
   constructor(cluster?: ClusterView, settings: Readonly<Record<string, string>> = {}) {
     this.#committed = new TestServer();
     const commands = createCommandTable(allCommands);
-    const { registry, subscriptions, router, services } = this.#committed;
+    const { router, services } = this.#committed;
     this.server = new Server({
       config: new Config(new Map(Object.entries(settings))),
       log: pino({ level: 'silent' }),
-      sessions: registry,
-      subscriptions,
-      deliveries: noDeliveries,
-      node: () => ({
-        status: () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) }),
-        view: cluster,
-        administer: cluster && this.#administer,
-      }),
+      deliveries: services.turn.deliveries,
+      node: {
+        running: {
+          status: () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) }),
+          view: cluster,
+          administer: cluster && this.#administer,
+        },
+      },
       onShutdown: () => {},
     });
     router.serve(this.server, commands);
     const { observer } = services;
     const dispatcher = new Dispatcher({ commands, router, observer, turn: services.turn });
-    this.#services = { ...services, server: this.server, commands, dispatcher };
+    const { sessions: registry, subscriptions } = this.server;
+    this.#services = {
+      ...services,
+      registry,
+      subscriptions,
+      server: this.server,
+      commands,
+      dispatcher,
+    };
   }
 
   connect(): TestClient {

@@ -1,0 +1,136 @@
+import { performance } from 'node:perf_hooks';
+import type { FencepostError } from '../base/errors.ts';
+import { createCommandTable } from '../commands/command.ts';
+import { allCommands } from '../commands/table.ts';
+import { type Config, clusterSettings } from '../config/config.ts';
+import type { ReadFile } from '../config/secret-files.ts';
+import { FolderWatch } from '../node/folder-watch.ts';
+import { createLoop, Node } from '../node/node.ts';
+import type { PartitionListener } from '../partition/partition.ts';
+import { RunTimes } from '../scheduler/run-times.ts';
+import { AuditLog } from '../telemetry/audit-log.ts';
+import { sampleMs } from '../telemetry/info.ts';
+import {
+  checkPorts,
+  listen,
+  type PortParts,
+  serveUntilJoined,
+  stopGraceMs,
+} from './client-ports.ts';
+import { HttpPort } from './http-port.ts';
+import { KeepAlive } from './keep-alive.ts';
+import type { ListenAddress } from './listener.ts';
+import { keyEventFlagsOf, nodeSettingsOf } from './node-settings.ts';
+import { OpenFiles } from './open-files.ts';
+import { readinessOf } from './readiness.ts';
+import { Server, sha1Hex } from './server.ts';
+import { openCertificates, peerTls } from './tls.ts';
+
+interface StartOptions extends Pick<PortParts, 'config' | 'log' | 'createsCluster'> {
+  readonly readFile: ReadFile;
+  /** Called by SHUTDOWN. The caller should then call `stop`. */
+  readonly onShutdown: () => void;
+  /**
+   * Called when the disk has failed or the data folder is lost. All waiting clients have received
+   * an error, and the process must exit.
+   */
+  readonly onFailure: (failure: FencepostError) => void;
+}
+
+export interface RunningServer {
+  readonly addresses: readonly ListenAddress[];
+  /** The ID of this node; undefined if it isn't part of a cluster. */
+  readonly nodeId: number | undefined;
+  /** Number of leases recovered at startup. */
+  readonly leaseCount: number;
+  /** Returns whether all checks of `/readyz` pass. */
+  isReady(): boolean;
+  /** Stops accepting requests, sends all pending replies, and closes everything. */
+  stop(): Promise<void>;
+}
+
+/**
+ * Starts a server. Opens the data folder first and the port last, so that clients never connect to
+ * a server that isn't ready. A new data folder is created only if the port is free.
+ *
+ * @throws FencepostError if the data folder or an address can't be used
+ */
+export async function startServer(options: StartOptions): Promise<RunningServer> {
+  const { config, log } = options;
+  const openFiles = new OpenFiles({ config, log });
+  const keepAlive = new KeepAlive({ seconds: () => config.number('tcp-keepalive'), log });
+  const certificates = openCertificates(config, log);
+  let http: HttpPort | undefined;
+  try {
+    http = await HttpPort.open({ config, log, certificates, keepAlive, share: openFiles.http });
+    return await start({ ...options, http, certificates, openFiles, keepAlive });
+  } catch (failure) {
+    certificates?.stop();
+    await http?.stop(0);
+    throw failure;
+  }
+}
+
+/** The options, and what is open before the node starts. */
+type Opened = StartOptions & Pick<PortParts, 'http' | 'certificates' | 'openFiles' | 'keepAlive'>;
+
+/** Builds the loop, the node and the server, each on those before it. Then opens the data. */
+async function start(options: Opened): Promise<RunningServer> {
+  const { config, log, http, certificates, openFiles, onShutdown } = options;
+  const commands = createCommandTable(allCommands);
+  const { clock, loop } = createLoop(new RunTimes({ commands, server: { sha1Hex } }));
+  const node = new Node({
+    ...nodeSettingsOf(config),
+    clock,
+    loop,
+    cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
+    checkAddresses: () => checkPorts(config, certificates),
+    log: (message, details, level = 'info') => log[level](details, message),
+    onFailure: options.onFailure,
+  });
+  const { turn } = loop;
+  const { deliveries } = turn;
+  const server = new Server({ config, log, certificates, openFiles, deliveries, node, onShutdown });
+  const { statistics, sessions } = server;
+  const auditFile = config.text('audit-file');
+  const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
+  const parts = { ...options, server, turn };
+
+  const opened = await node.open(listenerOf(server, config, audit));
+  const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
+  const connectionBytes = (): number => sessions.heldBytes;
+  const running = await node.start(data, { commands, server, connectionBytes });
+  const leaseCount = running.status().databases.reduce((sum, { keyCount }) => sum + keyCount, 0);
+  const listeners = await listen(running, parts, { commands, wallMs: () => clock.wallMs });
+  const checks = readinessOf(running, server.infoSources.cluster);
+  http?.serve({ listener: listeners.main, queue: turn.http, sources: server.infoSources, checks });
+  const folder = config.text('dir');
+  const folderWatch = new FolderWatch({ folder, onLost: (failure) => running.fail(failure) });
+  const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);
+  return {
+    addresses: listeners.main.addresses,
+    nodeId: running.view?.self,
+    leaseCount,
+    isReady: () => Object.values(checks()).every((problem) => problem === ''),
+    stop: async () => {
+      clearInterval(sampler);
+      folderWatch.stop();
+      certificates?.stop();
+      await Promise.all([http?.stop(stopGraceMs), listeners.stop()]);
+      await running.stop();
+      await audit?.flush();
+    },
+  };
+}
+
+function listenerOf(server: Server, config: Config, audit?: AuditLog): PartitionListener {
+  const { subscriptions, tracking, users } = server;
+  return {
+    onPublish: ({ kind, channel, message }) =>
+      subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
+    keyEventFlags: keyEventFlagsOf(config),
+    invalidations: tracking,
+    onMetaChange: (committed) => users.follow(committed),
+    onLockEvent: audit && ((key, event) => audit.add(key, event)),
+  };
+}
