@@ -13,7 +13,7 @@ export interface LeaseOptions {
 }
 
 /** The reply to a command that acquired or extended the lease. */
-export interface Grant {
+export interface Confirmation {
   readonly kind: 'grant';
   readonly token: number;
   /** `performance.now()` just before the command was sent. */
@@ -85,7 +85,7 @@ export class Lease {
   }
 
   /** Returns how much longer a grant can be trusted; 0 if no longer. */
-  trustedMs({ sentAtMs }: Grant): number {
+  trustedMs({ sentAtMs }: Confirmation): number {
     return Math.max(0, sentAtMs + this.options.ttlMs * trustedShare - performance.now());
   }
 
@@ -98,7 +98,7 @@ export class Lease {
    *
    * @throws the reason of `signal`, or the errors of `Nodes.request` if no node ever replied
    */
-  async acquire(waitMs: number, signal?: AbortSignal): Promise<Grant | Refusal> {
+  async acquire(waitMs: number, signal?: AbortSignal): Promise<Confirmation | Refusal> {
     const { names, owner, ttlMs } = this.options;
     const endMs = performance.now() + (waitMs > 0 ? waitMs : this.#nodes.replyMsMax);
     let refusal: Refusal | undefined;
@@ -147,7 +147,7 @@ export class Lease {
    *
    * @returns undefined if it is no longer held
    */
-  async extend({ token }: Grant, limitMs: number): Promise<Grant | undefined> {
+  async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | undefined> {
     const { names, owner, ttlMs } = this.options;
     const options = { limitMs, patienceMs: Math.min(ttlMs / 6, 1_000) };
     const answers = await Promise.all(
@@ -171,7 +171,7 @@ export class Lease {
     return answer.isRepeated ? undefined : false;
   }
 
-  async #ask(limitMs: number, wait?: Wait, signal?: AbortSignal): Promise<Grant | Refusal> {
+  async #ask(limitMs: number, wait?: Wait, signal?: AbortSignal): Promise<Confirmation | Refusal> {
     const { names } = this.options;
     const [key] = names;
     const isGroup = names.length > 1;

@@ -1,5 +1,5 @@
 import { LockLostError, type LossReason } from './errors.ts';
-import { type Grant, type Lease, type LockEvent, publish } from './lease.ts';
+import { type Confirmation, type Lease, type LockEvent, publish } from './lease.ts';
 import { randomPauseMs, timerMsMax } from './nodes.ts';
 
 /** A lease is extended after this share of its time to live. */
@@ -7,7 +7,7 @@ const extensionShare = 1 / 3;
 
 export interface LockOptions {
   readonly lease: Lease;
-  readonly grant: Grant;
+  readonly grant: Confirmation;
   readonly maxHoldMs: number;
   /** Called once the lock was released or lost. */
   readonly onEnd: (lock: Lock) => void;
@@ -31,7 +31,7 @@ export class Lock implements AsyncDisposable {
   readonly #heldSinceMs = performance.now();
   readonly #holdEndMs: number;
   readonly #onEnd: (lock: Lock) => void;
-  #grant: Grant;
+  #grant: Confirmation;
   /** Why the last extension failed. */
   #failure: unknown;
   #timer: NodeJS.Timeout | undefined;

@@ -6,7 +6,7 @@ import {
   type Refusal,
   refusalCodes,
 } from '../transport/handshake.ts';
-import { findClaim, type Grant, type Member, usedIncarnation } from './member-record.ts';
+import { findClaim, type GrantedClaim, type Member, usedIncarnation } from './member-record.ts';
 
 /** The state that a node checks a peer's hello against. */
 export interface AdmissionContext {
@@ -14,7 +14,7 @@ export interface AdmissionContext {
   /** The recorded members; empty until the first leader of partition 0 has written them. */
   readonly members: readonly Member[];
   /** The last incarnation granted to the peer. */
-  readonly grant: Grant | undefined;
+  readonly grant: GrantedClaim | undefined;
   /**
    * Whether any partition's configuration contains this replica of the peer. The member record may
    * be out of date.

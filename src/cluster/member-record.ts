@@ -129,7 +129,7 @@ export interface Claim {
 export const firstIncarnation = 1;
 
 /** The last incarnation granted to a node. `claim` is empty for a founder. */
-export type Grant = Pick<Claim, 'incarnation' | 'claim'>;
+export type GrantedClaim = Pick<Claim, 'incarnation' | 'claim'>;
 
 const claimPattern = /^[0-9a-f]{32}$/;
 
@@ -161,7 +161,7 @@ export const grantCountMax = 16 * limits.peerCountMax;
 export function findGrant(
   state: Pick<CommittedState | Keyspace, 'find'>,
   nodeId: number,
-): Grant | undefined {
+): GrantedClaim | undefined {
   const value = state.find(memberDb, `${keyPrefix}${nodeId}`)?.value;
   if (value === undefined) return undefined;
   const [incarnation, claim = ''] = value.split(' ');
@@ -171,7 +171,7 @@ export function findGrant(
 /** Returns the highest incarnation that is recorded or granted for a node; 0 if there is none. */
 export function usedIncarnation(
   member: { readonly incarnation: number } | undefined,
-  grant: Grant | undefined,
+  grant: GrantedClaim | undefined,
 ): number {
   return Math.max(member?.incarnation ?? 0, grant?.incarnation ?? 0);
 }

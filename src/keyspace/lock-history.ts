@@ -12,18 +12,18 @@ import {
   leaseAfter,
 } from './effect.ts';
 import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
-import type { Hold as HoldOfLease } from './hold.ts';
+import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
 import { type Lease, NEVER, tokenOf } from './lease.ts';
 
 /** Who holds, or held, a lock. */
-interface Hold extends Pick<Lease, 'db' | 'token' | 'grant'> {
+interface RecordedHold extends Pick<Lease, 'db' | 'token' | 'grant'> {
   /** Undefined if the value is a collection, because each lock library has its own format. */
   readonly owner: ByteString | undefined;
 }
 
 /** An event of one hold of a lock. */
-export interface LockEvent extends Hold {
+export interface LockEvent extends RecordedHold {
   /** `replaced`: a command such as SET changed the owner, although the lock was held. */
   readonly kind: (typeof eventKinds)[number];
   /** Log time. */
@@ -77,7 +77,7 @@ export class LockCounts {
   readonly waitMs = new Histogram(lockMsBounds);
   readonly holdMs = new Histogram(lockMsBounds);
 
-  add(kind: LockEvent['kind'], hold: Hold, atMs: number): void {
+  add(kind: LockEvent['kind'], hold: RecordedHold, atMs: number): void {
     this.events[kind] += 1;
     if (kind === 'granted' || kind === 'extended') return;
     const sinceMs = grantedAtMs(hold);
@@ -205,7 +205,7 @@ export class LockHistory {
       else held.delete(id);
       if (events.length > limits.lockEventCountMax) events.shift();
     };
-    const addGrant = (hold: Hold): void => {
+    const addGrant = (hold: RecordedHold): void => {
       const client = holderOf(hold);
       if (client === undefined) return;
       add({ ...hold, kind: 'granted', atMs: client.sinceMs, count: 1, cause: undefined });
@@ -232,7 +232,7 @@ export class LockHistory {
       previous?.type === next?.type
         ? changedHolders(previous, next)
         : [holdsOf(previous), holdsOf(next)];
-    const left = new Map<Hold['owner'], HeldLock>(after.map((hold) => [hold.owner, hold]));
+    const left = new Map<RecordedHold['owner'], HeldLock>(after.map((hold) => [hold.owner, hold]));
     for (const hold of before) {
       const { owner } = hold;
       const kept = left.get(owner);
@@ -249,7 +249,7 @@ export class LockHistory {
     for (const hold of left.values()) this.#push(key, { ...hold, db }, 'granted', atMs);
   }
 
-  #push(key: ByteString, hold: Hold, change: LockEvent['kind'], atMs: number): void {
+  #push(key: ByteString, hold: RecordedHold, change: LockEvent['kind'], atMs: number): void {
     const kind = this.#cause?.kind === 'force' ? 'forced' : change;
     if (this.#isCounted) this.counts.add(kind, hold, atMs);
     if (this.#onEvent !== undefined) this.#report(key, hold, kind, atMs);
@@ -263,7 +263,7 @@ export class LockHistory {
     this.#recent.add(key, hold, kind, atMs, this.#cause);
   }
 
-  #report(key: ByteString, hold: Hold, kind: LockEvent['kind'], atMs: number): void {
+  #report(key: ByteString, hold: RecordedHold, kind: LockEvent['kind'], atMs: number): void {
     if (this.isReplaying) return;
     const { db, owner, token, grant } = hold;
     this.#onEvent?.(key, { kind, db, owner, token, grant, atMs, cause: this.#cause });
@@ -284,7 +284,7 @@ function isSameLock(previous: Lease | undefined, next: Lease | undefined): boole
 }
 
 /** Whether the history records the lock. A few large values would displace all other events. */
-function isLockSized(key: ByteString, { owner }: Hold): boolean {
+function isLockSized(key: ByteString, { owner }: RecordedHold): boolean {
   return key.length + (owner?.length ?? 0) <= limits.lockBytesMax;
 }
 
@@ -322,7 +322,7 @@ class EventPage {
   /** Adds an event. Returns false if it doesn't fit. */
   add(
     key: ByteString,
-    { db, owner, token, grant }: Hold,
+    { db, owner, token, grant }: RecordedHold,
     kind: LockEvent['kind'],
     atMs: number,
     cause: Cause | undefined,
@@ -380,12 +380,12 @@ class EventPage {
 /** The number of events that can be examined in about a microsecond. */
 const eventsPerStep = 8;
 
-function holdOf({ db, type, value, token, grant }: Lease): Hold {
+function holdOf({ db, type, value, token, grant }: Lease): RecordedHold {
   return { db, owner: type === 'string' ? value : undefined, token, grant };
 }
 
 /** A hold of a lock, or the lease of a collection. */
-type HeldLock = HoldOfLease & Pick<Hold, 'owner'>;
+type HeldLock = Hold & Pick<RecordedHold, 'owner'>;
 
 function holdsOf(lease: Lease | undefined): readonly HeldLock[] {
   if (lease === undefined) return [];

@@ -111,7 +111,7 @@ const compareAndSetByKeys: NativeScript = (keyspace, db, keys, argv, calls) => {
 
 /** KEYS: locks. ARGV: owner, ms. Acquires all locks if all of them are free. */
 const acquireAll: NativeScript = (keyspace, db, keys, argv, calls) => {
-  const grant = readGrant(keyspace, keys, argv);
+  const grant = readAcquisition(keyspace, keys, argv);
   if (grant === undefined) return undefined;
   for (const key of keys) {
     calls.commandReplaced('exists');
@@ -127,7 +127,7 @@ const acquireAll: NativeScript = (keyspace, db, keys, argv, calls) => {
  * all.
  */
 const extendAll: NativeScript = (keyspace, db, keys, argv, calls) => {
-  const grant = readGrant(keyspace, keys, argv);
+  const grant = readAcquisition(keyspace, keys, argv);
   if (grant === undefined || anyHoldsCollection(keyspace, db, keys)) return undefined;
   for (const key of keys) {
     calls.commandReplaced('get');
@@ -165,16 +165,16 @@ function selectingDatabase(run: NativeScript): NativeScript {
   };
 }
 
-interface Grant {
+interface Acquisition {
   readonly owner: ByteString;
   readonly ms: number;
 }
 
-function readGrant(
+function readAcquisition(
   keyspace: Keyspace,
   keys: readonly ByteString[],
   argv: readonly ByteString[],
-): Grant | undefined {
+): Acquisition | undefined {
   const [owner, time] = argv;
   if (owner === undefined || time === undefined || argv.length !== 2) return undefined;
   if (!isOrdinary(keys) || owner.length > ownerBytesMax) return undefined;
@@ -187,7 +187,7 @@ function putAll(
   keyspace: Keyspace,
   db: number,
   keys: readonly ByteString[],
-  { owner, ms }: Grant,
+  { owner, ms }: Acquisition,
   calls: CallCounter,
 ): Reply {
   const expiresAtMs = keyspace.nowMs + ms;
