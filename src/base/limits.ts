@@ -86,21 +86,12 @@ export const limits = {
    */
   largeReplyBytes: 16 * 1024,
   largeReplyMicrosMax: 5_000,
-  /**
-   * A request is considered slow if it takes at least this long. Similar requests then run last in
-   * their turn.
-   */
-  slowRequestMicros: 2_000,
-  /**
-   * Time after which a slow request that waits for a leader no longer delays later slow requests.
-   */
-  slowRequestWaitMs: 1_000,
-  /**
-   * Maximum number of scripts and commands whose run time is remembered to recognize slow requests.
-   */
-  runTimeCountMax: 16_384,
-  /** Maximum number of keys whose commands count as slow, because their values are large. */
-  slowKeyCountMax: 1_024,
+  /** A request that takes longer than this is rolled back, and runs again as a slow request. */
+  trialMicros: 2_000,
+  /** Once slow requests have taken this long in a turn, further ones wait for the next turn. */
+  slowMicrosMax: 10_000,
+  /** Maximum number of slow requests that wait. A connection has one per partition at most. */
+  slowRequestCountMax: 65_536,
   /** Maximum number of requests per turn, shared by all waiting connections. */
   requestsPerTurnMax: 1_024,
   /** Maximum number of client connections, as in Redis (`maxclients`). */
@@ -343,7 +334,8 @@ export const limits = {
   peerSnapshotQueueBytesMax: 4 * 1024 * 1024,
   /** Maximum size of the requests waiting for the window. Further ones are rejected. */
   peerRequestQueueBytesMax: 32 * 1024 * 1024,
-  /** Maximum size of the replies waiting for the window. */
+  /** Maximum size of the replies waiting for the window. Beyond the first, only small ones join. */
+  peerLargeReplyQueueBytesMax: 2 * 1024 * 1024,
   peerReplyQueueBytesMax: 128 * 1024 * 1024,
   /** The same log line about the same client or peer is written at most once in this time. */
   logIntervalMs: 10_000,
@@ -393,26 +385,29 @@ export const limits = {
   formerLeaderMs: 300,
   /** Time to wait for that reply if the former leader's node is still reachable. */
   formerLeaderReachableMs: 2_000,
-  /**
-   * Maximum number and total size of a node's commands that are waiting for a leader or its reply.
-   */
-  forwardCountMax: 65_536,
-  forwardBytesMax: 64 * 1024 * 1024,
+  /** Time after which a busy leader extends the deadlines of the requests that it has queued. */
+  delayNoticeMs: 1_000,
+  /** The number and size of requests in flight that a node's pipelining connections divide. */
+  sharedRequestCount: 8_192,
+  sharedBytes: 16 * 1024 * 1024,
+  /** The most that one connection gets of them. The size also limits its unwritten replies. */
+  shareCountMax: 1_024,
+  shareBytesMax: 1024 * 1024,
+  /** Larger requests and replies wait for room on the way between two nodes. Others never do. */
+  largeRequestBytes: 16 * 1024,
+  smallReplyBytes: 1024,
+  /** That room: for the requests of one partition, and for replies that the link hasn't taken. */
+  largeBytesInFlightMax: 4 * 1024 * 1024,
   /** Maximum size of a command that is forwarded to another node. */
   forwardedBytesMax: 16 * 1024 * 1024,
   /** Maximum length of the client name that is stored with a lease or a forwarded command. */
   forwardedNameBytesMax: 64,
-  /**
-   * Maximum number of requests in flight from one node to one partition. It is several times what
-   * one connection can have in flight, so that the others' requests still reach the leader.
-   */
-  forwardsInFlightMax: 4_096,
   /** Maximum size of a reply in a receipt. The receipt for a larger one has no reply. */
   receiptBytesMax: 4 * 1024,
   /** Maximum number of replies without a receipt that a leader keeps per node and partition. */
-  unloggedReplyCountMax: 8_192,
-  /** Time after which a node repeats a fence that got no answer. */
-  fenceMs: 1_000,
+  unloggedReplyCountMax: 65_536,
+  /** Time after which a node repeats a barrier that got no answer. */
+  barrierMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */
   holderCountMax: 10_000,
   /** Maximum number of holders that `KLOCKS` and `KLOCK … GET` list for one lock. */

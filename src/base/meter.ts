@@ -79,14 +79,6 @@ export class TimeLimit implements Meter {
     return this.#trialMicros !== Number.POSITIVE_INFINITY;
   }
 
-  /**
-   * Whether the last unit had enough steps to be slow on its own. A shorter unit can only be slow
-   * because the process was paused.
-   */
-  get isSubstantial(): boolean {
-    return this.#startMs !== undefined;
-  }
-
   /** Runs an action that others can see, such as logging. A trial postpones it until `count`. */
   whenCounted(action: () => void): void {
     if (this.isTrial) this.#postponed.push(action);

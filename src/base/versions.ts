@@ -19,6 +19,9 @@ export const votesVersion = 13;
 /** The first protocol version whose nodes report their health to each other. */
 export const healthVersion = 13;
 
+/** The first protocol version in which leaders return requests, and extend their deadlines. */
+export const sharesVersion = 13;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

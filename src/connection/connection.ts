@@ -13,7 +13,7 @@ import {
   type SessionContext,
   subscriptionCount,
 } from '../commands/context.ts';
-import { Outcome, withListener } from '../partition/outcome.ts';
+import { Request } from '../execution/request.ts';
 import { error, NONE, type Reply } from '../resp/reply.ts';
 import {
   argumentOverheadBytes,
@@ -22,10 +22,9 @@ import {
   type Violation,
 } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
-import type { Pace } from '../scheduler/run-times.ts';
-import type { SlowRequests, SlowSession } from '../scheduler/slow-requests.ts';
+import { type Client, Share } from '../routing/share.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
-import type { Dispatcher } from './dispatch.ts';
+import type { Dispatcher, Postponement } from './dispatch.ts';
 import { Replies, type ReplyLimits, type Socket } from './replies.ts';
 import type { SessionRegistry } from './session-registry.ts';
 import type { Subscriptions } from './subscriptions.ts';
@@ -49,12 +48,12 @@ import {
  *    for the log.
  * 4. `flush`, at the end of the turn, writes all replies that are ready, in request order.
  *
- * `work` stops while the client doesn't read its replies, while too many replies wait for the log,
- * and while a slow request runs. If too many request bytes accumulate in the meantime, the
- * connection stops reading from its socket.
+ * `work` stops while the client doesn't read its replies, and while its `Share` says so. If
+ * too many request bytes accumulate in the meantime, the connection stops reading from its socket.
  */
-export class Connection implements ConnectionPort, SlowSession {
+export class Connection implements ConnectionPort, Client {
   readonly session: Session<Connection>;
+  readonly share: Share;
   /** Passed to commands that run on this node. */
   readonly context: SessionContext;
   readonly peerHost: string;
@@ -77,24 +76,21 @@ export class Connection implements ConnectionPort, SlowSession {
   #isStalled = false;
   /** Whether `flush` will be called at the end of this turn. */
   #isFlushQueued = false;
-  /** Whether requests are waiting, see `#mustWait`. */
-  #isCongested = false;
+  /** Whether `work` has stopped because of `#mustPause`. */
+  #isPaused = false;
   #isReadingPaused = false;
   #inputEnded = false;
   /** Whether bytes have arrived since the last `takeSignOfLife`, or it found the client excused. */
   #hasSignOfLife = false;
   /** How many more bytes to read and discard after a malformed request. */
   #discardableBytes = 0;
-  /** The outcome of the running command, if the command created it itself. */
-  #outcome: Outcome | undefined;
-  /** Outcomes in flight whose replies CLIENT REPLY suppresses. */
-  #suppressedCount = 0;
-  /** The slow request that is waiting or running. */
-  #slow: SlowRequest | undefined;
-  /** The outcome of a command that waits for its keys to change. No request runs meanwhile. */
-  #waiting: Outcome | undefined;
-  /** Called when the slow request that is being dispatched has its outcome. */
-  #onSlowOutcome: (() => void) | undefined;
+  /** The request of the running command, if the command created it itself. */
+  #request: Request | undefined;
+  /** The command that has been parsed, but can't be dispatched yet, and its size. */
+  #postponed: readonly ByteString[] | undefined;
+  #postponedBytes = 0;
+  /** Whether the last `flush` found the client waiting for its keys. */
+  #wasWaiting = false;
   /** Set while the reply to a wrong password is delayed. */
   #cancelLoginDelay: (() => void) | undefined;
   /** Memory used by `watchedKeys`. */
@@ -111,6 +107,9 @@ export class Connection implements ConnectionPort, SlowSession {
     this.session = session;
     this.context = { session, caller: session, server, commands, meter: server.timeLimit };
     this.peerHost = origin.peerAddress.slice(0, origin.peerAddress.lastIndexOf(':'));
+    this.share = new Share(services.router?.pool ?? { pipeliningCount: 0 }, () =>
+      this.#queueFlush(),
+    );
     this.#services = services;
     this.#socket = socket;
     this.#parser = new RequestParser(limits.parser);
@@ -120,6 +119,7 @@ export class Connection implements ConnectionPort, SlowSession {
       limits,
       onWritable: () => this.#queueFlush(),
       onWritten: (bytes) => observer.bytesSent(bytes),
+      cancel: (request) => services.router?.waits.cancel(request),
     });
     this.followLogin();
     registry.add(session);
@@ -150,8 +150,8 @@ export class Connection implements ConnectionPort, SlowSession {
   /** The client has ended its side of the connection. It still gets all its replies. */
   endInput(): void {
     this.#inputEnded = true;
-    // As in Redis, a client that ends its side of the connection no longer waits.
-    if (this.isWaiting) return this.close('closed by the client');
+    this.share.isLeaving = true;
+    this.#queueFlush();
     if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();
     else if (this.#state === 'ended') this.close('closed by the client');
   }
@@ -166,23 +166,23 @@ export class Connection implements ConnectionPort, SlowSession {
    */
   work(): void {
     const { dispatcher, turn, unauthenticated } = this.#services;
-    dispatcher.beginRequests();
+    turn.readClock();
     let left = this.session.authenticated ? turn.share : unauthenticated.share;
+    // In the queue of slow work, it runs only the command for which it is there.
+    if (turn.isRunningSlow) left = 1;
     for (; this.#state === 'open'; left -= 1) {
-      this.#isCongested = this.#mustWait();
-      if (this.#isCongested || this.#isSuspended()) return;
-      if (left === 0 || turn.isOver) {
+      this.#isPaused = this.#mustPause();
+      if (this.#isPaused || this.#isSuspended()) return;
+      if (left === 0 || (turn.isOver && !turn.isRunningSlow)) {
         if (!this.session.authenticated) unauthenticated.countExcess(this.session);
         return this.#queueWork();
       }
-      const args = this.#parser.next();
+      const args = this.#postponed ?? this.#parser.next();
+      this.#postponed = undefined;
+      this.#postponedBytes = 0;
       if (args !== undefined) {
-        dispatcher.dispatch(this, args);
-        if (this.#slow !== undefined) return;
-        if (this.isWaiting) {
-          if (this.session.replyMode !== 'on') this.#advanceReplyMode();
-          return;
-        }
+        const obstacle = dispatcher.dispatch(this, args);
+        if (obstacle !== undefined) return this.#postpone(args, obstacle);
       } else {
         const excess = this.#parser.takeExcess();
         if (excess === undefined) return this.#finishRequests();
@@ -190,7 +190,6 @@ export class Connection implements ConnectionPort, SlowSession {
       }
       if (this.session.replyMode !== 'on') this.#advanceReplyMode();
     }
-    this.#releaseIfClosed();
   }
 
   reply(reply: Reply): void {
@@ -198,19 +197,16 @@ export class Connection implements ConnectionPort, SlowSession {
     if (this.session.replyMode === 'on' || reply.kind === 'several') this.#replies.add(reply);
   }
 
-  replyLater(outcome: Outcome): void {
-    if (outcome.wait !== undefined && !outcome.ready) return this.#waitFor(outcome);
-    const onSlowOutcome = this.#onSlowOutcome;
-    if (onSlowOutcome === undefined || outcome.ready) return this.#addOutcome(outcome);
-    this.#onSlowOutcome = undefined;
-    this.#addOutcome(withListener(outcome, onSlowOutcome));
+  replyLater(request: Request): void {
+    if (this.session.replyMode === 'on' && this.#state !== 'closed')
+      this.#replies.addRequest(request);
   }
 
   push(reply: Reply): void {
     if (this.#state !== 'open') return;
-    this.#replies.add(reply);
+    this.#replies.add(reply, true);
     // The message overtakes the reply of a command that waits; see `Replies`.
-    if (this.isWaiting) this.#queueFlush();
+    if (this.share.hasOpenWait) this.#queueFlush();
   }
 
   afterReplies(action: () => void, bytes: number): void {
@@ -225,52 +221,26 @@ export class Connection implements ConnectionPort, SlowSession {
   flush(): void {
     this.#isFlushQueued = false;
     if (this.#state === 'closed' || this.#isSuspended()) return;
+    if (this.isWaiting || this.#wasWaiting) this.#followWait();
     this.#replies.flush();
     if (this.#replies.overflowed) return this.close('output buffer limit exceeded');
     if (this.#state === 'closing') {
       this.#endSocketIfIdle();
-    } else if (this.#isCongested && !this.#mustWait()) {
-      this.#isCongested = false;
+    } else if (this.#isPaused && !this.#mustPause()) {
+      this.#isPaused = false;
       this.#queueWork();
     }
-    this.#queueSlowIfIdle();
-  }
-
-  postpone(args: readonly ByteString[], pace: Exclude<Pace, 'quick'>): void {
-    let bytes = argumentOverheadBytes * args.length;
-    for (const arg of args) bytes += arg.length;
-    this.#slow = { args, bytes, queue: this.#services.turn.slowRequests[pace], isQueued: false };
-    this.#queueSlowIfIdle();
-  }
-
-  runSlow(onOutcome: () => void): void {
-    const { dispatcher } = this.#services;
-    const finish = (): void => {
-      this.#slow = undefined;
-      onOutcome();
-      this.#queueWork();
-    };
-    if (this.#slow === undefined || this.#state !== 'open') return finish();
-    this.#onSlowOutcome = finish;
-    dispatcher.beginRequests();
-    dispatcher.dispatch(this, this.#slow.args);
-    this.#releaseIfClosed();
-    if (this.session.replyMode !== 'on') this.#advanceReplyMode();
-    if (this.#onSlowOutcome === undefined) return;
-    // The reply was ready immediately, so `replyLater` didn't register `finish`.
-    this.#onSlowOutcome = undefined;
-    finish();
   }
 
   executeTransaction(queue: readonly QueuedCommand[]): Reply {
-    this.#outcome = this.#services.router?.executeTransaction(this.session, queue);
+    this.#request = this.#services.router?.executeTransaction(this, queue);
     return NONE;
   }
 
   watch(keys: readonly ByteString[]): Reply {
     const { watchedKeys } = this.session;
     const knownCount = watchedKeys.length;
-    this.#outcome = this.#services.router?.watch(this.session, keys);
+    this.#request = this.#services.router?.watch(this, keys);
     // The router may have emptied `watchedKeys` without notifying the connection.
     if (knownCount === 0) this.#watchedKeyBytes = 0;
     for (let at = knownCount; at < watchedKeys.length; at += 1) {
@@ -280,17 +250,16 @@ export class Connection implements ConnectionPort, SlowSession {
   }
 
   unwatch(): void {
-    if (this.session.watchedKeys.length > 0) this.#services.router?.unwatch(this.session);
+    this.#services.router?.unwatch(this);
   }
 
   get isWaiting(): boolean {
-    return this.#waiting !== undefined;
+    return this.share.waiting !== undefined;
   }
 
   takeSignOfLife(): boolean {
-    const isRunning = this.isQueued || this.#slow !== undefined || this.#isSuspended();
-    const isExcused =
-      isRunning || this.isWaiting || !this.#replies.settled || this.#isReadingPaused;
+    const isRunning = this.#isBlocked();
+    const isExcused = isRunning || !this.#replies.settled || this.#isReadingPaused;
     const hasSignOfLife = this.#hasSignOfLife || isExcused;
     // The excuse ends at some time before the next call.
     this.#hasSignOfLife = isExcused;
@@ -298,19 +267,21 @@ export class Connection implements ConnectionPort, SlowSession {
   }
 
   endWait(reply?: Reply): boolean {
-    return this.#waiting?.wait?.end(reply) === true;
+    const { waiting } = this.share;
+    return waiting !== undefined && this.#services.router?.waits.end(waiting, reply) === true;
   }
 
   deferReply(): (reply: Reply) => void {
-    const outcome = new Outcome(NONE, 1);
-    this.#outcome = outcome;
-    return (reply) => outcome.replace(reply);
+    const request = new Request();
+    this.#request = request;
+    return (reply) => void (request.isAnswered || request.finish(reply));
   }
 
-  takeOutcome(): Outcome | undefined {
-    const outcome = this.#outcome;
-    this.#outcome = undefined;
-    return outcome;
+  /** Returns the request that the running command has created, if any. */
+  takeRequest(): Request | undefined {
+    const request = this.#request;
+    this.#request = undefined;
+    return request;
   }
 
   followLogin(): void {
@@ -359,7 +330,7 @@ export class Connection implements ConnectionPort, SlowSession {
   get mayBeIdle(): boolean {
     const isListening =
       subscriptionCount(this.session) > 0 || this.#services.observer.monitors.has(this.session);
-    return this.session.isInternal || this.isWaiting || isListening || this.holdsLocks;
+    return this.session.isInternal || this.share.count > 0 || isListening || this.holdsLocks;
   }
 
   get holdsLocks(): boolean {
@@ -380,11 +351,11 @@ export class Connection implements ConnectionPort, SlowSession {
     return {
       queryBytes: bufferedBytes,
       queryFreeBytes: freeBytes,
-      argumentBytes: argumentBytes + (this.#slow?.bytes ?? 0),
+      argumentBytes: argumentBytes + this.share.bytes + this.#postponedBytes,
       watchedKeyBytes: this.session.watchedKeys.length === 0 ? 0 : this.#watchedKeyBytes,
       replyBytes: readyBytes,
       waitingReplyCount: waitingCount,
-      waitingReplyBytes: waitingBytes,
+      waitingReplyBytes: waitingBytes + this.share.replyBytes,
     };
   }
 
@@ -396,7 +367,7 @@ export class Connection implements ConnectionPort, SlowSession {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
     this.closingSinceMs = this.#services.wallMs();
-    this.endWait(NONE);
+    this.share.isLeaving = true;
     this.#queueFlush();
   }
 
@@ -412,46 +383,41 @@ export class Connection implements ConnectionPort, SlowSession {
     observer.sessionClosed(this.session, reason);
   }
 
-  /** Runs no further requests until a command that waits for its keys has its reply. */
-  #waitFor(outcome: Outcome): void {
-    this.#waiting = outcome;
-    // The end of input must end the wait, even if it came earlier or is still unread.
-    if (this.#inputEnded) return this.close('closed by the client');
-    this.#resumeReading();
-    // Other slow requests don't wait for this one: `runSlow` finishes it at once.
-    const resumed = withListener(outcome, () => {
-      this.#waiting = undefined;
-      this.session.lastActiveAtMs = this.#services.wallMs();
-      this.#queueWork();
-    });
-    this.#addOutcome(resumed);
+  #postpone(args: readonly ByteString[], obstacle: Postponement): void {
+    this.#postponed = args;
+    this.#postponedBytes = args.reduce(
+      (sum, { length }) => sum + length + argumentOverheadBytes,
+      0,
+    );
+    if (obstacle !== 'slow') {
+      this.share.pauseUntil(obstacle);
+      this.#isPaused = this.#mustPause();
+    } else if (this.#services.turn.enqueueSlow(this, this.peerHost)) return;
+    this.#queueWork();
   }
 
-  #addOutcome(outcome: Outcome): void {
-    if (this.session.replyMode === 'on') return this.#replies.addOutcome(outcome);
-    if (outcome.ready) return;
-    this.#suppressedCount += 1;
-    outcome.onReady(() => {
-      this.#suppressedCount -= 1;
-      this.#queueFlush();
-    });
+  /**
+   * As in Redis, a client that ends its side of the connection no longer waits. It still gets its
+   * earlier replies.
+   */
+  #followWait(): void {
+    this.#wasWaiting = this.isWaiting;
+    if (!this.isWaiting) this.session.lastActiveAtMs = this.#services.wallMs();
+    else if (!this.share.isLeaving) this.#resumeReading();
+    else {
+      this.closeAfterReply();
+      this.#services.router?.waits.stop(this.share, this.#inputEnded);
+    }
   }
 
-  /** Whether requests have to wait until the client reads its replies or the log catches up. */
-  #mustWait(): boolean {
-    const { heldReplyCountMax } = this.#services.limits;
-    return this.#replies.congested || this.#suppressedCount >= heldReplyCountMax;
+  /** Whether requests have to wait until the client reads its replies or earlier ones proceed. */
+  #mustPause(): boolean {
+    return this.share.pauses() || this.#replies.congested;
   }
 
   /** Whether requests have to wait, or the connection is already queued to run them. */
   #isBlocked(): boolean {
-    return (
-      this.isQueued ||
-      this.#isCongested ||
-      this.isWaiting ||
-      this.#slow !== undefined ||
-      this.#isSuspended()
-    );
+    return this.isQueued || this.#isPaused || this.#isSuspended();
   }
 
   /** Whether the connection runs no requests and writes nothing. */
@@ -471,18 +437,6 @@ export class Connection implements ConnectionPort, SlowSession {
     if (this.#isFlushQueued || this.#state === 'closed') return;
     this.#isFlushQueued = true;
     this.#services.turn.flushLater(this);
-  }
-
-  /**
-   * Queues the slow request once no earlier request of this connection is in flight. Otherwise, it
-   * could overtake them on the way to the leader.
-   */
-  #queueSlowIfIdle(): void {
-    const slow = this.#slow;
-    if (slow === undefined || slow.isQueued) return;
-    if (!this.#replies.settled || this.#suppressedCount > 0) return;
-    slow.isQueued = true;
-    slow.queue.add(this);
   }
 
   /** Called when the parser has no complete request left. */
@@ -530,19 +484,10 @@ export class Connection implements ConnectionPort, SlowSession {
     });
   }
 
-  /**
-   * Cleans up again, because a transaction can close its own connection and then subscribe or watch
-   * keys.
-   */
-  #releaseIfClosed(): void {
-    if (this.#state === 'closed') this.#release();
-  }
-
   #release(): void {
     this.session.transaction = undefined;
-    this.#waiting?.wait?.cancel();
-    this.#services.router?.releaseLocks(this.session);
-    this.unwatch();
+    this.#postponed = undefined;
+    this.#services.router?.disconnect(this);
     this.#services.subscriptions.removeAll(this.session);
     if (this.session.tracking !== undefined)
       this.context.server.tracking.setMode(this.session, undefined);
@@ -566,13 +511,6 @@ export class Connection implements ConnectionPort, SlowSession {
     const { limits, unauthenticated } = this.#services;
     return this.session.authenticated ? limits.queryBytesMax : unauthenticated.queryBytesMax;
   }
-}
-
-interface SlowRequest {
-  readonly args: readonly ByteString[];
-  readonly bytes: number;
-  readonly queue: SlowRequests;
-  isQueued: boolean;
 }
 
 /** Memory that a watched key takes in addition to its name, here and in `WatchRegistry`. */

@@ -13,7 +13,7 @@ import {
 import { refuseMonitor } from '../commands/connection/monitor.ts';
 import {
   type CommandObserver,
-  type QueuedCommand,
+  isReport,
   type ServerPort,
   type SessionContext,
   type SessionPort,
@@ -22,17 +22,19 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { findMissingName } from '../commands/redis-names.ts';
-import { isLockScript } from '../commands/scripting/script-sources.ts';
 import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
 import { followHandshake } from '../commands/server/presentation.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
-import { type ErrorReply, error, NONE, QUEUED, type Reply } from '../resp/reply.ts';
+import type { Request } from '../execution/request.ts';
+import { type ErrorReply, error, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { RouterPort } from '../routing/router.ts';
-import { mayRunLong } from '../scheduler/run-times.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Connection } from './connection.ts';
+
+/** What a command waits for before it is dispatched: see `Share`, or the queue of slow work. */
+export type Postponement = 'no-open-wait' | 'no-request' | 'slow';
 
 interface DispatcherOptions {
   readonly commands: CommandTable;
@@ -52,7 +54,6 @@ export class Dispatcher {
   readonly #observer: CommandObserver;
   readonly #turn: Turn;
   readonly #entries: SpellingMap<Entry>;
-  #lastMicros = 0;
 
   constructor({ commands, router, observer, turn }: DispatcherOptions) {
     this.#commands = commands;
@@ -62,16 +63,35 @@ export class Dispatcher {
     this.#entries = entriesOf(commands.all);
   }
 
-  /** Called before a series of `dispatch` calls, so that each reads the clock only once. */
-  beginRequests(): void {
-    this.#lastMicros = this.#turn.readClock();
+  /** Runs one command and replies exactly once, unless it returns what the command waits for. */
+  dispatch(connection: Connection, args: readonly ByteString[]): Postponement | undefined {
+    const { share, session } = connection;
+    if (share.hasOpenWait) {
+      const command = this.#commands.find(args);
+      const mayFollow = command && hasArity(command, args.length);
+      if (!mayFollow || !this.#router?.mayFollowWait(share, { command, args }))
+        return 'no-open-wait';
+    }
+    const entry = this.#admit(connection, args);
+    if (entry === undefined) return undefined;
+    const { command } = entry;
+    const isAlone = entry.mayRunAlone && mustRunAlone(connection, command);
+    if (isAlone && share.count > 0) return 'no-request';
+    // A rollback can't undo the commands that use the session, so they get no trial.
+    const queue = command.name === 'exec' ? session.transaction?.queue : undefined;
+    if (queue?.some(({ command }) => isReport(command)) && !this.#turn.isRunningSlow) return 'slow';
+    const request = this.#run(connection, command, args);
+    if (isAlone && request !== undefined) share.pauseBehind(request);
+    return undefined;
   }
 
-  /**
-   * Runs one request and replies exactly once. A slow request is postponed instead, and dispatched
-   * again at the end of a turn.
-   */
-  dispatch(connection: Connection, args: readonly ByteString[]): void {
+  /** Replies to a request that the parser discarded because it exceeded a limit. */
+  rejectOversized(connection: Connection, excess: Excess): void {
+    this.#reject(connection, undefined, oversizedRequest(excess));
+  }
+
+  /** Returns the command if it runs now. Otherwise, it has been answered or queued for EXEC. */
+  #admit(connection: Connection, args: readonly ByteString[]): Entry | undefined {
     const { session } = connection;
     const [name = '', subcommandName] = args;
     let entry = this.#entries.find(name);
@@ -90,40 +110,17 @@ export class Dispatcher {
       session.handshake === 'other'
         ? undefined
         : followHandshake(connection.context, command, args);
-    if (early !== undefined && early.kind !== 'error') return connection.reply(early);
+    if (early !== undefined && early.kind !== 'error') return void connection.reply(early);
     let rejection = findRejection(connection, entry, args) ?? early;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
     if (rejection !== undefined) return this.#reject(connection, command, rejection);
     const { transaction } = session;
-    if (transaction !== undefined && entry.inTransaction !== 'runs') {
-      return this.#queue(connection, transaction, command, args);
-    }
-    if (entry.mayRunAlone && !this.#turn.isRunningSlow && mustRunAlone(connection, command)) {
-      return connection.postpone(args, 'slow');
-    }
-    const mayRunLong = entry.mayRunLong && !(entry.runsScript && isLockScript(args[1] ?? ''));
-    const { runTimes, isRunningSlow } = this.#turn;
-    if (!mayRunLong && runTimes.isQuick(command, args)) return this.#run(connection, command, args);
-    const calls = command.name === 'exec' ? (transaction?.queue ?? []) : [{ command, args }];
-    const pace = isRunningSlow ? 'quick' : runTimes.paceOf(calls);
-    if (pace !== 'quick') return connection.postpone(args, pace);
-    this.#run(connection, command, args, calls);
+    if (transaction === undefined || entry.inTransaction === 'runs') return entry;
+    return this.#queue(connection, transaction, command, args);
   }
 
-  /** Replies to a request that the parser discarded because it exceeded a limit. */
-  rejectOversized(connection: Connection, excess: Excess): void {
-    this.#reject(connection, undefined, oversizedRequest(excess));
-  }
-
-  /**
-   * @param calls the command, or those of the transaction; omitted if it is expected to be quick
-   */
-  #run(
-    connection: Connection,
-    command: Command,
-    args: readonly ByteString[],
-    calls?: readonly QueuedCommand[],
-  ): void {
+  /** Returns the request of a command whose reply may not be known yet. */
+  #run(connection: Connection, command: Command, args: readonly ByteString[]): Request | undefined {
     const { session } = connection;
     session.lastCommandName = command.name;
     const { monitors } = this.#observer;
@@ -131,48 +128,33 @@ export class Dispatcher {
     // A script is shown before the commands that it runs, and any other command after it has run.
     const isShownFirst = isMonitored && command.flags.includes('skip_monitor');
     if (isShownFirst) monitors.show(session, command, args);
+    const queue = command.name === 'exec' ? session.transaction?.queue : undefined;
+    const beganMicros = this.#turn.begin();
+    let request: Request | undefined;
     let reply: Reply;
-    let storingMicros = 0;
     if (command.runs === 'session') {
       reply = runInSession(command, connection.context, args);
-      const outcome = connection.takeOutcome();
-      if (outcome === undefined) {
-        connection.reply(reply);
-      } else {
-        storingMicros = outcome.micros;
-        reply = outcome.reply;
-        connection.replyLater(outcome);
-      }
+      request = connection.takeRequest();
     } else {
       assert(command.runs !== 'container', 'the arity of a container requires a subcommand');
       assert(this.#router !== undefined, 'only a port with a router has commands that need data');
-      const outcome = this.#router.execute(session, command, args);
-      storingMicros = outcome.micros;
-      reply = outcome.reply;
-      connection.replyLater(outcome);
+      request = this.#router.execute(connection, command, args);
+      reply = request.reply;
     }
+    if (request === undefined) connection.reply(reply);
+    else connection.replyLater(request);
     if (session.tracking !== undefined) {
-      connection.context.server.tracking.addReads(session, calls ?? [{ command, args }]);
+      connection.context.server.tracking.addReads(session, queue ?? [{ command, args }]);
       endCaching(session, command);
     }
     if (isMonitored && !isShownFirst) monitors.show(session, command, args);
-    const endMicros = this.#turn.readClock();
-    const durationMicros = endMicros - this.#lastMicros;
-    this.#lastMicros = endMicros;
-    const mayBeSlow =
-      calls !== undefined || durationMicros + storingMicros >= limits.slowRequestMicros;
-    if (mayBeSlow && reply !== NONE) {
-      const { isSubstantial } = connection.context.server.timeLimit;
-      const { runTimes, isRunningSlow } = this.#turn;
-      const micros = storingMicros + (isSubstantial ? durationMicros : 0);
-      // A request that was quick, as expected, adds no information.
-      if (micros >= limits.slowRequestMicros || isRunningSlow) {
-        runTimes.note(calls ?? [{ command, args }], micros, reply);
-      }
+    // The node that runs a request reads the clock, and reports the command.
+    if (request?.state === 'withheld' && command.runs !== 'session') return request;
+    const micros = this.#turn.readClock() - beganMicros;
+    if (command.runs === 'session' || request?.chain === undefined) {
+      this.#observer.commandDone(session, command, args, micros, request?.reply ?? reply);
     }
-    // The command runs later or on another node. The node that runs it reports its duration.
-    if (reply === NONE && command.runs !== 'session') return;
-    this.#observer.commandDone(session, command, args, durationMicros, reply);
+    return request;
   }
 
   #queue(
@@ -180,7 +162,7 @@ export class Dispatcher {
     transaction: Transaction,
     command: Command,
     args: readonly ByteString[],
-  ): void {
+  ): undefined {
     let bytes = transaction.bytes + commandOverheadBytes + argumentOverheadBytes * args.length;
     for (const argument of args) bytes += argument.length;
     const rejection = oversizedTransaction(transaction.queue.length + 1, bytes);
@@ -193,7 +175,11 @@ export class Dispatcher {
     connection.reply(QUEUED);
   }
 
-  #rejectUnknown(connection: Connection, args: readonly ByteString[], rejection: ErrorReply): void {
+  #rejectUnknown(
+    connection: Connection,
+    args: readonly ByteString[],
+    rejection: ErrorReply,
+  ): undefined {
     const { session } = connection;
     // A client that hasn't logged in must not be able to raise an alert.
     const name = session.authenticated ? findMissingName(this.#commands, args) : undefined;
@@ -202,7 +188,7 @@ export class Dispatcher {
   }
 
   /** Replies with an error. An open transaction can then only be discarded. */
-  #reject(connection: Connection, command: Command | undefined, rejection: ErrorReply): void {
+  #reject(connection: Connection, command: Command | undefined, rejection: ErrorReply): undefined {
     const { session } = connection;
     let reply = rejection;
     if (session.transaction !== undefined) {
@@ -221,8 +207,8 @@ export class Dispatcher {
 }
 
 /**
- * Whether a request would otherwise leave the order of its connection. Like a slow request, it then
- * waits for the earlier ones, and the later ones wait for it.
+ * Whether a request would otherwise leave the order of its connection. It then waits for the
+ * earlier ones, and the later ones wait for it.
  */
 function mustRunAlone(connection: Connection, command: Command): boolean {
   const { session } = connection;
@@ -248,9 +234,7 @@ interface Entry {
   readonly command: Command;
   readonly subcommands: SpellingMap<Entry> | undefined;
   readonly needsLogin: boolean;
-  readonly mayRunLong: boolean;
   readonly mayRunAlone: boolean;
-  readonly runsScript: boolean;
   readonly inTransaction: 'is queued' | 'runs' | 'is rejected';
   readonly isAllowedWhileSubscribed: boolean;
   /** Whether clients may run it without a password while the node doesn't know the users. */
@@ -267,9 +251,7 @@ function entryOf(command: Command): Entry {
     command,
     subcommands: command.subcommands && entriesOf(command.subcommands),
     needsLogin: !flags.includes('no_auth'),
-    mayRunLong: mayRunLong(command),
     mayRunAlone: command.runs === 'meta' || name === 'exec',
-    runsScript: command.group === 'scripting',
     inTransaction: inTransaction(command),
     isAllowedWhileSubscribed: allowedWhileSubscribed.has(name),
     isHarmless: isHarmless(command),

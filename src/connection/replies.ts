@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { Session } from '../commands/connection/session.ts';
-import type { Outcome } from '../partition/outcome.ts';
+import { Request } from '../execution/request.ts';
 import { encodeReply, type Reply, replyBytes } from '../resp/reply.ts';
 
 /** The transport below a connection: TCP, TLS, memory, or the simulator's network. */
@@ -21,7 +21,7 @@ export interface Socket {
 export interface ReplyLimits {
   readonly outputBytesMax: number;
   readonly outputPauseBytes: number;
-  /** Number of outcomes in flight at which the connection stops running requests. */
+  /** Number of queued replies at which the connection stops running requests. */
   readonly heldReplyCountMax: number;
 }
 
@@ -34,34 +34,30 @@ interface RepliesOptions {
    */
   readonly onWritable: () => void;
   readonly onWritten: (bytes: number) => void;
+  /** Called for a request that may wait, if its reply is discarded. */
+  readonly cancel: (request: Request) => void;
 }
 
-/**
- * Encoded text, an outcome that isn't encoded yet, a protocol version to switch to, or an action.
- */
-type Item = ByteString | Outcome | 2 | 3 | Action;
+/** An encoded reply, a request that isn't encoded yet, or a protocol version to switch to. */
+type Item = ByteString | Request | 2 | 3 | Message;
 
-/** Something to do once all earlier replies are written. */
-interface Action {
-  readonly run: () => void;
+/** A push message, or an action to run in its place, with the memory that it takes. */
+interface Message {
+  readonly text: ByteString;
+  readonly run: (() => void) | undefined;
   readonly bytes: number;
-  /** Distinguishes an action from an outcome. */
-  readonly ready?: undefined;
-  readonly wait?: undefined;
 }
 
 /**
  * Writes the replies of one connection, in the order of its requests.
  *
  * A reply is encoded immediately if it is ready and nothing is queued. Otherwise it joins the queue
- * behind the first outcome that isn't ready; only that outcome has a listener. Ready outcomes are
- * encoded no faster than the client reads, so that a connection's memory stays near
- * `outputPauseBytes`, no matter what it requests.
+ * behind the first request that isn't done; only that request has a listener. Replies are encoded
+ * no faster than the client reads. Until then, they count towards the connection's `Share`.
  *
- * While a command waits for its keys, no further request runs, so only messages can follow its
- * outcome in the queue. They are written before it. If the connection closes while the outcome is
- * in the queue, the wait is cancelled, which releases the lock that it has acquired. Once the reply
- * has been passed to the socket, the client may have read it and rely on the lock.
+ * Messages pass the requests that wait for their keys. If the connection closes while such a
+ * request is in the queue, it is cancelled, which releases the lock that it has acquired. Once the
+ * reply has been passed to the socket, the client may have read it and rely on the lock.
  */
 export class Replies {
   readonly #socket: RepliesOptions['socket'];
@@ -69,7 +65,8 @@ export class Replies {
   readonly #limits: ReplyLimits;
   readonly #onWritable: () => void;
   readonly #onWritten: (bytes: number) => void;
-  /** The protocol version of the last queued outcome. */
+  readonly #cancel: (request: Request) => void;
+  /** The protocol version of the last queued request. */
   #protocol: 2 | 3 = 2;
   /** The protocol version of the first queued item. */
   #headProtocol: 2 | 3 = 2;
@@ -80,20 +77,17 @@ export class Replies {
   #head = 0;
   #tail = 0;
   #queuedTextBytes = 0;
-  #heldBytes = 0;
-  /** Estimated size of a reply that another node still has to send, based on recent replies. */
-  #expectedBytes: number;
   #blocked = false;
   #overflowed = false;
   /** Maximum size of the replies and messages. If they exceed it, the connection must be closed. */
   bytesMax: number;
 
-  constructor({ socket, session, limits, onWritable, onWritten }: RepliesOptions) {
+  constructor({ socket, session, limits, onWritable, onWritten, cancel }: RepliesOptions) {
     this.#socket = socket;
     this.#session = session;
     this.#limits = limits;
     this.bytesMax = limits.outputBytesMax;
-    this.#expectedBytes = Math.ceil(limits.outputPauseBytes / firstReplyCount);
+    this.#cancel = cancel;
     this.#onWritable = onWritable;
     this.#onWritten = onWritten;
   }
@@ -113,9 +107,9 @@ export class Replies {
     return this.#tail - this.#head;
   }
 
-  /** Memory used by queued replies and by those not yet passed to the kernel. */
+  /** Memory used by encoded replies that are queued, or not yet passed to the kernel. */
   get waitingBytes(): number {
-    return this.#socket.unsentBytes + this.#queuedTextBytes + this.#heldBytes;
+    return this.#socket.unsentBytes + this.#queuedTextBytes;
   }
 
   /** Whether all replies have been passed to the socket. */
@@ -123,7 +117,7 @@ export class Replies {
     return this.settled && this.#text === '';
   }
 
-  /** Whether the outcomes of all commands so far are known. */
+  /** Whether the replies to all commands so far are known. */
   get settled(): boolean {
     return this.#head === this.#tail;
   }
@@ -133,7 +127,7 @@ export class Replies {
     return (
       this.#blocked ||
       this.#tail - this.#head >= this.#limits.heldReplyCountMax ||
-      this.#text.length + this.#queuedTextBytes + this.#heldBytes > this.#limits.outputPauseBytes
+      this.#text.length + this.#queuedTextBytes > this.#limits.outputPauseBytes
     );
   }
 
@@ -145,47 +139,43 @@ export class Replies {
   /** Whether the next `flush` writes large replies. */
   get isLarge(): boolean {
     const next = this.#queue[this.#head];
-    const bytes = typeof next === 'object' && next.ready === true ? bytesOf(next) : 0;
+    const bytes = next instanceof Request && next.isDone ? next.replyBytes : 0;
     return this.#text.length + bytes > limits.largeReplyBytes;
   }
 
   /** Adds a reply or message that is ready. */
-  add(reply: Reply): void {
+  add(reply: Reply, isMessage = false): void {
     const text = this.#encode(reply, this.#session.protocol);
     if (text === '' || this.#overflowed) return;
     if (this.settled && !this.#blocked) {
       this.#text += text;
       this.#onWritable();
     } else {
-      this.#push(text);
+      this.#push(isMessage ? { text, run: undefined, bytes: text.length } : text);
       this.#queuedTextBytes += text.length;
     }
     if (this.bytes > this.bytesMax) this.#overflow();
   }
 
-  /** Adds a reply that is written once it is ready. */
-  addOutcome(outcome: Outcome): void {
-    if (this.settled && !this.#blocked) {
-      if (outcome.ready) return this.add(outcome.reply);
-      outcome.onReady(this.#onWritable);
-    }
+  /** Adds a request whose reply is written once it is done. */
+  addRequest(request: Request): void {
+    if (request.isDone) return this.add(request.reply);
+    if (this.settled) request.onDone(this.#onWritable);
     const { protocol } = this.#session;
     if (protocol !== this.#protocol) {
       this.#protocol = protocol;
       if (this.settled) this.#headProtocol = protocol;
       else this.#push(protocol);
     }
-    this.#push(outcome);
-    const isPending = !outcome.ready && outcome.reply.kind === 'none';
-    outcome.heldBytes = isPending ? this.#expectedBytes : heldBytesOf(outcome.reply);
-    this.#heldBytes += outcome.heldBytes;
+    request.isUnwritten = true;
+    this.#push(request);
   }
 
   /** Runs `action` once all earlier replies are written. It counts as a reply of `bytes` bytes. */
   addAction(run: () => void, bytes: number): void {
     if (this.settled && !this.#blocked) return run();
     if (this.#overflowed) return;
-    this.#push({ run, bytes });
+    this.#push({ text: '', run, bytes });
     this.#queuedTextBytes += bytes;
     if (this.bytes > this.bytesMax) this.#overflow();
   }
@@ -211,20 +201,18 @@ export class Replies {
         this.#queuedTextBytes -= item.length;
       } else if (typeof item === 'number') {
         this.#headProtocol = item;
-      } else if (item.ready) {
-        const encoded = this.#encode(item.reply, this.#headProtocol);
-        this.#expectedBytes = Math.max(encoded.length, Math.floor(this.#expectedBytes * decay));
-        this.#heldBytes = Math.max(0, this.#heldBytes - item.heldBytes);
-        text += encoded;
-      } else if (item.ready === undefined) {
-        this.#queuedTextBytes -= item.bytes;
-        item.run();
-      } else if (item.wait !== undefined && this.#tail - this.#head > 1) {
-        this.#push(item);
+      } else if (!(item instanceof Request)) {
+        text += this.#take(item);
+      } else if (item.isDone) {
+        text += this.#encode(item.reply, this.#headProtocol);
+        item.noteWritten();
       } else {
-        item.onReady(this.#onWritable);
+        item.onDone(this.#onWritable);
+        if (item.isOpenWait) text += this.#takeMessagesBehindWaits();
         break;
       }
+      // An action or an overflow may have cleared the queue.
+      if (this.settled) break;
       this.#queue[this.#head] = undefined;
       this.#head += 1;
     }
@@ -241,17 +229,46 @@ export class Replies {
 
   /** Discards all output when the connection closes. */
   clear(): void {
-    for (const item of this.#queue) if (typeof item === 'object') item.wait?.cancel();
+    const requests = this.#queue.filter((item) => item instanceof Request);
     this.#queue = [];
     this.#head = 0;
     this.#tail = 0;
     this.#text = '';
     this.#queuedTextBytes = 0;
-    this.#heldBytes = 0;
+    for (const request of requests.reverse()) {
+      request.noteWritten();
+      if (request.mayWait) this.#cancel(request);
+    }
+  }
+
+  /** Removes the messages that follow only requests that wait, and returns their text. */
+  #takeMessagesBehindWaits(): ByteString {
+    const messages: Message[] = [];
+    let kept = this.#head;
+    let isPassing = true;
+    for (let at = this.#head; at < this.#tail; at += 1) {
+      const item = this.#queue[at];
+      this.#queue[at] = undefined;
+      if (isPassing && typeof item === 'object' && !(item instanceof Request)) {
+        messages.push(item);
+        continue;
+      }
+      isPassing &&= item instanceof Request && item.isOpenWait;
+      this.#queue[kept] = item;
+      kept += 1;
+    }
+    this.#tail = kept;
+    return messages.map((message) => this.#take(message)).join('');
+  }
+
+  #take({ text, run, bytes }: Message): ByteString {
+    this.#queuedTextBytes -= bytes;
+    run?.();
+    return text;
   }
 
   #encode(reply: Reply, protocol: 2 | 3): ByteString {
-    if (heldBytesOf(reply) <= this.bytesMax) return encodeReply(reply, protocol);
+    if (nestedBytesOf(reply) <= this.bytesMax) return encodeReply(reply, protocol);
     this.#overflow();
     return '';
   }
@@ -283,7 +300,6 @@ export class Replies {
       if (this.#queue.length > keptItemCount) this.#queue = [];
       this.#head = 0;
       this.#tail = 0;
-      this.#heldBytes = 0;
     } else if (this.#head > keptItemCount && this.#head * 2 > this.#tail) {
       this.#queue.splice(0, this.#head);
       this.#tail -= this.#head;
@@ -292,24 +308,11 @@ export class Replies {
   }
 }
 
-/**
- * The number of replies from other nodes that a new connection may have in flight. The size of such
- * a reply is unknown until it arrives, and several large ones would block the leader and the link
- * for other clients. The connection may have more in flight while replies are small, and only a few
- * again after a large one.
- */
-const firstReplyCount = 4;
-
-const decay = 7 / 8;
-
 /** An empty queue keeps its array up to this length. */
 const keptItemCount = 64;
 
-/**
- * Returns the memory that a queued reply uses in addition to what it shares with the keyspace. That
- * is 0 except for nested replies, because a bulk string is the stored value itself.
- */
-function heldBytesOf(reply: Reply): number {
+/** Returns the size of a reply that may be far larger than any stored value, and otherwise 0. */
+function nestedBytesOf(reply: Reply): number {
   switch (reply.kind) {
     case 'array':
     case 'map':
@@ -320,8 +323,4 @@ function heldBytesOf(reply: Reply): number {
     default:
       return 0;
   }
-}
-
-function bytesOf({ reply, heldBytes }: Outcome): number {
-  return reply.kind === 'bulk' ? reply.value.length : heldBytes;
 }

@@ -1,29 +1,24 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type CommandTable, keysOf } from '../commands/command.ts';
+import { TrialOver } from '../base/meter.ts';
+import type { CommandTable } from '../commands/command.ts';
 import {
   type Caller,
   isRefused,
-  type KeyContext,
   mayAddData,
   NOTHING_WRITTEN,
   OUT_OF_HEAP,
   OUT_OF_MEMORY,
   outOfMemory,
-  type QueuedCommand,
   type Rollback,
   type ServerPort,
-  type SessionContext,
-  type SessionPort,
   STOPPED,
   stepsOf,
   timeLimitReply,
 } from '../commands/context.ts';
 import { deletedAccount } from '../commands/users/users.ts';
-import { findOwnerOfRequest } from '../keyspace/holders.ts';
-import { Outcome, reportDroppedAsUnknown } from '../partition/outcome.ts';
-import type { ReceiptOrder } from '../partition/receipts.ts';
+import type { Loss, Waiter } from '../partition/waiter.ts';
 import {
   array,
   type ErrorReply,
@@ -35,7 +30,6 @@ import {
   replyBytes,
 } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import type { Worker } from '../scheduler/work-queue.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,
@@ -43,15 +37,11 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
-import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
-import { type Watched, type Watcher, WatchRegistry } from './watch-registry.ts';
-import {
-  type CommandWork,
-  commandsOf,
-  type ForwardedCommand,
-  NEW_TICKET,
-  type Work,
-} from './work.ts';
+import type { Request } from './request.ts';
+import type { WaitingRequest } from './wait-queue.ts';
+import { Waiting } from './waiting.ts';
+import { WatchRegistry } from './watch-registry.ts';
+import type { CommandWork, ForwardedCommand, TransactionWork } from './work.ts';
 
 export interface ExecutionOptions {
   readonly nodeId: number;
@@ -63,31 +53,11 @@ export interface ExecutionOptions {
   readonly beginTurn: () => void;
 }
 
-/** Work for a client that is connected to this node or another one. */
-export interface Order {
-  /** The client's node. */
-  readonly nodeId: number;
-  readonly work: Work;
-  /** Set if the reply must be recoverable from the log. */
-  readonly receipt?: ReceiptOrder | undefined;
-}
-
-/** The client of a transaction. */
-interface TransactionSource {
-  readonly caller: Caller;
-  readonly nodeId: number;
-  /** Set if the queue includes the commands that use the session. */
-  readonly session?: SessionPort;
-}
-
-/** Without `db`, the command runs in the database that the session has selected. */
-type TransactionCommand = QueuedCommand & { readonly db?: number };
-
 const TOO_LARGE = error(
   `ERR the transaction would write more than ${limits.transactionEffectBytesMax} bytes; ` +
     'nothing was written',
 );
-const REPLY_TOO_LONG = replyTooLong(NOTHING_WRITTEN);
+export const REPLY_TOO_LONG = replyTooLong(NOTHING_WRITTEN);
 const TRANSACTION_OUT_OF_MEMORY = error(
   `EXECABORT Transaction discarded because of: ${OUT_OF_MEMORY.text}`,
 );
@@ -101,13 +71,12 @@ const transactionLimits: ReadonlyMap<Reply, Rollback['limit']> = new Map([
   [TRANSACTION_OUT_OF_MEMORY, 'maxmemory'],
   [TRANSACTION_OUT_OF_HEAP, 'maxmemory'],
 ]);
-const TOO_MANY_WAITING = error(
-  `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
-    `${limits.waitingCountMax} per partition`,
-);
 const TOO_MANY_WATCHED = error(
   `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys in a ` +
     'partition that another node leads',
+);
+export const TOO_MANY_SLOW = error(
+  `ERR more than ${limits.slowRequestCountMax} slow commands are waiting; ${NOTHING_WRITTEN}`,
 );
 
 /**
@@ -121,24 +90,24 @@ export function replyTooLong(consequence: string): ErrorReply {
   return error(`ERR ${text}; ${consequence}`);
 }
 
-/** Returns the end of the error for a command that exceeds a limit. */
-function remedyFor({ name }: PartitionCommand): string {
-  return name === 'keys' ? 'use SCAN instead' : NOTHING_WRITTEN;
-}
-
 /**
- * Runs commands in the ready partitions that this node leads. The outcome of a command is held
- * until nothing that the command read or wrote can be lost. A command that exceeds the time limit
- * is rolled back.
+ * Runs requests in the ready partitions that this node leads, and withholds each reply until
+ * nothing that the request read or wrote can be lost.
+ *
+ * Nothing predicts what a command costs. It first runs as a trial. If it takes too long for that,
+ * or if there is no room for its reply, it is rolled back and stays queued. A command that exceeds
+ * a limit is rolled back and gets an error.
  */
 export class Execution {
+  readonly waiting: Waiting;
   readonly #options: ExecutionOptions;
   readonly #server: ServerPort;
   readonly #meta: PartitionContext;
   readonly #watches: readonly WatchRegistry[];
-  /** One per partition. Each is queued while `serveWaiters` has to continue in the next turn. */
-  readonly #waiters: readonly Worker[];
   readonly #redlockDetector = new RedlockDetector();
+  #isRunning = false;
+  /** Whether the reply to the running request may be large. */
+  #hasRoom = true;
 
   constructor(options: ExecutionOptions) {
     this.#options = options;
@@ -147,122 +116,47 @@ export class Execution {
     this.#watches = options.partitions.all.map(
       ({ partition }) => new WatchRegistry(partition, options.nodeId),
     );
-    this.#waiters = options.partitions.data.map((context) => {
-      const worker: Worker = {
-        isQueued: false,
-        work: () => {
-          if (!this.#serveChanged(context)) options.turn.enqueue(worker);
-        },
-      };
-      return worker;
+    this.waiting = new Waiting({
+      ...options,
+      enter: (context, request) => this.#enter(context, request, request.work, true),
+      runAgain: (context, request) => this.#runAgain(context, request),
     });
   }
 
-  /** Runs work whose session is on another node, or may have sent other commands meanwhile. */
-  run(context: PartitionContext, order: Order): Outcome {
-    const { work, receipt } = order;
+  /** Whether a request is running. Those that it causes, by closing a connection, must wait. */
+  get isRunning(): boolean {
+    return this.#isRunning;
+  }
+
+  /**
+   * Runs a queued request. If it is still queued afterwards, it `isSlow` or `needsRoom`.
+   *
+   * @param hasRoom whether its reply may be larger than `limits.smallReplyBytes`
+   */
+  run(context: PartitionContext, request: Request, hasRoom = true): void {
+    assert(!this.#isRunning && request.state === 'queued', 'queued requests run one at a time');
     const { beginTurn, turn } = this.#options;
+    const { keyspace } = context;
     beginTurn();
-    this.serveFirst(context, commandsOf(work));
+    this.#isRunning = true;
+    if (context.queue.size > 0) this.waiting.serveFirst(context, request.work);
     const beganMicros = turn.begin();
-    const { effectCount } = context.keyspace;
-    const outcome = this.#runWork(context, order);
-    if (outcome.ticket === undefined) this.#record(context, receipt, outcome, effectCount);
+    const { effectCount, effectBytes } = keyspace;
+    this.#hasRoom = hasRoom;
+    const reply = this.#runWork(context, request);
+    this.#hasRoom = true;
     const micros = Math.round(turn.readClock() - beganMicros);
-    if (this.#server.timeLimit.isSubstantial) outcome.micros += micros;
-    if (work.kind === 'command') this.#report(context, work, micros, outcome.reply);
-    return outcome;
-  }
-
-  /** @param context as returned by `enter` */
-  runCommand(
-    context: PartitionContext,
-    command: PartitionCommand,
-    args: readonly ByteString[],
-  ): Outcome {
-    const { effectBytes: bytesBefore, effectCount } = context.keyspace;
-    const reply = this.#execute(context, command, args);
-    const changedBytes = context.keyspace.effectBytes - bytesBefore;
-    const commandName = command.name;
-    this.#redlockDetector.check(context, { commandName, args, reply, effectCount });
-    const isEarly = this.#repliesEarly(context, command);
-    const outcome =
-      command.group === 'scripting'
-        ? this.#holdWithMeta(context, reply, { isEarly })
-        : withhold(context, reply, isEarly);
-    outcome.micros = this.#options.turn.countStoring(changedBytes);
-    return outcome;
-  }
-
-  /**
-   * Runs queued commands as one unit, with one time limit for all of them. Rolls them back if they
-   * would write more than fits in one log entry, or if their replies would take too much memory.
-   */
-  runTransaction(
-    context: PartitionContext,
-    queue: readonly TransactionCommand[],
-    source: TransactionSource,
-  ): Outcome {
-    const keyspaces = [context.keyspace, this.#meta.keyspace];
-    const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
-    const bytesBefore = context.keyspace.effectBytes;
-    this.#server.timeLimit.begin();
-    let reply: Reply;
-    try {
-      reply = this.#runQueue(context, queue, source);
-    } catch (thrown) {
-      reply = timeLimitReply(thrown);
-    }
-    context.leave();
-    this.#meta.leave();
-    if (reply.kind === 'error') {
-      for (const { keyspace, point } of savepoints) keyspace.rollback(point);
-      const rollback = { limit: transactionLimits.get(reply) ?? 'time', refusal: reply };
-      this.#server.observer.rolledBack(source.caller, rollback);
-    }
-    const changesMeta = queue.some(({ command }) => command.runs === 'meta');
-    const outcome = this.#holdWithMeta(context, reply, { changesMeta });
-    const changedBytes = context.keyspace.effectBytes - bytesBefore;
-    outcome.micros = this.#options.turn.countStoring(changedBytes);
-    return outcome;
-  }
-
-  /**
-   * Serves the clients that wait for keys which have changed. Called at the end of each turn, so
-   * that a release and the next grant share a log entry. If this takes too long, it continues in
-   * the next turn, after other commands.
-   */
-  serveWaiters(): void {
-    for (const waiter of this.#waiters) if (!waiter.isQueued) waiter.work();
-    for (const { queue } of this.#options.partitions.data) if (queue.size > 0) queue.noteChanges();
-  }
-
-  /**
-   * Serves the clients that wait for the keys of commands which are about to run. Otherwise, the
-   * commands would overtake them.
-   */
-  serveFirst(context: PartitionContext, commands: readonly ForwardedCommand[]): void {
-    const { queue, keyspace } = context;
-    if (queue.size === 0) return;
-    const untilMicros = this.#options.turn.begin() + limits.turnMicrosMax;
-    for (const { db, args } of commands) {
-      const command = this.#options.commands.find(args);
-      for (const key of (command && keysOf(command, args)) ?? []) {
-        const waiting = queue.find(db, key);
-        if (waiting === undefined) continue;
-        // Expires the lease if it is due.
-        keyspace.peek(db, key);
-        if (!this.#serveKey(context, waiting, untilMicros, false)) return;
+    if (reply !== undefined) {
+      request.micros = micros + turn.countStoring(keyspace.effectBytes - effectBytes);
+      this.#report(context, request, micros, reply);
+      if (!this.waiting.maybePark(context, request, reply)) {
+        this.#withhold(context, request, reply, effectCount);
       }
     }
+    this.#isRunning = false;
   }
 
-  /** Removes a session's watches. Returns whether all of its watched keys are unchanged. */
-  takeWatches({ partition }: PartitionContext, watcher: Watcher, watched: Watched): boolean {
-    return this.#watches[partition.id]?.take(watcher, watched) === true;
-  }
-
-  /** Removes all watches of a node that restarted or disconnected. */
+  /** Removes the watches and parked requests of a node that restarted or disconnected. */
   forgetNode(nodeId: number): void {
     for (const watches of this.#watches) watches.dropNode(nodeId);
     for (const { queue } of this.#options.partitions.all) queue.dropNode(nodeId);
@@ -272,370 +166,297 @@ export class Execution {
     for (const watches of this.#watches) watches.tick();
   }
 
-  /** Called when a partition may have stopped leading. */
-  leadersChanged(): void {
-    for (const { queue } of this.#options.partitions.all) queue.loseIfDeposed();
-  }
-
-  sessionContext(session: SessionPort, within: KeyContext['within']): SessionContext {
-    const server = this.#server;
-    const { commands } = this.#options;
-    return { session, caller: session, server, commands, meter: server.timeLimit, within };
-  }
-
-  /**
-   * Returns a function that runs the commands of a transaction one after the other and reports each
-   * to the observer. It reads the clock once per command.
-   */
-  observed(): (caller: Caller, queued: QueuedCommand, execute: () => Reply) => Reply {
-    const { observer } = this.#server;
-    let beganMicros = observer.micros();
-    return (caller, { command, args }, execute) => {
-      let reply: Reply = STOPPED;
-      try {
-        reply = execute();
-      } finally {
-        const endMicros = observer.micros();
-        observer.commandDone(caller, command, args, endMicros - beganMicros, reply);
-        beganMicros = endMicros;
-      }
-      return reply;
-    };
-  }
-
-  /** @param effectCount the number of effects in this turn before the request ran */
-  #record(
-    { partition, keyspace }: PartitionContext,
-    receipt: ReceiptOrder | undefined,
-    { reply }: Outcome,
-    effectCount: number,
-  ): void {
-    if (receipt === undefined) return;
-    const hasEffects = keyspace.effectCount > effectCount;
-    const { scriptsIndex } = this.#meta.partition;
-    partition.receipts.record(receipt, { reply, hasEffects, scriptsIndex });
-  }
-
-  #runWork(context: PartitionContext, { nodeId, work, receipt }: Order): Outcome {
+  /** Returns the reply to withhold; undefined if the request stays queued or needs none. */
+  #runWork(context: PartitionContext, request: Request): Reply | undefined {
+    const { work, nodeId, command } = request;
     const watches = this.#watches[context.partition.id];
+    assert(watches !== undefined, 'every partition has watches');
     switch (work.kind) {
       case 'command': {
-        const command = this.#options.commands.find(work.args);
-        if (!isPartitionCommand(command)) return new Outcome(unknownHere(work.args));
-        this.#enter(context, work, nodeId, false);
-        if (work.ticket === undefined) return this.runCommand(context, command, work.args);
-        return this.#runOrWait(context, { nodeId, work, receipt, ticket: work.ticket }, command);
+        if (command === undefined) return unknownHere(work.args);
+        const { effectCount } = context.keyspace;
+        this.#enter(context, request, work, false);
+        const reply = this.#execute(context, request, command, work.args);
+        if (reply === undefined || request.mayWait) return reply;
+        const ran = { commandName: command.name, args: work.args, reply, effectCount };
+        this.#redlockDetector.check(context, ran);
+        return reply;
+      }
+      case 'transaction': {
+        const watcher = { nodeId, watchId: work.watchId };
+        const isUnchanged = watches.isUnchanged(watcher, work);
+        const reply = isUnchanged ? this.#runTransaction(context, request, work) : NULL_ARRAY;
+        if (reply !== undefined) watches.drop(watcher);
+        return reply;
       }
       case 'end-wait':
-        return this.#endWait(context, work);
-      case 'transaction':
-        if (this.takeWatches(context, { nodeId, watchId: work.watchId }, work)) {
-          return this.#runForwardedQueue(context, work, nodeId);
-        }
-        return withhold(context, NULL_ARRAY);
+        this.waiting.end(context, work);
+        return OK;
       case 'watch':
-        if (watches?.add({ nodeId, watchId: work.watchId }, work.db, work.keys) === true) {
-          return withhold(context, integer(context.partition.raft.lastIndex));
+        if (!watches.add({ nodeId, watchId: work.watchId }, work.db, work.keys)) {
+          return TOO_MANY_WATCHED;
         }
-        return new Outcome(TOO_MANY_WATCHED);
+        return integer(context.partition.raft.lastIndex);
       case 'unwatch':
-        watches?.drop({ nodeId, watchId: work.watchId });
-        return new Outcome(OK);
+        watches.drop({ nodeId, watchId: work.watchId });
+        request.finish(OK);
+        return undefined;
       case 'read-index':
-        return readIndex(context);
+        withholdReadIndex(context, request);
+        return undefined;
       default:
         return assertNever(work);
     }
   }
 
-  /** Runs a command. If it returns nil, queues it until its keys change. */
-  #runOrWait(
-    context: PartitionContext,
-    { nodeId, work, receipt, ticket }: Omit<WaitingRequest, 'command' | 'outcome'>,
-    command: PartitionCommand,
-  ): Outcome {
-    const reply = this.#execute(context, command, work.args);
-    if (reply.kind !== 'null' && reply.kind !== 'null-array') {
-      return withhold(context, reply, this.#repliesEarly(context, command));
-    }
-    const { queue } = context;
-    const outcome = new Outcome(reply, 1);
-    outcome.ticket = ticket.term === NEW_TICKET.term ? queue.nextTicket() : ticket;
-    const request = { nodeId, work, receipt, command, ticket: outcome.ticket, outcome };
-    return queue.add(request) ? outcome : new Outcome(TOO_MANY_WAITING);
+  /** Runs a parked request whose keys have changed. */
+  #runAgain(context: PartitionContext, request: WaitingRequest): void {
+    const { effectCount } = context.keyspace;
+    this.#enter(context, request, request.work, true);
+    const reply = this.#execute(context, request, request.command, request.work.args);
+    assert(reply !== undefined, 'a parked request needs no trial');
+    this.#withhold(context, request, reply, effectCount);
   }
 
-  /**
-   * Ends the wait of a request. It gets the reply nil, which is held like any other reply. If the
-   * request has already got a lock, releases the lock, provided that `keys` contains it.
-   */
-  #endWait(
-    context: PartitionContext,
-    { requestId, db, keys }: Extract<Work, { readonly kind: 'end-wait' }>,
-  ): Outcome {
-    const { keyspace, partition, queue } = context;
-    const request = queue.take(requestId);
-    if (request !== undefined) {
-      const { work, command, outcome } = request;
-      this.#enter(context, work, request.nodeId, true);
-      this.#server.timeLimit.begin();
-      try {
-        const reply = command.wait?.endReply?.(context, work.args);
-        if (reply !== undefined) outcome.settle(reply);
-      } catch (thrown) {
-        outcome.settle(timeLimitReply(thrown));
-      }
-      context.leave();
-      partition.withhold(outcome);
-      // With keys, the client has disconnected.
-      if (keys.length === 0) keyspace.history.counts.timeoutCount += 1;
+  /** @param effectCount the number of effects in this turn before the request ran */
+  #withhold(context: PartitionContext, request: Request, reply: Reply, effectCount: number): void {
+    const { partition, keyspace } = context;
+    const { command, receipt, work } = request;
+    const meta = this.#meta;
+    if (receipt !== undefined) {
+      const hasEffects = keyspace.effectCount > effectCount;
+      const { scriptsIndex } = meta.partition;
+      partition.receipts.record(receipt, { reply, hasEffects, scriptsIndex });
     }
-    for (const key of keys) {
-      const lease = keyspace.peek(db, key);
-      const owner = lease && findOwnerOfRequest(lease, requestId);
-      if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
+    request.withhold(reply);
+    const mayUseMeta = command?.group === 'scripting' || work.kind === 'transaction';
+    if (mayUseMeta && context !== meta && meta.keyspace.hasUncommitted) {
+      const changesMeta =
+        work.kind === 'transaction' &&
+        work.queue.some(({ args }) => this.#options.commands.find(args)?.runs === 'meta');
+      return withholdInBoth(request, { own: partition, meta: meta.partition, changesMeta });
     }
-    return withhold(context, OK);
+    // Reads always wait for the disks: if a client caches a value that a power failure then undoes,
+    // nothing invalidates it.
+    request.isEarly =
+      command?.runs === 'keys' && context.isEphemeral && !command.flags.includes('readonly');
+    partition.withhold(request);
   }
 
-  /** Returns false if requests are left for the next turn. */
-  #serveChanged(context: PartitionContext): boolean {
-    const { queue, partition } = context;
-    if (queue.size === 0 || !partition.ready) return true;
-    const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
-    for (const changed of queue.changed) {
-      if (!this.#serveKey(context, changed, untilMicros, true)) return false;
-    }
-    return true;
-  }
-
-  /**
-   * Runs the requests that can succeed because their key has changed, in order. Serving has its own
-   * time limit: if it depended on the rest of the turn, a busy node would never get to it.
-   *
-   * @param mayPause false if a newcomer runs next: the time then limits only the search
-   * @returns false if it is over
-   */
-  #serveKey(
-    context: PartitionContext,
-    waiting: KeyQueue,
-    untilMicros: number,
-    mayPause: boolean,
-  ): boolean {
-    const { queue, partition } = context;
-    const { beginTurn, turn } = this.#options;
-    const findNext = (): WaitingRequest | undefined =>
-      queue.findNext(waiting, () => turn.readClock() >= untilMicros);
-    for (let next = findNext(); next !== undefined; next = findNext()) {
-      // Reads the clock, because the next lease starts now.
-      const isOver = turn.readClock() >= untilMicros;
-      if ((isOver && mayPause) || partition.full) return false;
-      beginTurn();
-      const { work, command, outcome, ticket, receipt } = next;
-      assert(isPartitionCommand(command), 'commands that wait run in a partition');
-      queue.take(work.requestId);
-      const { effectCount } = context.keyspace;
-      this.#enter(context, work, next.nodeId, true);
-      outcome.settle(this.#execute(context, command, work.args));
-      this.#record(context, receipt, outcome, effectCount);
-      outcome.isEarly = this.#repliesEarly(context, command);
-      partition.withhold(outcome);
-      const { nowMs, history } = context.keyspace;
-      history.counts.waitMs.add(nowMs - ticket.sinceMs);
-    }
-    return queue.isChecked(waiting);
-  }
-
-  /**
-   * Whether the reply to the command that has just run needn't wait for the disks. Reads always
-   * wait: if a client caches a value that a power failure then undoes, nothing invalidates it.
-   */
-  #repliesEarly({ isEphemeral }: PartitionContext, { runs, flags }: PartitionCommand): boolean {
-    return isEphemeral && runs === 'keys' && !flags.includes('readonly');
-  }
-
-  #enter(context: PartitionContext, work: CommandWork, nodeId: number, hasWaited: boolean): void {
+  #enter(context: PartitionContext, request: Request, work: CommandWork, hasWaited: boolean): void {
     const caller = this.#withRules(work.caller);
-    context.enter(caller, work.db, 'nothing', work.requestId, nodeId, hasWaited);
+    context.enter(caller, work.db, 'nothing', work.requestId, request.nodeId, hasWaited);
   }
 
   /** `ScriptGate` ensures that this node knows the rules that the client's node knew. */
   #withRules(caller: Caller): Caller {
     const { name, permissions } = caller.account;
     if (permissions === undefined) return caller;
-    return { ...caller, account: this.#server.users.find(name) ?? deletedAccount(name) };
+    const account = this.#server.users.find(name) ?? deletedAccount(name);
+    return account === caller.account ? caller : { ...caller, account };
   }
 
-  #report(
-    { partition }: PartitionContext,
-    { caller, args }: Extract<Work, { readonly kind: 'command' }>,
-    micros: number,
-    reply: Reply,
-  ): void {
-    if (caller.peerAddress === '') return;
-    const command = this.#options.commands.find(args);
-    if (command === undefined) return;
+  #report({ partition }: PartitionContext, request: Request, micros: number, reply: Reply): void {
+    const { work, command } = request;
+    if (work.kind !== 'command' || command === undefined || work.caller.peerAddress === '') return;
     const { observer } = this.#server;
     const isFurtherPart = command.runs === 'every' && partition.id > 1;
-    if (isFurtherPart) observer.partitionDone(caller, command, args, micros);
-    else observer.commandDone(caller, command, args, micros, reply);
+    if (isFurtherPart) observer.partitionDone(work.caller, command, work.args, micros);
+    else observer.commandDone(work.caller, command, work.args, micros, reply);
   }
 
-  /** Runs the command for which the context was entered. Rolls it back if it exceeds a limit. */
-  #execute(
-    context: PartitionContext,
-    command: PartitionCommand,
-    args: readonly ByteString[],
-  ): Reply {
-    const { keyspace } = context;
-    const savepoint = keyspace.savepoint();
-    const needsReserve = keyspace.isFull && mayAddData(command);
-    this.#server.timeLimit.begin();
-    let refusal = outOfMemory(keyspace);
-    let limit: Rollback['limit'] = 'maxmemory';
-    try {
-      const reply = command.execute(context, args);
-      if (replyBytes(reply) > limits.replyBytesMax) {
-        refusal = replyTooLong(remedyFor(command));
-        limit = 'reply_size';
-      } else if (!needsReserve || keyspace.fitsReserve(savepoint)) return reply;
-    } catch (thrown) {
-      refusal = timeLimitReply(thrown, remedyFor(command));
-      limit = 'time';
-    } finally {
-      context.leave();
-    }
-    if (command.group === 'scripting' && command.runs === 'keys') {
-      this.#server.observer.rolledBack(context.caller, { limit, refusal, script: args });
-    }
-    keyspace.rollback(savepoint);
-    return refusal;
-  }
-
-  #runForwardedQueue(
-    context: PartitionContext,
-    { caller, queue }: Extract<Work, { readonly kind: 'transaction' }>,
-    nodeId: number,
-  ): Outcome {
-    const found: (QueuedCommand & ForwardedCommand)[] = [];
-    for (const { db, args } of queue) {
-      const command = this.#options.commands.find(args);
-      if (!isPartitionCommand(command)) return new Outcome(unknownHere(args));
-      found.push({ command, db, args });
-    }
-    return this.runTransaction(context, found, { caller: this.#withRules(caller), nodeId });
+  /** Starts the time limit. A request has one trial, unless it has been parked. */
+  #begin(request: Request): void {
+    const isTrial = !request.isSlow && request.state === 'queued';
+    this.#server.timeLimit.begin(isTrial ? this.#options.turn.trialMicros : undefined);
   }
 
   /**
-   * Returns the replies of all commands, or the error that requires the transaction to be rolled
-   * back.
+   * Ends the time limit.
+   *
+   * @param reply undefined if the trial is over
+   * @returns false if the request has to be rolled back, and run later
    */
-  #runQueue(
+  #counts(request: Request, reply: Reply | undefined): reply is Reply {
+    const { timeLimit } = this.#server;
+    if (reply === undefined) request.isSlow = true;
+    else if (!this.#hasRoom && replyBytes(reply) > limits.smallReplyBytes) request.needsRoom = true;
+    else {
+      timeLimit.count();
+      return true;
+    }
+    timeLimit.begin();
+    return false;
+  }
+
+  /** Runs the command for which the context was entered. Returns undefined if it must run later. */
+  #execute(
     context: PartitionContext,
-    queue: readonly TransactionCommand[],
-    source: TransactionSource,
-  ): Reply {
+    request: Request,
+    command: PartitionCommand,
+    args: readonly ByteString[],
+  ): Reply | undefined {
+    const { keyspace } = context;
+    const savepoint = keyspace.savepoint();
+    const needsReserve = keyspace.isFull && mayAddData(command);
+    this.#begin(request);
+    let reply: Reply | undefined;
+    let rollback: Rollback | undefined;
+    try {
+      reply = command.execute(context, args);
+      if (replyBytes(reply) > limits.replyBytesMax) {
+        rollback = { limit: 'reply_size', refusal: replyTooLong(remedyFor(command)), script: args };
+      } else if (needsReserve && !keyspace.fitsReserve(savepoint)) {
+        rollback = { limit: 'maxmemory', refusal: outOfMemory(keyspace), script: args };
+      }
+    } catch (thrown) {
+      if (!(thrown instanceof TrialOver)) {
+        const refusal = timeLimitReply(thrown, remedyFor(command));
+        rollback = { limit: 'time', refusal, script: args };
+      }
+    }
+    context.leave();
+    const counts = this.#counts(request, rollback?.refusal ?? reply);
+    if (counts && rollback === undefined) return reply;
+    keyspace.rollback(savepoint);
+    if (rollback !== undefined && command.group === 'scripting' && command.runs === 'keys') {
+      this.#server.observer.rolledBack(context.caller, rollback);
+    }
+    return counts ? rollback?.refusal : undefined;
+  }
+
+  /**
+   * Runs queued commands as one unit, with one time limit for all of them. Rolls them back if they
+   * would write more than fits in one log entry, or if their replies would take too much memory.
+   */
+  #runTransaction(
+    context: PartitionContext,
+    request: Request,
+    work: TransactionWork,
+  ): Reply | undefined {
+    const keyspaces = [context.keyspace, this.#meta.keyspace];
+    const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
+    this.#begin(request);
+    let reply: Reply | undefined;
+    try {
+      reply = this.#runQueue(context, work, request.nodeId);
+    } catch (thrown) {
+      if (!(thrown instanceof TrialOver)) reply = timeLimitReply(thrown);
+    }
+    context.leave();
+    this.#meta.leave();
+    const counted = this.#counts(request, reply) ? reply : undefined;
+    if (counted?.kind === 'array') return counted;
+    for (const { keyspace, point } of savepoints) keyspace.rollback(point);
+    if (counted?.kind === 'error') {
+      const rollback = { limit: transactionLimits.get(counted) ?? 'time', refusal: counted };
+      this.#server.observer.rolledBack(work.caller, rollback);
+    }
+    return counted;
+  }
+
+  /** Returns the replies of all commands, or the error that rolls the transaction back. */
+  #runQueue(context: PartitionContext, work: TransactionWork, nodeId: number): Reply {
     const { keyspace } = context;
     const { effectCount } = keyspace;
+    const { observer, timeLimit } = this.#server;
+    const { queue, own } = work;
     const effectBytesMax = keyspace.effectBytes + limits.transactionEffectBytesMax;
     const full = keyspace.isLimitedByHeap ? TRANSACTION_OUT_OF_HEAP : TRANSACTION_OUT_OF_MEMORY;
     const replies: Reply[] = [];
+    let caller = this.#withRules(work.caller);
     let bytes = 0;
-    const run = this.observed();
+    let addsData = false;
+    let beganMicros = observer.micros();
     for (const queued of queue) {
-      this.#server.timeLimit.step(stepsOf(queued.command));
-      if (isRefused(keyspace, queued.command, queued.args)) return full;
-      const reply = run(source.caller, queued, () => this.#executeQueued(context, source, queued));
+      const { args } = queued;
+      const command = this.#options.commands.find(args);
+      if (!isPartitionCommand(command)) return unknownHere(args);
+      caller = own?.runBefore(replies.length) ?? caller;
+      timeLimit.step(stepsOf(command));
+      if (isRefused(keyspace, command, args)) return full;
+      addsData ||= mayAddData(command);
+      const source = caller;
+      let reply: Reply = STOPPED;
+      try {
+        reply = this.#executeQueued(context, command, queued, { caller, nodeId });
+      } finally {
+        const micros = observer.micros() - beganMicros;
+        beganMicros += micros;
+        timeLimit.whenCounted(() => observer.commandDone(source, command, args, micros, reply));
+      }
       replies.push(reply);
       bytes += replyBytes(reply);
-      if (bytes > limits.replyBytesMax) return REPLY_TOO_LONG;
+      if (bytes + (own?.replyBytes ?? 0) > limits.replyBytesMax) return REPLY_TOO_LONG;
       if (keyspace.effectBytes > effectBytesMax) return TOO_LARGE;
     }
-    const needsReserve = keyspace.isFull && queue.some(({ command }) => mayAddData(command));
-    if (needsReserve && !keyspace.fitsReserve({ effectCount })) return full;
+    own?.runBefore(queue.length);
+    if (bytes + (own?.replyBytes ?? 0) > limits.replyBytesMax) return REPLY_TOO_LONG;
+    if (addsData && keyspace.isFull && !keyspace.fitsReserve({ effectCount })) return full;
     return array(replies);
   }
 
   #executeQueued(
     context: PartitionContext,
-    { caller, nodeId, session }: TransactionSource,
-    { command, args, db = session?.db ?? 0 }: TransactionCommand,
+    command: PartitionCommand,
+    { db, args }: ForwardedCommand,
+    { caller, nodeId }: { readonly caller: Caller; readonly nodeId: number },
   ): Reply {
-    switch (command.runs) {
-      case 'every':
-      case 'cursor':
-        if (this.#options.partitions.data.length > 1) {
-          return error(`ERR '${command.name}' in a transaction needs a server with one partition`);
-        }
-        return command.execute(context.enter(caller, db, 'transaction', '', nodeId, false), args);
-      case 'keys':
-      case 'channel':
-        return command.execute(context.enter(caller, db, 'transaction', '', nodeId, false), args);
-      case 'meta':
-        if (!this.#meta.partition.ready) {
-          return error(`ERR '${command.name}' in a transaction needs the leader of partition 0`);
-        }
-        return command.execute(
-          this.#meta.enter(caller, db, 'transaction', '', nodeId, false),
-          args,
-        );
-      case 'session':
-        assert(session !== undefined, 'commands that use the session stay on its node');
-        return command.execute(this.sessionContext(session, 'transaction'), args);
-      case 'container':
-        throw new TypeError(`${command.name} can't run without a subcommand`);
-      default:
-        return assertNever(command);
+    const { name, runs } = command;
+    if ((runs === 'every' || runs === 'cursor') && this.#options.partitions.data.length > 1) {
+      return error(`ERR '${name}' in a transaction needs a server with one partition`);
     }
+    if (runs === 'meta' && !this.#meta.partition.ready) {
+      return error(`ERR '${name}' in a transaction needs the leader of partition 0`);
+    }
+    const target = runs === 'meta' ? this.#meta : context;
+    return command.execute(target.enter(caller, db, 'transaction', '', nodeId, false), args);
   }
+}
 
-  /**
-   * Also waits for partition 0 if it has uncommitted effects: the command may have added a script
-   * there, or run one that another session has just added. Adding a script twice does no harm, so
-   * the command may run again if its own partition drops it. If only partition 0 loses its leader,
-   * the reply is still correct: at worst, the next EVALSHA returns NOSCRIPT.
-   */
-  #holdWithMeta(
-    context: PartitionContext,
-    reply: Reply,
-    { changesMeta = false, isEarly = false },
-  ): Outcome {
-    const meta = this.#meta;
-    if (context === meta || !meta.keyspace.hasUncommitted) return withhold(context, reply, isEarly);
-    const outcome = new Outcome(reply, 2);
-    if (changesMeta) {
-      for (const { partition } of [context, meta])
-        partition.withhold(reportDroppedAsUnknown(outcome));
-    } else {
-      const release = (): void => outcome.release();
-      context.partition.withhold(outcome);
-      meta.partition.withhold({ release, lose: release });
-    }
-    return outcome;
-  }
+/** Returns the end of the error for a command that exceeds a limit. */
+function remedyFor({ name }: PartitionCommand): string {
+  return name === 'keys' ? 'use SCAN instead' : NOTHING_WRITTEN;
+}
+
+interface BothPartitions {
+  readonly own: PartitionContext['partition'];
+  readonly meta: PartitionContext['partition'];
+  /** Whether the request has changed more than the scripts in partition 0. */
+  readonly changesMeta: boolean;
 }
 
 /**
- * Returns an outcome that waits for everything that the partition has executed so far.
- *
- * @param isEarly whether it needn't wait for the disks
+ * Also waits for the uncommitted effects of partition 0: the request may have added a script there,
+ * or run one that another has just added. Adding a script twice does no harm, so the request may
+ * run again if its own partition drops it. If only partition 0 loses its leader, the reply is still
+ * correct: at worst, the next EVALSHA returns NOSCRIPT.
  */
-export function withhold({ partition }: PartitionContext, reply: Reply, isEarly = false): Outcome {
-  const outcome = new Outcome(reply, 1);
-  outcome.isEarly = isEarly;
-  partition.withhold(outcome);
-  return outcome;
+function withholdInBoth(request: Request, { own, meta, changesMeta }: BothPartitions): void {
+  let missingCount = 2;
+  const release = (): void => {
+    missingCount -= 1;
+    if (missingCount === 0) request.release();
+  };
+  const lose = (loss: Loss, reason: string): void => {
+    if (missingCount <= 0) return;
+    missingCount = 0;
+    // If one partition drops the request, the other may still have committed it.
+    request.lose(changesMeta && loss === 'dropped' ? 'unknown' : loss, reason);
+  };
+  own.withhold({ release, lose });
+  meta.withhold({ release, lose: changesMeta ? lose : release });
 }
 
-/** Returns the index of an entry that follows or contains everything that has run here so far. */
-function readIndex({ partition }: PartitionContext): Outcome {
-  const outcome = new Outcome(integer(0), 1);
-  partition.withhold({
+/** Answers with the index of an entry that follows or contains everything that has run so far. */
+function withholdReadIndex({ partition }: PartitionContext, request: Request): void {
+  const waiter: Waiter = {
     // Only now is the index of the current turn's entry known.
-    release: () => outcome.replace(integer(partition.appliedIndex)),
-    lose: (loss, reason) => outcome.lose(loss, reason),
-  });
-  return outcome;
+    release: () => request.isAnswered || request.finish(integer(partition.appliedIndex)),
+    lose: (loss, reason) => request.lose(loss, reason),
+  };
+  request.withhold(OK);
+  partition.withhold(waiter);
 }
 
 /** Only a node that runs another version forwards commands that this node doesn't know. */

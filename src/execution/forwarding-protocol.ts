@@ -8,14 +8,7 @@ import { deletedAccount, UNLIMITED } from '../commands/users/users.ts';
 import { addressWithUser, splitAddress } from '../keyspace/lease.ts';
 import type { Reply } from '../resp/reply.ts';
 import { readReply, writeReply } from '../resp/reply-codec.ts';
-import type { WatchStart } from './work.ts';
-import {
-  type CommandWork,
-  type ForwardedCommand,
-  mayWait,
-  type Ticket,
-  type Work,
-} from './work.ts';
+import type { CommandWork, ForwardedCommand, Ticket, WatchStart, Work } from './work.ts';
 
 /**
  * Carries requests and replies to other nodes. A link delivers each body at most once and in order
@@ -64,14 +57,13 @@ export interface PeerRequest {
    * the time it is sent again for a later term, the outcome of the first attempt is decided.
    */
   readonly term: number;
-  /**
-   * Whether the request runs at the end of a turn; see `Turn`. Its connection waits for the answer.
-   */
+  /** Whether its connection is new, or its last request took long; see `Worker.longRunCount`. */
   readonly isSlow: boolean;
   /** The receiver must have applied partition 0 up to this index, to know the scripts. */
   readonly scriptsIndex: number;
-  /** Asks the leader for a receipt. Undefined until all members support that. */
-  readonly sequence?: RequestSequence | undefined;
+  readonly sequence: RequestSequence;
+  /** See `Request.ticket`. */
+  readonly ticket: Ticket | undefined;
   readonly work: Work;
 }
 
@@ -82,13 +74,13 @@ export interface RequestSequence {
   /** The sender no longer waits for requests below this id, except those that wait for keys. */
   readonly oldestId: number;
   /** Whether no earlier request may run from now on, not even one that waits for keys. */
-  readonly isFence: boolean;
+  readonly isBarrier: boolean;
 }
 
 /** The outcome of a request. */
 export type ResponseBody =
   /**
-   * `micros`: see `Outcome`. `scriptsIndex`: the index of the last script change that the request
+   * `micros`: see `Request`. `scriptsIndex`: the index of the last script change that the request
    * may have read or made.
    */
   | {
@@ -103,7 +95,11 @@ export type ResponseBody =
    */
   | { readonly kind: 'refused'; readonly term: number; readonly leader: number }
   /** The request waits for its keys to change. Another answer with the same id follows. */
-  | { readonly kind: 'queued'; readonly ticket: Ticket }
+  | { readonly kind: 'parked'; readonly ticket: Ticket }
+  /** The receiver hasn't run the request, nor any later one of its chain; see `RequestStream`. */
+  | { readonly kind: 'returned' }
+  /** The receiver is busy, and will run the requests of this partition up to this one. */
+  | { readonly kind: 'delayed' }
   /** The receiver has given the request up, and doesn't say whether it has taken effect. */
   | { readonly kind: 'lost' }
   /**
@@ -129,7 +125,7 @@ const workTags = {
   'read-index': 7,
 } as const;
 
-const requestFlags = { isSlow: 1, hasSequence: 2, isFence: 4 } as const;
+const requestFlags = { isSlow: 1, hasSequence: 2, isBarrier: 4 } as const;
 
 const writer = new ByteWriter();
 
@@ -138,20 +134,18 @@ export function encodeRequest(request: PeerRequest): Buffer {
   writer.varint(request.id);
   writer.varint(request.partition);
   writer.varint(request.term);
-  const { id, sequence } = request;
+  const { id, sequence, ticket, work } = request;
   writer.u8(
     (request.isSlow ? requestFlags.isSlow : 0) |
-      (sequence === undefined ? 0 : requestFlags.hasSequence) |
-      (sequence?.isFence === true ? requestFlags.isFence : 0),
+      requestFlags.hasSequence |
+      (sequence.isBarrier ? requestFlags.isBarrier : 0),
   );
   writer.varint(request.scriptsIndex);
-  if (sequence !== undefined) {
-    writer.varint(sequence.previousId === 0 ? 0 : id - sequence.previousId);
-    writer.varint(id - sequence.oldestId);
-  }
-  writeWork(request.work);
-  if (sequence !== undefined && request.work.kind === 'transaction')
-    writeWatched(request.work.watched);
+  writer.varint(sequence.previousId === 0 ? 0 : id - sequence.previousId);
+  writer.varint(id - sequence.oldestId);
+  writer.u8(ticket === undefined ? workTags[work.kind] : workTags.waitingCommand);
+  if (ticket !== undefined) writeTicket(writer, ticket);
+  writeWork(work);
   return writer.take();
 }
 
@@ -166,12 +160,15 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const isSlow = (flags & requestFlags.isSlow) !== 0;
   const scriptsIndex = reader.varint();
   const hasSequence = (flags & requestFlags.hasSequence) !== 0;
-  const sequence = hasSequence ? readSequence(reader, { id, flags }) : undefined;
-  let work = readWork(reader);
-  if (hasSequence && work.kind === 'transaction')
-    work = { ...work, watched: readMany(reader, readWatched) };
+  // A node of 08eebd17 omits it until its first tick.
+  const sequence = hasSequence
+    ? readSequence(reader, { id, flags })
+    : { previousId: 0, oldestId: 0, isBarrier: false };
+  const tag = reader.u8();
+  const ticket = tag === workTags.waitingCommand ? readTicket(reader) : undefined;
+  const work = readWork(reader, tag, hasSequence);
   if (!reader.done) throw damaged('bytes follow a request');
-  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, work };
+  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, ticket, work };
 }
 
 function readSequence(
@@ -180,15 +177,13 @@ function readSequence(
 ): RequestSequence {
   const distance = reader.varint(id);
   const oldestId = id - reader.varint(id);
-  const isFence = (flags & requestFlags.isFence) !== 0;
-  return { previousId: distance === 0 ? 0 : id - distance, oldestId, isFence };
+  const isBarrier = (flags & requestFlags.isBarrier) !== 0;
+  return { previousId: distance === 0 ? 0 : id - distance, oldestId, isBarrier };
 }
 
 function writeWork(work: Work): void {
-  writer.u8(mayWait(work) ? workTags.waitingCommand : workTags[work.kind]);
   switch (work.kind) {
     case 'command':
-      if (work.ticket !== undefined) writeTicket(writer, work.ticket);
       writeCaller(work.caller);
       writer.string(work.requestId);
       return writeCommand(work);
@@ -198,7 +193,7 @@ function writeWork(work: Work): void {
       writer.varint(work.watchedCount);
       writer.varint(work.queue.length);
       for (const command of work.queue) writeCommand(command);
-      return;
+      return writeWatched(work.watched);
     case 'watch':
       writer.varint(work.watchId);
       writer.varint(work.db);
@@ -246,7 +241,7 @@ function writeCaller(caller: Caller): void {
   const { name, account, noTouch, author, protocol } = caller;
   const isRestricted = account.permissions !== undefined;
   writer.string(addressWithUser(caller));
-  writer.string(name);
+  writer.string(name.slice(0, limits.forwardedNameBytesMax));
   writer.u8(
     (noTouch ? callerFlags.noTouch : 0) |
       (author === '' ? 0 : callerFlags.hasAuthor) |
@@ -267,21 +262,18 @@ function writeStrings(strings: readonly ByteString[]): void {
   for (const each of strings) writer.string(each);
 }
 
-function readWork(reader: ByteReader): Work {
-  const tag = reader.u8();
+function readWork(reader: ByteReader, tag: number, hasWatched: boolean): Work {
   switch (tag) {
     case workTags.command:
+    case workTags.waitingCommand:
       return readCommandWork(reader);
-    case workTags.waitingCommand: {
-      const ticket = readTicket(reader);
-      return { ...readCommandWork(reader), ticket };
-    }
     case workTags.transaction: {
       const caller = readCaller(reader);
       const watchId = reader.varint();
       const watchedCount = reader.varint();
       const queue = readMany(reader, readCommand);
-      return { kind: 'transaction', caller, watchId, watchedCount, watched: [], queue };
+      const watched = hasWatched ? readMany(reader, readWatched) : [];
+      return { kind: 'transaction', caller, watchId, watchedCount, watched, queue };
     }
     case workTags.watch: {
       const watchId = reader.varint();
@@ -305,7 +297,8 @@ function readWork(reader: ByteReader): Work {
 function readCommandWork(reader: ByteReader): CommandWork {
   const caller = readCaller(reader);
   const requestId = reader.string();
-  return { kind: 'command', caller, requestId, ...readCommand(reader) };
+  const { db, args } = readCommand(reader);
+  return { kind: 'command', caller, db, requestId, args };
 }
 
 /** A user with rules may do nothing until the leader has looked them up. */
@@ -353,7 +346,15 @@ function damaged(text: string): FencepostError {
   return new FencepostError('DATA_DAMAGED', text);
 }
 
-const answerTags = { done: 1, refused: 2, lost: 3, forgotten: 4, queued: 5 } as const;
+const answerTags = {
+  done: 1,
+  refused: 2,
+  lost: 3,
+  forgotten: 4,
+  parked: 5,
+  returned: 6,
+  delayed: 7,
+} as const;
 
 export function encodeResponse({ startId, id, partition, answer }: Response): Buffer {
   writer.string(startId);
@@ -370,9 +371,11 @@ export function encodeResponse({ startId, id, partition, answer }: Response): Bu
       writer.varint(answer.term);
       writer.varint(answer.leader);
       break;
-    case 'queued':
+    case 'parked':
       writeTicket(writer, answer.ticket);
       break;
+    case 'returned':
+    case 'delayed':
     case 'lost':
     case 'forgotten':
       break;
@@ -405,12 +408,16 @@ function readAnswer(reader: ByteReader): ResponseBody {
       const term = reader.varint();
       return { kind: 'refused', term, leader: reader.varint() };
     }
+    case answerTags.returned:
+      return { kind: 'returned' };
+    case answerTags.delayed:
+      return { kind: 'delayed' };
     case answerTags.lost:
       return { kind: 'lost' };
     case answerTags.forgotten:
       return { kind: 'forgotten' };
-    case answerTags.queued:
-      return { kind: 'queued', ticket: readTicket(reader) };
+    case answerTags.parked:
+      return { kind: 'parked', ticket: readTicket(reader) };
     default:
       throw new FencepostError('DATA_DAMAGED', `unknown answer type ${tag}`);
   }

@@ -1,281 +1,151 @@
+import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { WaitClock } from '../partition/log-clock.ts';
-import { type Loss, NO_LEADER, type Outcome } from '../partition/outcome.ts';
-import type { Partition } from '../partition/partition.ts';
-import { UnloggedReplies } from '../partition/receipts.ts';
-import { error } from '../resp/reply.ts';
-import type { Turn } from '../scheduler/turn.ts';
-import type { Execution } from './execution.ts';
-import {
-  encodeResponse,
-  type PeerPort,
-  type PeerRequest,
-  type ResponseBody,
-} from './forwarding-protocol.ts';
-import { Lane } from './lane.ts';
+import { encodeResponse, type PeerRequest, type ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionMap } from './partition-map.ts';
-import type { ScriptGate } from './script-gate.ts';
-import { commandsOf, hasDeadline, mayWait } from './work.ts';
+import { type Origin, RequestStream, type RequestStreamOptions } from './request-stream.ts';
 
-export interface RequestReceiverOptions {
-  readonly cluster: PeerPort;
+export interface RequestReceiverOptions extends RequestStreamOptions {
   readonly partitions: PartitionMap;
-  readonly execution: Execution;
-  readonly gate: ScriptGate;
-  readonly turn: Turn;
-  readonly clock: WaitClock;
 }
 
-/** The requests from one node for one partition. */
-interface Stream {
-  readonly lane: Lane;
-  readonly unlogged: UnloggedReplies;
-  /** The latest `RequestSequence.oldestId`, and the id of the latest fence. */
-  oldestId: number;
-  fenceId: number;
-}
-
-/** The requests and responses exchanged with another node. */
-interface Origin {
-  readonly nodeId: number;
-  readonly startId: string;
-  /** The highest request id so far. Requests that arrive later with a lower id are ignored. */
-  lastId: number;
-  /** By partition. */
-  readonly streams: Map<number, Stream>;
-  /**
-   * Responses up to this request id may be lost, and the node hasn't been notified yet; 0 if none
-   * are.
-   */
-  forgottenId: number;
-  /** The node has given up the requests without a receipt up to this id. */
-  abandonedId: number;
-}
-
-/**
- * Runs requests from other nodes in the partitions that this node leads. The requests of each
- * connection run in order; see `Lane`.
- *
- * A broken link leaves no gap: the requests that have arrived still run, until a fence ends them.
- */
+/** Takes the requests of other nodes for the partitions that this node leads, and answers them. */
 export class RequestReceiver {
   readonly #options: RequestReceiverOptions;
-  readonly #origins = new Map<number, Origin>();
+  readonly #nodes = new Map<number, SendingNode>();
 
   constructor(options: RequestReceiverOptions) {
     this.#options = options;
   }
 
-  receive(nodeId: number, request: PeerRequest): void {
-    const origin = this.#originOf(nodeId, request.startId);
-    if (request.id <= origin.lastId) return;
-    origin.lastId = request.id;
-    const context = this.#options.partitions.all[request.partition];
-    if (context === undefined) {
-      return this.#answer(origin, request, { kind: 'refused', term: 0, leader: 0 });
+  /** See `Lane.oldestQueuedMicros`. */
+  get oldestQueuedMicros(): number {
+    let micros = Number.POSITIVE_INFINITY;
+    for (const { streams } of this.#nodes.values()) {
+      for (const { lane } of streams.values()) micros = Math.min(micros, lane.oldestQueuedMicros);
     }
-    const stream = this.#streamOf(origin, request);
-    if (request.sequence !== undefined) {
-      stream.oldestId = request.sequence.oldestId;
-      stream.unlogged.forgetBelow(stream.oldestId);
-      if (request.sequence.isFence) {
-        stream.fenceId = request.id;
-        context.queue.dropNode(nodeId);
-      }
-    }
-    const { lane } = stream;
-    const { turn, clock } = this.#options;
-    const isNext = lane.size === 0 && !request.isSlow && turn.isOpen;
-    if (isNext && !this.#isBlocked(origin, request)) return this.#run(origin, request);
-    if (lane.size >= limits.forwardCountMax) return this.#answer(origin, request, notRun(request));
-    lane.add(request, clock.nowMs);
-    lane.resume();
+    return micros;
   }
 
-  /** Retries the requests that were blocked. */
-  pump(): void {
-    for (const { streams } of this.#origins.values()) {
-      for (const { lane } of streams.values()) lane.resume();
+  receive(nodeId: number, request: PeerRequest): void {
+    let node = this.#nodes.get(nodeId);
+    if (node?.startId !== request.startId) {
+      node?.retire();
+      node = new SendingNode(nodeId, request.startId, this.#options);
+      this.#nodes.set(nodeId, node);
     }
+    node.receive(request);
+  }
+
+  /** Sends the answers and runs the requests that had to wait. */
+  pump(): void {
+    for (const node of this.#nodes.values()) node.pump();
   }
 
   /**
-   * Called when the link to a node breaks. Responses may be lost, so the node is notified as soon
-   * as it is reachable again.
+   * Called when the link to a node breaks. That leaves no gap: the requests that have arrived still
+   * run, until a barrier ends them.
    */
   linkDown(nodeId: number): void {
-    const origin = this.#origins.get(nodeId);
-    if (origin !== undefined) this.#forget(origin);
+    this.#nodes.get(nodeId)?.forget();
   }
 
-  /** Refuses requests whose deadline has passed. */
   tick(): void {
-    for (const origin of this.#origins.values()) {
-      if (origin.forgottenId > 0) this.#reportForgotten(origin);
-      for (const { lane } of origin.streams.values()) {
-        if (lane.size > 0) this.#refuseLate(origin, lane);
-      }
-    }
-  }
-
-  #originOf(nodeId: number, startId: string): Origin {
-    const known = this.#origins.get(nodeId);
-    if (known?.startId === startId) return known;
-    if (known !== undefined) this.#forget(known);
-    const origin = {
-      nodeId,
-      startId,
-      lastId: 0,
-      streams: new Map(),
-      forgottenId: 0,
-      abandonedId: 0,
-    };
-    this.#origins.set(nodeId, origin);
-    return origin;
-  }
-
-  /** Whether the request has to wait for the leader to be ready, or for a script. */
-  #isBlocked(origin: Origin, request: PeerRequest): boolean {
-    const { partitions, gate } = this.#options;
-    if (this.#isAbandoned(origin, request)) return false;
-    const { partition } = partitions.get(request.partition);
-    if (partition.servingTerm !== request.term) return mayServeLater(partition, request);
-    return !gate.mayRun(request.work, request.scriptsIndex);
-  }
-
-  /** Runs or refuses a request that isn't blocked. */
-  #run(origin: Origin, request: PeerRequest): void {
-    const { partitions, execution, turn } = this.#options;
-    if (this.#isAbandoned(origin, request)) return;
-    const context = partitions.get(request.partition);
-    const { partition } = context;
-    if (partition.servingTerm !== request.term) return this.#refuse(origin, request, partition);
-    const { id, sequence, work } = request;
-    const { lane, unlogged: sender } = this.#streamOf(origin, request);
-    const receipt = sequence && { sender, id, previousId: sequence.previousId };
-    const outcome = execution.run(context, { nodeId: origin.nodeId, work, receipt });
-    const { ticket, micros, reply } = outcome;
-    // The lane needs the run times only if it has a backlog.
-    if (micros >= limits.slowRequestMicros || lane.size > 0) {
-      turn.runTimes.note(commandsOf(work), micros, reply);
-    }
-    if (ticket !== undefined) this.#answer(origin, request, { kind: 'queued', ticket });
-    if (outcome.ready) {
-      this.#finish(origin, request, outcome);
-    } else {
-      outcome.onReady(() => this.#finish(origin, request, outcome));
-      outcome.onLoss((loss) => {
-        // The request keeps its position in the queue of its key.
-        const keepsTicket = ticket !== undefined && work.kind === 'command';
-        const next = keepsTicket ? { ...request, work: { ...work, ticket } } : request;
-        this.#lose(origin, next, partition, loss);
-      });
-    }
-  }
-
-  /** Whether the request must not run, because its node may already have sent it again. */
-  #isAbandoned(origin: Origin, request: PeerRequest): boolean {
-    const { id, sequence, work } = request;
-    if (this.#origins.get(origin.nodeId) !== origin) return true;
-    if (sequence === undefined) return id <= origin.abandonedId;
-    const { oldestId, fenceId } = this.#streamOf(origin, request);
-    return id < fenceId || (id < oldestId && !mayWait(work));
-  }
-
-  #finish(origin: Origin, request: PeerRequest, { reply, micros }: Outcome): void {
-    const { scriptsIndex } = this.#options.partitions.meta.partition;
-    this.#answer(origin, request, { kind: 'done', reply, micros, scriptsIndex });
-  }
-
-  /**
-   * A dropped command never took effect. It runs again if this node still leads in the same term,
-   * as it does after a cancelled leadership transfer.
-   */
-  #lose(origin: Origin, request: PeerRequest, partition: Partition, loss: Loss): void {
-    // The origin uses the same deadline, so it has abandoned the request too.
-    if (loss === 'late' && hasDeadline(request.work)) return;
-    if (loss !== 'dropped') return this.#answer(origin, request, { kind: 'lost' });
-    if (!mayServeLater(partition, request)) return this.#refuse(origin, request, partition);
-    if (this.#isAbandoned(origin, request)) return;
-    this.#streamOf(origin, request).lane.retry(request, this.#options.clock.nowMs);
-  }
-
-  #refuse(origin: Origin, request: PeerRequest, { id, raft }: Partition): void {
-    const leader = this.#options.cluster.leaderOf(id) ?? 0;
-    this.#answer(origin, request, { kind: 'refused', term: raft.term, leader });
-  }
-
-  /**
-   * Sends a response. If that fails, the node is notified that responses are missing.
-   * A reply that is too large affects only its own request.
-   */
-  #answer(origin: Origin, { id, partition }: PeerRequest, answer: ResponseBody): void {
-    const { startId, nodeId } = origin;
-    if (this.#origins.get(nodeId) !== origin) return;
-    // Send this first, so that the node knows of the gap before it gets a later response.
-    if (origin.forgottenId > 0) this.#reportForgotten(origin);
-    if (origin.forgottenId > 0) return this.#forget(origin);
-    const { cluster } = this.#options;
-    const body = encodeResponse({ startId, id, partition, answer });
-    if (cluster.sendReply(nodeId, body)) return;
-    if (answer.kind === 'done' && body.length > limits.peerPieceBytesMax) {
-      const short: ResponseBody = { ...answer, reply: REPLY_TOO_LARGE };
-      if (cluster.sendReply(nodeId, encodeResponse({ startId, id, partition, answer: short }))) {
-        return;
-      }
-    }
-    this.#forget(origin);
-  }
-
-  #streamOf(origin: Origin, { partition }: PeerRequest): Stream {
-    return origin.streams.get(partition) ?? this.#openStream(origin, partition);
-  }
-
-  #openStream(origin: Origin, partition: number): Stream {
-    const lane = new Lane({
-      turn: this.#options.turn,
-      isBlocked: (request) => this.#isBlocked(origin, request),
-      run: (request) => this.#run(origin, request),
-    });
-    const stream = { lane, unlogged: new UnloggedReplies(origin.startId), oldestId: 0, fenceId: 0 };
-    origin.streams.set(partition, stream);
-    return stream;
-  }
-
-  /**
-   * Notes that responses may be lost. The node may be gone, so its clients stop waiting for keys.
-   */
-  #forget(origin: Origin): void {
-    origin.forgottenId = origin.lastId;
-    origin.abandonedId = origin.lastId;
-    this.#options.execution.forgetNode(origin.nodeId);
-  }
-
-  #reportForgotten(origin: Origin): void {
-    const { startId, nodeId, forgottenId: id } = origin;
-    const body = encodeResponse({ startId, id, partition: 0, answer: { kind: 'forgotten' } });
-    if (this.#options.cluster.sendReply(nodeId, body)) origin.forgottenId = 0;
-  }
-
-  #refuseLate(origin: Origin, lane: Lane): void {
-    for (const request of lane.takeLate(this.#options.clock.nowMs)) {
-      if (!this.#isAbandoned(origin, request)) this.#answer(origin, request, notRun(request));
-    }
+    for (const node of this.#nodes.values()) node.tick();
   }
 }
 
-const NOT_RUN: ResponseBody = { kind: 'done', reply: NO_LEADER, micros: 0, scriptsIndex: 0 };
+/** One start of another node: its requests, and the answers that wait for room on its link. */
+class SendingNode implements Origin {
+  readonly nodeId: number;
+  readonly startId: ByteString;
+  /** By partition. */
+  readonly streams = new Map<number, RequestStream>();
+  isCurrent = true;
+  lastId = 0;
+  withheldBytes = 0;
+  readonly #options: RequestReceiverOptions;
+  /** Answers up to this request id may be lost, and the node doesn't know that yet; 0 if none. */
+  #forgottenId = 0;
+  /** Large answers that the link hasn't accepted yet. Small ones pass them. */
+  #outbox: Buffer[] = [];
+  #outboxBytes = 0;
 
-/** A request without a deadline is sent again. */
-function notRun({ work }: PeerRequest): ResponseBody {
-  return hasDeadline(work) ? NOT_RUN : { kind: 'lost' };
-}
+  constructor(nodeId: number, startId: ByteString, options: RequestReceiverOptions) {
+    this.nodeId = nodeId;
+    this.startId = startId;
+    this.#options = options;
+  }
 
-const REPLY_TOO_LARGE = error(
-  'ERR the command ran, but its reply is too large to send between nodes',
-);
+  get hasRoom(): boolean {
+    return this.withheldBytes + this.#outboxBytes < limits.largeBytesInFlightMax;
+  }
 
-/** Whether the replica leads in the request's term but isn't ready yet. */
-function mayServeLater({ raft, failed }: Partition, { term }: PeerRequest): boolean {
-  return !failed && raft.isLeader && raft.term === term;
+  get hasUnsentAnswers(): boolean {
+    return this.#outbox.length > 0;
+  }
+
+  receive(request: PeerRequest): void {
+    const { id, partition } = request;
+    if (id <= this.lastId) return;
+    this.lastId = id;
+    const context = this.#options.partitions.all[partition];
+    if (context === undefined) {
+      return this.answer(id, partition, { kind: 'refused', term: 0, leader: 0 });
+    }
+    let stream = this.streams.get(partition);
+    if (stream === undefined) {
+      stream = new RequestStream(context, this, this.#options);
+      this.streams.set(partition, stream);
+    }
+    stream.receive(request);
+  }
+
+  answer(id: number, partition: number, answer: ResponseBody): void {
+    if (!this.isCurrent) return;
+    // Send this first, so that the node knows of the gap before it gets a later answer.
+    if (this.#forgottenId > 0) this.#reportForgotten();
+    if (this.#forgottenId > 0) return this.forget();
+    const body = encodeResponse({ startId: this.startId, id, partition, answer });
+    const isLarge = body.length > limits.smallReplyBytes;
+    const mustQueue = isLarge && this.#outbox.length > 0;
+    if (!mustQueue && this.#options.cluster.sendReply(this.nodeId, body)) return;
+    if (!isLarge) return this.forget();
+    this.#outbox.push(body);
+    this.#outboxBytes += body.length;
+  }
+
+  pump(): void {
+    for (let body = this.#outbox[0]; body !== undefined; body = this.#outbox[0]) {
+      if (!this.#options.cluster.sendReply(this.nodeId, body)) break;
+      this.#outbox.shift();
+      this.#outboxBytes -= body.length;
+    }
+    for (const { lane } of this.streams.values()) lane.retry();
+  }
+
+  tick(): void {
+    if (this.#forgottenId > 0) this.#reportForgotten();
+    for (const stream of this.streams.values()) stream.tick();
+  }
+
+  /** Notes that answers may be lost. The node may be gone, so its clients stop waiting for keys. */
+  forget(): void {
+    this.#forgottenId = this.lastId;
+    this.#outbox = [];
+    this.#outboxBytes = 0;
+    this.#options.execution.forgetNode(this.nodeId);
+  }
+
+  /** Called when the node has started again. Its earlier requests no longer run. */
+  retire(): void {
+    this.isCurrent = false;
+    this.forget();
+  }
+
+  #reportForgotten(): void {
+    const { startId, nodeId } = this;
+    const answer = { kind: 'forgotten' } as const;
+    const body = encodeResponse({ startId, id: this.#forgottenId, partition: 0, answer });
+    if (this.#options.cluster.sendReply(nodeId, body)) this.#forgottenId = 0;
+  }
 }

@@ -5,6 +5,7 @@ import { isScriptCached, sha1OfScript } from '../commands/scripting/script-sourc
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
+import type { Request } from './request.ts';
 import { commandsOf, type ForwardedCommand, type Work } from './work.ts';
 
 export interface ScriptGateOptions {
@@ -13,7 +14,7 @@ export interface ScriptGateOptions {
   readonly server: ServerPort;
   /** Runs a command on the leader of partition 0. */
   readonly askMeta: (args: readonly ByteString[], complete: (reply: Reply) => void) => void;
-  /** See `Forwarder.catchUp`. */
+  /** See `Router.catchUp`. */
   readonly catchUpWithMeta: (done: (failure?: ErrorReply) => void) => void;
   readonly clock: WaitClock;
 }
@@ -59,37 +60,32 @@ export class ScriptGate {
    * Returns the index that another node must have applied before it runs the work; 0 without
    * scripts.
    */
-  indexFor(work: Work): number {
-    if (scriptCalls(work).length === 0) return 0;
+  indexFor(request: Request): number {
+    if (scriptCalls(request).length === 0) return 0;
     return Math.max(this.#seenIndex, this.#options.meta.scriptsIndex);
   }
 
-  /** Whether a command with a script may run here at once. */
-  isOpen(name: string, args: readonly ByteString[]): boolean {
-    const { meta, server } = this.#options;
-    if (meta.ready) return true;
-    if (meta.appliedIndex < this.#seenIndex) return false;
-    const script = args[1] ?? '';
-    if (bySource.has(name)) return isScriptCached(meta.keyspace, sha1OfScript(server, script));
-    return !bySha1.has(name) || isScriptCached(meta.keyspace, script);
+  /** The last change of the scripts that a request on this node may have read or made. */
+  get ownIndex(): number {
+    return this.#options.meta.scriptsIndex;
   }
 
-  /** Whether queued work may run here now. If not, the caller tries again later. */
-  mayRun(work: Work, scriptsIndex: number): boolean {
-    const calls = scriptCalls(work);
-    if (calls.length === 0) return true;
+  /** Whether a request may run here now. If not, the caller tries again later. */
+  mayRun(request: Request, scriptsIndex: number): boolean {
     const { meta } = this.#options;
     if (meta.ready) return true;
+    const calls = scriptCalls(request);
+    if (calls.length === 0) return true;
     if (meta.appliedIndex < Math.max(scriptsIndex, this.#seenIndex)) return false;
     const isKnown = ({ args: [name = '', sha1 = ''] }: ForwardedCommand): boolean =>
       bySource.has(asciiLower(name)) || isScriptCached(meta.keyspace, sha1);
-    return calls.every(isKnown) || this.#hasCaughtUp(work);
+    return calls.every(isKnown) || this.#hasCaughtUp(request.work);
   }
 
-  /** Returns the scripts from EVAL calls that the cluster may not have stored yet. */
-  findUnknownSources(work: Work): readonly ByteString[] {
-    const calls = scriptCalls(work);
-    if (calls.length === 0) return [];
+  /** Stores the scripts from EVAL calls that the cluster may not know. The reply waits for that. */
+  loadUnknownScripts(request: Request): void {
+    const calls = scriptCalls(request);
+    if (calls.length === 0) return;
     const { meta, server } = this.#options;
     const sources = new Map<ByteString, ByteString>();
     const lags = meta.appliedIndex < this.#seenIndex;
@@ -100,12 +96,22 @@ export class ScriptGate {
       const isKnown = meta.keyspace.findScript(sha1) !== undefined;
       if (lags || !isKnown) sources.set(sha1, source);
     }
-    return [...sources.values()];
+    for (const [sha1, source] of sources) {
+      let isLoaded = false;
+      let sendReply: (() => void) | undefined;
+      request.addStep((reply, next) => {
+        if (isLoaded) next(reply);
+        else sendReply = () => next(reply);
+      });
+      this.#load(sha1, source, () => {
+        isLoaded = true;
+        sendReply?.();
+      });
+    }
   }
 
   /** Stores the script in the cluster. Calls `done` when finished, even after a failure. */
-  load(source: ByteString, done: () => void): void {
-    const sha1 = sha1OfScript(this.#options.server, source);
+  #load(sha1: ByteString, source: ByteString, done: () => void): void {
     const waiting = this.#loads.get(sha1);
     if (waiting !== undefined) {
       waiting.push(done);
@@ -138,8 +144,10 @@ export class ScriptGate {
   }
 }
 
-function scriptCalls(work: Work): readonly ForwardedCommand[] {
-  if (work.kind === 'command') return runsScript(work) ? [work] : [];
+const NO_CALLS: readonly ForwardedCommand[] = [];
+
+function scriptCalls({ work, command }: Request): readonly ForwardedCommand[] {
+  if (work.kind === 'command' && command?.group !== 'scripting') return NO_CALLS;
   return commandsOf(work).filter(runsScript);
 }
 

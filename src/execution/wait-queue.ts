@@ -12,23 +12,19 @@ import {
   keyOf,
 } from '../keyspace/effect.ts';
 import { findHold, holdersOf } from '../keyspace/holders.ts';
-import { leaderLost, type Outcome } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { ReceiptOrder } from '../partition/receipts.ts';
+import { leaderLost } from '../partition/waiter.ts';
+import { NONE } from '../resp/reply.ts';
+import type { PartitionCommand } from './partition-map.ts';
+import type { Request } from './request.ts';
 import { type CommandWork, NEW_TICKET, type Ticket } from './work.ts';
 
 /** A request whose command returned nil. It runs again when one of its keys changes. */
-export interface WaitingRequest {
-  /** The node whose client waits. */
-  readonly nodeId: number;
+export type WaitingRequest = Request & {
   readonly work: CommandWork;
-  /** See `Order`. */
-  readonly receipt?: ReceiptOrder | undefined;
-  readonly command: Command;
+  readonly command: PartitionCommand;
   readonly ticket: Ticket;
-  /** The outcome with the reply nil. It is held back until the wait ends. */
-  readonly outcome: Outcome;
-}
+};
 
 /** A request and the queues that contain it: one for each key that it waits for. */
 interface Place {
@@ -132,16 +128,21 @@ export class WaitQueue {
     return { term: this.#term, sequence: this.#lastSequence, sinceMs };
   }
 
-  /** Queues a request that has just run. Returns false if too many already wait. */
-  add(request: WaitingRequest): boolean {
-    const { command, work } = request;
+  /** Returns false if too many requests already wait. */
+  hasRoomFor(request: WaitingRequest): boolean {
     // The client's node sends a request again if it may have been lost.
-    this.take(work.requestId);
+    this.#drop(request.work.requestId);
+    const isFull = (key: ByteString): boolean =>
+      (this.find(request.work.db, key)?.places.size ?? 0) >= limits.waitingPerKeyMax;
+    return this.size < limits.waitingCountMax && !keysOfWait(request).some(isFull);
+  }
+
+  /** Queues a request that has just run, and for which there is room. */
+  add(request: WaitingRequest): void {
+    const { command, work } = request;
     const { db } = work;
-    const keys = new Set(command.wait?.keysOf?.(work.args) ?? keysOf(command, work.args));
+    const keys = new Set(keysOfWait(request));
     const queues = Array.from(keys, (key) => this.find(db, key) ?? this.#emptyQueue(db, key));
-    if (queues.some(({ places }) => places.size >= limits.waitingPerKeyMax)) return false;
-    if (this.size >= limits.waitingCountMax) return false;
     this.#followTerm();
     if (this.size === 0) {
       // The command has seen all changes so far.
@@ -164,7 +165,6 @@ export class WaitQueue {
     }
     if (command.wait?.needsAllKeys === true) this.#joinParty(place);
     else for (const queue of queues) lineOf(queue, command).add(place);
-    return true;
   }
 
   /** Removes and returns a request; undefined if it doesn't wait here. */
@@ -283,7 +283,7 @@ export class WaitQueue {
     this.#parties.clear();
     this.#nodes.clear();
     this.#changed.clear();
-    for (const { outcome } of all) outcome.lose('dropped', leaderLost);
+    for (const request of all) request.lose('dropped', leaderLost);
   }
 
   /** Removes the requests of a node that restarted or disconnected, or will send them again. */
@@ -291,8 +291,14 @@ export class WaitQueue {
     // This is called for each answer that can't be sent to the node.
     if (!this.#nodes.has(nodeId)) return;
     for (const request of this.all) {
-      if (request.nodeId === nodeId) this.take(request.work.requestId);
+      if (request.nodeId === nodeId) this.#drop(request.work.requestId);
     }
+  }
+
+  /** Removes a request whose node no longer expects an answer to it. */
+  #drop(requestId: ByteString): void {
+    const request = this.take(requestId);
+    if (request?.state === 'parked') request.finish(NONE);
   }
 
   #emptyQueue(db: number, key: ByteString): KeyQueue {
@@ -423,6 +429,10 @@ export class WaitQueue {
 
 /** Checking a request can take up to ten microseconds, if it waits for many keys. */
 const movesPerClockRead = 64;
+
+function keysOfWait({ command, work }: WaitingRequest): readonly ByteString[] {
+  return command.wait?.keysOf?.(work.args) ?? keysOf(command, work.args) ?? [];
+}
 
 function nameOf({ db, key }: Pick<KeyQueue, 'db' | 'key'>): string {
   return `${db}:${key}`;

@@ -49,7 +49,7 @@ export class WatchRegistry {
   }
 
   /**
-   * Watches keys until `take` or `drop`. Returns false if the sessions of another node watch too
+   * Watches keys until `drop`. Returns false if the sessions of another node watch too
    * many keys. `watchedKeyCountMax` and `maxmemory-clients` limit this node's own sessions.
    */
   add({ nodeId, watchId }: Watcher, db: number, keys: readonly ByteString[]): boolean {
@@ -77,18 +77,16 @@ export class WatchRegistry {
     return true;
   }
 
-  /** Ends the watches of a session. Returns whether all of its keys are known to be unchanged. */
-  take(watcher: Watcher, { watchedCount, watched }: Watched): boolean {
+  /** Returns whether all keys of a session are known to be unchanged. */
+  isUnchanged(watcher: Watcher, { watchedCount, watched }: Watched): boolean {
+    if (watchedCount === 0) return true;
     const registration = this.#nodes.get(watcher.nodeId)?.sessions.get(watcher.watchId);
     const { keyspace, servingTerm } = this.#partition;
-    const isUnchanged =
-      registration?.term === servingTerm && registration.keys.length === watchedCount
-        ? registration.keys.every(
-            ({ db, key, version }) => keyspace.watchedVersion(db, key) === version,
-          )
-        : watched.length === watchedCount && this.#isUnchangedInLog(watched);
-    this.drop(watcher);
-    return isUnchanged || watchedCount === 0;
+    return registration?.term === servingTerm && registration.keys.length === watchedCount
+      ? registration.keys.every(
+          ({ db, key, version }) => keyspace.watchedVersion(db, key) === version,
+        )
+      : watched.length === watchedCount && this.#isUnchangedInLog(watched);
   }
 
   drop({ nodeId, watchId }: Watcher): void {

@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assertNever } from '../base/errors.ts';
 import type { Caller, WatchedKey } from '../commands/context.ts';
 import { UNLIMITED } from '../commands/users/users.ts';
-import type { Ticket } from '../partition/outcome.ts';
 
 /** A command that another node runs. Its name is the first argument. */
 export interface ForwardedCommand {
@@ -19,9 +19,36 @@ export const NOT_REPORTED: Caller = {
   author: '',
 };
 
-export type { Ticket };
+/** Returns the state of a session now, for a request that may run later. */
+export function copyOfCaller(session: Required<Caller>): Caller {
+  const { peerAddress, name, account, protocol, noTouch, author } = session;
+  const { id, handshake, localAddress, usesTls } = session;
+  return {
+    peerAddress,
+    name,
+    account,
+    protocol,
+    noTouch,
+    author,
+    id,
+    handshake,
+    localAddress,
+    usesTls,
+  };
+}
 
-/** The ticket of a request that no leader has queued yet. */
+/**
+ * The position of a request in the queue of a key: the term and the order in which a leader first
+ * parked it. The next leader restores the order of the queue from these tickets.
+ */
+export interface Ticket {
+  readonly term: number;
+  readonly sequence: number;
+  /** The log time at which the first leader parked the request. */
+  readonly sinceMs: number;
+}
+
+/** The ticket of a request that no leader has parked yet. */
 export const NEW_TICKET: Ticket = { term: 0, sequence: 0, sinceMs: 0 };
 
 export type WatchStart = Omit<WatchedKey, 'watchId'>;
@@ -30,13 +57,12 @@ export type WatchStart = Omit<WatchedKey, 'watchId'>;
 export type Work =
   /**
    * `requestId` is stored in the lease that the command acquires, so that later requests can refer
-   * to it; '' if none will. `ticket` is set if the command may wait for its keys to change.
+   * to it; '' if none will.
    */
   | ({
       readonly kind: 'command';
       readonly caller: Caller;
       readonly requestId: ByteString;
-      readonly ticket?: Ticket;
     } & ForwardedCommand)
   /**
    * Ends the wait of an earlier request. `keys` is empty, unless the client has disconnected: if
@@ -59,8 +85,10 @@ export type Work =
       readonly watchedCount: number;
       readonly watched: readonly WatchStart[];
       readonly queue: readonly ForwardedCommand[];
+      /** Set on the node of the client. */
+      readonly own?: OwnCommands;
     }
-  /** Returns `WatchedKey.sinceIndex`. A leader that speaks protocol 10 returns OK. */
+  /** Returns `WatchedKey.sinceIndex`. */
   | {
       readonly kind: 'watch';
       readonly watchId: number;
@@ -68,26 +96,56 @@ export type Work =
       readonly keys: readonly ByteString[];
     }
   | { readonly kind: 'unwatch'; readonly watchId: number }
-  /** Returns the index that a replica must apply to catch up; see `Forwarder.catchUp`. */
+  /** Returns the index that a replica must apply to catch up; see `Router.catchUp`. */
   | { readonly kind: 'read-index' };
 
 export type CommandWork = Extract<Work, { readonly kind: 'command' }>;
 
-/** Whether the work is a command that may wait for its keys to change. */
-export function mayWait(work: Work): boolean {
-  return work.kind === 'command' && work.ticket !== undefined;
-}
+export type TransactionWork = Extract<Work, { readonly kind: 'transaction' }>;
 
-/**
- * Whether the work fails if no leader runs it in time. A wait has its own time limit, and its end
- * must reach the leader, however long that takes.
- */
-export function hasDeadline(work: Work): boolean {
-  return !mayWait(work) && work.kind !== 'end-wait';
+/** The commands of a transaction that affect only the session. They never leave its node. */
+export interface OwnCommands {
+  /** The size of their replies so far. */
+  readonly replyBytes: number;
+  /**
+   * Runs those that precede the command at this index of `queue`, unless they have run before.
+   *
+   * @returns the caller of the next command, if they may have changed it
+   */
+  runBefore(index: number): Caller | undefined;
 }
 
 /** Returns the commands that the work runs. */
 export function commandsOf(work: Work): readonly ForwardedCommand[] {
   if (work.kind === 'command') return [work];
   return work.kind === 'transaction' ? work.queue : [];
+}
+
+/** Estimated memory used by a request, excluding its arguments. */
+const overheadBytes = 128;
+
+export function bytesOfWork(work: Work): number {
+  switch (work.kind) {
+    case 'command':
+      return overheadBytes + lengthOf(work.args);
+    case 'transaction':
+      return work.queue.reduce(
+        (sum, { args }) => sum + lengthOf(args),
+        overheadBytes + lengthOf(work.watched.map(({ key }) => key)),
+      );
+    case 'watch':
+    case 'end-wait':
+      return overheadBytes + lengthOf(work.keys);
+    case 'unwatch':
+    case 'read-index':
+      return overheadBytes;
+    default:
+      return assertNever(work);
+  }
+}
+
+function lengthOf(strings: readonly string[]): number {
+  let bytes = 0;
+  for (const each of strings) bytes += each.length;
+  return bytes;
 }

@@ -20,7 +20,6 @@ import {
 } from '../recovery/open-data.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
-import type { RunTimes } from '../scheduler/run-times.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Store } from '../store/store.ts';
 import { LoopClock } from './clock.ts';
@@ -36,11 +35,11 @@ export interface ProcessLoop {
   readonly loop: TurnLoop;
 }
 
-export function createLoop(runTimes: RunTimes): ProcessLoop {
+export function createLoop(): ProcessLoop {
   const clock = new LoopClock();
   const defer = (callback: () => void): unknown => setImmediate(callback);
   const lateMs = timing.tickMs + timing.lateMs;
-  return { clock, loop: new TurnLoop({ clock, defer, lateMs, runTimes }) };
+  return { clock, loop: new TurnLoop({ clock, defer, lateMs }) };
 }
 
 export interface NodeOptions extends OpenOptions, ProcessLoop {

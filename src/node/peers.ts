@@ -228,7 +228,11 @@ export class Peers implements PeerPort {
         cluster.health.noteCrash(nodeId);
         this.#suspect(nodeId);
       },
-      onWritable: (nodeId) => this.#sender.writable(nodeId),
+      onWritable: (nodeId) => {
+        this.#sender.writable(nodeId);
+        // Large replies that the link has rejected are offered again at the end of a turn.
+        this.#options.requestTurnEnd();
+      },
       onIncoming: (hello, state) => {
         if (state === 'up') this.#linkUp(parts, hello, 'incoming');
         else this.#linkDown(parts, hello.nodeId, 'incoming');

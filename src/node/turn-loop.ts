@@ -1,7 +1,6 @@
 import { timing } from '../base/timing.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Router } from '../routing/router.ts';
-import type { RunTimes } from '../scheduler/run-times.ts';
 import { Turn } from '../scheduler/turn.ts';
 import type { TurnClock } from '../scheduler/work-queue.ts';
 import type { Engine } from './engine.ts';
@@ -20,12 +19,11 @@ export interface TurnLoopOptions {
   readonly defer: (callback: () => void) => void;
   /** The loop counts as late if two turns start further apart than this. */
   readonly lateMs: number;
-  readonly runTimes: RunTimes;
   /** Called at the start of each turn. */
   readonly onBegin?: () => void;
 }
 
-type TurnPartition = Pick<Partition, 'full' | 'hasLeader'>;
+type TurnPartition = Pick<Partition, 'full'>;
 
 /** The components that take part in each turn. */
 export interface TurnParts {
@@ -90,15 +88,13 @@ export class TurnLoop {
   #lastTurnCommandCount = 0;
 
   constructor(options: TurnLoopOptions) {
-    const { clock, runTimes } = options;
+    const { clock } = options;
     this.#options = options;
     this.#clock = clock;
     this.#beganMs = clock.monotonicMs;
     this.turn = new Turn({
       clock,
-      runTimes,
       isFull: () => this.#partitions.some(isFull),
-      isLeaderMissing: () => this.#partitions.some(({ hasLeader }) => !hasLeader),
       requestEnd: () => this.requestEnd(),
     });
   }

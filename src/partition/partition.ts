@@ -20,7 +20,6 @@ import {
   type Configuration,
   type Entry,
   type Index,
-  NO_REPLICA,
   type SnapshotMetadata,
   type Term,
   termOf,
@@ -29,8 +28,8 @@ import { Compaction } from './compaction.ts';
 import { DecodedEffects } from './decoded-effects.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
-import { leaderLost, loseAll, type Waiter } from './outcome.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
+import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 import { WithheldOutcomes } from './withheld-outcomes.ts';
 
 /** Receives the changes that clients must learn about if they cache keys (CLIENT TRACKING). */
@@ -286,10 +285,6 @@ export class Partition {
   get needsEarlyWrite(): boolean {
     if (this.raft.hasEarlyEntries) return true;
     return this.#keyspace.effectCount > 0 && this.#repliesEarly();
-  }
-
-  get hasLeader(): boolean {
-    return this.raft.leader !== NO_REPLICA;
   }
 
   /** Whether the turn's effects have reached the size limit of one entry. */

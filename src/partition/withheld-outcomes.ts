@@ -1,4 +1,4 @@
-import { leaderLost, loseAll, type Waiter } from './outcome.ts';
+import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 
 /** Outcomes that started waiting at the same time. */
 interface Waiting {

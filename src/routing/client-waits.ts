@@ -1,33 +1,17 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { CommandWork } from '../execution/work.ts';
+import { keysOf } from '../commands/command.ts';
+import { Request } from '../execution/request.ts';
+import { NEW_TICKET } from '../execution/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import type { WaitControl } from '../partition/outcome.ts';
-import { error, type Reply } from '../resp/reply.ts';
+import { error, NONE, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
-import type { Pending } from './pending.ts';
-import { bytesOfWork, IDEMPOTENT_WRITE, type Request } from './request.ts';
-
-export interface ClientWaitsOptions {
-  readonly clock: WaitClock;
-  readonly turn: Turn;
-  /** Has the leader run the work. Returns undefined if the work was refused. */
-  readonly enqueue: (request: Request) => Pending | undefined;
-}
-
-interface Wait {
-  readonly request: Request<CommandWork>;
-  readonly keys: readonly ByteString[];
-  readonly msMax: number;
-  /** Undefined if the command was refused. */
-  pending: Pending | undefined;
-  /** When the time is over. */
-  endMs: number | undefined;
-  /** Replaces the reply nil. */
-  lateReply: Reply | undefined;
-  isCancelled: boolean;
-}
+import { timeOut } from './fate.ts';
+import type { ForwardQueue } from './forward-queue.ts';
+import { OwnChain } from './own-chain.ts';
+import type { Share } from './share.ts';
 
 const TOO_MANY_WAITING = error(
   `ERR too many clients of this node are waiting: the maximum is ${limits.waitingCountMax} ` +
@@ -40,10 +24,8 @@ const TOO_MANY_KEYS = error(`ERR a client can wait for at most ${limits.waitedKe
 const queueBytes = 700;
 
 /**
- * The commands of this node's clients that may wait for their keys to change: `KLOCK … WAIT` and
- * `BLPOP`. The leaders of their partitions queue them (`WaitQueue`).
- *
- * A wait ends in one of two ways:
+ * Ends the waits of this node's clients (`KLOCK … WAIT`, `BLPOP`), whose requests the leaders have
+ * parked; see `Waiting`. A wait ends in one of two ways:
  *
  * - The client gets the leader's reply. If the time is over first, this node only asks the leader
  *   to answer now, so that nil is as reliable as any other reply.
@@ -51,128 +33,171 @@ const queueBytes = 700;
  *   releases the lock that it has acquired. This node asks until a leader has confirmed that.
  */
 export class ClientWaits {
-  readonly #options: ClientWaitsOptions;
-  readonly #waits = new Set<Wait>();
-  /** The total size of the waiting commands. */
+  readonly #clock: WaitClock;
+  readonly #turn: Turn;
+  /** The unanswered requests that may wait, and their total size. */
+  readonly #requests = new Set<Request>();
   #bytes = 0;
   readonly #late: Worker = { isQueued: false, work: () => this.endLate() };
 
-  constructor(options: ClientWaitsOptions) {
-    this.#options = options;
+  constructor(clock: WaitClock, turn: Turn) {
+    this.#clock = clock;
+    this.#turn = turn;
   }
 
-  /**
-   * @param keys the keys that the command waits for
-   * @param msMax how long it may wait
-   */
-  add(
-    request: Request<CommandWork>,
-    keys: readonly ByteString[],
-    msMax: number,
-  ): WaitControl | undefined {
-    const bytes = bytesOfWait({ request, keys });
-    if (keys.length > limits.waitedKeyCountMax) {
-      request.complete(TOO_MANY_KEYS);
-      return undefined;
+  /** Lets a new request wait for `waitMs`. If too many wait, answers it instead. */
+  add(request: Request, waitMs: number): void {
+    const keyCount = keysOfWait(request).length;
+    const bytes = request.bytes + queueBytes * keyCount;
+    if (keyCount > limits.waitedKeyCountMax) return request.finish(TOO_MANY_KEYS);
+    const isFull = this.#requests.size >= limits.waitingCountMax;
+    if (isFull || this.#bytes + bytes > limits.waitingBytesMax) {
+      return request.finish(TOO_MANY_WAITING);
     }
-    if (
-      this.#waits.size >= limits.waitingCountMax ||
-      this.#bytes + bytes > limits.waitingBytesMax
-    ) {
-      request.complete(TOO_MANY_WAITING);
-      return undefined;
-    }
-    const wait: Wait = {
-      request,
-      keys,
-      msMax,
-      pending: undefined,
-      endMs: undefined,
-      lateReply: undefined,
-      isCancelled: false,
-    };
-    this.#waits.add(wait);
+    request.ticket = NEW_TICKET;
+    request.waitMs = waitMs;
+    this.#requests.add(request);
     this.#bytes += bytes;
-    wait.pending = this.#options.enqueue({
-      ...request,
-      complete: (reply) => {
-        this.#remove(wait);
-        // `KLOCK … GET` returns a map with the holder instead of nil.
-        const isLate = ['null', 'null-array', 'map'].includes(reply.kind);
-        request.complete(isLate ? (wait.lateReply ?? reply) : reply);
-      },
+    request.addStep((reply, next) => {
+      this.#requests.delete(request);
+      this.#bytes -= bytes;
+      next(reply);
     });
-    return { end: (reply) => this.#endNow(wait, reply), cancel: () => this.#cancel(wait) };
   }
 
   /** Ends the waits whose time is over. If there are many, continues in the next turn. */
   endLate(): void {
-    const { clock, turn } = this.#options;
-    for (const wait of this.#waits) {
+    const { nowMs } = this.#clock;
+    for (const request of this.#requests) {
+      if (request.isAnswered || request.previous?.isOpenWait === true) continue;
       // Count from the first tick, so that no wait ends early.
-      wait.endMs ??= clock.nowMs + wait.msMax;
-      const isOverdue = wait.endMs + limits.leaderWaitMs <= clock.nowMs;
+      request.waitEndMs ??= nowMs + request.waitMs;
+      if (request.waitEndMs > nowMs) {
+        if (chainOf(request).share?.isLeaving !== true) continue;
+        request.waitEndMs = nowMs;
+        replaceTimeout(request, NONE);
+      }
+      const isOverdue = request.waitEndMs + limits.leaderWaitMs <= nowMs;
+      const mayAsk = request.state === 'parked' && !request.isEnding;
       // Most late waits are already ending: their leader has been asked to answer.
-      const isEnding = wait.pending?.isParked !== true && !isOverdue;
-      if (wait.endMs > clock.nowMs || isEnding) continue;
-      if (turn.isOver) return turn.enqueue(this.#late);
-      this.#end(wait, isOverdue);
-      turn.readClock();
+      if (!mayAsk && !isOverdue) continue;
+      if (this.#turn.isOver) return this.#turn.enqueue(this.#late);
+      if (mayAsk) askToAnswer(request);
+      else this.#failOverdue(request);
+      this.#turn.readClock();
     }
   }
 
-  /** Returns false if the wait has ended or is already ending. */
-  #endNow(wait: Wait, reply: Reply | undefined): boolean {
-    const { nowMs } = this.#options.clock;
-    if (!this.#waits.has(wait) || (wait.endMs !== undefined && wait.endMs <= nowMs)) return false;
-    wait.endMs = nowMs;
-    wait.lateReply = reply;
-    this.#end(wait);
+  /**
+   * Ends a wait as if its time were over. The client still gets a lock or an element that the
+   * leader has already given to it.
+   *
+   * @param reply replaces nil
+   * @returns false if the wait has ended or is already ending
+   */
+  end(request: Request, reply?: Reply): boolean {
+    const { nowMs } = this.#clock;
+    if (!request.isOpenWait || (request.waitEndMs ?? Number.POSITIVE_INFINITY) <= nowMs)
+      return false;
+    request.waitEndMs = nowMs;
+    if (reply !== undefined) replaceTimeout(request, reply);
+    if (request.state === 'parked') askToAnswer(request);
     return true;
   }
 
-  /** @param isOverdue the leader hasn't answered in time, so the client gets an error */
-  #end(wait: Wait, isOverdue = false): void {
-    const { pending } = wait;
-    if (pending?.isParked === true) {
-      // If leadership moves first, the next leader queues the request again, and `endLate` repeats
-      // this.
-      pending.isParked = false;
-      this.#tellLeader(wait, []);
-    } else if (isOverdue) {
-      pending?.timeOut(pending.wasTried);
-      // The client knows that it may have got the lock, so it must not lose it later.
-      this.#cancel(wait, []);
+  /**
+   * Ends the wait of a connection that is closing, without a reply, and drops its later requests.
+   * An element that the leader has just removed is still delivered.
+   *
+   * @param mayBeGone whether the client has ended its input. A lock that it has just got is then
+   *   released, because a dead client would keep it until it expires.
+   */
+  stop({ waiting }: Share, mayBeGone: boolean): void {
+    if (waiting === undefined || waiting.isAnswered) return;
+    this.#dropAfter(waiting);
+    const isLock = waiting.command?.wait?.ownerOf !== undefined;
+    if ((mayBeGone && isLock) || waiting.state === 'queued') this.cancel(waiting);
+    else this.end(waiting, NONE);
+  }
+
+  /**
+   * Called if the reply to a request that may wait can't be written. Releases the lock that it may
+   * have acquired. The later requests of its connection must not run without it.
+   */
+  cancel(request: Request): void {
+    if (request.isCancelled) return;
+    request.isCancelled = true;
+    if (request.isOpenWait) this.#dropAfter(request);
+    const { inFlight } = queueOf(request);
+    if (!request.isAnswered) inFlight.giveUp(request, () => request.finish(NONE));
+    if (request.wasTried) tellLeader(request, keysOfWait(request));
+  }
+
+  /** Cancels the waits of a connection that has closed, and drops its slow requests. */
+  disconnect({ chains }: Share): void {
+    for (const chain of chains) {
+      if (chain?.next?.isSlow === true) {
+        const slow = chain.next;
+        this.#dropAfter(slow);
+        if (!slow.mayWait) slow.finish(NONE);
+      }
+      for (let request = chain?.last; request !== undefined; ) {
+        const { previous } = request;
+        if (request.mayWait) this.cancel(request);
+        request = previous;
+      }
     }
   }
 
-  /** @param keys the locks to release if the request has already acquired them */
-  #cancel(wait: Wait, keys = wait.keys): void {
-    if (wait.isCancelled) return;
-    wait.isCancelled = true;
-    this.#remove(wait);
-    wait.pending?.abandon();
-    if (wait.pending?.wasTried === true) this.#tellLeader(wait, keys);
+  /** Drops the last request first, so that none becomes free to start. */
+  #dropAfter(request: Request): void {
+    for (let last = request.chain?.last; last !== undefined && last !== request; ) {
+      const { previous } = last;
+      if (last.mayWait) this.cancel(last);
+      else if (last.state === 'queued' && 'caller' in last.work) last.finish(NONE);
+      last = previous;
+    }
   }
 
-  #tellLeader({ request, pending }: Wait, keys: readonly ByteString[]): void {
-    const { context, work } = request;
-    const { requestId, db } = work;
-    this.#options.enqueue({
-      context,
-      work: { kind: 'end-wait', requestId, db, keys },
-      policy: IDEMPOTENT_WRITE,
-      // With the same priority, it can't overtake the request.
-      isSlow: pending?.isSlow === true,
-      complete: () => undefined,
-    });
-  }
-
-  #remove(wait: Wait): void {
-    if (this.#waits.delete(wait)) this.#bytes -= bytesOfWait(wait);
+  #failOverdue(request: Request): void {
+    const { context, inFlight } = queueOf(request);
+    inFlight.giveUp(request, () => timeOut(context, request, request.wasTried), this.#clock.nowMs);
+    // The client knows that it may have got the lock, so it must not lose it later.
+    request.isCancelled = true;
+    if (request.wasTried) tellLeader(request, []);
   }
 }
 
-function bytesOfWait({ request, keys }: Pick<Wait, 'request' | 'keys'>): number {
-  return bytesOfWork(request.work) + queueBytes * keys.length;
+/** If leadership moves first, the next leader parks it again, and `endLate` repeats this. */
+function askToAnswer(request: Request): void {
+  request.isEnding = true;
+  tellLeader(request, []);
+}
+
+/** @param keys the locks to release if the request has already acquired them */
+function tellLeader(request: Request, keys: readonly ByteString[]): void {
+  const { work } = request;
+  assert(work.kind === 'command', 'only commands wait');
+  const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
+  queueOf(request).submit(end, undefined);
+}
+
+function replaceTimeout(request: Request, replacement: Reply): void {
+  // `KLOCK … GET` returns a map with the holder instead of nil.
+  const timeouts: readonly Reply['kind'][] = ['null', 'null-array', 'map'];
+  request.addStep((reply, next) => next(timeouts.includes(reply.kind) ? replacement : reply));
+}
+
+function keysOfWait({ command, work }: Request): readonly ByteString[] {
+  assert(command !== undefined && work.kind === 'command', 'only commands wait');
+  return keysOf(command, work.args) ?? [];
+}
+
+function chainOf({ chain }: Request): OwnChain {
+  assert(chain instanceof OwnChain, 'the request was submitted on this node');
+  return chain;
+}
+
+function queueOf(request: Request): ForwardQueue {
+  return chainOf(request).queue;
 }

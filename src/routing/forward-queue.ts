@@ -1,102 +1,260 @@
+import { assertNever } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { sharesVersion } from '../base/versions.ts';
+import { type Admission, Lane } from '../execution/chain.ts';
+import type { Execution } from '../execution/execution.ts';
+import {
+  encodeRequest,
+  type PeerPort,
+  type PeerRequest,
+  type ResponseBody,
+} from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
-import type { Worker } from '../scheduler/work-queue.ts';
+import type { Request } from '../execution/request.ts';
+import type { ScriptGate } from '../execution/script-gate.ts';
+import type { WaitClock } from '../partition/log-clock.ts';
+import { type Loss, NO_LEADER, uncertain } from '../partition/waiter.ts';
+import { type ErrorReply, error, NONE } from '../resp/reply.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import { refuse, settleLost, timeOut } from './fate.ts';
 import { InFlight } from './in-flight.ts';
-import { type Backlog, type Pending, type PendingQueue, settleLost } from './pending.ts';
+import type { LeaderRoutes, Route } from './leader-routes.ts';
+import { OwnChain } from './own-chain.ts';
+import type { Share } from './share.ts';
+
+export interface ForwardQueueOptions {
+  readonly cluster: PeerPort;
+  readonly execution: Execution;
+  readonly gate: ScriptGate;
+  readonly turn: Turn;
+  readonly clock: WaitClock;
+  readonly routes: LeaderRoutes;
+  /** The id of the last request that this node has sent, for any partition. */
+  readonly ids: { last: number };
+}
+
+interface LossDetails {
+  readonly reason: string;
+  /** Whether no later request of its connection has run. */
+  readonly isLast: boolean;
+}
+
+const TOO_LARGE = error(
+  `ERR a command of more than ${limits.forwardedBytesMax} bytes runs only on the node that ` +
+    'leads its partition',
+);
 
 /**
- * This node's requests for one partition that couldn't run immediately. They wait for a leader, or
- * for its answer. Requests are sent in order, and retries keep their original position, so that the
- * commands of each connection run in order.
+ * This node's requests for one partition. They run here if this node leads, and are otherwise sent
+ * to the leader. While neither is possible, they wait in their chains.
  */
-export class ForwardQueue implements Worker, PendingQueue {
-  isQueued = false;
+export class ForwardQueue {
   readonly context: PartitionContext;
-  readonly backlog: Backlog;
+  readonly lane: Lane;
   readonly inFlight: InFlight;
-  readonly #pump: (queue: ForwardQueue) => void;
-  #waiting: Pending[] = [];
-  #head = 0;
-  /** Requests to retry, in no particular order. */
-  #again: Pending[] = [];
-  /** Requests that ran on this node and may have taken effect. */
-  #lost: Pending[] = [];
+  readonly #options: ForwardQueueOptions;
+  /** The requests in the state `doubted`. */
+  readonly #doubted: Request[] = [];
+  /** Whether requests wait for a leader. New ones then wait too, so that they keep their order. */
+  #isStalled = false;
 
-  constructor(context: PartitionContext, backlog: Backlog, pump: (queue: ForwardQueue) => void) {
+  constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
-    this.backlog = backlog;
-    this.inFlight = new InFlight(context.partition);
-    this.#pump = pump;
+    this.lane = new Lane(options.turn, options.cluster.nodeId);
+    this.inFlight = new InFlight(context);
+    this.#options = options;
+    context.partition.onReceipt = (receipt) => {
+      const isOwn = receipt.startId === options.cluster.startId;
+      if (isOwn && this.inFlight.noteReceipt(receipt)) options.gate.noteIndex(receipt.scriptsIndex);
+    };
   }
 
-  /** Whether any request waits to be sent or run. */
-  get hasWaiting(): boolean {
-    return this.#head < this.#waiting.length || this.#again.length + this.#lost.length > 0;
+  /** @param share undefined for a request of the node itself, which has no order */
+  chainOf(share: Share | undefined): OwnChain {
+    if (share === undefined) return new OwnChain(this, undefined);
+    const { id } = this.context.partition;
+    const chain = share.chains[id] ?? new OwnChain(this, share);
+    share.chains[id] = chain;
+    return chain;
   }
 
-  /** Whether the next command may run immediately if this node leads. */
-  get idle(): boolean {
-    return !this.hasWaiting && this.inFlight.size === 0;
+  /** Whether `submit` would run the connection's next request within the call. */
+  mayRunAtOnce(share: Share | undefined): boolean {
+    const { id, ready } = this.context.partition;
+    return ready && !this.#isStalled && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 
-  work(): void {
-    this.#pump(this);
+  /** Submits a request to the leader. It may be done when the call returns. */
+  submit(request: Request, share: Share | undefined): void {
+    const chain = this.chainOf(share);
+    request.deadlineMs = this.#options.clock.nowMs + limits.leaderWaitMs;
+    chain.add(request);
+    if (chain.next === request) chain.advance(request);
   }
 
-  add(pending: Pending): void {
-    this.#waiting.push(pending);
+  /**
+   * Whether a request may be sent behind one that may be parked. The leader then returns it. So a
+   * pipeline of locks that are free needs no round trip for each.
+   */
+  mayFollow(previous: Request, request: Request): boolean {
+    const hasReturns = this.#options.cluster.protocolVersion >= sharesVersion;
+    return previous.state === 'sent' && request.mayWait && hasReturns;
   }
 
-  again(pending: Pending): void {
-    this.#again.push(pending);
-  }
-
-  lose(pending: Pending): void {
-    this.#lost.push(pending);
-  }
-
-  /** Puts retried requests before those that haven't run yet, in their original order. */
-  restoreOrder(): void {
-    if (this.#lost.length > 0) {
-      const lost = this.#lost.splice(0).sort(byArrival);
-      settleLost(lost.map((pending) => [pending, { kind: 'unknown' }]));
+  /** Sends the request if another node leads. See `Chain.admit`. */
+  admit(chain: OwnChain, request: Request): Admission {
+    const { execution, gate, routes } = this.#options;
+    const { partition } = this.context;
+    if (partition.failed) return this.refuse(request, NO_LEADER);
+    this.#isStalled ||= !this.#isOpen();
+    if (this.#isStalled) return 'leader';
+    if (partition.ready) {
+      if (execution.isRunning) return 'turn';
+      return gate.mayRun(request, 0) ? 'runs' : 'leader';
     }
-    if (this.#again.length === 0) return;
-    this.#waiting = [...this.#again, ...this.#waiting.slice(this.#head)].sort(byArrival);
-    this.#head = 0;
-    this.#again = [];
-  }
-
-  get first(): Pending | undefined {
-    return this.#waiting[this.#head];
-  }
-
-  removeFirst(): void {
-    this.#head += 1;
-    if (this.#head === this.#waiting.length) {
-      this.#waiting = [];
-      this.#head = 0;
-    } else if (this.#head > 64 && this.#head * 2 > this.#waiting.length) {
-      this.#waiting.splice(0, this.#head);
-      this.#head = 0;
+    if (request.bytes > limits.forwardedBytesMax) return this.refuse(request, TOO_LARGE);
+    const route = routes.find(partition);
+    if (route !== undefined && this.inFlight.accepts(route)) {
+      if (!chain.maySend) return 'client';
+      if (!this.inFlight.hasRoomFor(request)) return 'room';
+      if (this.#send(route, request, chain.share?.wasSlow === true)) return 'left';
     }
+    this.#isStalled = true;
+    return 'leader';
+  }
+
+  run(request: Request): void {
+    this.#options.execution.run(this.context, request);
+  }
+
+  refuse(request: Request, reply: ErrorReply): 'left' {
+    refuse(this.context, request, reply);
+    return 'left';
+  }
+
+  /** Repeats or answers a request that ran on this node, but whose outcome is lost. */
+  lose(request: Request, loss: Loss, { reason, isLast }: LossDetails): void {
+    if (loss === 'failed') return refuse(this.context, request, uncertain(reason));
+    const mayRunLate = isLast && !request.hasDeadline;
+    if (loss === 'late' && !mayRunLate) return timeOut(this.context, request, true);
+    this.#isStalled = true;
+    if (loss === 'dropped') return request.queue();
+    request.doubt();
+    this.#doubted.push(request);
+  }
+
+  /** Handles the answer of another node. */
+  receive(id: number, answer: Exclude<ResponseBody, { readonly kind: 'forgotten' }>): void {
+    const { gate, clock, routes } = this.#options;
+    const { inFlight } = this;
+    if (answer.kind === 'delayed') return inFlight.renew(id, clock.nowMs + limits.leaderWaitMs);
+    const request = inFlight.findRequest(id);
+    const route = request === undefined ? inFlight.findBarrierRoute(id) : inFlight.route;
+    if (answer.kind === 'done') gate.noteIndex(answer.scriptsIndex);
+    if (answer.kind === 'refused' && route !== undefined) {
+      const leader = { nodeId: answer.leader, term: answer.term };
+      routes.noteRefusal(this.context.partition.id, route.term, leader);
+    }
+    if (request === undefined) {
+      const reply = answer.kind === 'done' ? answer.reply : NONE;
+      return inFlight.answerBarrier(id, reply.kind === 'integer' ? Number(reply.value) : undefined);
+    }
+    switch (answer.kind) {
+      case 'done':
+        request.micros = answer.micros;
+        return inFlight.answer(id, answer.reply);
+      case 'parked':
+        return inFlight.park(id, answer.ticket);
+      case 'returned':
+        return inFlight.takeBack(id, clock.nowMs + limits.leaderWaitMs);
+      case 'refused':
+        return inFlight.noteFailure(id, 'refused', clock.nowMs);
+      case 'lost':
+        return inFlight.noteFailure(id, 'silent', clock.nowMs);
+      default:
+        return assertNever(answer);
+    }
+  }
+
+  /** Resolves the requests that are in doubt, and starts those that needn't wait anymore. */
+  pump(): void {
+    if (this.inFlight.size > 0) this.#followLeader();
+    this.#settleDoubted();
+    this.#isStalled = false;
+    this.lane.retry();
   }
 
   /** Fails the requests whose deadline has passed. */
-  tick(nowMs: number): void {
+  tick(): void {
+    const { nowMs } = this.#options.clock;
+    this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
     this.inFlight.timeOut(nowMs);
-    this.restoreOrder();
-    if (this.#head === this.#waiting.length) return;
-    for (let at = this.#head; at < this.#waiting.length; at += 1) {
-      const pending = this.#waiting[at];
-      if (pending === undefined || (pending.hasDeadline && pending.deadlineMs > nowMs)) break;
-      if (pending.hasDeadline) pending.timeOut(false);
+    this.#settleDoubted();
+    for (const request of this.lane.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
+      if (request.hasDeadline && request.state === 'queued') timeOut(this.context, request, false);
     }
-    // A request without a deadline may stay in front of many that have ended.
-    this.#waiting = this.#waiting.slice(this.#head).filter(({ done }) => !done);
-    this.#head = 0;
   }
-}
 
-function byArrival(one: Pending, other: Pending): number {
-  return one.arrival.sequence - other.arrival.sequence;
+  /** Whether no earlier request may still have to run again at the same leader. */
+  #isOpen(): boolean {
+    const { partition } = this.context;
+    if (this.#doubted.length > 0 || this.inFlight.isResolving) return false;
+    return partition.ready ? this.inFlight.size === 0 : !partition.mayReturnCommands;
+  }
+
+  #settleDoubted(): void {
+    if (this.#doubted.length === 0) return;
+    const lost = this.#doubted.toSorted((one, other) => one.position - other.position);
+    settleLost(
+      this.context,
+      lost.map((request) => [request, { kind: 'unknown' }]),
+    );
+    this.#doubted.splice(0, lost.length);
+  }
+
+  /** Finds out what became of the requests in flight, if their answers may never arrive. */
+  #followLeader(): void {
+    const { cluster, clock, routes, ids } = this.#options;
+    const { inFlight } = this;
+    const route = routes.find(this.context.partition);
+    inFlight.noteLeader(route, clock.nowMs);
+    inFlight.maybeResolve(clock.nowMs, cluster);
+    if (route === undefined || !inFlight.needsBarrier(route, clock.nowMs)) return;
+    ids.last += 1;
+    const id = ids.last;
+    const barrier: PeerRequest = {
+      startId: cluster.startId,
+      id,
+      partition: this.context.partition.id,
+      term: route.term,
+      isSlow: false,
+      scriptsIndex: 0,
+      sequence: { previousId: 0, oldestId: id, isBarrier: true },
+      ticket: undefined,
+      work: { kind: 'read-index' },
+    };
+    const isSent = cluster.sendRequest(route.nodeId, encodeRequest(barrier));
+    if (isSent) inFlight.noteBarrier(id, route, clock.nowMs);
+  }
+
+  /** Returns false if the link is down or full. */
+  #send(route: Route, request: Request, isSlow: boolean): boolean {
+    const { cluster, gate, ids } = this.#options;
+    ids.last += 1;
+    const id = ids.last;
+    const body = encodeRequest({
+      startId: cluster.startId,
+      id,
+      partition: this.context.partition.id,
+      term: route.term,
+      isSlow,
+      scriptsIndex: gate.indexFor(request),
+      sequence: this.inFlight.sequenceOf(id, request),
+      ticket: request.ticket,
+      work: request.work,
+    });
+    if (!cluster.sendRequest(route.nodeId, body)) return false;
+    this.inFlight.add(request, id, route);
+    return true;
+  }
 }

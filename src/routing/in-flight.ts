@@ -1,25 +1,24 @@
 import { ChurnMap } from '../base/churn-map.ts';
 import { limits } from '../base/limits.ts';
-import type { RequestSequence } from '../execution/forwarding-protocol.ts';
+import type { PeerPort, RequestSequence } from '../execution/forwarding-protocol.ts';
+import type { PartitionContext } from '../execution/partition-map.ts';
+import type { Request } from '../execution/request.ts';
 import type { Ticket } from '../execution/work.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Receipt } from '../partition/receipts.ts';
 import { error, type Reply } from '../resp/reply.ts';
+import { type Fate, settleLost, timeOut } from './fate.ts';
 import { isSameRoute, type Route } from './leader-routes.ts';
-import { type Fate, type Pending, settleLost } from './pending.ts';
+import { OwnChain } from './own-chain.ts';
+import { retryPolicyOf } from './retry-policy.ts';
 
-/** One sending of a request. */
+/** What is known about a request since it was last sent. It outlives a cancelled request. */
 interface Attempt {
   readonly id: number;
-  readonly pending: Pending;
-  /** Whether the leader was asked for a receipt. */
-  readonly hasSequence: boolean;
+  readonly request: Request;
   /** How many snapshots this node's replica had installed when the request was sent. */
   readonly snapshotCount: number;
-  /** The adjacent unanswered attempts of the same connection. */
-  previous: Attempt | undefined;
-  next: Attempt | undefined;
-  /** The leader's answer, while an earlier attempt of the connection has none. */
+  /** The leader's answer, while an earlier request of the connection has none. */
   answer: Reply | undefined;
   receipt: Receipt | undefined;
   /** `silent`: no answer will arrive, or it may have been lost. */
@@ -29,11 +28,11 @@ interface Attempt {
 /** The time during which it is unknown whether the attempts have run. */
 interface Doubt {
   readonly sinceMs: number;
-  /** The id of the first fence. Until the doubt ends, only fences are sent. */
-  firstFenceId: number | undefined;
-  /** The latest fence, until it is answered. */
-  fence: { readonly id: number; readonly route: Route; readonly sentMs: number } | undefined;
-  /** The answer to a fence: no attempt can take effect after this index. */
+  /** The id of the first barrier. Until the doubt ends, only barriers are sent. */
+  firstBarrierId: number | undefined;
+  /** The latest barrier, until it is answered. */
+  barrier: { readonly id: number; readonly route: Route; readonly sentMs: number } | undefined;
+  /** The answer to a barrier: no attempt can take effect after this index. */
   lastIndex: number | undefined;
 }
 
@@ -51,17 +50,21 @@ const REPLY_LOST = error(
  * then gets that reply. All others had no effect, and run again in order.
  */
 export class InFlight {
+  readonly #context: PartitionContext;
   readonly #partition: Partition;
   /** By id. Ids only increase, so the first attempt is the oldest. */
   readonly #sent = new ChurnMap<number, Attempt>();
   /** The attempts that wait at the leader for their keys to change. They delay no others. */
   readonly #parked = new Map<number, Attempt>();
-  readonly #lastByConnection = new ChurnMap<number, Attempt>();
+  /** The total size of the large requests in `#sent`. */
+  #largeBytes = 0;
+  #isResolving = false;
   #route: Route = { nodeId: 0, term: 0 };
   #doubt: Doubt | undefined;
 
-  constructor(partition: Partition) {
-    this.#partition = partition;
+  constructor(context: PartitionContext) {
+    this.#context = context;
+    this.#partition = context.partition;
   }
 
   get size(): number {
@@ -73,43 +76,45 @@ export class InFlight {
     return this.#route;
   }
 
+  /** Whether some requests of an ended doubt aren't queued again yet. */
+  get isResolving(): boolean {
+    return this.#isResolving;
+  }
+
   /** Whether another request may be sent to this leader. */
   accepts(route: Route): boolean {
-    if (this.size === 0) return true;
-    const hasRoom = this.#sent.size < limits.forwardsInFlightMax;
-    return hasRoom && this.#doubt === undefined && isSameRoute(route, this.#route);
+    return this.size === 0 || (this.#doubt === undefined && isSameRoute(route, this.#route));
+  }
+
+  /** Large requests take turns, so that small ones never wait long behind them on the link. */
+  hasRoomFor(request: Request): boolean {
+    return largeBytesOf(request) === 0 || this.#largeBytes < limits.largeBytesInFlightMax;
   }
 
   /** Returns the sequence for the request that is sent next, with this id. */
-  sequenceOf(id: number, pending: Pending): RequestSequence {
+  sequenceOf(id: number, { previous }: Request): RequestSequence {
     const oldestId = this.#sent.keys().next().value ?? id;
-    return { previousId: this.#findLast(pending)?.id ?? 0, oldestId, isFence: false };
+    return { previousId: previous?.id ?? 0, oldestId, isBarrier: false };
   }
 
-  add(pending: Pending, id: number, route: Route, hasSequence: boolean): void {
-    const previous = this.#findLast(pending);
-    const attempt: Attempt = {
+  add(request: Request, id: number, route: Route): void {
+    const snapshotCount = this.#partition.counts.installedSnapshots;
+    const state = 'open';
+    this.#sent.set(id, {
       id,
-      pending,
-      hasSequence,
-      snapshotCount: this.#partition.counts.installedSnapshots,
-      previous,
-      next: undefined,
+      request,
+      snapshotCount,
       answer: undefined,
       receipt: undefined,
-      state: 'open',
-    };
-    if (previous !== undefined) previous.next = attempt;
-    if (pending.connectionId !== undefined) {
-      this.#lastByConnection.set(pending.connectionId, attempt);
-    }
-    this.#sent.set(id, attempt);
+      state,
+    });
+    this.#largeBytes += largeBytesOf(request);
     this.#route = route;
-    pending.wasTried = true;
+    request.send(id);
   }
 
-  findPending(id: number): Pending | undefined {
-    return this.#find(id)?.pending;
+  findRequest(id: number): Request | undefined {
+    return this.#find(id)?.request;
   }
 
   /**
@@ -119,20 +124,54 @@ export class InFlight {
   answer(id: number, reply: Reply): void {
     const attempt = this.#find(id);
     if (attempt === undefined) return;
+    if (attempt.request.isAnswered) return this.#remove(attempt);
     attempt.answer = reply;
-    this.#finishAnswered(attempt);
+    this.#finishAnswered(attempt.request);
   }
 
   /** Keeps a request that waits at its leader until the leader answers again. */
   park(id: number, ticket: Ticket): void {
     const attempt = this.#find(id);
     if (attempt === undefined) return;
-    const { pending } = attempt;
-    if (pending.done) return this.#giveUp(attempt);
-    this.#sent.delete(id);
+    if (attempt.request.isAnswered) return this.#remove(attempt);
+    if (this.#sent.delete(id)) this.#largeBytes -= largeBytesOf(attempt.request);
     this.#parked.set(id, attempt);
-    pending.queuedAs(ticket);
-    pending.onAbandon = () => this.#giveUp(attempt);
+    attempt.request.park(ticket);
+  }
+
+  /** Queues a request again that the leader has returned. */
+  takeBack(id: number, deadlineMs: number): void {
+    const attempt = this.#find(id);
+    if (attempt === undefined) return;
+    const { request } = attempt;
+    this.#remove(attempt);
+    request.deadlineMs = deadlineMs;
+    if (!request.isAnswered && request.chain instanceof OwnChain) request.chain.takeBack(request);
+  }
+
+  /** Extends the deadlines up to `lastId`, because the leader is working through those requests. */
+  renew(lastId: number, deadlineMs: number): void {
+    if (this.#doubt !== undefined) return;
+    for (const { id, request } of this.#sent.values()) {
+      if (id <= lastId) request.deadlineMs = deadlineMs;
+    }
+  }
+
+  /**
+   * Stops waiting for the leader's answer to a request that may wait. The caller answers it.
+   *
+   * @param nowMs set if its connection continues. A barrier then keeps the leader from running it
+   *   after the next request.
+   */
+  giveUp(request: Request, answer: () => void, nowMs?: number): void {
+    const attempt = this.#find(request.id);
+    const { next } = request;
+    if (attempt !== undefined) {
+      if (request.state === 'parked' || attempt.answer !== undefined) this.#remove(attempt);
+      else if (nowMs !== undefined) this.#beginDoubt(nowMs);
+    }
+    answer();
+    this.#finishAnswered(next);
   }
 
   /** Keeps a committed receipt. Returns whether its request is in flight. */
@@ -152,8 +191,9 @@ export class InFlight {
 
   /** Notes that a node's answers to the requests up to `lastId` may be lost. */
   noteGap(nodeId: number, lastId: number, nowMs: number): void {
-    const fence = this.#doubt?.fence;
-    if (fence?.route.nodeId === nodeId && fence.id <= lastId) this.answerFence(fence.id, undefined);
+    const barrier = this.#doubt?.barrier;
+    if (barrier?.route.nodeId === nodeId && barrier.id <= lastId)
+      this.answerBarrier(barrier.id, undefined);
     if (nodeId !== this.#route.nodeId) return;
     for (const attempt of this.#all()) {
       if (attempt.id > lastId) continue;
@@ -169,42 +209,42 @@ export class InFlight {
   }
 
   /**
-   * Whether to send a fence to this leader. A broken link leads to no later term, so only the
+   * Whether to send a barrier to this leader. A broken link leads to no later term, so only the
    * leader can say where the effects of the requests end.
    */
-  needsFence(route: Route, nowMs: number): boolean {
+  needsBarrier(route: Route, nowMs: number): boolean {
     if (this.#doubt === undefined || this.#doubt.lastIndex !== undefined) return false;
-    const { fence } = this.#doubt;
-    const isDue = fence === undefined || nowMs - fence.sentMs >= limits.fenceMs;
-    return (isDue || !isSameRoute(route, fence.route)) && !this.#isDecided(this.#doubt);
+    const { barrier } = this.#doubt;
+    const isDue = barrier === undefined || nowMs - barrier.sentMs >= limits.barrierMs;
+    return (isDue || !isSameRoute(route, barrier.route)) && !this.#isDecided(this.#doubt);
   }
 
-  noteFence(id: number, route: Route, sentMs: number): void {
+  noteBarrier(id: number, route: Route, sentMs: number): void {
     if (this.#doubt === undefined) return;
-    this.#doubt.firstFenceId ??= id;
-    this.#doubt.fence = { id, route, sentMs };
+    this.#doubt.firstBarrierId ??= id;
+    this.#doubt.barrier = { id, route, sentMs };
   }
 
-  /** Returns the leader to which the fence with this id was sent, if it is still in flight. */
-  findFenceRoute(id: number): Route | undefined {
-    const fence = this.#doubt?.fence;
-    return fence?.id === id ? fence.route : undefined;
+  /** Returns the leader to which the barrier with this id was sent, if it is still in flight. */
+  findBarrierRoute(id: number): Route | undefined {
+    const barrier = this.#doubt?.barrier;
+    return barrier?.id === id ? barrier.route : undefined;
   }
 
   /**
-   * Accepts the answer to any fence of this doubt: it may take longer than `fenceMs`.
+   * Accepts the answer to any barrier of this doubt: it may take longer than `barrierMs`.
    *
-   * @param lastIndex undefined if the fence has failed
+   * @param lastIndex undefined if the barrier has failed
    */
-  answerFence(id: number, lastIndex: number | undefined): void {
+  answerBarrier(id: number, lastIndex: number | undefined): void {
     const doubt = this.#doubt;
-    if (doubt?.firstFenceId === undefined || id < doubt.firstFenceId) return;
-    if (doubt.fence?.id === id) doubt.fence = undefined;
+    if (doubt?.firstBarrierId === undefined || id < doubt.firstBarrierId) return;
+    if (doubt.barrier?.id === id) doubt.barrier = undefined;
     doubt.lastIndex ??= lastIndex;
   }
 
   /** Answers or repeats all requests, if they are in doubt and their fate is known. */
-  maybeResolve(nowMs: number, isReachable: (nodeId: number) => boolean): void {
+  maybeResolve(nowMs: number, cluster: Pick<PeerPort, 'isReachable'>): void {
     const doubt = this.#doubt;
     if (doubt === undefined) return;
     const doubtedMs = nowMs - doubt.sinceMs;
@@ -212,49 +252,58 @@ export class InFlight {
     // A replica whose disk has stalled must not block requests without a deadline forever.
     if (!isDecided && (doubt.lastIndex === undefined || doubtedMs < limits.leaderWaitMs)) return;
     // The former leader may know more than the log: it may only be busy, or have handed over.
-    const patienceMs = isReachable(this.#route.nodeId)
+    const patienceMs = cluster.isReachable(this.#route.nodeId)
       ? limits.formerLeaderReachableMs
       : limits.formerLeaderMs;
     if (doubtedMs < patienceMs) {
       for (const attempt of this.#all()) if (this.#awaitsAnswer(attempt)) return;
     }
     const attempts = [...this.#all()].sort((one, other) => one.id - other.id);
-    const lost = attempts.map((each) => [each.pending, this.#fateOf(each, isDecided)] as const);
+    const lost = attempts.map((each) => [each.request, this.#fateOf(each, isDecided)] as const);
     this.#sent.clear();
     this.#parked.clear();
-    this.#lastByConnection.clear();
+    this.#largeBytes = 0;
     this.#doubt = undefined;
-    settleLost(lost);
+    this.#isResolving = true;
+    settleLost(this.#context, lost);
+    this.#isResolving = false;
   }
 
   /** Answers the requests whose deadline has passed. */
   timeOut(nowMs: number): void {
     for (const attempt of this.#sent.values()) {
-      const { pending } = attempt;
-      if (!pending.hasDeadline) continue;
-      if (pending.deadlineMs > nowMs) return;
+      const { request } = attempt;
+      if (!request.hasDeadline || request.deadlineMs > nowMs) continue;
       const fate = this.#fateOf(attempt, false);
-      if (fate.kind === 'ran') pending.finish(fate.reply);
-      else pending.timeOut(fate.kind === 'unknown');
-      this.#giveUp(attempt);
-      // An older request keeps `oldestId` low, so only a fence stops the leader from running this
+      const { next } = request;
+      this.#remove(attempt);
+      // An older request keeps `oldestId` low, so only a barrier stops the leader from running this
       // one after the next request of its connection.
       const [oldestId = attempt.id] = this.#sent.keys();
-      if (attempt.hasSequence && oldestId < attempt.id) this.#beginDoubt(nowMs);
+      if (oldestId < attempt.id) this.#beginDoubt(nowMs);
+      if (request.isAnswered) continue;
+      if (fate.kind === 'ran') request.finish(fate.reply);
+      else timeOut(this.#context, request, fate.kind === 'unknown');
+      this.#finishAnswered(next);
     }
   }
 
   #beginDoubt(sinceMs: number): void {
     if (this.size > 0)
-      this.#doubt ??= { sinceMs, firstFenceId: undefined, fence: undefined, lastIndex: undefined };
+      this.#doubt ??= {
+        sinceMs,
+        firstBarrierId: undefined,
+        barrier: undefined,
+        lastIndex: undefined,
+      };
   }
 
-  /** Whether this node's replica has applied all receipts that were requested and can exist. */
+  /** Whether this node's replica has applied all receipts that can exist. */
   #isDecided({ lastIndex = Number.POSITIVE_INFINITY }: Doubt): boolean {
     const { appliedTerm, appliedIndex } = this.#partition;
     if (appliedTerm > this.#route.term || appliedIndex >= lastIndex) return true;
     for (const attempt of this.#all()) {
-      if (attempt.hasSequence && mayTakeEffect(attempt)) return false;
+      if (this.#mayTakeEffect(attempt)) return false;
     }
     return true;
   }
@@ -268,49 +317,43 @@ export class InFlight {
 
   /** @param isDecided see `#isDecided` */
   #fateOf(attempt: Attempt, isDecided: boolean): Fate {
-    const { answer, receipt, pending } = attempt;
-    if (!mayTakeEffect(attempt)) return { kind: 'no-effect', reply: answer ?? receipt?.reply };
-    if (pending.policy.changesMeta !== true) {
+    const { answer, receipt, request } = attempt;
+    if (!this.#mayTakeEffect(attempt))
+      return { kind: 'no-effect', reply: answer ?? receipt?.reply };
+    if (retryPolicyOf(request.work, this.#context.commands).changesMeta !== true) {
       if (receipt !== undefined) {
         return { kind: 'ran', reply: answer ?? receipt.reply ?? REPLY_LOST };
       }
       const sawLog = attempt.snapshotCount === this.#partition.counts.installedSnapshots;
-      if (attempt.hasSequence && isDecided && sawLog) return { kind: 'no-effect', reply: answer };
+      if (isDecided && sawLog) return { kind: 'no-effect', reply: answer };
     }
     return answer === undefined ? { kind: 'unknown' } : { kind: 'ran', reply: answer };
   }
 
-  /** Finishes the attempt and those that follow it on its connection, as far as they can. */
-  #finishAnswered(first: Attempt | undefined): void {
-    for (let at = first; at?.answer !== undefined && at.previous === undefined; at = at.next) {
-      this.#remove(at);
-      at.pending.finish(at.answer);
+  #mayTakeEffect({ request, state }: Attempt): boolean {
+    return state !== 'refused' && retryPolicyOf(request.work, this.#context.commands).mutates;
+  }
+
+  /** Finishes the request and those that follow it in its chain, as far as they have answers. */
+  #finishAnswered(first: Request | undefined): void {
+    for (let request = first; request !== undefined && request.previous === undefined; ) {
+      const attempt = this.#find(request.id);
+      if (attempt?.answer === undefined || request.isAnswered) return;
+      const { next } = request;
+      this.#remove(attempt);
+      request.finish(attempt.answer);
+      request = next;
     }
   }
 
-  /** Stops waiting for the answer to a request that is done. */
-  #giveUp(attempt: Attempt): void {
-    this.#remove(attempt);
-    this.#finishAnswered(attempt.next);
-  }
-
-  #remove(attempt: Attempt): void {
-    const { id, previous, next, pending } = attempt;
-    if (!this.#sent.delete(id) && !this.#parked.delete(id)) return;
+  #remove({ id, request }: Attempt): void {
+    if (this.#sent.delete(id)) this.#largeBytes -= largeBytesOf(request);
+    else this.#parked.delete(id);
     if (this.size === 0) this.#doubt = undefined;
-    if (previous !== undefined) previous.next = next;
-    if (next !== undefined) next.previous = previous;
-    else if (pending.connectionId === undefined) return;
-    else if (previous === undefined) this.#lastByConnection.delete(pending.connectionId);
-    else this.#lastByConnection.set(pending.connectionId, previous);
   }
 
   #find(id: number): Attempt | undefined {
     return this.#sent.get(id) ?? this.#parked.get(id);
-  }
-
-  #findLast({ connectionId }: Pending): Attempt | undefined {
-    return connectionId === undefined ? undefined : this.#lastByConnection.get(connectionId);
   }
 
   *#all(): Iterable<Attempt> {
@@ -319,6 +362,6 @@ export class InFlight {
   }
 }
 
-function mayTakeEffect({ pending, state }: Attempt): boolean {
-  return pending.policy.mutates && state !== 'refused';
+function largeBytesOf({ bytes }: Request): number {
+  return bytes > limits.largeRequestBytes ? bytes : 0;
 }

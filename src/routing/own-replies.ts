@@ -1,18 +1,32 @@
-import { type QueuedCommand, type SessionPort, timeLimitReply } from '../commands/context.ts';
-import type { Execution } from '../execution/execution.ts';
+import {
+  type KeyContext,
+  type QueuedCommand,
+  type SessionContext,
+  type SessionPort,
+  timeLimitReply,
+} from '../commands/context.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
+
+/** Returns the context for commands that run on the client's node. */
+export function sessionContextOf(
+  { server, commands, meter }: KeyContext,
+  session: SessionPort,
+  within: KeyContext['within'] = 'nothing',
+): SessionContext {
+  return { session, caller: session, server, commands, meter, within };
+}
 
 /**
  * Returns the replies that only the client's node can compute, by position: PUBLISH returns the
  * number of subscribers on this node. Returns an error if that takes too long.
  */
 export function findOwnReplies(
-  execution: Execution,
+  partition: KeyContext,
   session: SessionPort,
   commands: readonly QueuedCommand[],
 ): readonly (Reply | undefined)[] | ErrorReply {
   if (!commands.some(({ command }) => command.runs === 'channel')) return NO_REPLIES;
-  const context = execution.sessionContext(session, 'nothing');
+  const context = sessionContextOf(partition, session);
   context.server.timeLimit.begin();
   try {
     return commands.map(({ command, args }) =>

@@ -1,56 +1,42 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { assertNever } from '../base/errors.ts';
+import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type Command, type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
-import type {
-  Caller,
-  QueuedCommand,
-  ServerPort,
-  SessionPort,
-  WatchedKey,
-} from '../commands/context.ts';
+import { type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
+import type { QueuedCommand, ServerPort, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
 import { isLongKey } from '../commands/size-limits.ts';
 import { Execution } from '../execution/execution.ts';
-import { decodeRequest, NO_PEERS, type PeerPort } from '../execution/forwarding-protocol.ts';
+import {
+  decodeRequest,
+  decodeResponse,
+  NO_PEERS,
+  type PeerPort,
+} from '../execution/forwarding-protocol.ts';
 import {
   type PartitionCommand,
   type PartitionContext,
   PartitionMap,
 } from '../execution/partition-map.ts';
+import { Request } from '../execution/request.ts';
 import { RequestReceiver } from '../execution/request-receiver.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
 import type { WaitingRequest } from '../execution/wait-queue.ts';
-import { type CommandWork, NEW_TICKET, type Work } from '../execution/work.ts';
+import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../execution/work.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
-import { Outcome, uncertain } from '../partition/outcome.ts';
 import type { Partition } from '../partition/partition.ts';
+import { uncertain } from '../partition/waiter.ts';
 import { type ErrorReply, error, NONE, OK, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import { Forwarder } from './forwarder.ts';
-import { chooseReply, findOwnReplies } from './own-replies.ts';
-import { isAcquisition } from './protocol-10.ts';
-import { READ_ONLY, type Request, type RetryPolicy, retryPolicyOf } from './request.ts';
-import { SessionLocks } from './session-locks.ts';
+import { ClientWaits } from './client-waits.ts';
+import { ConnectionLocks } from './connection-locks.ts';
+import { ForwardQueue } from './forward-queue.ts';
+import { LeaderRoutes } from './leader-routes.ts';
+import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
+import { retryPolicyOf } from './retry-policy.ts';
+import type { Client, Share, SharePool } from './share.ts';
 import { Transaction } from './transaction.ts';
-
-/** Runs the commands of sessions. Some outcomes become ready only later. */
-export interface RouterPort {
-  /** Runs a command that has passed its arity check. */
-  execute(session: SessionPort, command: PartitionCommand, args: readonly ByteString[]): Outcome;
-  /** EXEC: runs the queue as one unit, unless a watched key has changed. Ends all watches. */
-  executeTransaction(session: SessionPort, queue: readonly QueuedCommand[]): Outcome;
-  /** WATCH: adds the keys to those that the session watches. */
-  watch(session: SessionPort, keys: readonly ByteString[]): Outcome;
-  /** UNWATCH, DISCARD, or the end of the session: ends all watches of the session. */
-  unwatch(session: SessionPort): void;
-  /** Returns whether the session holds locks that it acquired with `SESSION`. */
-  holdsLocks(session: SessionPort): boolean;
-  /** Called when the session has ended. Releases the locks that it acquired with `SESSION`. */
-  releaseLocks(session: SessionPort): void;
-}
 
 export interface RouterOptions {
   /** Partition 0, which stores cluster-wide state, followed by the data partitions. */
@@ -66,145 +52,165 @@ export interface RouterOptions {
   readonly cluster?: PeerPort;
 }
 
+/** The part of the router that connections use. */
+export type RouterPort = Pick<
+  Router,
+  | 'pool'
+  | 'execute'
+  | 'mayFollowWait'
+  | 'executeTransaction'
+  | 'watch'
+  | 'unwatch'
+  | 'holdsLocks'
+  | 'disconnect'
+> & { readonly waits: Pick<ClientWaits, 'cancel' | 'end' | 'stop'> };
+
 const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
 const TOO_MANY_WATCHED = error(`ERR more than ${limits.watchedKeyCountMax} keys are watched`);
 const TOO_MANY_LONG_WATCHED = error(
   `ERR more than ${limits.watchedLongKeyCountMax} watched keys are longer than ` +
     `${limits.keyBytesMax} bytes`,
 );
+const LAGS = error('CLUSTERDOWN this node has not caught up with the leader');
 
 /**
- * Finds the partitions of a command, and has their leaders run it. If this node is the leader and
- * no earlier command is waiting, the command runs at once; otherwise the `Forwarder` queues it. A
- * single node is a cluster of one and takes the same path.
+ * Turns the commands of this node's clients into requests, and submits each to the `ForwardQueue`
+ * of its partition. A single node is a cluster of one and takes the same path.
  */
-export class Router implements RouterPort {
+export class Router {
+  readonly waits: ClientWaits;
+  readonly pool: SharePool = { pipeliningCount: 0 };
   readonly #options: RouterOptions;
   readonly #cluster: PeerPort;
   readonly #partitions: PartitionMap;
   readonly #execution: Execution;
   readonly #gate: ScriptGate;
-  readonly #forwarder: Forwarder;
+  /** By partition. */
+  readonly #queues: readonly ForwardQueue[];
   readonly #receiver: RequestReceiver;
-  readonly #sessionLocks: SessionLocks;
+  readonly #connectionLocks: ConnectionLocks;
   readonly #clock = new WaitClock();
-  /** Empty on a node without peers, which never repeats a command. */
-  readonly #requestIdPrefix: ByteString;
-  /** A node without peers only has ids for requests that wait. */
-  #waitIdPrefix: ByteString | undefined;
+  #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
 
   constructor(options: RouterOptions) {
-    const { server, cluster = NO_PEERS } = options;
+    const { server, turn, cluster = NO_PEERS } = options;
+    const clock = this.#clock;
     const partitions = new PartitionMap(options.partitions, { ...options, cluster });
     const execution = new Execution({ ...options, partitions, nodeId: cluster.nodeId });
     const gate = new ScriptGate({
       meta: partitions.meta.partition,
       server,
-      askMeta: (args, complete) => this.#forwarder.askMeta(args, complete),
-      catchUpWithMeta: (done) => this.#forwarder.catchUp(partitions.meta, done),
-      clock: this.#clock,
+      askMeta: (args, complete) => this.askMeta(args, complete),
+      catchUpWithMeta: (done) => this.catchUp(0, done),
+      clock,
     });
-    const { turn } = options;
-    const parts = { cluster, partitions, execution, gate, turn, clock: this.#clock };
+    const parts = { cluster, partitions, execution, gate, turn, clock };
+    const sending = { ...parts, routes: new LeaderRoutes(cluster), ids: { last: 0 } };
     this.#options = options;
     this.#cluster = cluster;
     this.#partitions = partitions;
     this.#execution = execution;
     this.#gate = gate;
-    this.#forwarder = new Forwarder(parts);
+    this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
-    this.#sessionLocks = new SessionLocks({
+    this.waits = new ClientWaits(clock, turn);
+    this.#connectionLocks = new ConnectionLocks({
       turn,
-      clock: this.#clock,
-      submit: (request) => this.#forwarder.submit(request),
-      catchUp: (...request) => this.#forwarder.catchUp(...request),
+      clock,
+      submit: (context, request, share) => this.#submit(context, request, share),
+      catchUp: ({ partition }, done) => this.catchUp(partition.id, done),
       isOpen: ({ id }) => server.sessions.find(id) !== undefined,
     });
-    this.#requestIdPrefix = cluster === NO_PEERS ? '' : `${cluster.nodeId}:${cluster.startId}:`;
   }
 
-  execute(session: SessionPort, command: PartitionCommand, args: readonly ByteString[]): Outcome {
+  /** Submits a command that has passed its arity check. */
+  execute(client: Client, command: PartitionCommand, args: readonly ByteString[]): Request {
+    const { session, share } = client;
     switch (command.runs) {
+      case 'keys':
+      case 'channel': {
+        const context = this.#partitions.findFor(command, args);
+        if (context === undefined) return Request.answered(CROSSSLOT);
+        if (command.runs === 'channel') return this.#publish(context, client, command, args);
+        const waitMs = command.wait?.msMaxOf(args);
+        if (waitMs !== undefined || isSessionLock(command, args)) {
+          return this.#submitCancellable(context, client, { command, args }, waitMs);
+        }
+        const request = this.#submit(context, new Request(workOf(session, args), command), share);
+        if (command.name === 'kunlock')
+          this.#connectionLocks.forgetReleased(session, args, request);
+        return request;
+      }
       case 'every': {
-        const work = this.#workOf(session, args);
-        const parts = this.#partitions.data.map((context) => ({ context, work }));
-        return this.#submitAll(session, parts, retryPolicyOf(command), command.merge);
+        const work = workOf(session, args);
+        const parts = this.#partitions.data.map(
+          (each) => [each, new Request(work, command)] as const,
+        );
+        return this.#submitAll(share, parts, command.merge);
       }
       case 'cursor': {
         // SCAN visits the partitions one after another. The cursor identifies the next one.
         const count = this.#partitions.data.length;
-        const next = cursorPartition(args, count);
-        const context = this.#partitions.get(next.partition + 1);
-        const work = this.#workOf(session, next.args);
-        return this.#submit(session, { context, work, policy: retryPolicyOf(command) }, (reply) =>
-          cursorReply(reply, next.partition, count),
-        );
+        const { partition, args: own } = cursorPartition(args, count);
+        const request = new Request(workOf(session, own), command);
+        request.addStep((reply, next) => next(cursorReply(reply, partition, count)));
+        return this.#submit(this.#partitions.get(partition + 1), request, share);
       }
       case 'meta': {
-        const sessionContext = this.#execution.sessionContext(session, 'nothing');
-        const prepared = prepareArguments(command, sessionContext, args);
-        if ('kind' in prepared) return new Outcome(prepared);
-        const outcome = this.#executeAt(this.#partitions.meta, session, command, prepared);
-        return command.group === 'server' ? this.#untilCaughtUp(outcome) : outcome;
-      }
-      case 'keys':
-      case 'channel': {
-        const context = this.#partitions.findFor(command, args);
-        if (context === undefined) return new Outcome(CROSSSLOT);
-        const outcome = this.#executeAt(context, session, command, args);
-        return command.name === 'kunlock'
-          ? this.#sessionLocks.forgetReleased(session, args, outcome)
-          : outcome;
+        const { meta } = this.#partitions;
+        const prepared = prepareArguments(command, sessionContextOf(meta, session), args);
+        if ('kind' in prepared) return Request.answered(prepared);
+        const request = new Request(workOf(session, prepared), command);
+        if (command.group === 'server') this.#delayUntilCaughtUp(request);
+        return this.#submit(meta, request, share);
       }
       default:
         return assertNever(command);
     }
   }
 
-  executeTransaction(session: SessionPort, queue: readonly QueuedCommand[]): Outcome {
+  /** Whether a command may be dispatched while an earlier one of its session may be parked. */
+  mayFollowWait(share: Share, { command, args }: QueuedCommand): boolean {
+    if (command.runs !== 'keys' || command.wait?.msMaxOf(args) === undefined) return false;
+    const context = this.#partitions.findFor(command, args);
+    if (context === undefined || isSessionLock(command, args)) return false;
+    return share.chains[context.partition.id]?.last?.isOpenWait === true;
+  }
+
+  /** EXEC: submits the queue as one unit, which runs unless a watched key has changed. */
+  executeTransaction(client: Client, queue: readonly QueuedCommand[]): Request {
+    const { session, share } = client;
     const keys = session.watchedKeys.map(({ key }) => key);
     for (const { command, args } of queue) {
       if (command.runs === 'keys') keys.push(...(keysOf(command, args) ?? []));
     }
     const context = this.#partitions.findForKeys(keys);
     if (context === undefined) {
-      this.unwatch(session);
-      return new Outcome(CROSSSLOT);
+      this.unwatch(client);
+      return Request.answered(CROSSSLOT);
     }
-    this.#options.beginTurn();
-    const transaction = new Transaction({
-      context,
-      session,
-      queue,
-      caller: this.#callerOf(session),
-      execution: this.#execution,
-      endWatches: (watchId) => this.#endWatches(context, session, watchId),
-    });
-    if (!this.#mayRunAtOnce(context, queue)) {
-      const reply = transaction.prepareToForward();
-      if (reply !== undefined) return new Outcome(reply);
-      const outcome = new Outcome(NONE, 1);
-      this.#forwarder.submit(transaction.requestFor(outcome));
-      return outcome;
-    }
-    const outcome = transaction.runHere(this.#cluster.nodeId);
-    const arrival = this.#forwarder.arrive();
-    outcome.onLoss((loss, reason) =>
-      this.#forwarder.recover(transaction.requestFor(outcome), arrival, loss, reason),
-    );
-    return outcome;
+    const endWatches = (watchId: number): void => this.#endWatches(context, share, watchId);
+    const transaction = new Transaction({ context, session, share, queue, endWatches });
+    const { request } = transaction;
+    request.isSlow = this.#options.turn.isRunningSlow;
+    const runsAtOnce = this.#queueOf(context).mayRunAtOnce(share);
+    if (!runsAtOnce) transaction.prepare();
+    if (!request.isDone) this.#submit(context, request, share);
+    if (runsAtOnce) transaction.noteAttempt();
+    return request;
   }
 
-  watch(session: SessionPort, keys: readonly ByteString[]): Outcome {
+  /** WATCH: adds the keys to those that the session watches. */
+  watch({ session, share }: Client, keys: readonly ByteString[]): Request {
     const { db, watchedKeys } = session;
     if (watchedKeys.length + keys.length > limits.watchedKeyCountMax) {
-      return new Outcome(TOO_MANY_WATCHED);
+      return Request.answered(TOO_MANY_WATCHED);
     }
     const all = [...watchedKeys.map(({ key }) => key), ...keys];
     if (keys.some(isLongKey) && all.filter(isLongKey).length > limits.watchedLongKeyCountMax) {
-      return new Outcome(TOO_MANY_LONG_WATCHED);
+      return Request.answered(TOO_MANY_LONG_WATCHED);
     }
     const known = new Set(watchedKeys.filter((each) => each.db === db).map(({ key }) => key));
     if (watchedKeys.length === 0) this.#lastWatchId += 1;
@@ -220,38 +226,66 @@ export class Router implements RouterPort {
       if (others === undefined) byPartition.set(context, [watched]);
       else others.push(watched);
     }
-    if (byPartition.size === 0) return new Outcome(OK);
+    if (byPartition.size === 0) return Request.answered(OK);
     const parts = [...byPartition].map(([context, added]) => {
-      const work: Work = { kind: 'watch', watchId, db, keys: added.map(({ key }) => key) };
-      return { context, work };
-    });
-    return this.#submitAll(session, parts, READ_ONLY, (replies) => {
-      for (const [at, added] of [...byPartition.values()].entries()) {
-        const reply = replies[at];
-        if (reply?.kind === 'integer')
+      const part = new Request({ kind: 'watch', watchId, db, keys: added.map(({ key }) => key) });
+      part.addStep((reply, next) => {
+        if (reply.kind === 'integer')
           for (const each of added) each.sinceIndex = Number(reply.value);
-      }
-      return OK;
+        next(reply);
+      });
+      return [context, part] as const;
     });
+    return this.#submitAll(share, parts, () => OK);
   }
 
-  unwatch(session: SessionPort): void {
+  /** UNWATCH or DISCARD: ends all watches of the session. */
+  unwatch({ session, share }: Client): void {
+    if (session.watchedKeys.length === 0) return;
     const contexts = new Set(
       session.watchedKeys.map(({ key }) => this.#partitions.findForKeys([key])),
     );
     const watchId = session.watchedKeys[0]?.watchId ?? 0;
     session.watchedKeys.length = 0;
     for (const context of contexts) {
-      if (context !== undefined) this.#endWatches(context, session, watchId);
+      if (context !== undefined) this.#endWatches(context, share, watchId);
     }
   }
 
+  /** Returns whether the session holds locks that it acquired with `SESSION`. */
   holdsLocks(session: SessionPort): boolean {
-    return this.#sessionLocks.holds(session);
+    return this.#connectionLocks.holds(session);
   }
 
-  releaseLocks(session: SessionPort): void {
-    this.#sessionLocks.releaseAll(session);
+  /** Ends the waits, the watches and the locks with `SESSION` of a connection that has closed. */
+  disconnect(client: Client): void {
+    this.waits.disconnect(client.share);
+    this.#connectionLocks.releaseAll(client.session);
+    this.unwatch(client);
+  }
+
+  /** Runs a command of the node itself on the leader of partition 0. */
+  askMeta(args: readonly ByteString[], complete: (reply: Reply) => void): void {
+    const work = { kind: 'command', caller: NOT_REPORTED, db: 0, requestId: '', args } as const;
+    const request = Request.of(work, this.#options.commands).onDone(complete);
+    this.#submit(this.#partitions.meta, request, undefined);
+  }
+
+  /**
+   * Waits until this node's replica contains every change that was acknowledged before the call
+   * (ReadIndex, thesis 6.4): the leader returns the index of its last entry, once that entry is
+   * committed and a majority has confirmed the leader, and the replica applies the log up to it.
+   *
+   * @param done called with the error if there is no leader, or if the replica lags too far behind
+   */
+  catchUp(partition: number, done: (failure?: ErrorReply) => void): void {
+    const context = this.#partitions.get(partition);
+    const request = new Request({ kind: 'read-index' }).onDone((reply) => {
+      if (reply.kind === 'error') return done(reply);
+      const index = reply.kind === 'integer' ? Number(reply.value) : Number.POSITIVE_INFINITY;
+      context.partition.holdUntil(index, { release: () => done(), lose: () => done(LAGS) });
+    });
+    this.#submit(context, request, undefined);
   }
 
   /** @throws FencepostError `DATA_DAMAGED` if the body isn't a request */
@@ -261,23 +295,26 @@ export class Router implements RouterPort {
 
   /** @throws FencepostError `DATA_DAMAGED` if the body isn't a reply */
   receiveReply(fromNodeId: number, body: Buffer): void {
-    this.#forwarder.receive(fromNodeId, body);
+    const { startId, id, partition, answer } = decodeResponse(body);
+    if (startId !== this.#cluster.startId) return;
+    if (answer.kind === 'forgotten') this.#noteGap(fromNodeId, id);
+    else this.#queues[partition]?.receive(id, answer);
   }
 
   /** Called when the link to a node breaks. Requests and replies in flight may be lost. */
   linkDown(nodeId: number): void {
     this.#receiver.linkDown(nodeId);
-    this.#forwarder.linkDown(nodeId);
+    this.#noteGap(nodeId, Number.POSITIVE_INFINITY);
   }
 
   /**
-   * Retries the commands that are waiting. Called at the end of every turn, because a partition may
+   * Retries the requests that are queued. Called at the end of every turn, because a partition may
    * have a new leader, or its replica here may have applied more entries.
    */
   leadersChanged(): void {
-    this.#execution.leadersChanged();
+    this.#execution.waiting.leadersChanged();
     this.#receiver.pump();
-    this.#forwarder.pump();
+    for (const queue of this.#queues) queue.pump();
   }
 
   /** Returns the requests that wait for keys of a partition, in no particular order. */
@@ -294,225 +331,151 @@ export class Router implements RouterPort {
     };
   }
 
+  /** See `Lane.oldestQueuedMicros`. Undefined if there is no such request on this node. */
+  get oldestQueuedMicros(): number | undefined {
+    let micros = this.#receiver.oldestQueuedMicros;
+    for (const { lane } of this.#queues) micros = Math.min(micros, lane.oldestQueuedMicros);
+    return Number.isFinite(micros) ? micros : undefined;
+  }
+
   /** Runs the waiting commands whose keys have changed. Called before a turn ends. */
   serveWaiters(): void {
-    this.#execution.serveWaiters();
+    this.#execution.waiting.serve();
   }
 
   /** Replies to the commands whose deadline has passed. Called about every 50 ms. */
   tick(nowMs: number): void {
     this.#clock.advance(nowMs);
-    this.#forwarder.waits.endLate();
-    this.#sessionLocks.tick(nowMs);
+    this.waits.endLate();
+    this.#connectionLocks.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
-    this.#forwarder.tick();
+    for (const queue of this.#queues) queue.tick();
     this.#receiver.tick();
     this.#execution.tick();
-    this.#receiver.pump();
   }
 
-  #executeAt(
+  /** Also loads the scripts that the cluster doesn't know yet. The reply waits for that. */
+  #submit(context: PartitionContext, request: Request, share: Share | undefined): Request {
+    const queue = this.#queueOf(context);
+    // If this node also leads partition 0, running the request stores its scripts.
+    if (!this.#partitions.meta.partition.ready || !queue.mayRunAtOnce(share)) {
+      this.#gate.loadUnknownScripts(request);
+    }
+    queue.submit(request, share);
+    // The end of the turn sends the request, or tries it again.
+    if (request.state !== 'withheld') this.#options.beginTurn();
+    return request;
+  }
+
+  /** PUBLISH returns the number of subscribers on the client's node, whichever node runs it. */
+  #publish(
     context: PartitionContext,
-    session: SessionPort,
+    { session, share }: Client,
     command: PartitionCommand,
     args: readonly ByteString[],
-  ): Outcome {
-    const waitMsMax = command.wait?.msMaxOf(args);
-    if (waitMsMax !== undefined || isSessionLock(command, args)) {
-      return this.#requestLock(context, session, command, args, waitMsMax);
-    }
-    this.#options.beginTurn();
-    const requestId = this.#createRequestId(command, args);
-    const runsAtOnce =
-      this.#forwarder.mayRunAtOnce(context) &&
-      (command.group !== 'scripting' || this.#gate.isOpen(command.name, args));
-    if (!runsAtOnce) {
-      const own = findOwnReplies(this.#execution, session, [{ command, args }]);
-      if ('kind' in own) return new Outcome(own);
-      const work = this.#workOf(session, args, requestId);
-      const request = { context, work, policy: retryPolicyOf(command, requestId) };
-      return this.#submit(session, request, (reply) => chooseReply(own[0], reply));
-    }
-    if (context.queue.size > 0) this.#execution.serveFirst(context, [{ db: session.db, args }]);
-    context.enter(session, session.db, 'nothing', requestId, this.#cluster.nodeId, false);
-    const outcome = this.#execution.runCommand(context, command, args);
-    // Without peers, no other leader could run the command.
-    if (!outcome.ready && this.#cluster !== NO_PEERS) {
-      this.#recoverIfLost(outcome, context, session, command, args, requestId);
-    }
-    return outcome;
+  ): Request {
+    const runsAtOnce = this.#queueOf(context).mayRunAtOnce(share);
+    const counts = runsAtOnce ? [] : findOwnReplies(context, session, [{ command, args }]);
+    if ('kind' in counts) return Request.answered(counts);
+    let [own] = counts;
+    const request = new Request(workOf(session, args), command);
+    request.addStep((reply, next) => next(chooseReply(own, reply)));
+    this.#submit(context, request, share);
+    if (request.state === 'withheld') own ??= request.reply;
+    return request;
   }
 
-  /** Runs a command of the node itself on the leader of partition 0. */
-  askMeta(args: readonly ByteString[], complete: (reply: Reply) => void): void {
-    this.#forwarder.askMeta(args, complete);
-  }
-
-  /** Waits until this node's replica of a partition is up to date; see `Forwarder.catchUp`. */
-  catchUp(partition: number, done: (failure?: ErrorReply) => void): void {
-    this.#options.beginTurn();
-    this.#forwarder.catchUp(this.#partitions.get(partition), done);
+  /**
+   * Submits a command that may wait for its keys to change, or whose lock is released when the
+   * connection closes. Later requests refer to it by its id.
+   *
+   * @param waitMs undefined if it doesn't wait
+   */
+  #submitCancellable(
+    context: PartitionContext,
+    { session, share }: Client,
+    { command, args }: QueuedCommand & { readonly command: PartitionCommand },
+    waitMs: number | undefined,
+  ): Request {
+    const { nodeId, startId } = this.#cluster;
+    this.#requestCount += 1;
+    const { server } = this.#options;
+    this.#requestIdPrefix ??= `${nodeId}:${startId || server.randomSeed().toString(36)}:`;
+    const id = this.#requestIdPrefix + this.#requestCount.toString(36);
+    const isForConnection = isSessionLock(command, args);
+    const work = isForConnection
+      ? workOf(session, withoutHeartbeat(args), sessionIdOf(id))
+      : workOf(session, args, cancellableIdOf(id));
+    const request = new Request(work, command);
+    if (waitMs !== undefined) this.waits.add(request, waitMs);
+    if (request.isDone) return request;
+    if (!isForConnection) return this.#submit(context, request, share);
+    const needsHeartbeats = work.args.length < args.length;
+    this.#connectionLocks.acquire({ session, share, context, work, needsHeartbeats }, request);
+    return request;
   }
 
   /**
    * Delays the reply to an ACL command until this node knows the same users as the leader that ran
    * it. Otherwise, a client could create a user and then fail to log in.
    */
-  #untilCaughtUp(outcome: Outcome): Outcome {
-    const { meta } = this.#partitions;
-    if (outcome.ready || meta.partition.ready) return outcome;
-    const delayed = new Outcome(NONE, 1);
-    outcome.onReady(() => {
-      const { reply } = outcome;
-      if (reply.kind === 'error') delayed.replace(reply);
-      else this.#forwarder.catchUp(meta, () => delayed.replace(reply));
-    });
-    return delayed;
-  }
-
-  /**
-   * Runs a command that may wait for its keys to change, or whose lock is released when the
-   * connection closes.
-   *
-   * @param msMax how long the command waits; undefined if it doesn't
-   */
-  #requestLock(
-    context: PartitionContext,
-    session: SessionPort,
-    command: PartitionCommand,
-    args: readonly ByteString[],
-    msMax: number | undefined,
-  ): Outcome {
-    const { server, beginTurn } = this.#options;
-    this.#requestCount += 1;
-    this.#waitIdPrefix ??= this.#requestIdPrefix || `0:${server.randomSeed().toString(36)}:`;
-    const id = this.#waitIdPrefix + this.#requestCount.toString(36);
-    const isForSession = isSessionLock(command, args);
-    const requestId = isForSession ? sessionIdOf(id) : cancellableIdOf(id);
-    const forLeader = isForSession ? withoutHeartbeat(args) : args;
-    const work = {
-      ...this.#workOf(session, forLeader, requestId),
-      ...(msMax !== undefined && { ticket: NEW_TICKET }),
-    };
-    const outcome = new Outcome(NONE, 1);
-    const send = (reply: Reply): void => outcome.replace(reply);
-    const lock = { session, context, work, needsHeartbeats: forLeader.length < args.length };
-    const complete = isForSession ? this.#sessionLocks.request(lock, send) : send;
-    if (typeof complete === 'object') return new Outcome(complete);
-    // A lock stores the id, so a second attempt recognizes it. A list element doesn't.
-    const isLock = command.name === 'klock' || command.name === 'kmlock';
-    const policy = retryPolicyOf(command, isLock ? requestId : '');
-    beginTurn();
-    const request = { context, work, policy, connectionId: session.id, complete };
-    if (msMax === undefined) this.#forwarder.submit(request);
-    else outcome.wait = this.#forwarder.waits.add(request, keysOf(command, args) ?? [], msMax);
-    return outcome;
-  }
-
-  /**
-   * Queues the command again if its outcome is lost. Allocates little, because this is called for
-   * almost every command, but few outcomes are lost.
-   */
-  #recoverIfLost(
-    outcome: Outcome,
-    context: PartitionContext,
-    session: SessionPort,
-    command: PartitionCommand,
-    args: readonly ByteString[],
-    requestId: ByteString,
-  ): void {
-    const { db } = session;
-    const arrival = this.#forwarder.arrive();
-    const ownReply = command.runs === 'channel' ? outcome.reply : undefined;
-    outcome.onLoss((loss, reason) => {
-      const work = { ...this.#workOf(session, args, requestId), db };
-      const policy = retryPolicyOf(command, requestId);
-      const complete = (reply: Reply): void => outcome.replace(chooseReply(ownReply, reply));
-      const request = { context, work, policy, connectionId: session.id, complete };
-      this.#forwarder.recover(request, arrival, loss, reason);
+  #delayUntilCaughtUp(request: Request): void {
+    request.addStep((reply, next) => {
+      if (reply.kind === 'error' || this.#partitions.meta.partition.ready) next(reply);
+      else this.catchUp(0, () => next(reply));
     });
   }
 
-  #endWatches(context: PartitionContext, { id }: SessionPort, watchId: number): void {
-    const work: Work = { kind: 'unwatch', watchId };
-    const complete = (): void => undefined;
-    this.#forwarder.submit({ context, work, policy: READ_ONLY, connectionId: id, complete });
-  }
-
-  /** Has the leader run the work. `convert` turns its reply into the session's reply. */
-  #submit(
-    { id: connectionId }: SessionPort,
-    { context, work, policy }: Pick<Request, 'context' | 'work' | 'policy'>,
-    convert: (reply: Reply) => Reply,
-  ): Outcome {
-    const outcome = new Outcome(NONE, 1);
-    const complete = (reply: Reply): void => outcome.replace(convert(reply));
-    this.#options.beginTurn();
-    this.#forwarder.submit({ context, work, policy, connectionId, complete });
-    return outcome;
-  }
-
-  /** Has several leaders run work, and merges their replies in the order of the parts. */
+  /** Submits a request to each of several partitions, and merges their replies in that order. */
   #submitAll(
-    { id: connectionId }: SessionPort,
-    parts: readonly Pick<Request, 'context' | 'work'>[],
-    policy: RetryPolicy,
+    share: Share,
+    parts: readonly (readonly [PartitionContext, Request])[],
     merge: (replies: readonly Reply[]) => Reply,
-  ): Outcome {
-    const outcome = new Outcome(NONE, 1);
+  ): Request {
+    const whole = new Request();
     const replies: Reply[] = parts.map(() => NONE);
     let missingCount = parts.length;
-    this.#options.beginTurn();
-    for (const [at, { context, work }] of parts.entries()) {
-      const complete = (reply: Reply): void => {
+    for (const [at, [context, part]] of parts.entries()) {
+      // The merged reply counts towards the share like that of the first part.
+      whole.chain ??= this.#queueOf(context).chainOf(share);
+      part.onDone((reply) => {
         replies[at] = reply;
         missingCount -= 1;
-        if (missingCount === 0) outcome.replace(findError(replies, policy) ?? merge(replies));
-      };
-      this.#forwarder.submit({ context, work, policy, connectionId, complete });
+        if (missingCount > 0) return;
+        const { mutates } = retryPolicyOf(part.work, context.commands);
+        whole.micros = part.micros;
+        whole.finish(findError(replies, mutates) ?? merge(replies));
+      });
+      this.#submit(context, part, share);
     }
-    return outcome;
+    return whole;
   }
 
-  #mayRunAtOnce(context: PartitionContext, queue: readonly QueuedCommand[]): boolean {
-    if (!this.#forwarder.mayRunAtOnce(context)) return false;
-    return queue.every(
-      ({ command, args }) => command.group !== 'scripting' || this.#gate.isOpen(command.name, args),
-    );
+  #endWatches(context: PartitionContext, share: Share, watchId: number): void {
+    this.#submit(context, new Request({ kind: 'unwatch', watchId }), share);
   }
 
-  #workOf(session: SessionPort, args: readonly ByteString[], requestId = ''): CommandWork {
-    const { db } = session;
-    return { kind: 'command', caller: this.#callerOf(session), db, requestId, args };
+  /** Called if a node's answers to the requests up to `lastId` may be lost. */
+  #noteGap(nodeId: number, lastId: number): void {
+    for (const { inFlight } of this.#queues) inFlight.noteGap(nodeId, lastId, this.#clock.nowMs);
   }
 
-  /** Describes the client to the node that runs its command. Truncates long client names. */
-  #callerOf(session: SessionPort): Caller {
-    const { peerAddress, name, account, protocol, noTouch, author } = session;
-    return {
-      peerAddress,
-      name: name.slice(0, limits.forwardedNameBytesMax),
-      account,
-      protocol,
-      noTouch,
-      author,
-    };
+  #queueOf({ partition }: PartitionContext): ForwardQueue {
+    const queue = this.#queues[partition.id];
+    assert(queue !== undefined, 'every partition has a queue');
+    return queue;
   }
+}
 
-  /** Returns '' unless the command needs an id because the cluster has no receipts yet. */
-  #createRequestId(command: Command, args: readonly ByteString[]): ByteString {
-    if (this.#requestIdPrefix === '' || this.#forwarder.usesReceipts) return '';
-    if (!isAcquisition(command, args)) return '';
-    this.#requestCount += 1;
-    return this.#requestIdPrefix + this.#requestCount.toString(36);
-  }
+function workOf(session: SessionPort, args: readonly ByteString[], requestId = ''): CommandWork {
+  return { kind: 'command', caller: copyOfCaller(session), db: session.db, requestId, args };
 }
 
 /**
  * Returns the error for a command that ran in several partitions, if any of them failed. If only
  * some of them may have made a change, the outcome of the command is uncertain.
  */
-function findError(replies: readonly Reply[], { mutates }: RetryPolicy): ErrorReply | undefined {
+function findError(replies: readonly Reply[], mutates: boolean): ErrorReply | undefined {
   const errors = replies.filter((reply) => reply.kind === 'error');
   const [first] = errors;
   if (first === undefined) return undefined;

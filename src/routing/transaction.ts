@@ -5,26 +5,22 @@ import {
   NOTHING_WRITTEN,
   type QueuedCommand,
   type Rollback,
-  type SessionPort,
+  STOPPED,
   stepsOf,
   timeLimitReply,
-  type WatchedKey,
 } from '../commands/context.ts';
-import { type Execution, replyTooLong, withhold } from '../execution/execution.ts';
+import { replyTooLong } from '../execution/execution.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
-import type { ForwardedCommand, Work } from '../execution/work.ts';
-import type { Outcome } from '../partition/outcome.ts';
-import { array, type ErrorReply, NULL, NULL_ARRAY, type Reply, replyBytes } from '../resp/reply.ts';
-import { chooseReply, findOwnReplies } from './own-replies.ts';
-import { type Request, retryPolicyOf } from './request.ts';
+import { Request } from '../execution/request.ts';
+import { copyOfCaller, type ForwardedCommand, type OwnCommands } from '../execution/work.ts';
+import { array, type ErrorReply, NULL, type Reply, replyBytes } from '../resp/reply.ts';
+import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
+import type { Client } from './share.ts';
 
-export interface TransactionOptions {
+export interface TransactionOptions extends Client {
   readonly context: PartitionContext;
-  readonly session: SessionPort;
-  readonly caller: Caller;
   readonly queue: readonly QueuedCommand[];
-  readonly execution: Execution;
-  /** Has the leader forget the session's watches. */
+  /** Tells the leader to forget the session's watches. */
   readonly endWatches: (watchId: number) => void;
 }
 
@@ -32,104 +28,118 @@ export interface TransactionOptions {
 const WRITTEN = 'its writes were applied';
 
 /**
- * One EXEC. The leader runs the commands that use its partition. Those that affect only the session
- * (SELECT, PING, CLIENT…) run on this node, once, however often the others are sent.
+ * One EXEC. The leader runs the commands that use its partition, as one request. Those that affect
+ * only the session (SELECT, PING, CLIENT…) run on this node, once, however often the request runs:
+ * in their order if this node leads, and otherwise before the request or after its reply.
  */
-export class Transaction {
+export class Transaction implements OwnCommands {
+  readonly request: Request;
+  replyBytes = 0;
   readonly #options: TransactionOptions;
   /** The session's state when EXEC arrived. */
   readonly #db: number;
   readonly #watchId: number;
-  readonly #watchedCount: number;
-  readonly #watched: readonly WatchedKey[];
+  readonly #isWatching: boolean;
+  /** The position in the queue of each of the leader's commands. */
+  readonly #positions: number[] = [];
   /** The replies that this node provides, by position in the queue. */
-  #ownReplies: (Reply | undefined)[] = [];
-  /** The database that the session's commands have selected; undefined until they have run. */
+  readonly #ownReplies: (Reply | undefined)[] = [];
+  /** The session's commands before this position have run. */
+  #ranCount = 0;
+  #isShown = false;
+  /** The database that the session's commands have selected; undefined until one has run. */
   #selectedDb: number | undefined;
 
   /** Takes over the session's watches. */
   constructor(options: TransactionOptions) {
-    const { db, watchedKeys } = options.session;
+    const { session } = options;
+    const { watchedKeys } = session;
     this.#options = options;
-    this.#db = db;
+    this.#db = session.db;
     this.#watchId = watchedKeys[0]?.watchId ?? 0;
-    this.#watchedCount = watchedKeys.length;
-    this.#watched = watchedKeys.length > limits.recheckedWatchCountMax ? [] : [...watchedKeys];
+    this.#isWatching = watchedKeys.length > 0;
+    this.request = new Request({
+      kind: 'transaction',
+      caller: copyOfCaller(session),
+      watchId: this.#watchId,
+      watchedCount: watchedKeys.length,
+      watched: watchedKeys.length > limits.recheckedWatchCountMax ? [] : [...watchedKeys],
+      queue: this.#partitionCommands(),
+      own: this,
+    }).addStep((reply, next) => next(this.#finish(reply)));
     watchedKeys.length = 0;
   }
 
-  /** Runs all commands in their order. This node must lead the partition. */
-  runHere(nodeId: number): Outcome {
-    const { context, session, queue, execution } = this.#options;
-    if (context.queue.size > 0) execution.serveFirst(context, this.#partitionCommands());
-    const watched = { watchedCount: this.#watchedCount, watched: this.#watched };
-    if (!execution.takeWatches(context, { nodeId, watchId: this.#watchId }, watched)) {
-      return withhold(context, NULL_ARRAY);
-    }
-    this.#show();
-    const outcome = execution.runTransaction(context, queue, { caller: session, nodeId, session });
-    const { reply } = outcome;
-    if (reply.kind === 'array') {
-      this.#selectedDb = session.db;
-      this.#ownReplies = queue.map(({ command: { runs } }, at) =>
-        runs === 'session' || runs === 'channel' ? reply.items[at] : undefined,
-      );
-    } else {
-      session.db = this.#db;
-    }
-    return outcome;
-  }
-
-  /** Does this node's part before the request is sent. Returns the reply if none is needed. */
-  prepareToForward(): Reply | undefined {
-    const { session, queue, execution } = this.#options;
+  /** Does this node's part of a request that can't run at once. It may need no leader. */
+  prepare(): void {
+    const { context, session, queue } = this.#options;
     this.#show();
     // Without watched keys, the transaction runs unless it fails as a whole. Apply its effects on
     // the session now, because the session's next commands depend on them.
-    if (this.#watchedCount === 0) {
-      const refusal = this.#runSessionCommands(NOTHING_WRITTEN);
-      if (refusal !== undefined) return this.#finish(refusal);
-      if (queue.every(({ command }) => command.runs === 'session')) return this.#finish(array([]));
+    if (!this.#isWatching) {
+      const refusal = this.#runRest(NOTHING_WRITTEN);
+      if (refusal !== undefined) return this.request.finish(refusal);
+      if (this.#positions.length === 0) return this.request.finish(array([]));
     }
-    const counts = findOwnReplies(execution, session, queue);
-    if ('kind' in counts) return this.#finish(this.#stop('time', counts, NOTHING_WRITTEN));
+    const counts = findOwnReplies(context, session, queue);
+    if ('kind' in counts) return this.request.finish(this.#stop('time', counts, NOTHING_WRITTEN));
     for (const [at, count] of counts.entries()) this.#ownReplies[at] ??= count;
-    return undefined;
   }
 
-  /** Returns the request that has a leader run the transaction, and completes `outcome`. */
-  requestFor(outcome: Outcome): Request {
-    const { context, session, caller, queue } = this.#options;
-    const commands = queue.map(({ command }) => command).filter(({ runs }) => runs !== 'session');
-    const writes = commands.filter((command) => retryPolicyOf(command).mutates);
-    const work: Work = {
-      kind: 'transaction',
-      caller,
-      watchId: this.#watchId,
-      watchedCount: this.#watchedCount,
-      watched: this.#watched,
-      queue: this.#partitionCommands(),
-    };
-    const policy = {
-      mutates: writes.length > 0,
-      idempotent: writes.length === 0,
-      changesMeta: writes.some(({ runs }) => runs === 'meta'),
-    };
-    const complete = (reply: Reply): void => outcome.replace(this.#finish(reply));
-    return { context, work, policy, connectionId: session.id, complete };
+  /** Called after the first attempt of a request that could run at once. */
+  noteAttempt(): void {
+    const { share, queue } = this.#options;
+    const { reply } = this.request;
+    if (reply.kind === 'array') {
+      // Another leader would count its own subscribers.
+      for (const [at, position] of this.#positions.entries()) {
+        if (queue[position]?.command.runs === 'channel')
+          this.#ownReplies[position] = reply.items[at];
+      }
+    } else if (this.#positions.length < queue.length) {
+      // The state of the session isn't final yet.
+      share.pauseBehind(this.request);
+    }
+  }
+
+  runBefore(index: number): Caller | undefined {
+    const { context, session, queue } = this.#options;
+    const { observer, sessions, timeLimit } = context.server;
+    const end = this.#positions[index] ?? queue.length;
+    let caller: Caller | undefined;
+    this.#show();
+    for (; this.#ranCount < end && this.replyBytes <= limits.replyBytesMax; this.#ranCount += 1) {
+      const queued = queue[this.#ranCount];
+      // A closed connection, even one that the transaction has closed, must not subscribe again.
+      if (queued?.command.runs !== 'session' || !sessions.find(session.id)) continue;
+      const { command, args } = queued;
+      timeLimit.step(stepsOf(command));
+      const beganMicros = observer.micros();
+      let reply: Reply = STOPPED;
+      try {
+        reply = command.execute(sessionContextOf(context, session, 'transaction'), args);
+      } finally {
+        this.#selectedDb = session.db;
+        observer.commandDone(session, command, args, observer.micros() - beganMicros, reply);
+      }
+      this.#ownReplies[this.#ranCount] = reply;
+      this.replyBytes += replyBytes(reply);
+      caller = session;
+    }
+    return caller;
   }
 
   /** Turns the leader's reply into the client's. */
   #finish(reply: Reply): Reply {
-    const { context, session, queue, endWatches } = this.#options;
+    const { session, queue, endWatches } = this.#options;
     if (reply.kind !== 'array') {
       // The session may have selected another database in the meantime.
       if (session.db === this.#selectedDb) session.db = this.#db;
-      if (reply.kind === 'error' && this.#watchedCount > 0) endWatches(this.#watchId);
+      if (reply.kind === 'error' && this.#isWatching) endWatches(this.#watchId);
       return reply;
     }
-    if (this.#selectedDb === undefined && context.server.sessions.find(session.id) !== undefined) {
-      const refusal = this.#runSessionCommands(WRITTEN);
+    if (this.#ranCount < queue.length) {
+      const refusal = this.#runRest(WRITTEN);
       if (refusal !== undefined) return refusal;
     }
     const items = reply.items[Symbol.iterator]();
@@ -143,36 +153,20 @@ export class Transaction {
   }
 
   /**
-   * Runs the commands that affect only the session, with their own time limit.
+   * Runs the session's remaining commands, with their own time limit.
    *
    * @param consequence what happened to the other commands, for the error message
    * @returns the error that stopped them, if any
    */
-  #runSessionCommands(consequence: string): ErrorReply | undefined {
-    const { session, queue, execution } = this.#options;
-    const context = execution.sessionContext(session, 'transaction');
-    const { timeLimit } = context.server;
-    let bytes = 0;
-    timeLimit.begin();
+  #runRest(consequence: string): ErrorReply | undefined {
+    this.#options.context.server.timeLimit.begin();
     try {
-      const run = execution.observed();
-      for (const [at, queued] of queue.entries()) {
-        const { command, args } = queued;
-        if (command.runs !== 'session') continue;
-        timeLimit.step(stepsOf(command));
-        const reply = run(session, queued, () => command.execute(context, args));
-        this.#ownReplies[at] = reply;
-        bytes += replyBytes(reply);
-        if (bytes > limits.replyBytesMax) {
-          return this.#stop('reply_size', replyTooLong(consequence), consequence);
-        }
-      }
-      return undefined;
+      this.runBefore(this.#positions.length);
     } catch (thrown) {
       return this.#stop('time', timeLimitReply(thrown, consequence), consequence);
-    } finally {
-      this.#selectedDb = session.db;
     }
+    if (this.replyBytes <= limits.replyBytesMax) return undefined;
+    return this.#stop('reply_size', replyTooLong(consequence), consequence);
   }
 
   /** Reports a limit that discards the transaction, as the leader would. Returns the refusal. */
@@ -187,9 +181,11 @@ export class Transaction {
   #partitionCommands(): readonly ForwardedCommand[] {
     const commands: ForwardedCommand[] = [];
     const selecting = { db: this.#db };
-    for (const { command, args } of this.#options.queue) {
+    for (const [at, { command, args }] of this.#options.queue.entries()) {
       if (command.name === 'select') selectDatabase(selecting, args[1] ?? '');
-      if (command.runs !== 'session') commands.push({ db: selecting.db, args });
+      if (command.runs === 'session') continue;
+      commands.push({ db: selecting.db, args });
+      this.#positions.push(at);
     }
     return commands;
   }
@@ -198,6 +194,8 @@ export class Transaction {
   #show(): void {
     const { context, session, queue } = this.#options;
     const { monitors } = context.server.observer;
+    if (this.#isShown) return;
+    this.#isShown = true;
     if (!monitors.isActive) return;
     const source = { db: this.#db, peerAddress: session.peerAddress };
     for (const { command, args } of queue) {

@@ -1,6 +1,5 @@
 import { limits } from '../base/limits.ts';
-import { type Pace, type RunTimes, storingMicros } from './run-times.ts';
-import { SlowRequests } from './slow-requests.ts';
+import { SlowWork } from './slow-work.ts';
 import { type TurnClock, type Worker, WorkQueue, type WorkQueueOptions } from './work-queue.ts';
 
 /** A connection that writes all its replies of a turn at once. */
@@ -12,11 +11,8 @@ export interface Flushable {
 
 export interface TurnOptions {
   readonly clock: TurnClock;
-  readonly runTimes: RunTimes;
   /** Whether a partition's effects have reached the size limit of one entry. */
   readonly isFull: () => boolean;
-  /** Whether a partition has no leader, as far as this node knows. */
-  readonly isLeaderMissing: () => boolean;
   /** Asks the node to end this turn once all currently readable sockets have been read. */
   readonly requestEnd: () => void;
 }
@@ -33,24 +29,21 @@ export interface TurnOptions {
  * Workers with long commands have their own queue, which the others needn't wait for. If the others
  * leave no time for it, it comes first in the next turn.
  *
- * Slow requests run last, one per turn. Other requests then get at least as much time as the slow
- * one took. So a request waits for at most one slow request, and slow requests take up at most half
- * of a busy node's time.
+ * A request that has run out of its trial is slow. Slow requests run last, with their own budget.
+ * If they take longer than a whole turn, other requests then get as much time. So a request waits
+ * for at most one slow request, and slow requests take up at most half of a saturated node's time.
  */
 export class Turn {
-  /** Predicts which requests are slow. */
-  readonly runTimes: RunTimes;
   /** Messages, invalidations and the lines of MONITOR. */
   readonly deliveries: WorkQueue;
   /** HTTP requests that haven't started. Health checks must start even if no command can. */
   readonly http: WorkQueue;
   /** Connections that have to authenticate. */
   readonly unauthenticated: WorkQueue;
-  /** The requests of this node's clients that are known to be slow, or have never run. */
-  readonly slowRequests: Readonly<Record<Exclude<Pace, 'quick'>, SlowRequests>>;
   readonly #quick: WorkQueue;
   readonly #busy: WorkQueue;
   readonly #slow: WorkQueue;
+  readonly #slowWork: SlowWork;
   readonly #largeReplies: WorkQueue;
   readonly #options: TurnOptions;
   /** When the first command of the turn started; undefined before that. */
@@ -59,7 +52,7 @@ export class Turn {
   #running: Worker | undefined;
   #continuesRunning = false;
   /** A worker takes long if it needs more time than this, its share of the turn. */
-  #busyMicros: number = limits.slowRequestMicros;
+  #busyMicros: number = limits.trialMicros;
   /** Whether the busy workers had no time in the last turn. */
   #isBusyFirst = false;
   /** The total estimated time to store the changes of all commands so far. */
@@ -76,22 +69,20 @@ export class Turn {
   #othersRan = false;
 
   constructor(options: TurnOptions) {
-    const { clock, isFull, isLeaderMissing, requestEnd } = options;
+    const { clock, isFull, requestEnd } = options;
     const queueOf = (budgetMicros: number, more: Partial<WorkQueueOptions> = {}): WorkQueue =>
       new WorkQueue({ clock, budgetMicros, onQueued: requestEnd, ...more });
     const isPaused = (): boolean => this.isOver;
     const run = (worker: Worker): void => this.#run(worker);
     this.#options = options;
-    this.runTimes = options.runTimes;
     this.deliveries = queueOf(limits.deliveryMicrosMax);
     this.http = queueOf(limits.httpMicrosMax);
     this.unauthenticated = queueOf(limits.unauthenticatedMicrosMax, { isPaused });
     this.#quick = queueOf(limits.turnMicrosMax, { isPaused, run });
     this.#busy = queueOf(limits.turnMicrosMax, { isPaused, run });
-    this.#slow = queueOf(limits.slowRequestMicros, { isPaused: isFull });
+    this.#slow = queueOf(limits.slowMicrosMax, { isPaused: isFull });
+    this.#slowWork = new SlowWork(this.#slow);
     this.#largeReplies = queueOf(limits.largeReplyMicrosMax);
-    const slow = { clock, queue: this.#slow, isLeaderMissing };
-    this.slowRequests = { slow: new SlowRequests(slow), unproven: new SlowRequests(slow) };
   }
 
   /** Whether further commands have to wait for the next turn. */
@@ -122,6 +113,16 @@ export class Turn {
     return this.#share;
   }
 
+  /** How long a request may run before it counts as slow. The more workers wait, the shorter. */
+  get trialMicros(): number {
+    return this.#busyMicros;
+  }
+
+  /** The time at which the clock was last read. */
+  get nowMicros(): number {
+    return this.#options.clock.micros;
+  }
+
   /** Records that a command is starting. Returns the time of the last `update`. */
   begin(): number {
     const { micros } = this.#options.clock;
@@ -137,7 +138,7 @@ export class Turn {
 
   /** Returns the estimated time to store changes of this size, which the command causes later. */
   countStoring(bytes: number): number {
-    const micros = storingMicros(bytes);
+    const micros = Math.round(byteMicros * bytes);
     this.#storingMicros += micros;
     return micros;
   }
@@ -151,9 +152,13 @@ export class Turn {
     this.#continuesRunning = true;
   }
 
-  /** Queues a worker whose next command is slow. */
-  enqueueSlow(worker: Worker): void {
-    this.#slow.add(worker);
+  /**
+   * Queues a worker whose next command is slow. Returns false if too many are waiting.
+   *
+   * @param host the address of the client, without the port
+   */
+  enqueueSlow(worker: Worker, host = ''): boolean {
+    return this.#slowWork.add(worker, host);
   }
 
   /** Flushes the connection at the end of this turn. Must be called only once per turn. */
@@ -198,8 +203,6 @@ export class Turn {
     this.unauthenticated.runQueued();
     if (this.#quick.size + this.#busy.size > 0) this.#runCommands();
     this.#othersRan ||= this.#beganMicros !== undefined;
-    this.slowRequests.slow.maybeQueue();
-    this.slowRequests.unproven.maybeQueue();
     if (this.#slow.size > 0) this.#runSlow();
   }
 
@@ -239,7 +242,7 @@ export class Turn {
     const hasBusy = this.#busy.size > 0;
     const waitingCount = this.#quick.size + this.#busy.size;
     this.#share = Math.max(shareMin, Math.floor(limits.requestsPerTurnMax / waitingCount));
-    this.#busyMicros = Math.min(limits.slowRequestMicros, limits.turnMicrosMax / waitingCount);
+    this.#busyMicros = Math.min(limits.trialMicros, limits.turnMicrosMax / waitingCount);
     this.#quick.renewBudget();
     this.#busy.renewBudget();
     let busyCount = this.#isBusyFirst ? this.#busy.runQueued() : 0;
@@ -249,6 +252,7 @@ export class Turn {
     const hasRun = this.#beganMicros !== undefined;
     if (hasRun) this.#isBusyFirst = hasBusy && busyCount === 0;
     this.#share = limits.requestsPerTurnMax;
+    this.#busyMicros = limits.trialMicros;
   }
 
   /** Runs a worker, and finds out whether it is busy. */
@@ -273,16 +277,16 @@ export class Turn {
     (isBusy(worker) ? this.#busy : this.#quick).add(worker);
   }
 
-  /** Runs one command per worker, until they have taken as long as a slow request. */
+  /** Runs one command per worker, until they have spent their budget. */
   #runSlow(): void {
     const slow = this.#slow;
     this.readClock();
     if (this.#pausesSlow()) return;
     slow.renewBudget();
     this.#isRunningSlow = true;
-    slow.runQueued();
+    while (slow.runQueued() > 0);
     this.#isRunningSlow = false;
-    if (!slow.isSpent()) return;
+    if (slow.usedMicros < limits.turnMicrosMax) return;
     this.#slowPauseEndMicros = this.readClock() + slow.usedMicros;
     this.#othersRan = false;
   }
@@ -299,6 +303,9 @@ export const busyRunCount = 2;
 function isBusy({ longRunCount = 0 }: Worker): boolean {
   return longRunCount >= busyRunCount;
 }
+
+/** The cost of sending, checking, storing and applying one byte on each node. */
+const byteMicros = 0.02;
 
 /** With a smaller share, switching between connections would cost more than the requests. */
 const shareMin = 16;

@@ -251,9 +251,10 @@ export class Discovery implements DiscoveryPort {
       }
       // A new connection may wait for a leader as long as a command does.
       if (session.isInternal || ageMs < limits.leaderWaitMs) continue;
-      if (!session.connection.isWaiting && !needsLeader(session, commands)) continue;
+      const { hasOpenWait } = session.connection.share;
+      if (!hasOpenWait && !needsLeader(session, commands)) continue;
       this.#stallReconnects(session);
-      if (session.connection.isWaiting) session.connection.close('this node reaches no leader');
+      if (hasOpenWait) session.connection.close('this node reaches no leader');
       else session.connection.closeAfterReply();
     }
   }

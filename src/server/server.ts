@@ -42,7 +42,7 @@ interface ServerOptions {
   readonly onShutdown: () => void;
 }
 
-type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
+export type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
   Partial<Pick<RunningNode, 'backups'>>;
 
 /** The process-wide state and services that commands use, in every state of the node. */

@@ -7,7 +7,6 @@ import type { ReadFile } from '../config/secret-files.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { createLoop, Node } from '../node/node.ts';
 import type { PartitionListener } from '../partition/partition.ts';
-import { RunTimes } from '../scheduler/run-times.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { sampleMs } from '../telemetry/info.ts';
 import {
@@ -23,7 +22,7 @@ import type { ListenAddress } from './listener.ts';
 import { keyEventFlagsOf, nodeSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
 import { readinessOf } from './readiness.ts';
-import { Server, sha1Hex } from './server.ts';
+import { Server } from './server.ts';
 import { openCertificates, peerTls } from './tls.ts';
 
 interface StartOptions extends Pick<PortParts, 'config' | 'log' | 'createsCluster'> {
@@ -78,7 +77,7 @@ type Opened = StartOptions & Pick<PortParts, 'http' | 'certificates' | 'openFile
 async function start(options: Opened): Promise<RunningServer> {
   const { config, log, http, certificates, openFiles, onShutdown } = options;
   const commands = createCommandTable(allCommands);
-  const { clock, loop } = createLoop(new RunTimes({ commands, server: { sha1Hex } }));
+  const { clock, loop } = createLoop();
   const node = new Node({
     ...nodeSettingsOf(config),
     clock,

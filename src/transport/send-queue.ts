@@ -56,7 +56,10 @@ export class SendQueue {
   offer(packet: Packet): boolean {
     if (packet.kind === 'raft') return this.#offerRaft(packet);
     const lane = laneOf(packet) ?? 'ordered';
-    const bytesMax = waitingBytesMax[packet.kind];
+    const isLargeReply = packet.kind === 'reply' && packet.body.length > limits.smallReplyBytes;
+    const bytesMax = isLargeReply
+      ? limits.peerLargeReplyQueueBytesMax
+      : waitingBytesMax[packet.kind];
     if (this.#lanes[lane].offer(packet, packet.body.length, bytesMax)) return true;
     this.#askAgainBelow.set(
       lane,

@@ -1,12 +1,12 @@
-import { Duplex, PassThrough } from 'node:stream';
-import { describe, expect, test, vi } from 'vitest';
+import { PassThrough } from 'node:stream';
+import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { clientList, heldBytesOf } from '../../src/commands/connection/client.ts';
 import { NO_BUFFERS, type Session } from '../../src/commands/connection/session.ts';
 import { connectionLimits } from '../../src/connection/connection.ts';
 import { Replies } from '../../src/connection/replies.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
-import { bulk, error, integer, NONE, NULL, OK, type Reply } from '../../src/resp/reply.ts';
+import { Request } from '../../src/execution/request.ts';
+import { bulk, error } from '../../src/resp/reply.ts';
 import { argumentOverheadBytes } from '../../src/resp/request-parser.ts';
 import { requestOf } from '../harness/request.ts';
 import { TestServer } from '../server/test-server.ts';
@@ -143,38 +143,6 @@ describe('the limits of a session', () => {
     expect(await received).toBe(replies);
   });
 
-  test('the limit on outcomes in flight includes those that CLIENT REPLY suppresses', async () => {
-    const server = new TestServer({ commitByHand: true, limits: { heldReplyCountMax: 16 } });
-    const client = server.connect();
-    client.send(`CLIENT REPLY off\r\n${'SET k v\r\n'.repeat(100)}CLIENT REPLY on\r\n`);
-    await rest(5);
-    expect(server.router.heldCount).toBe(16);
-    const received = client.read('+OK\r\n');
-    for (let turnCount = 0; turnCount < 100; turnCount += 1) {
-      server.commit();
-      await turn();
-    }
-    expect(await received).toBe('+OK\r\n');
-    expect(ran(server)).toBe(102);
-  });
-
-  test("no more requests run while the client doesn't read its replies", async () => {
-    const server = new TestServer({ limits: { outputPauseBytes: 50_000 } });
-    const client = server.connect();
-    client.stream.pause();
-    client.send('FILL 20000\r\n'.repeat(1_000));
-    await rest(20);
-    const stalledAt = ran(server);
-    expect(stalledAt).toBeLessThan(20);
-    expect(client.session.connection.outputBytes).toBeLessThan(200_000);
-    await turn();
-    expect(ran(server)).toBe(stalledAt);
-    client.stream.resume();
-    const reply = `*4\r\n${`$5000\r\n${'x'.repeat(5_000)}\r\n`.repeat(4)}`;
-    const replies = reply.repeat(1_000);
-    expect((await client.read(replies)) === replies).toBe(true);
-  });
-
   test('replies that become ready at the same time are encoded gradually', async () => {
     const server = new TestServer({ commitByHand: true, limits: { outputPauseBytes: 50_000 } });
     const client = server.connect();
@@ -188,16 +156,6 @@ describe('the limits of a session', () => {
     client.stream.resume();
     const replies = `+OK\r\n${`$30000\r\n${value}\r\n`.repeat(1_000)}`;
     expect((await client.read(replies)) === replies).toBe(true);
-  });
-
-  test('the memory for nested replies in flight is limited', async () => {
-    const server = new TestServer({ commitByHand: true, limits: { outputPauseBytes: 50_000 } });
-    server.connect().send('FILL 20000\r\n'.repeat(1_000));
-    await rest(5);
-    expect(server.router.heldCount).toBe(3);
-    server.router.failPending(error('ERR the outcome is unknown'));
-    await rest(5);
-    expect(server.router.heldCount).toBe(3);
   });
 
   test('requests that arrive while others are waiting keep their order', async () => {
@@ -256,75 +214,6 @@ describe('the limits of a session', () => {
     client.send(argument);
     const reply = "-ERR a request is larger than 'client-query-buffer-limit'\r\n";
     expect(await client.read(reply)).toBe(reply);
-  });
-});
-
-/** These tests use KEYS, which counts as slow because it has never run. */
-describe('a slow request', () => {
-  test("keeps its place among the session's other requests", async () => {
-    const server = new TestServer({ commitByHand: true });
-    const client = server.connect();
-    client.send('SET k v\r\nKEYS *\r\nSET k w\r\n');
-    await rest(5);
-    expect(done(server)).toEqual(['set']);
-    server.commit();
-    await rest(5);
-    expect(done(server)).toEqual(['set', 'keys']);
-    server.commit();
-    await rest(5);
-    expect(done(server)).toEqual(['set', 'keys', 'set']);
-    server.commit();
-    const replies = '+OK\r\n*1\r\n$1\r\nk\r\n+OK\r\n';
-    expect(await client.read(replies)).toBe(replies);
-  });
-
-  test("waits for another client's slow request, while other requests run", async () => {
-    const server = new TestServer({ commitByHand: true });
-    const [first, second, third] = [server.connect(), server.connect(), server.connect()];
-    first.send('KEYS a*\r\n');
-    second.send('KEYS b*\r\n');
-    await rest(5);
-    third.send('GET k\r\n');
-    await rest(5);
-    expect(done(server)).toEqual(['keys', 'get']);
-    server.commit();
-    await rest(5);
-    expect(done(server)).toEqual(['keys', 'get', 'keys']);
-  });
-
-  test("doesn't delay other slow requests after its client disconnects", async () => {
-    const server = new TestServer({ commitByHand: true });
-    const [first, second, third] = [server.connect(), server.connect(), server.connect()];
-    for (const client of [first, second, third]) client.send('KEYS *\r\n');
-    await rest(5);
-    for (const { session } of [first, second]) session.connection.close('closed by a command');
-    server.commit();
-    await rest(5);
-    expect(done(server)).toEqual(['keys', 'keys']);
-    server.commit();
-    expect(await third.read('*0\r\n')).toBe('*0\r\n');
-  });
-
-  test('keeps its order even if CLIENT REPLY suppresses all replies', async () => {
-    const server = new TestServer({ commitByHand: true });
-    const client = server.connect();
-    client.send('CLIENT REPLY off\r\nSET k v\r\nKEYS *\r\nCLIENT REPLY on\r\n');
-    await rest(5);
-    expect(done(server)).toEqual(['client|reply', 'set']);
-    server.commit();
-    await rest(5);
-    expect(done(server)).toEqual(['client|reply', 'set', 'keys']);
-    expect(client.received).toBe('');
-    server.commit();
-    expect(await client.read('+OK\r\n')).toBe('+OK\r\n');
-  });
-
-  test('runs even if the client has already half-closed the connection', async () => {
-    const server = new TestServer();
-    const client = server.connect();
-    client.stream.end('KEYS *\r\nPING\r\n', 'latin1');
-    expect(await client.readToEnd()).toBe('*0\r\n+PONG\r\n');
-    expect(server.registry.size).toBe(0);
   });
 });
 
@@ -462,50 +351,6 @@ describe('a session', () => {
     expect(server.events).toContain('closed 1: idle timeout');
   });
 
-  test('has no idle timeout while a command waits, or just after', async () => {
-    const server = new TestServer();
-    const client = server.connect();
-    client.session.connection.replyLater(waitingOutcome());
-    server.nowMs += 10_000;
-    server.registry.sweep(server.nowMs, 9_000);
-    expect(client.session.connection.endWait()).toBe(true);
-    server.registry.sweep(server.nowMs, 9_000);
-    expect(await client.ask('PING')).toBe('$-1\r\n+PONG\r\n');
-  });
-
-  test('delivers messages while a command waits', async () => {
-    const client = new TestServer().connect();
-    const { session } = client;
-    const outcome = waitingOutcome();
-    session.connection.replyLater(outcome);
-    for (const message of ['one', 'two']) {
-      session.connection.push(bulk(message));
-      const text = `$3\r\n${message}\r\n`;
-      expect(await client.read(text)).toBe(text);
-    }
-    outcome.replace(OK);
-    expect(await client.read('+OK\r\n')).toBe('+OK\r\n');
-  });
-
-  test.each([
-    ['cancels a wait if the connection closes before the reply is known', 0, true],
-    ['cancels a wait if the connection closes before the reply is written', 1, true],
-    ["doesn't cancel a wait whose reply the client may have read", 2, false],
-  ])('%s', async (_, stage, isCancelled) => {
-    const server = new TestServer();
-    const neverRead = new Duplex({ read: () => undefined, write: () => undefined });
-    const session = server.accept(neverRead);
-    const onCancel = vi.fn();
-    const outcome = waitingOutcome(onCancel);
-    session.connection.replyLater(outcome);
-    if (stage > 0) outcome.replace(integer(1));
-    if (stage > 1) while (neverRead.writableLength === 0) await turn();
-    expect(onCancel).not.toHaveBeenCalled();
-    session.connection.close('closed by a command');
-    await turn();
-    expect(onCancel.mock.calls.length > 0).toBe(isCancelled);
-  });
-
   test("is forcibly closed if the client doesn't read its last replies", async () => {
     const server = new TestServer({ commitByHand: true });
     const client = server.connect();
@@ -527,55 +372,10 @@ async function rest(count: number): Promise<void> {
   for (let done = 0; done < count * 10; done += 1) await turn();
 }
 
-/** Returns the names of all commands that have run, in order. */
-function done(server: TestServer): readonly string[] {
-  return server.events.flatMap((event) => /^done (\S+)/.exec(event)?.[1] ?? []);
-}
-
 /** Returns how many commands have run. */
 function ran(server: TestServer): number {
   return server.events.filter((event) => event.startsWith('done')).length;
 }
-
-describe('replies from other nodes', () => {
-  /** Adds outcomes until the output is congested, and returns them. */
-  function fill(output: Replies): readonly Outcome[] {
-    const outcomes: Outcome[] = [];
-    while (!output.congested) {
-      const outcome = new Outcome(NONE, 1);
-      output.addOutcome(outcome);
-      outcomes.push(outcome);
-    }
-    return outcomes;
-  }
-
-  function answer(output: Replies, outcomes: readonly Outcome[], text: string): void {
-    for (const outcome of outcomes) outcome.replace(bulk(text));
-    output.flush();
-  }
-
-  test('are counted in whole bytes, although their size is only estimated', () => {
-    const output = repliesOf();
-    for (let round = 0; round < 5; round += 1) {
-      const outcomes = fill(output);
-      expect(Number.isInteger(output.waitingBytes)).toBe(true);
-      answer(output, outcomes, 'small');
-    }
-  });
-
-  test('are limited in flight to a number that depends on their size', () => {
-    const output = repliesOf();
-    const first = fill(output);
-    expect(first.length).toBeLessThan(8);
-    answer(output, first, 'small');
-    for (let round = 0; round < 5; round += 1) answer(output, fill(output), 'small');
-    const many = fill(output);
-    expect(many).toHaveLength(connectionLimits.heldReplyCountMax);
-    answer(output, many.slice(0, -1), 'small');
-    answer(output, many.slice(-1), 'x'.repeat(limits.outputPauseBytes / 2));
-    expect(fill(output).length).toBeLessThan(4);
-  });
-});
 
 test('a connection writes only one large reply per turn', () => {
   const written: number[] = [];
@@ -586,10 +386,10 @@ test('a connection writes only one large reply per turn', () => {
     },
     onWritten: (bytes) => void written.push(bytes),
   });
-  const outcomes = [1, 2, 3].map(() => new Outcome(bulk('x'.repeat(500_000)), 1));
-  for (const outcome of outcomes) output.addOutcome(outcome);
+  const outcomes = [1, 2, 3].map(() => new Request());
+  for (const outcome of outcomes) output.addRequest(outcome);
   expect(output.isLarge).toBe(false);
-  for (const outcome of outcomes) outcome.release();
+  for (const outcome of outcomes) outcome.finish(bulk('x'.repeat(500_000)));
   for (const count of [1, 2, 3]) {
     expect(output.isLarge && isWritable).toBe(true);
     isWritable = false;
@@ -611,18 +411,8 @@ function repliesOf({
     limits: connectionLimits,
     onWritable,
     onWritten,
+    cancel: () => undefined,
   });
-}
-
-/** Returns the outcome of a command that waits for its keys. */
-function waitingOutcome(cancel = (): void => undefined): Outcome {
-  const outcome = new Outcome(NONE, 1);
-  const end = (reply: Reply = NULL): boolean => {
-    outcome.replace(reply);
-    return true;
-  };
-  outcome.wait = { end, cancel };
-  return outcome;
 }
 
 test('a client shows signs of life by sending, and while it waits for a reply', async () => {

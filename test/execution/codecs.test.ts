@@ -30,7 +30,7 @@ const command = fc.record({ db, args });
 
 const caller = fc.record({
   peerAddress: text.map((address) => address.replaceAll('@', '')),
-  name: text,
+  name: text.map((name) => name.slice(0, limits.forwardedNameBytesMax)),
   account: fc.oneof(
     text.map(deletedAccount),
     text.map((name) => ({ ...UNLIMITED, name })),
@@ -47,7 +47,7 @@ const work: fc.Arbitrary<Work> = fc.oneof(
     caller,
     watchId: count,
     watchedCount: count,
-    watched: fc.constant([]),
+    watched: fc.array(fc.record({ db, key: text, sinceIndex: count })),
     queue: fc.array(command),
   }),
   fc.record({ kind: fc.constant('watch' as const), watchId: count, db, keys: fc.array(text) }),
@@ -55,15 +55,25 @@ const work: fc.Arbitrary<Work> = fc.oneof(
   fc.constant<Work>({ kind: 'read-index' }),
 );
 
-const request: fc.Arbitrary<PeerRequest> = fc.record({
-  startId: text,
-  id: count,
-  partition: count,
-  term: count,
-  isSlow: fc.boolean(),
-  scriptsIndex: count,
-  work,
-});
+const ticket = fc.record({ term: count, sequence: count, sinceMs: count });
+
+const request: fc.Arbitrary<PeerRequest> = fc
+  .record({
+    startId: text,
+    id: fc.constant(100_001),
+    partition: count,
+    term: count,
+    isSlow: fc.boolean(),
+    scriptsIndex: count,
+    sequence: fc.record({
+      previousId: fc.nat(100_000),
+      oldestId: fc.nat(100_001),
+      isBarrier: fc.boolean(),
+    }),
+    ticket: fc.option(ticket, { nil: undefined }),
+    work,
+  })
+  .map((each) => (each.work.kind === 'command' ? each : { ...each, ticket: undefined }));
 
 const { reply } = fc.letrec<{ reply: Reply }>((tie) => ({
   reply: fc.oneof(
@@ -94,7 +104,13 @@ const { reply } = fc.letrec<{ reply: Reply }>((tie) => ({
 const answer: fc.Arbitrary<ResponseBody> = fc.oneof(
   fc.record({ kind: fc.constant('done' as const), reply, micros: count, scriptsIndex: count }),
   fc.record({ kind: fc.constant('refused' as const), term: count, leader: count }),
-  fc.constantFrom<ResponseBody>({ kind: 'lost' }, { kind: 'forgotten' }),
+  fc.constantFrom<ResponseBody>(
+    { kind: 'lost' },
+    { kind: 'forgotten' },
+    { kind: 'returned' },
+    { kind: 'delayed' },
+  ),
+  fc.record({ kind: fc.constant('parked' as const), ticket }),
 );
 const response = fc.record({ startId: text, id: count, partition: count, answer });
 
@@ -102,20 +118,6 @@ test('a decoded request equals the encoded one', () => {
   fc.assert(
     fc.property(request, (each) => {
       expect(decodeRequest(encodeRequest(each))).toEqual(each);
-    }),
-  );
-});
-
-test('a request keeps its sequence', () => {
-  const step = fc.nat(100_000);
-  fc.assert(
-    fc.property(request, step, step, fc.boolean(), (each, previous, oldest, isFence) => {
-      const id = 100_001;
-      const sequence = { previousId: previous, oldestId: id - oldest, isFence };
-      const watched = [{ db: 1, key: each.startId, sinceIndex: previous }];
-      const work = each.work.kind === 'transaction' ? { ...each.work, watched } : each.work;
-      const sent = { ...each, id, sequence, work };
-      expect(decodeRequest(encodeRequest(sent))).toEqual(sent);
     }),
   );
 });
@@ -199,6 +201,8 @@ test('one large message does not enlarge the encoders permanently', async () => 
         id: 1,
         partition: 1,
         term: 1,
+        sequence: { previousId: 0, oldestId: 1, isBarrier: false },
+        ticket: undefined,
         isSlow: false,
         scriptsIndex: 0,
         work,

@@ -110,7 +110,7 @@ describe('beyond maxmemory', () => {
   });
 
   test('a refused write does not invalidate WATCH', () => {
-    routed.router.watch(routed.session, ['k']);
+    routed.router.watch(routed.client, ['k']);
     expect(errorOf(run('SET', 'k', 'v'))).toBe(OOM);
     expect(transaction('GET k')).toMatchObject({ kind: 'array' });
   });

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { Outcome } from '../../src/partition/outcome.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { Routed } from '../routing/routed.ts';
 import { timeLimitOf } from '../time-limit.ts';
 
@@ -18,6 +18,7 @@ function filled(partitionCount = 1): Routed {
   const routed = new Routed(partitionCount).lead();
   const names = Array.from({ length: 20_000 }, (_, at) => [`{tag}${at}`, 'v']).flat();
   routed.run('MSET', ...names);
+  routed.settle();
   routed.say('SET {tag}lease before PX 5000');
   routed.settle();
   return routed;
@@ -34,7 +35,7 @@ describe('a command that takes too long is rolled back', () => {
     redis.call('del', '{tag}1') redis.call('publish', 'c', 'm') redis.call('flushall')
     redis.call('set', '{tag}d', 'after')`;
   const everything = Array.from({ length: 32_000 }, (_, at) => `{tag}${at}`);
-  const cases: readonly (readonly [string, (routed: Routed) => Outcome])[] = [
+  const cases: readonly (readonly [string, (routed: Routed) => Request])[] = [
     ['a script', (routed) => routed.run('EVAL', `${writes} while true do end`, '0')],
     [
       'a script that catches errors',
@@ -112,10 +113,15 @@ test('KEYS in a large database returns an error that recommends SCAN', () => {
 test('each wait that ends has a time limit of its own', () => {
   const routed = new Routed(1, { timeLimit: timeLimitOf(100_000) }).lead();
   for (let at = 0; at < 500; at += 1) routed.say(`KLOCK a holder${at} 1000 LIMIT 500`);
+  const klock = routed.say('KLOCK a first 1000').command ?? expect.unreachable();
   const waits = Array.from({ length: 100 }, (_, at) =>
-    routed.say(`KLOCK a waiter${at} 1000 WAIT 1000 GET`),
+    routed.router.execute(
+      routed.open(),
+      klock,
+      `KLOCK a waiter${at} 1000 WAIT 1000 GET`.split(' '),
+    ),
   );
-  for (const { wait } of waits) wait?.end();
+  for (const request of waits) routed.router.waits.end(request);
   routed.settle();
   expect(new Set(waits.map(({ reply }) => reply.kind))).toEqual(new Set(['map']));
 });

@@ -1,12 +1,11 @@
 import { expect, test } from 'vitest';
 import { allCommands } from '../../src/commands/table.ts';
-import { WaitQueue } from '../../src/execution/wait-queue.ts';
+import { Request } from '../../src/execution/request.ts';
+import { type WaitingRequest, WaitQueue } from '../../src/execution/wait-queue.ts';
 import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
 import type { Partition } from '../../src/partition/partition.ts';
-import { NULL } from '../../src/resp/reply.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 
 const count = 3_000;
@@ -24,7 +23,7 @@ test('after a failover, a long queue for a semaphore is restored quickly in any 
 /** Queues requests for a lock that another client holds, and returns how long that takes. */
 function msToQueue(sequences: readonly number[]): number {
   const klock = allCommands.find(({ name }) => name === 'klock');
-  if (klock === undefined) throw new Error('KLOCK exists');
+  if (klock?.runs !== 'keys') throw new Error('KLOCK exists');
   const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 1 });
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   keyspace.join(0, 'pool', 'holder', 60_000, 'limit');
@@ -35,19 +34,14 @@ function msToQueue(sequences: readonly number[]): number {
     // As before each command, look for a request that can run now.
     const waiting = queue.find(0, 'pool');
     if (waiting !== undefined) expect(queue.findNext(waiting, () => false)).toBeUndefined();
-    queue.add({
-      nodeId: 1,
-      command: klock,
-      ticket: { term: 6, sequence, sinceMs: 1 },
-      outcome: new Outcome(NULL, 1),
-      work: {
-        kind: 'command',
-        caller: NOT_REPORTED,
-        db: 0,
-        requestId: `request ${sequence}`,
-        args: ['KLOCK', 'pool', `owner ${sequence}`, '60000', 'LIMIT', '1', 'WAIT', '60000'],
-      },
-    });
+    const args = ['KLOCK', 'pool', `owner ${sequence}`, '60000', 'LIMIT', '1', 'WAIT', '60000'];
+    const requestId = `request ${sequence}`;
+    const request = new Request(
+      { kind: 'command', caller: NOT_REPORTED, db: 0, requestId, args },
+      klock,
+    );
+    request.ticket = { term: 6, sequence, sinceMs: 1 };
+    queue.add(request as WaitingRequest);
   }
   const takenMs = performance.now() - startMs;
   const order = Array.from(queue.inOrder(0, 'pool'), ({ ticket }) => ticket.sequence);

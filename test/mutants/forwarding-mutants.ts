@@ -24,8 +24,8 @@ export const forwardingMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/execution/execution.ts',
-        from: 'work.args));\n            this.#record(context, receipt, outcome, effectCount);',
-        to: 'work.args));',
+        from: 'if (receipt !== undefined) {',
+        to: "if (receipt !== undefined && request.state !== 'parked') {",
       },
     ],
   },
@@ -54,8 +54,8 @@ export const forwardingMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'fence-unapplied',
-    breaks: 'the doubt ends when the fence is answered, before its index is applied',
+    name: 'barrier-unapplied',
+    breaks: 'the doubt ends when the barrier is answered, before its index is applied',
     catcher: 'routing',
     edits: [
       {
@@ -66,14 +66,14 @@ export const forwardingMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'fence-index',
-    breaks: 'the answer to a fence leaves out the entries that are not applied when it runs',
+    name: 'barrier-index',
+    breaks: 'the answer to a barrier leaves out the entries that are not applied when it runs',
     catcher: 'routing',
     edits: [
       {
         file: 'src/execution/execution.ts',
-        from: 'partition.withhold({\n        // Only now',
-        to: 'const { appliedIndex } = partition;\n    partition.withhold({\n        // Only now',
+        from: 'const waiter = {',
+        to: 'const { appliedIndex } = partition;\n    const waiter = {',
       },
       {
         file: 'src/execution/execution.ts',
@@ -83,13 +83,13 @@ export const forwardingMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: 'fence-keeps-waiters',
-    breaks: 'a fence leaves the waiting requests of its node in their queues',
+    name: 'barrier-keeps-waiters',
+    breaks: 'a barrier leaves the waiting requests of its node in their queues',
     catcher: 'routing',
     edits: [
       {
-        file: 'src/execution/request-receiver.ts',
-        from: 'context.queue.dropNode(nodeId);',
+        file: 'src/execution/request-stream.ts',
+        from: 'this.#context.queue.dropNode(this.#origin.nodeId);',
         to: '',
       },
     ],
@@ -101,8 +101,13 @@ export const forwardingMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/execution/request-receiver.ts',
-        from: 'if (sequence === undefined)\n            return id <=',
-        to: 'if (sequence === undefined || id <= origin.abandonedId)\n            return id <=',
+        from: 'this.#forgottenId = this.lastId;',
+        to: 'this.abandonedId = this.#forgottenId = this.lastId;',
+      },
+      {
+        file: 'src/execution/request-stream.ts',
+        from: 'id < this.#barrierId',
+        to: 'id <= this.#origin.abandonedId || id < this.#barrierId',
       },
     ],
   },
@@ -122,7 +127,9 @@ export const forwardingMutants: readonly Mutant[] = [
     name: 'deposed-overtakes',
     breaks: 'a deposed leader forwards commands before it knows the fate of earlier ones',
     catcher: 'routing',
-    edits: [{ file: 'src/routing/forwarder.ts', from: 'partition.mayReturnCommands', to: 'false' }],
+    edits: [
+      { file: 'src/routing/forward-queue.ts', from: 'partition.mayReturnCommands', to: 'false' },
+    ],
   },
   {
     name: 'blind-rewatch',

@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts';
 
 const heartbeats = 'src/routing/heartbeats.ts';
-const sessionLocks = 'src/routing/session-locks.ts';
+const connectionLocks = 'src/routing/connection-locks.ts';
 
 function mutant(name: string, breaks: string, edit: Edit): Mutant {
   return { name, breaks, edits: [edit], nodes: 1 };
@@ -20,7 +20,7 @@ export const heartbeatMutants: readonly Mutant[] = [
     to: 'heard === undefined',
   }),
   mutant('silence-too-short', 'a holder loses its lock before the time to live has passed', {
-    file: sessionLocks,
+    file: connectionLocks,
     from: 'measureSilenceMs(session) >= silenceMsMax',
     to: 'measureSilenceMs(session) >= 0.8 * silenceMsMax',
   }),

@@ -100,14 +100,11 @@ export const leaseMutants: readonly Mutant[] = [
     nodes: 3,
     edits: [
       {
-        file: 'src/routing/forwarder.ts',
-        from: 'if (!pending.done) {',
-        to: 'if (pending.work !== undefined) {',
-      },
-      {
         file: 'src/routing/forward-queue.ts',
-        from: 'slice(this.#head).filter(({ done }) => !done)',
-        to: 'slice(this.#head)',
+        from: 'timeOut(this.context, request, false);',
+        to:
+          'timeOut(this.context, request, false), ' +
+          'this.submit(new request.constructor(request.work, request.command));',
       },
     ],
   },
@@ -117,7 +114,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'a client that stops waiting for a lock stays in the queue',
     edits: [
       {
-        file: 'src/execution/execution.ts',
+        file: 'src/execution/waiting.ts',
         from: 'const request = queue.take(requestId);',
         to: "const request = queue.take('');",
       },

@@ -8,7 +8,6 @@ import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Raft } from '../../src/raft/raft.ts';
@@ -20,8 +19,8 @@ import {
   replicaOf,
   termOf,
 } from '../../src/raft/types.ts';
-import { integer } from '../../src/resp/reply.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
+import { TestWaiter } from '../partition/test-waiter.ts';
 
 const self = replicaOf(1, 1);
 const from = replicaOf(2, 1);
@@ -237,11 +236,10 @@ class MachineGroup {
   }
 
   /** Acquires a lock for a client, in a separate turn. */
-  grant(key: string, id: 0 | 1 = 0, isEarly = false): Outcome {
+  grant(key: string, id: 0 | 1 = 0, isEarly = false): TestWaiter {
     const partition = this.machine(this.leaderOf(id)).partitions[id];
     partition.keyspace.put(0, key, 'owner', NEVER);
-    const outcome = new Outcome(integer(1), 1);
-    outcome.isEarly = isEarly;
+    const outcome = new TestWaiter(isEarly);
     partition.withhold(outcome);
     this.settle();
     return outcome;
@@ -261,7 +259,7 @@ test('a leader whose disk stalls replies after two ticks, and keeps its follower
   );
   expect(outcomes.filter(({ ready }) => ready)).toHaveLength(1);
   group.run(2);
-  expect(outcomes.every(({ ready, reply }) => ready && reply.kind === 'integer')).toBe(true);
+  expect(outcomes.every(({ fate }) => fate === 'released')).toBe(true);
   group.run(4 * longTicks);
   expect([group.leader, group.term, group.grant('next').ready]).toEqual([1, term, true]);
   leader.isStalled = false;

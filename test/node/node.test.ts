@@ -14,6 +14,7 @@ import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import type { NodeOptions, RunningNode } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import { Share } from '../../src/routing/share.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { startNode } from './start-node.ts';
@@ -56,10 +57,14 @@ async function stop(): Promise<void> {
 
 function run(node: RunningNode, command: Command, ...args: string[]): Promise<Reply> {
   assert(isPartitionCommand(command), 'the command runs in a partition');
-  const outcome = node.router.execute(session, command, [command.name, ...args]);
+  const outcome = node.router.execute(
+    { session, share: new Share(node.router.pool, () => undefined) },
+    command,
+    [command.name, ...args],
+  );
   return new Promise((resolve) => {
-    if (outcome.ready) resolve(outcome.reply);
-    else outcome.onReady(() => resolve(outcome.reply));
+    if (outcome.isDone) resolve(outcome.reply);
+    else outcome.onDone(() => resolve(outcome.reply));
   });
 }
 

@@ -3,7 +3,6 @@ import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { createLoop, Node, type NodeOptions, type RunningNode } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
-import { RunTimes } from '../../src/scheduler/run-times.ts';
 
 const commands = createCommandTable(allCommands);
 
@@ -14,7 +13,7 @@ export async function startNode(
   listener?: PartitionListener,
 ): Promise<RunningNode> {
   const node = new Node({
-    ...createLoop(new RunTimes({ commands, server })),
+    ...createLoop(),
     partitionCount: 1,
     leaseGuardPercent: 1,
     memoryBytesMax: () => 2 ** 30,

@@ -9,6 +9,7 @@ import type { ServerPort } from '../../src/commands/context.ts';
 import { set } from '../../src/commands/keys/strings.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import type { RunningNode } from '../../src/node/node.ts';
+import { Share } from '../../src/routing/share.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { startNode } from './start-node.ts';
@@ -78,8 +79,12 @@ test('a leader stops even if no majority is left to commit a pending command', a
   // Right after an election, the leader does not know yet which followers can take over.
   if (raft !== undefined) Object.assign(raft, { progress: () => [] });
   assert(isPartitionCommand(set), 'the command runs in a partition');
-  const outcome = leader.router.execute(session, set, ['set', 'lock', 'me', 'NX', 'PX', '9000']);
-  expect(outcome.ready).toBe(false);
+  const outcome = leader.router.execute(
+    { session, share: new Share(leader.router.pool, () => undefined) },
+    set,
+    ['set', 'lock', 'me', 'NX', 'PX', '9000'],
+  );
+  expect(outcome.isDone).toBe(false);
   await leader.stop();
   expect(outcome.reply).toMatchObject({ kind: 'error' });
   for (const node of followers) await node.stop();

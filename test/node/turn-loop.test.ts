@@ -1,10 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
-import { createCommandTable } from '../../src/commands/command.ts';
 import { TurnLoop } from '../../src/node/turn-loop.ts';
-import { RunTimes } from '../../src/scheduler/run-times.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
-import { sha1Hex } from '../harness/request.ts';
 import { StillClock } from '../scheduler/turn-clock.ts';
 
 const lateMs = 150;
@@ -22,7 +19,6 @@ class Bench {
     clock: new StillClock(() => this.nowMs),
     defer: this.checks.defer,
     lateMs,
-    runTimes: new RunTimes({ commands: createCommandTable([]), server: { sha1Hex } }),
   });
 
   constructor() {

@@ -1,11 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { Outcome } from '../../src/partition/outcome.ts';
 import { WithheldOutcomes } from '../../src/partition/withheld-outcomes.ts';
-import { integer } from '../../src/resp/reply.ts';
+import { TestWaiter } from './test-waiter.ts';
 
 /** Adds a turn with one read, which saw the log up to index 5. */
-function readIn(held: WithheldOutcomes, readId: number, sinceMs = 0): Outcome {
-  const outcome = new Outcome(integer(readId), 1);
+function readIn(held: WithheldOutcomes, readId: number, sinceMs = 0): TestWaiter {
+  const outcome = new TestWaiter();
   held.add(outcome);
   held.seal({ index: 5, readId, sinceMs, isEarly: false });
   return outcome;
@@ -29,7 +28,7 @@ test('a round that is confirmed after its reads were lost releases nothing else'
   held.loseOld(50, 'nobody answered in time');
   held.confirmRead(1);
   held.release(5);
-  expect(late.reply).toMatchObject({ kind: 'error' });
+  expect(late.fate).toBe('late');
   expect(waiting.ready).toBe(false);
   held.confirmRead(2);
   held.release(5);
@@ -39,7 +38,7 @@ test('a round that is confirmed after its reads were lost releases nothing else'
 test('outcomes of a turn that a busy disk keeps open are lost after their own deadline', () => {
   const held = new WithheldOutcomes();
   const [early, late] = [0, 100].map((sinceMs) => {
-    const outcome = new Outcome(integer(1), 1);
+    const outcome = new TestWaiter();
     held.add(outcome);
     held.keepOpen(sinceMs);
     return outcome;
@@ -48,7 +47,7 @@ test('outcomes of a turn that a busy disk keeps open are lost after their own de
   expect([early?.ready, late?.ready]).toEqual([true, false]);
   held.seal({ index: 5, readId: undefined, sinceMs: 200, isEarly: false });
   held.loseOld(150, 'the disk is stalled');
-  expect(late?.reply).toMatchObject({ kind: 'error' });
+  expect(late?.fate).toBe('late');
 });
 
 describe('after the term has ended', () => {

@@ -4,13 +4,12 @@ import { Prng } from '../../src/base/prng.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
-import { integer } from '../../src/resp/reply.ts';
 import { SmallCluster } from '../routing/small-cluster.ts';
+import { TestWaiter } from './test-waiter.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 
@@ -116,11 +115,10 @@ class Bench {
     run: (keyspace: Keyspace) => void,
     mayExpire = true,
     isEarly = false,
-  ): Outcome {
+  ): TestWaiter {
     this.partition.setTime(monotonicMs, mayExpire);
     run(this.partition.keyspace);
-    const outcome = new Outcome(integer(1), 1);
-    outcome.isEarly = isEarly;
+    const outcome = new TestWaiter(isEarly);
     this.partition.withhold(outcome);
     this.partition.endTurn();
     this.write();
@@ -143,7 +141,7 @@ test('a time entry that reaches the disk late in a turn does not set the clock b
 });
 
 describe('early outcomes', () => {
-  const take = (bench: Bench, key: string): Outcome =>
+  const take = (bench: Bench, key: string): TestWaiter =>
     bench.turn(1, (keyspace) => keyspace.put(0, key, 'me', 1_000), true, true);
 
   test('need no sync once the token ceiling is committed', () => {
@@ -209,23 +207,19 @@ describe('held outcomes', () => {
     expect(late.ready).toBe(true);
   });
 
-  test('after a failure, all waiting commands return UNCERTAIN', () => {
+  test('after a failure, all waiting commands are lost', () => {
     const bench = new Bench().lead();
     const outcome = bench.turn(1, (keyspace) => keyspace.put(0, 'k', 'me', 1_000));
     bench.partition.giveUp('the log could not be written');
-    expect(outcome.ready).toBe(true);
-    expect(outcome.reply).toMatchObject({
-      kind: 'error',
-      text: expect.stringMatching(/^UNCERTAIN /),
-    });
+    expect(outcome.fate).toBe('failed');
     expect(bench.partition.ready).toBe(false);
   });
 
   test('while the disk is busy, read-only turns end and others stay open', () => {
     const bench = new Bench().lead();
     const { partition } = bench;
-    const hold = (): Outcome => {
-      const outcome = new Outcome(integer(1), 1);
+    const hold = (): TestWaiter => {
+      const outcome = new TestWaiter();
       partition.withhold(outcome);
       partition.endTurn('busy');
       bench.write();
@@ -497,18 +491,15 @@ describe('a replica in a cluster', () => {
   test('drops only commands that it cannot propose when it transfers its leadership', () => {
     const cluster = new SmallCluster().lead(1);
     const partition = cluster.node(1).partition(1);
-    const [before, after] = [new Outcome(integer(1), 1), new Outcome(integer(2), 1)];
+    const [before, after] = [new TestWaiter(), new TestWaiter()];
     partition.keyspace.put(0, 'before', 'me', 0);
     partition.withhold(before);
     cluster.node(1).endTurn();
     partition.raft.transferLeadership(cluster.node(2).raft(1).self);
     partition.keyspace.put(0, 'after', 'me', 0);
     partition.withhold(after);
-    const losses: string[] = [];
-    after.onLoss((loss) => losses.push(loss));
     cluster.settle();
-    expect(before).toMatchObject({ ready: true, reply: integer(1) });
-    expect(losses).toEqual(['dropped']);
+    expect([before.fate, after.fate]).toEqual(['released', 'dropped']);
     const { committed } = cluster.node(2).partition(1).keyspace;
     expect([committed.find(0, 'before')?.value, committed.find(0, 'after')]).toEqual([
       'me',

@@ -239,7 +239,7 @@ test('a doubt ends even if the answer to each fence arrives after the next one i
   const send = cluster.send.bind(cluster);
   cluster.send = (from, to, packet) =>
     packet.kind === 'reply' ? late.push(packet) > 0 : send(from, to, packet);
-  cluster.run(limits.fenceMs + 2 * tickMs);
+  cluster.run(limits.barrierMs + 2 * tickMs);
   expect(late).toHaveLength(2);
   cluster.send = send;
   link.packets.push(...late.slice(0, 1));
@@ -317,5 +317,5 @@ test('a request that times out behind one without a deadline is fenced off', () 
   const works = [...held, ...sent.packets].flatMap((packet) =>
     packet.kind === 'request' ? [decodeRequest(packet.body)] : [],
   );
-  expect(works.map(({ sequence }) => sequence?.isFence)).toEqual([false, false, true]);
+  expect(works.map(({ sequence }) => sequence?.isBarrier)).toEqual([false, false, true]);
 });

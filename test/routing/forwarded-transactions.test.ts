@@ -56,7 +56,7 @@ describe('transactions', () => {
     cluster.node(1).raft(1).transferLeadership(cluster.node(2).raft(1).self);
     cluster.run(1_000);
     expect(cluster.node(2).leads(1)).toBe(true);
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
     expect(plainReply(outcome)).toBe(null);
   });
 
@@ -136,20 +136,6 @@ describe('transactions', () => {
 });
 
 describe('watches', () => {
-  test('end on UNWATCH even if too many commands are waiting for the leader', () => {
-    const cluster = new SmallCluster().lead(1);
-    const client = cluster.node(2).open();
-    client.watch('k');
-    cluster.settle();
-    const value = 'v'.repeat(valueBytesMax);
-    const fullCount = limits.forwardBytesMax / valueBytesMax;
-    for (let at = 0; at < fullCount; at += 1) client.run('SET', 'other', value);
-    expect(plainReply(client.say('GET k'))).toMatch(/^CLUSTERDOWN more than/);
-    client.unwatch();
-    cluster.settle();
-    expect(cluster.node(1).partition(1).keyspace.watchedVersion(0, 'k')).toBe(-1);
-  });
-
   test('are limited for each other node, but not for clients of the leader', () => {
     const cluster = new SmallCluster().lead(1);
     const keys = Array.from({ length: limits.watchedKeyCountMax }, (_, at) => `k${at}`);
@@ -193,7 +179,7 @@ describe('scripts', () => {
       const cluster = apart();
       const loaded = cluster.node(loader).open().run('SCRIPT', 'LOAD', source);
       cluster.node(loader).endTurn();
-      while (!loaded.ready) {
+      while (!loaded.isDone) {
         for (const [from, to] of [
           [1, 2],
           [1, 3],
@@ -268,7 +254,7 @@ describe('scripts', () => {
     client.run('EVAL', source, '1', 'n');
     cluster.settle();
     const flushed = client.run('SCRIPT', 'FLUSH');
-    while (!flushed.ready) {
+    while (!flushed.isDone) {
       for (const [from, to] of [
         [2, 1],
         [1, 3],

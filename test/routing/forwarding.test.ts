@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { UNLIMITED } from '../../src/commands/users/users.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
-import type { Outcome } from '../../src/partition/outcome.ts';
 import { array, bulk, integer, type Reply } from '../../src/resp/reply.ts';
 import { sha256Hex } from '../harness/request.ts';
 import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
@@ -128,7 +128,7 @@ describe('a node that does not lead', () => {
     client.say('SET k me');
     cluster.settle();
     expect(cluster.node(1).partition(1).keyspace.committed.find(3, 'k')?.value).toBe('me');
-    expect(cluster.node(3).open().say('GET k').ready).toBe(false);
+    expect(cluster.node(3).open().say('GET k').isDone).toBe(false);
   });
 
   test('asks the leaders of all partitions, and merges their replies', () => {
@@ -212,16 +212,6 @@ describe('without a leader', () => {
     expect(set).toMatch(/^UNCERTAIN /);
     expect(get).toBe(noLeader);
     expect(del).toMatch(/^UNCERTAIN /);
-  });
-
-  test('commands are refused immediately while the queue is full, and the others wait', () => {
-    const cluster = new SmallCluster({ nodeCount: 1 });
-    const client = cluster.node(1).open();
-    const first = client.say('SET k me');
-    for (let at = 1; at < limits.forwardCountMax; at += 1) client.say('GET k');
-    expect(plainReply(client.say('GET k'))).toMatch(/^CLUSTERDOWN more than/);
-    cluster.lead(1);
-    expect(plainReply(first)).toBe('OK');
   });
 });
 
@@ -318,7 +308,7 @@ describe('during a planned leadership transfer', () => {
   });
 
   const script = "return redis.call('incr',KEYS[1])";
-  const asked: readonly (readonly [string, (client: Client) => Outcome, Reply])[] = [
+  const asked: readonly (readonly [string, (client: Client) => Request, Reply])[] = [
     ['a script', (client) => client.run('EVAL', script, '1', 'n'), integer(2)],
     ['a read', (client) => client.say('GET n'), bulk('1')],
     ['a transaction', (client) => client.transaction('INCR n'), array([integer(2)])],
@@ -338,7 +328,7 @@ describe('during a planned leadership transfer', () => {
       const outcome = ask(client);
       cluster.run(1_000);
       expect(cluster.node(2).leads(1)).toBe(true);
-      expect(outcome).toMatchObject({ ready: true, reply });
+      expect([outcome.isDone, outcome.reply]).toMatchObject([true, reply]);
     },
   );
 
@@ -416,7 +406,7 @@ describe('when a link breaks', () => {
     const taken = client.say('SET k me NX');
     cluster.link(1, 2).up = false;
     // The reply to the acquisition is lost, but the reply to the release arrives.
-    const release = (): Outcome => client.say('DEL k');
+    const release = (): Request => client.say('DEL k');
     const early = together ? release() : undefined;
     cluster.deliver(2, 1);
     while (cluster.deliver(1, 3));

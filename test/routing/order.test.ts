@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Outcome } from '../../src/partition/outcome.ts';
+import { Request } from '../../src/execution/request.ts';
 import { array, bulk, integer } from '../../src/resp/reply.ts';
 import { seedOf } from '../seed.ts';
 import {
@@ -44,11 +44,11 @@ test('every command gets its real reply if a leader is reachable before the dead
 
 test('the checker finds elements that were lost or delivered twice', () => {
   const client = new Run(firstSeed).cluster.node(1).open();
-  const push = { kind: 'push', number: 1, outcome: new Outcome(integer(1)) } as const;
+  const push = { kind: 'push', number: 1, outcome: Request.answered(integer(1)) } as const;
   const pop = {
     ...push,
     kind: 'pop',
-    outcome: new Outcome(array([bulk('q'), bulk('1')])),
+    outcome: Request.answered(array([bulk('q'), bulk('1')])),
   } as const;
   expect(findListFault({ key: 'q', client, sent: [push, pop] })).toBeUndefined();
   expect(findListFault({ key: 'q', client, sent: [push] })).toMatch(/is lost/);

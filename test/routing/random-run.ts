@@ -1,7 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
-import { NONE } from '../../src/resp/reply.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
 
 /*
@@ -18,7 +17,7 @@ const stepCount = 1_500;
 interface Sent {
   readonly kind: 'append' | 'take' | 'release' | 'read';
   readonly number: number;
-  readonly outcome: Outcome;
+  readonly outcome: Request;
   /** The key that the command appends to or reads. */
   readonly key: string;
 }
@@ -26,7 +25,6 @@ interface Sent {
 interface Writer {
   readonly client: Client;
   readonly sent: Sent[];
-  waitsForSlow: boolean;
 }
 
 /** A list on which one client waits, and to which clients of all nodes push. */
@@ -35,19 +33,7 @@ interface List {
   readonly client: Client;
   readonly sent: (Pick<Sent, 'number' | 'outcome'> & { readonly kind: 'push' | 'pop' })[];
   /** The elements that are left at the end. */
-  rest?: Outcome;
-}
-
-/** Runs a command when the node serves slow requests. */
-function sayLast(client: Client, line: string): Outcome {
-  const outcome = new Outcome(NONE, 1);
-  const work = (): void => {
-    const ran = client.say(line);
-    if (ran.ready) outcome.replace(ran.reply);
-    else ran.onReady(() => outcome.replace(ran.reply));
-  };
-  client.node.turn.enqueueSlow({ isQueued: false, work });
-  return outcome;
+  rest?: Request;
 }
 
 export class Run {
@@ -77,7 +63,6 @@ export class Run {
     this.writers = [...this.cluster.nodes, ...this.cluster.nodes].map((node) => ({
       client: node.open(),
       sent: [],
-      waitsForSlow: false,
     }));
     this.lists = this.cluster.nodes.map((node) => ({
       key: `list:${node.id}`,
@@ -114,7 +99,7 @@ export class Run {
     const sent = [...this.writers, ...this.lists].flatMap<List['sent'][0] | Sent>((each) =>
       each.sent.slice(-160),
     );
-    const isAnswered = () => sent.every(({ kind, outcome }) => outcome.ready || kind === 'pop');
+    const isAnswered = () => sent.every(({ kind, outcome }) => outcome.isDone || kind === 'pop');
     for (let ms = 0; ms < 2 * limits.leaderWaitMs && !isAnswered(); ms += tickMs) {
       this.cluster.run(tickMs);
     }
@@ -124,7 +109,7 @@ export class Run {
     const { key, client, sent } = this.#prng.pick(this.lists);
     this.#lastNumber += 1;
     const number = this.#lastNumber;
-    if (sent.findLast(({ kind }) => kind === 'pop')?.outcome.ready !== false) {
+    if (sent.findLast(({ kind }) => kind === 'pop')?.outcome.isDone !== false) {
       sent.push({ kind: 'pop', number, outcome: this.#watch(client.say(`BLPOP ${key} 0`)) });
     } else {
       const pusher = this.#prng.pick(this.cluster.nodes).open();
@@ -137,12 +122,12 @@ export class Run {
     const writer = this.writers[at];
     if (writer === undefined) return;
     const { client, sent } = writer;
-    const isSettled = sent.every(({ outcome }) => outcome.ready);
-    // Send nothing after a slow command until it has a reply.
-    if (writer.waitsForSlow && !isSettled) return;
-    writer.waitsForSlow = this.#hasSlow && isSettled && this.#prng.oneIn(3);
-    const say = (line: string): Outcome =>
-      this.#watch(writer.waitsForSlow ? sayLast(client, line) : client.say(line));
+    const say = (line: string): Request => {
+      const request = this.#watch(client.say(line));
+      // As if it had run out of its trial.
+      request.isSlow ||= this.#hasSlow && this.#prng.oneIn(5);
+      return request;
+    };
     const last = sent.at(-1);
     if (last?.kind === 'take' && this.#prng.oneIn(2)) {
       const outcome = say(`DEL lock:${last.number}`);
@@ -163,9 +148,9 @@ export class Run {
     sent.push({ kind, number, outcome, key });
   }
 
-  #watch(outcome: Outcome): Outcome {
+  #watch(outcome: Request): Request {
     const deadlineMs = this.cluster.timeMs + limits.leaderWaitMs - tickMs;
-    outcome.onReady(() => {
+    outcome.onDone(() => {
       const { reply } = outcome;
       if (reply.kind === 'error' && this.cluster.timeMs < deadlineMs)
         this.earlyErrors.push(reply.text);

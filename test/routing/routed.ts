@@ -6,15 +6,16 @@ import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts
 import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
-import type { Outcome } from '../../src/partition/outcome.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
+import { type Client, Share } from '../../src/routing/share.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
@@ -36,7 +37,7 @@ const server = {
 
 let lastSessionId = 0;
 
-export function openSession(): SessionPort {
+function openSession(): SessionPort {
   lastSessionId += 1;
   return new Session(NO_CONNECTION, { id: lastSessionId });
 }
@@ -48,7 +49,7 @@ export function openSession(): SessionPort {
 export class Routed {
   readonly partitions: readonly Partition[];
   readonly router: Router;
-  readonly session = openSession();
+  readonly client: Client;
   readonly clock = new StillClock();
   /** Turns end only in `settle`. */
   readonly #loop = loopBy(this.clock, () => undefined);
@@ -66,6 +67,7 @@ export class Routed {
       beginTurn: () => this.#loop.beginCommand(),
       turn: this.turn,
     });
+    this.client = this.open();
     // The real engine writes all partitions at once. This one lets them commit one by one.
     const engine = {
       setTime: () => undefined,
@@ -78,26 +80,34 @@ export class Routed {
     this.#loop.start({ partitions: this.partitions, engine, router: this.router });
   }
 
+  get session(): SessionPort {
+    return this.client.session;
+  }
+
+  open(): Client {
+    return { session: openSession(), share: new Share(this.router.pool, () => undefined) };
+  }
+
   lead(): this {
     for (const { raft } of this.partitions) raft.campaign();
     this.settle();
     return this;
   }
 
-  run(...args: ByteString[]): Outcome {
+  run(...args: ByteString[]): Request {
     const { command } = queued(args);
     assert(isPartitionCommand(command), 'the command runs in a partition');
-    return this.router.execute(this.session, command, args);
+    return this.router.execute(this.client, command, args);
   }
 
   /** Runs a command whose arguments contain no spaces: `say('SET a b')`. */
-  say(line: string): Outcome {
+  say(line: string): Request {
     return this.run(...line.split(' '));
   }
 
-  transaction(...lines: readonly string[]): Outcome {
+  transaction(...lines: readonly string[]): Request {
     const queue = lines.map((line) => queued(line.split(' ')));
-    return this.router.executeTransaction(this.session, queue);
+    return this.router.executeTransaction(this.client, queue);
   }
 
   /** Runs a transaction, completes all writes, and returns the reply. */

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { OK, type Reply } from '../../src/resp/reply.ts';
-import { openSession, Routed } from './routed.ts';
+import { Routed } from './routed.ts';
 import { plainReply, SmallCluster } from './small-cluster.ts';
 
 const crossSlot = { kind: 'error', text: "CROSSSLOT Keys in request don't hash to the same slot" };
@@ -48,7 +48,7 @@ describe('routing', () => {
   test('keys in two slots are refused with CROSSSLOT, and nothing is written', () => {
     const routed = new Routed(4).lead();
     const outcome = routed.say('MSET a 1 b 2');
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toEqual(crossSlot);
     expect(routed.partitions.every(({ keyspace }) => keyspace.effectCount === 0)).toBe(true);
   });
@@ -64,10 +64,10 @@ describe('routing', () => {
     const outcome = routed.say('DBSIZE');
     for (const id of [1, 2]) {
       routed.settle(id);
-      expect(outcome.ready).toBe(false);
+      expect(outcome.isDone).toBe(false);
     }
     routed.settle(3);
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toEqual({ kind: 'integer', value: 3 });
   });
 
@@ -76,11 +76,11 @@ describe('routing', () => {
     const outcomes = ['GET k', 'DBSIZE', 'SCAN 0', 'SCRIPT EXISTS x'].map((line) =>
       routed.say(line),
     );
-    outcomes.push(routed.router.watch(routed.session, ['k']), routed.transaction('GET k'));
+    outcomes.push(routed.router.watch(routed.client, ['k']), routed.transaction('GET k'));
     routed.settle();
-    expect(outcomes.some(({ ready }) => ready)).toBe(false);
+    expect(outcomes.some(({ isDone }) => isDone)).toBe(false);
     routed.lead().settle();
-    expect(outcomes.every(({ ready }) => ready)).toBe(true);
+    expect(outcomes.every(({ isDone }) => isDone)).toBe(true);
     expect(outcomes.map(({ reply }) => reply.kind)).not.toContain('error');
   });
 });
@@ -118,9 +118,9 @@ describe('transactions', () => {
   test('run atomically, and their reply waits until their entry is durable', () => {
     const routed = new Routed(4).lead();
     const outcome = routed.transaction('SET {t}a 1', 'GET {t}a', 'INCR {t}a');
-    expect(outcome.ready).toBe(false);
+    expect(outcome.isDone).toBe(false);
     routed.settle();
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toMatchObject({
       items: [{ text: 'OK' }, { value: '1' }, { value: 2 }],
     });
@@ -129,7 +129,7 @@ describe('transactions', () => {
   test('with keys in several slots are refused and end all watches', () => {
     const routed = new Routed(4).lead();
     const [here = '', there = ''] = keysOfEach(4);
-    routed.router.watch(routed.session, [here]);
+    routed.router.watch(routed.client, [here]);
     expect(routed.exec(`SET ${there} 1`)).toEqual(crossSlot);
     expect(routed.session.watchedKeys).toEqual([]);
     routed.settle();
@@ -138,7 +138,7 @@ describe('transactions', () => {
 
   test('do nothing if a watched key was changed and changed back', () => {
     const routed = new Routed(1).lead();
-    routed.router.watch(routed.session, ['k']);
+    routed.router.watch(routed.client, ['k']);
     routed.say('SET k me');
     routed.say('DEL k');
     expect(routed.exec('SET other 1')).toEqual({ kind: 'null-array' });
@@ -147,7 +147,7 @@ describe('transactions', () => {
 
   test('end all watches, so that later transactions run', () => {
     const routed = new Routed(1).lead();
-    routed.router.watch(routed.session, ['k', 'k', 'other']);
+    routed.router.watch(routed.client, ['k', 'k', 'other']);
     expect(routed.session.watchedKeys).toHaveLength(2);
     expect(routed.exec('SET k 1')).toMatchObject({ kind: 'array' });
     expect(routed.session.watchedKeys).toEqual([]);
@@ -157,8 +157,8 @@ describe('transactions', () => {
 
   test('a key stays watched until the last session stops watching it', () => {
     const routed = new Routed(1).lead();
-    const other = openSession();
-    routed.router.watch(routed.session, ['k']);
+    const other = routed.open();
+    routed.router.watch(routed.client, ['k']);
     routed.router.watch(other, ['k']);
     routed.router.unwatch(other);
     routed.say('SET k me');
@@ -230,9 +230,9 @@ describe('scripts, which partition 0 stores', () => {
       const routed = new Routed(1).lead();
       const outcome = routed.run('EVAL', source, '1', 'k');
       routed.settle(first);
-      expect(outcome.ready).toBe(false);
+      expect(outcome.isDone).toBe(false);
       routed.settle(second);
-      expect(outcome.ready).toBe(true);
+      expect(outcome.isDone).toBe(true);
       expect(outcome.reply).toMatchObject({ text: 'OK' });
     }
   });
@@ -243,7 +243,7 @@ describe('scripts, which partition 0 stores', () => {
     routed.settle();
     const outcome = routed.run('EVAL', source, '1', 'k');
     routed.settle(1);
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
   });
 
   test('a script whose source is not durable yet delays the replies of every client', () => {
@@ -254,8 +254,8 @@ describe('scripts, which partition 0 stores', () => {
     const outcome = routed.run('EVALSHA', sha1, '0');
     expect(outcome.reply).toEqual({ kind: 'integer', value: 1 });
     routed.settle(1);
-    expect(outcome.ready).toBe(false);
+    expect(outcome.isDone).toBe(false);
     routed.settle(0);
-    expect(outcome.ready).toBe(true);
+    expect(outcome.isDone).toBe(true);
   });
 });

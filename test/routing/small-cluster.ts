@@ -11,18 +11,19 @@ import type { QueuedCommand, ServerPort, SessionPort } from '../../src/commands/
 import { allCommands } from '../../src/commands/table.ts';
 import { Users } from '../../src/commands/users/users.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
 import type { TurnLoop } from '../../src/node/turn-loop.ts';
-import type { Outcome } from '../../src/partition/outcome.ts';
 import { type Invalidations, Partition } from '../../src/partition/partition.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Router } from '../../src/routing/router.ts';
+import { Share } from '../../src/routing/share.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
@@ -321,14 +322,13 @@ export class SmallNode {
   /** The cast is safe: the router and the commands use only these properties of a session. */
   open(host = '10.0.0.1'): Client {
     const id = this.#cluster.nextSessionId();
-    const connection = { ...NO_CONNECTION, close: () => this.close(session) };
-    const session: Session = new Session(connection, { id, peerAddress: `${host}:${id}` });
-    this.sessions.set(id, session);
-    return new Client(this, session);
-  }
-
-  close(session: SessionPort): void {
-    if (this.sessions.delete(session.id)) this.router.releaseLocks(session);
+    const connection = { ...NO_CONNECTION, close: () => client.close() };
+    const client: Client = new Client(
+      this,
+      new Session(connection, { id, peerAddress: `${host}:${id}` }),
+    );
+    this.sessions.set(id, client.session);
+    return client;
   }
 
   receive(from: number, packet: Packet): void {
@@ -395,29 +395,33 @@ export class SmallNode {
 export class Client {
   readonly node: SmallNode;
   readonly session: SessionPort;
+  readonly share: Share;
 
   constructor(node: SmallNode, session: SessionPort) {
     this.node = node;
     this.session = session;
+    this.share = new Share(node.router.pool, () => undefined);
   }
 
   /** Runs a command whose arguments contain no spaces. */
-  say(line: string): Outcome {
+  say(line: string): Request {
     return this.run(...line.split(' '));
   }
 
-  run(...args: ByteString[]): Outcome {
+  run(...args: ByteString[]): Request {
     const { command } = queued(args);
     assert(isPartitionCommand(command), 'the command runs in a partition');
-    return this.node.router.execute(this.session, command, args);
+    const request = this.node.router.execute(this, command, args);
+    routers.set(request, this.node.router);
+    return request;
   }
 
-  watch(...keys: ByteString[]): Outcome {
-    return this.node.router.watch(this.session, keys);
+  watch(...keys: ByteString[]): Request {
+    return this.node.router.watch(this, keys);
   }
 
   unwatch(): void {
-    this.node.router.unwatch(this.session);
+    this.node.router.unwatch(this);
   }
 
   get isOpen(): boolean {
@@ -425,18 +429,30 @@ export class Client {
   }
 
   close(): void {
-    this.node.close(this.session);
+    if (this.node.sessions.delete(this.session.id)) this.node.router.disconnect(this);
   }
 
-  transaction(...lines: readonly string[]): Outcome {
+  transaction(...lines: readonly string[]): Request {
     const queue = lines.map((line) => queued(line.split(' ')));
-    return this.node.router.executeTransaction(this.session, queue);
+    return this.node.router.executeTransaction(this, queue);
   }
 }
 
+const routers = new WeakMap<Request, Router>();
+
+/** Cancels a request that may wait, as its connection does if it can't write the reply. */
+export function cancel(request: Request | undefined): void {
+  if (request !== undefined) routers.get(request)?.waits.cancel(request);
+}
+
+/** Ends a wait, as CLIENT UNBLOCK does. */
+export function endWait(request: Request | undefined, reply?: Reply): void {
+  if (request !== undefined) routers.get(request)?.waits.end(request, reply);
+}
+
 /** Converts a reply to a plain value for comparisons. Returns `waits` if there is no reply yet. */
-export function plainReply(outcome: Outcome): unknown {
-  return outcome.ready ? shownReply(outcome.reply) : 'waits';
+export function plainReply(outcome: Request): unknown {
+  return outcome.isDone ? shownReply(outcome.reply) : 'waits';
 }
 
 export function shownReply(reply: Reply): unknown {

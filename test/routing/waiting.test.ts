@@ -2,9 +2,9 @@ import { describe, expect, test, vi } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { lockCommands } from '../../src/commands/locks/locks.ts';
-import type { Outcome } from '../../src/partition/outcome.ts';
+import type { Request } from '../../src/execution/request.ts';
 import { replicaOf } from '../../src/raft/types.ts';
-import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Client, cancel, endWait, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
 
 const ttlMs = 60_000;
 
@@ -12,7 +12,7 @@ const ttlMs = 60_000;
 function queueUp(
   cluster: SmallCluster,
   owners: readonly (readonly [nodeId: number, owner: string])[],
-): readonly Outcome[] {
+): readonly Request[] {
   return owners.map(([nodeId, owner]) => {
     const outcome = cluster.node(nodeId).open().say(`KLOCK a ${owner} ${ttlMs} WAIT ${ttlMs}`);
     cluster.settle();
@@ -82,7 +82,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     const [outcome] = queueUp(cluster, [[2, 'two']]);
     cluster.run(250);
-    expect(outcome?.ready).toBe(false);
+    expect(outcome?.isDone).toBe(false);
     cluster.timeMs += 2 * tickMs;
     // The newcomer's request is the first event after the deadline.
     const newcomer = cluster.node(1).open().say('SET a thief NX PX 100');
@@ -196,7 +196,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     cluster.node(1).endTurn();
     // Node 1 has granted the lock, but node 2 doesn't know it yet.
-    outcome?.wait?.cancel();
+    cancel(outcome);
     cluster.settle();
     expect(ownerOf(cluster)).toBeUndefined();
   });
@@ -205,7 +205,7 @@ describe('KLOCK with WAIT', () => {
     const cluster = new SmallCluster().lead(1);
     const [outcome] = queueUp(cluster, [[2, 'two']]);
     expect(outcome?.reply).toMatchObject({ value: 1 });
-    outcome?.wait?.cancel();
+    cancel(outcome);
     cluster.settle();
     expect(ownerOf(cluster)).toBeUndefined();
   });
@@ -215,7 +215,7 @@ describe('KLOCK with WAIT', () => {
     queueUp(cluster, [[2, 'two']]);
     const again = cluster.node(2).open().say(`KLOCK a two ${ttlMs} WAIT 1000`);
     cluster.node(2).endTurn();
-    again.wait?.cancel();
+    cancel(again);
     cluster.settle();
     expect(ownerOf(cluster)).toBe('two');
   });
@@ -227,7 +227,7 @@ describe('KLOCK with WAIT', () => {
     // Node 2 can't reach the leader, but the leader can still reach node 2.
     cluster.cut(2, 1);
     cluster.node(1).router.linkDown(2);
-    outcome?.wait?.cancel();
+    cancel(outcome);
     cluster.run(limits.leaderWaitMs + 1_000);
     cluster.heal();
     cluster.run(1_000);
@@ -240,13 +240,13 @@ describe('KLOCK with WAIT', () => {
     const cluster = new SmallCluster().lead(1);
     holder(cluster);
     const node = cluster.node(2);
-    const outcomes: Outcome[] = [];
+    const outcomes: Request[] = [];
     const work = (): void => {
       outcomes.push(node.open().say(`KLOCK a slow ${ttlMs} WAIT ${ttlMs}`));
     };
     node.turn.enqueueSlow({ isQueued: false, work });
     node.turn.runWaiting();
-    outcomes[0]?.wait?.cancel();
+    cancel(outcomes[0]);
     // The request and its cancellation reach the leader in one turn.
     const { packets } = cluster.link(2, 1);
     expect(packets.map(({ kind }) => kind)).toEqual(['request', 'request']);
@@ -268,7 +268,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     cluster.settle();
     expect(outcomes.map(plainReply)).toEqual([2, 'waits', 2]);
-    outcomes[0]?.wait?.cancel();
+    cancel(outcomes[0]);
     cluster.settle();
     expect(ownerOf(cluster)).toBe('two');
   });
@@ -311,7 +311,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     cluster.timeMs += 350;
     const steal = "return redis.call('SET', KEYS[1], 'thief', 'NX')";
-    const outcomes: Outcome[] = [];
+    const outcomes: Request[] = [];
     const work = (): void => {
       outcomes.push(node.open().run('EVAL', steal, '1', locks[at] ?? ''));
     };
@@ -382,7 +382,7 @@ describe('KLOCK with WAIT', () => {
     const node = cluster.node(1);
     const me = node.open();
     me.say(`KMLOCK 2 a b me ${ttlMs}`);
-    const wait = (_: unknown, at: number): Outcome =>
+    const wait = (_: unknown, at: number): Request =>
       node.open().say(`KMLOCK 2 a b ${at} ${ttlMs} WAIT ${ttlMs}`);
     const waiting = Array.from({ length: 3_000 }, wait);
     cluster.settle();
@@ -392,7 +392,7 @@ describe('KLOCK with WAIT', () => {
     expect(node.router.waitingIn(1)).toHaveLength(3_000);
     me.say('KUNLOCK a me');
     cluster.settle();
-    expect(waiting.map(({ ready }) => ready)).toEqual(waiting.map((_, at) => at === 0));
+    expect(waiting.map(({ isDone }) => isDone)).toEqual(waiting.map((_, at) => at === 0));
   });
 
   test('is served if a key becomes free while the clients of the other one are checked', () => {
@@ -400,7 +400,7 @@ describe('KLOCK with WAIT', () => {
     const node = cluster.node(1);
     const me = node.open();
     me.say(`KMLOCK 2 a b me ${ttlMs}`);
-    const wait = (_: unknown, at: number): Outcome =>
+    const wait = (_: unknown, at: number): Request =>
       node.open().say(`KMLOCK 2 a b ${at} ${ttlMs} WAIT ${ttlMs}`);
     const waiting = Array.from({ length: 64 }, wait);
     cluster.settle();
@@ -413,13 +413,13 @@ describe('KLOCK with WAIT', () => {
     // Checks the clients that wait for `a` before the rest of those that wait for `b`.
     me.say('KGET a');
     cluster.settle();
-    expect(waiting.map(({ ready }) => ready)).toEqual(waiting.map((_, at) => at === 0));
+    expect(waiting.map(({ isDone }) => isDone)).toEqual(waiting.map((_, at) => at === 0));
   });
 
   test('checks few of the waiting clients when the lock gets another owner', () => {
     const cluster = new SmallCluster({ nodeCount: 1 }).lead(1);
     const me = holder(cluster);
-    const wait = (_: unknown, at: number): Outcome =>
+    const wait = (_: unknown, at: number): Request =>
       cluster.node(1).open().say(`KLOCK a ${at} ${ttlMs} WAIT ${ttlMs}`);
     // This client no longer waits when the lock is released.
     cluster.node(1).open().say(`KMLOCK 1 a other ${ttlMs} WAIT 1`);
@@ -430,7 +430,7 @@ describe('KLOCK with WAIT', () => {
     const canRun = vi.spyOn(control, 'canRun');
     me.say('KUNLOCK a me');
     cluster.settle();
-    expect(waiting.filter(({ ready }) => ready)).toHaveLength(1);
+    expect(waiting.filter(({ isDone }) => isDone)).toHaveLength(1);
     expect(canRun.mock.calls.length).toBeLessThan(10);
     canRun.mockRestore();
   });
@@ -439,7 +439,7 @@ describe('KLOCK with WAIT', () => {
     const cluster = new SmallCluster().lead(1);
     const node = cluster.node(1);
     holder(cluster);
-    const wait = (_: unknown, at: number): Outcome =>
+    const wait = (_: unknown, at: number): Request =>
       node.open().say(`KLOCK a ${at} ${ttlMs} WAIT 100`);
     const waiting = Array.from({ length: 100 }, wait);
     cluster.run(2 * tickMs);
@@ -458,7 +458,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     const retry = cluster.node(1).open().say(`KLOCK a two ${ttlMs}`);
     cluster.node(1).endTurn();
-    outcome?.wait?.cancel();
+    cancel(outcome);
     cluster.settle();
     expect(plainReply(retry)).toBe(2);
     expect(ownerOf(cluster)).toBe('two');
@@ -467,13 +467,13 @@ describe('KLOCK with WAIT', () => {
   test('returns an error if too many clients wait for the lock, until one leaves', () => {
     const cluster = new SmallCluster().lead(1);
     holder(cluster);
-    const wait = (owner: string): Outcome =>
+    const wait = (owner: string): Request =>
       cluster.node(1).open().say(`KLOCK a ${owner} ${ttlMs} WAIT ${ttlMs}`);
     const outcomes = Array.from({ length: limits.waitingPerKeyMax }, (_, at) => wait(`${at}`));
     cluster.settle();
     expect(outcomes.map(plainReply).filter((reply) => reply !== 'waits')).toEqual([]);
     expect(plainReply(wait('late'))).toMatch(/^ERR too many clients are waiting/);
-    outcomes[7]?.wait?.cancel();
+    cancel(outcomes[7]);
     expect(plainReply(wait('late'))).toBe('waits');
   });
 
@@ -523,7 +523,7 @@ describe('BLPOP', () => {
     cluster.node(1).open().say('RPUSH q x');
     cluster.node(1).endTurn();
     // Node 1 has removed the element, but node 2 doesn't know it yet.
-    outcome.wait?.end();
+    endWait(outcome);
     cluster.settle();
     expect(plainReply(outcome)).toEqual(['q', 'x']);
   });
@@ -568,19 +568,18 @@ describe('BLPOP', () => {
     expect([list, lock].map((each) => each && plainReply(each))).toEqual(['waits', 2]);
   });
 
-  test('gets an element from a slow script, which still counts as slow', () => {
+  test('gets an element from a slow script', () => {
     const cluster = new SmallCluster().lead(1);
     const outcome = cluster.node(1).open().say('BLPOP q 0');
     const loop = 'for i = 1, 200000 do end';
     const args = ['EVAL', `${loop} return redis.call('RPUSH', KEYS[1], 'x')`, '1', 'q'];
-    cluster.node(1).clock.nextMicros = () => limits.slowRequestMicros;
+    cluster.node(1).clock.nextMicros = () => limits.trialMicros;
     cluster
       .node(2)
       .open()
       .run(...args);
     cluster.settle();
     expect(plainReply(outcome)).toEqual(['q', 'x']);
-    expect(cluster.node(2).turn.runTimes.paceOf([{ args }])).toBe('slow');
   });
 
   test('keeps waiting at the next leader', () => {

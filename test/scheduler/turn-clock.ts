@@ -1,12 +1,6 @@
-import { createCommandTable } from '../../src/commands/command.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { TurnLoop, type TurnLoopClock, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
-import { RunTimes } from '../../src/scheduler/run-times.ts';
 import { Turn, type TurnOptions } from '../../src/scheduler/turn.ts';
 import type { TurnClock } from '../../src/scheduler/work-queue.ts';
-import { sha1Hex } from '../harness/request.ts';
-
-const commands = createCommandTable(allCommands);
 
 /** A clock that advances only by the time that the test assigns to commands. */
 export class StillClock implements TurnLoopClock {
@@ -36,13 +30,10 @@ export class StillClock implements TurnLoopClock {
 
 /** Returns a turn whose `requestEnd` does nothing, unless the options override it. */
 export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Turn {
-  const runTimes = new RunTimes({ commands, server: { sha1Hex } });
   const never = () => false;
   return new Turn({
     clock,
-    runTimes,
     isFull: never,
-    isLeaderMissing: never,
     requestEnd: () => {},
     ...options,
   });
@@ -53,6 +44,5 @@ export const noDeliveries = turnBy(new StillClock()).deliveries;
 
 /** Returns a loop that is never late, so that a test can move its clock by any amount. */
 export function loopBy(clock: TurnLoopClock, defer: TurnLoopOptions['defer']): TurnLoop {
-  const runTimes = new RunTimes({ commands, server: { sha1Hex } });
-  return new TurnLoop({ clock, defer, lateMs: Number.POSITIVE_INFINITY, runTimes });
+  return new TurnLoop({ clock, defer, lateMs: Number.POSITIVE_INFINITY });
 }

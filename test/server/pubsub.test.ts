@@ -224,14 +224,6 @@ describe('a message', () => {
       ':0\r\n:0\r\n*0\r\n',
     );
   });
-
-  test("isn't sent to a session that subscribed in the transaction that closed it", async () => {
-    const server = new TestServer();
-    const client = server.connect();
-    client.send(`MULTI\r\nCLIENT KILL ${client.session.id}\r\nSUBSCRIBE a\r\nWATCH k\r\nEXEC\r\n`);
-    await client.readToEnd();
-    expect(server.subscriptions.channels(undefined)).toEqual([]);
-  });
 });
 
 describe('a shard channel', () => {

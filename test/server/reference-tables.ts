@@ -283,9 +283,16 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       '`CLUSTERDOWN`, or `UNCERTAIN` if the command may have run',
     ],
     [
-      'commands of a node that wait for a leader',
-      `${count(limits.forwardCountMax)}, with ${limits.forwardBytesMax / 2 ** 20} MiB`,
-      '`CLUSTERDOWN`',
+      'commands in flight on a connection',
+      `${count(limits.shareCountMax)}, with ${bytes(limits.shareBytesMax)} of arguments and as ` +
+        `much of replies; the connections of a node that pipeline divide ` +
+        `${count(limits.sharedRequestCount)} and ${bytes(limits.sharedBytes)}`,
+      'the connection is not read until earlier commands are answered',
+    ],
+    [
+      'slow commands that wait for their turn on a leader',
+      count(limits.slowRequestCountMax),
+      refused,
     ],
   ],
 };

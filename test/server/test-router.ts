@@ -7,12 +7,13 @@ import type {
   SessionPort,
   WatchedKey,
 } from '../../src/commands/context.ts';
+import { Request } from '../../src/execution/request.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import type { PublishEffect } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
-import { Outcome } from '../../src/partition/outcome.ts';
 import { array, NULL_ARRAY, OK, type Reply } from '../../src/resp/reply.ts';
 import type { RouterPort } from '../../src/routing/router.ts';
+import type { Client } from '../../src/routing/share.ts';
 
 export interface TestRouterOptions {
   readonly onHeld: () => void;
@@ -29,7 +30,7 @@ export class TestRouter implements RouterPort {
   #server: ServerPort | undefined;
   #commands: CommandTable | undefined;
   readonly #versions = new Map<WatchedKey, number>();
-  #held: Outcome[] = [];
+  #held: Request[] = [];
   #index = 0;
 
   constructor(options: TestRouterOptions) {
@@ -68,20 +69,31 @@ export class TestRouter implements RouterPort {
 
   /** Replaces all pending replies, as if the leader had been lost before a commit. */
   failPending(reply: Reply): void {
-    for (const outcome of this.#held) outcome.replace(reply);
+    for (const outcome of this.#held) outcome.finish(reply);
     this.#held = [];
   }
 
-  execute(session: SessionPort, command: Command, args: readonly ByteString[]): Outcome {
-    return this.#hold(this.#run(session, command, args, 'nothing'));
+  readonly waits = { cancel: () => undefined, end: () => false, stop: () => undefined };
+
+  readonly pool = { pipeliningCount: 0 };
+
+  mayFollowWait(): boolean {
+    return false;
   }
 
-  executeTransaction(session: SessionPort, queue: readonly QueuedCommand[]): Outcome {
+  execute({ session }: Client, command: Command, args: readonly ByteString[]): Request {
+    const reply = this.#run(session, command, args, 'nothing');
+    this.#server?.observer.commandDone(session, command, args, 0, reply);
+    return this.#hold(reply);
+  }
+
+  executeTransaction(client: Client, queue: readonly QueuedCommand[]): Request {
+    const { session } = client;
     const changed = session.watchedKeys.some(
       (watched) =>
         this.keyspace.watchedVersion(watched.db, watched.key) !== this.#versions.get(watched),
     );
-    this.unwatch(session);
+    this.unwatch(client);
     if (changed) return this.#hold(NULL_ARRAY);
     const replies = queue.map(({ command, args }) =>
       this.#run(session, command, args, 'transaction'),
@@ -89,7 +101,7 @@ export class TestRouter implements RouterPort {
     return this.#hold(array(replies));
   }
 
-  watch(session: SessionPort, keys: readonly ByteString[]): Outcome {
+  watch({ session }: Client, keys: readonly ByteString[]): Request {
     const { db } = session;
     for (const key of keys) {
       const watched = { db, key, watchId: 1 };
@@ -99,7 +111,7 @@ export class TestRouter implements RouterPort {
     return this.#hold(OK);
   }
 
-  unwatch(session: SessionPort): void {
+  unwatch({ session }: Client): void {
     for (const { db, key } of session.watchedKeys) this.keyspace.unwatch(db, key);
     session.watchedKeys.length = 0;
   }
@@ -108,10 +120,14 @@ export class TestRouter implements RouterPort {
     return false;
   }
 
-  releaseLocks(): void {}
+  disconnect(client: Client): void {
+    this.unwatch(client);
+  }
 
-  #hold(reply: Reply): Outcome {
-    const outcome = new Outcome(reply, 1);
+  #hold(reply: Reply): Request {
+    const outcome = new Request();
+    outcome.queue();
+    outcome.withhold(reply);
     this.#held.push(outcome);
     this.#options.onHeld();
     return outcome;

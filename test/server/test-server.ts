@@ -127,7 +127,6 @@ export class TestServer {
     const ignore = (): void => undefined;
     const isFull = (): boolean => this.isFull;
     const partition = {
-      hasLeader: true,
       get full() {
         return isFull();
       },

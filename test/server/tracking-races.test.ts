@@ -58,6 +58,7 @@ class CachingClient {
       limits: connectionLimits,
       onWritable: () => undefined,
       onWritten: () => undefined,
+      cancel: () => undefined,
     });
     this.#session.protocol = 3;
     this.#session.connection.push = (reply) => this.#output.add(reply);
@@ -67,7 +68,7 @@ class CachingClient {
   readUnlessCached(): void {
     if (this.cached !== undefined || this.#inFlight.includes('read')) return;
     this.#inFlight.push('read');
-    this.#output.addOutcome(this.#options.client.say('GET k'));
+    this.#output.addRequest(this.#options.client.say('GET k'));
     if (!this.#options.tracksLate) this.#track();
   }
 
@@ -76,7 +77,7 @@ class CachingClient {
     if (this.#inFlight.includes('read')) return;
     this.cached = undefined;
     this.#inFlight.push('write');
-    this.#output.addOutcome(this.#options.client.say(`SET k ${value}`));
+    this.#output.addRequest(this.#options.client.say(`SET k ${value}`));
   }
 
   receive(): void {

@@ -13,11 +13,9 @@ import type { Output } from '../../src/raft/replica.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
 import { Router } from '../../src/routing/router.ts';
-import { RunTimes } from '../../src/scheduler/run-times.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
-import { sha1Hex } from '../harness/request.ts';
 import type { Circumstances } from './certainty.ts';
 import type { Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -107,7 +105,6 @@ export class SimProcess implements DiskUser {
       clock: loopClock(options),
       defer: this.#checks.defer,
       lateMs: options.profile.tickMs + timing.lateMs,
-      runTimes: new RunTimes({ commands, server: { sha1Hex } }),
       onBegin: () => {
         this.#turnAtMicros = options.scheduler.nowMicros;
       },

@@ -103,7 +103,7 @@ export class SimServer {
     dispatcher.dispatch = (connection, args) => {
       const { session } = connection;
       this.#sockets.get(session)?.dispatching(args, () => watchRequest(session, args));
-      dispatch(connection, args);
+      return dispatch(connection, args);
     };
     this.#services = {
       dispatcher,

@@ -11,6 +11,7 @@ import { allCommands } from '../../src/commands/table.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import type { RunningNode } from '../../src/node/node.ts';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';
+import { Share } from '../../src/routing/share.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { startNode } from '../node/start-node.ts';
 import { timeLimitOf } from '../time-limit.ts';
@@ -194,8 +195,12 @@ const server = {
 async function run(node: RunningNode, ...args: string[]): Promise<string> {
   const command = commands.find(args);
   assert(isPartitionCommand(command), 'the command runs in a partition');
-  const outcome = node.router.execute(session, command, args);
-  if (!outcome.ready) await new Promise<void>((resolve) => outcome.onReady(resolve));
+  const outcome = node.router.execute(
+    { session, share: new Share(node.router.pool, () => undefined) },
+    command,
+    args,
+  );
+  if (!outcome.isDone) await new Promise<void>((resolve) => outcome.onDone(() => resolve()));
   return JSON.stringify(outcome.reply);
 }
 

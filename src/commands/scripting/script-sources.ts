@@ -1,9 +1,8 @@
-import { asciiLower, asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { asciiLower, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { RecentMap } from '../../base/recent-map.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type ErrorReply, error } from '../../resp/reply.ts';
-import { findKnownScript } from '../../script/known-scripts.ts';
 import { type CompiledScript, compileScript } from '../../script/script.ts';
 import type { KeyContext, ServerPort } from '../context.ts';
 
@@ -63,32 +62,6 @@ export function sha1OfScript(server: Pick<ServerPort, 'sha1Hex'>, source: ByteSt
   const sha1 = server.sha1Hex(source);
   sha1BySource.set(source, sha1, source.length + compiledOverheadBytes);
   return sha1;
-}
-
-/** Returns the SHA-1 of the script that a request runs, or undefined if it runs none. */
-export function sha1OfCall(
-  server: Pick<ServerPort, 'sha1Hex'>,
-  [name = '', script = '']: readonly ByteString[],
-): ByteString | undefined {
-  if (name.length > 'evalsha_ro'.length) return undefined;
-  switch (asciiUpper(name)) {
-    case 'EVAL':
-    case 'EVAL_RO':
-      return sha1OfScript(server, script);
-    case 'EVALSHA':
-    case 'EVALSHA_RO':
-      return script.length === sha1Digits ? asciiLower(script) : undefined;
-    default:
-      return undefined;
-  }
-}
-
-/**
- * Returns whether this is a script from a well-known lock library. Such scripts run in
- * microseconds.
- */
-export function isLockScript(sha1: ByteString): boolean {
-  return findKnownScript(sha1) !== undefined;
 }
 
 /** Returns whether EVALSHA can run the script. */

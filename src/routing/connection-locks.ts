@@ -2,7 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
-import { type CommandWork, mayWait, NOT_REPORTED } from '../execution/work.ts';
+import { Request } from '../execution/request.ts';
+import { bytesOfWork, type CommandWork, NOT_REPORTED } from '../execution/work.ts';
 import { type AppliedEffect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
 import { isCancellable, isSessionId, requestIdOf } from '../keyspace/grant.ts';
 import type { OwnedHold } from '../keyspace/hold.ts';
@@ -10,27 +11,25 @@ import { changedHolders, findHold } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import { type Outcome, withListener } from '../partition/outcome.ts';
-import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import { error, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
-import type { Forwarder } from './forwarder.ts';
 import { Heartbeats } from './heartbeats.ts';
-import { bytesOfWork, IDEMPOTENT_WRITE } from './request.ts';
+import type { Client, Share } from './share.ts';
 
-export interface SessionLocksOptions {
+export interface ConnectionLocksOptions {
   readonly turn: Turn;
   readonly clock: WaitClock;
-  /** Has the leader run the work. */
-  readonly submit: Forwarder['submit'];
-  readonly catchUp: Forwarder['catchUp'];
+  /** Submits a request to the leader, after the earlier ones of the share, if there is one. */
+  readonly submit: (context: PartitionContext, request: Request, share: Share | undefined) => void;
+  /** See `Router.catchUp`. */
+  readonly catchUp: (context: PartitionContext, done: () => void) => void;
   readonly isOpen: (session: SessionPort) => boolean;
 }
 
 type Complete = (reply: Reply) => void;
 
-interface LockRequest {
-  readonly session: SessionPort;
+interface LockRequest extends Client {
   readonly context: PartitionContext;
   /** The request that acquires the lock: `KLOCK key owner ttl-ms … SESSION`. */
   readonly work: CommandWork;
@@ -38,7 +37,7 @@ interface LockRequest {
   readonly needsHeartbeats: boolean;
 }
 
-interface SessionLock extends LockRequest {
+interface ConnectionLock extends LockRequest {
   /**
    * What this node's replica shows. `requested`: no lease yet. `detached`: the holder has released
    * the lease or taken it over. `lost`: it has ended in any other way.
@@ -82,13 +81,13 @@ const TOO_MANY_EXTENSIONS = error(
  * another client has ended the lease. With `HEARTBEAT`, it also closes a connection that has been
  * silent for the time to live. The leader doesn't see that option.
  */
-export class SessionLocks {
-  readonly #options: SessionLocksOptions;
-  readonly #bySession = new Map<SessionPort, Map<string, SessionLock>>();
+export class ConnectionLocks {
+  readonly #options: ConnectionLocksOptions;
+  readonly #bySession = new Map<SessionPort, Map<string, ConnectionLock>>();
   /** The locks whose requests haven't been answered yet. */
-  readonly #requested = new Map<SessionPort, Set<SessionLock>>();
+  readonly #requested = new Map<SessionPort, Set<ConnectionLock>>();
   /** All locks, including the requested ones, by partition and request id. */
-  readonly #byId = new Map<PartitionContext, Map<ByteString, SessionLock>>();
+  readonly #byId = new Map<PartitionContext, Map<ByteString, ConnectionLock>>();
   readonly #heartbeats: Heartbeats;
   #count = 0;
   #bytes = 0;
@@ -97,66 +96,63 @@ export class SessionLocks {
   #nowMs = 0;
   readonly #due: Worker = { isQueued: false, work: () => this.#extendDue() };
 
-  constructor(options: SessionLocksOptions) {
+  constructor(options: ConnectionLocksOptions) {
     this.#options = options;
     this.#heartbeats = new Heartbeats(options.clock);
   }
 
-  /**
-   * Called before a client requests a lock.
-   *
-   * @param complete sends the reply to the client
-   * @returns an error if the client or the node has too many locks; otherwise a function that takes
-   *   the leader's reply
-   */
-  request(request: LockRequest, complete: Complete): Complete | ErrorReply {
-    const { session, context, work } = request;
+  /** Submits the request for a lock, or answers it if the client or the node has too many. */
+  acquire(wanted: LockRequest, request: Request): void {
+    const { session, share, context, work } = wanted;
     const locks = this.#bySession.get(session);
     const replaced = locks?.get(nameOf(work));
     const isFull =
       (locks?.size ?? 0) >= limits.sessionLocksPerConnectionMax ||
       this.#count >= limits.sessionLockCountMax ||
       this.#bytes + bytesOfWork(work) > limits.sessionLockBytesMax;
-    if (isFull && replaced === undefined) return TOO_MANY_LOCKS;
+    if (isFull && replaced === undefined) return request.finish(TOO_MANY_LOCKS);
     const own = [...(locks?.values() ?? [])].reduce((sum, lock) => sum + rateOf(lock.work), 0);
     const added = rateOf(work) - (replaced === undefined ? 0 : rateOf(replaced.work));
     if (
       own + added > limits.sessionExtensionsPerConnectionMax ||
       this.#rate + added > limits.sessionExtensionsMax
     ) {
-      return TOO_MANY_EXTENSIONS;
+      return request.finish(TOO_MANY_EXTENSIONS);
     }
-    // A request that waits may never get a reply, but each connection has only one.
-    const reserved = mayWait(work) ? 0 : added;
-    this.#rate += reserved;
     // From now on, the log shows which changes this connection has made.
     session.author ||= work.requestId;
     const ttlMs = ttlMsOf({ context, work });
-    const lock: SessionLock = {
-      ...request,
+    const lock: ConnectionLock = {
+      ...wanted,
       state: 'requested',
       isInFlight: false,
       sendToken: undefined,
       ...timesOf(this.#nowMs, ttlMs),
     };
     this.#follow(lock);
-    return (reply) => {
+    let reserved = 0;
+    request.addStep((reply, next) => {
       this.#rate -= reserved;
-      this.#receive(lock, reply, complete);
-    };
+      this.#receive(lock, reply, next);
+    });
+    this.#options.submit(context, request, share);
+    // A request that waits may never get a reply, but each connection has only one.
+    if (!request.isOpenWait && !request.isAnswered) reserved = added;
+    this.#rate += reserved;
   }
 
   /** Called when a client releases a lock itself. If that fails, the lock is still extended. */
-  forgetReleased(session: SessionPort, args: readonly ByteString[], outcome: Outcome): Outcome {
+  forgetReleased(session: SessionPort, args: readonly ByteString[], request: Request): void {
     const lock = this.#bySession.get(session)?.get(nameOf({ db: session.db, args }));
-    if (lock === undefined) return outcome;
+    if (lock === undefined) return;
     const noteReply = ({ kind }: Reply): void => {
       if (kind === 'integer' && this.#has(lock)) this.#remove(lock);
     };
-    // The reply of another leader isn't known yet.
-    if (outcome.reply.kind === 'none') return withListener(outcome, noteReply);
-    noteReply(outcome.reply);
-    return outcome;
+    if (request.reply.kind !== 'none') return noteReply(request.reply);
+    request.addStep((reply, next) => {
+      noteReply(reply);
+      next(reply);
+    });
   }
 
   holds(session: SessionPort): boolean {
@@ -202,7 +198,7 @@ export class SessionLocks {
   }
 
   /** Handles the leader's reply to `KLOCK`. */
-  #receive(lock: SessionLock, reply: Reply, complete: Complete): void {
+  #receive(lock: ConnectionLock, reply: Reply, complete: Complete): void {
     const { session } = lock;
     const requested = this.#requested.get(session);
     requested?.delete(lock);
@@ -249,12 +245,12 @@ export class SessionLocks {
     }
   }
 
-  #isDue(lock: SessionLock): boolean {
+  #isDue(lock: ConnectionLock): boolean {
     const ttlMs = Math.min(lock.ttlMs, ttlMsOf(lock));
     return this.#nowMs - lock.extendedMs >= ttlMs * extensionShare;
   }
 
-  #extend(lock: SessionLock): void {
+  #extend(lock: ConnectionLock): void {
     const { context, work } = lock;
     const { db, requestId } = work;
     const [, key = '', owner = ''] = work.args;
@@ -279,29 +275,33 @@ export class SessionLocks {
       Object.assign(lock, timesOf(sentMs, ttlMs));
       sendToken(lock);
     };
-    this.#options.submit({ context, work: extension, policy: IDEMPOTENT_WRITE, complete });
+    this.#options.submit(
+      context,
+      Request.of(extension, context.commands).onDone(complete),
+      undefined,
+    );
   }
 
   /**
    * The lease no longer has the id of the request. The lock is lost, unless the log shows that its
    * holder has detached it. A snapshot doesn't show that.
    */
-  #handleRefusal(lock: SessionLock): void {
+  #handleRefusal(lock: ConnectionLock): void {
     this.#options.catchUp(lock.context, () => {
       lock.state = 'lost';
     });
   }
 
   /** Follows the committed changes of a lock, which may arrive before the reply to its request. */
-  #follow(lock: SessionLock): void {
+  #follow(lock: ConnectionLock): void {
     const { session, context, work } = lock;
     this.#requested.set(session, (this.#requested.get(session) ?? new Set()).add(lock));
-    const locks = this.#byId.get(context) ?? new Map<ByteString, SessionLock>();
+    const locks = this.#byId.get(context) ?? new Map<ByteString, ConnectionLock>();
     this.#byId.set(context, locks.set(work.requestId, lock));
     context.partition.onEffect ??= (...change) => this.#noteEffect(locks, ...change);
   }
 
-  #unfollow({ context, work }: SessionLock): void {
+  #unfollow({ context, work }: ConnectionLock): void {
     const locks = this.#byId.get(context);
     if (locks?.delete(work.requestId) === true && locks.size === 0) {
       context.partition.onEffect = undefined;
@@ -310,7 +310,7 @@ export class SessionLocks {
 
   /** Runs while an entry is applied, so it leaves closing connections to the next tick. */
   #noteEffect(
-    locks: ReadonlyMap<ByteString, SessionLock>,
+    locks: ReadonlyMap<ByteString, ConnectionLock>,
     effect: AppliedEffect,
     previous: Lease | undefined,
     author: ByteString,
@@ -343,24 +343,17 @@ export class SessionLocks {
     }
   }
 
-  /** Has the leader release the lock, unless its owner has used it since then. */
-  #release({ session, context, work }: SessionLock): void {
+  /** Releases the lock, unless its owner has used it since then. */
+  #release({ share, context, work }: ConnectionLock): void {
     const { requestId, db, args } = work;
-    const keys = args.slice(1, 2);
-    const end = { kind: 'end-wait', requestId, db, keys } as const;
-    this.#options.submit({
-      context,
-      work: end,
-      policy: IDEMPOTENT_WRITE,
-      // The lock must cover the commands of the connection that are still in flight.
-      connectionId: session.id,
-      complete: () => undefined,
-    });
+    const end = new Request({ kind: 'end-wait', requestId, db, keys: args.slice(1, 2) });
+    // The lock must cover the commands of the connection that are still in flight.
+    this.#options.submit(context, end, share);
   }
 
-  #add(lock: SessionLock): void {
+  #add(lock: ConnectionLock): void {
     const { session } = lock;
-    const locks = this.#bySession.get(session) ?? new Map<string, SessionLock>();
+    const locks = this.#bySession.get(session) ?? new Map<string, ConnectionLock>();
     const replaced = locks.get(nameOf(lock.work));
     if (replaced !== undefined) {
       this.#remove(replaced);
@@ -375,12 +368,12 @@ export class SessionLocks {
     this.#rate += rateOf(lock.work);
   }
 
-  #has(lock: SessionLock): boolean {
+  #has(lock: ConnectionLock): boolean {
     return this.#bySession.get(lock.session)?.get(nameOf(lock.work)) === lock;
   }
 
   /** Stops extending the lock. A client that still waits for its token gets it now. */
-  #remove(lock: SessionLock): void {
+  #remove(lock: ConnectionLock): void {
     const { session } = lock;
     this.#unfollow(lock);
     const locks = this.#bySession.get(session);
@@ -400,7 +393,7 @@ function timesOf(sentMs: number, ttlMs: number) {
   return { extendedMs: sentMs, ttlMs, closeMs: sentMs + ttlMs * trustedShare };
 }
 
-function sendToken(lock: SessionLock): void {
+function sendToken(lock: ConnectionLock): void {
   const send = lock.sendToken;
   lock.sendToken = undefined;
   send?.();
@@ -412,10 +405,10 @@ function mayHaveSession(lease: Lease | undefined): boolean {
 
 /** Returns those of the locks whose requests have acquired one of the holds, each with its hold. */
 function findLocks(
-  locks: ReadonlyMap<ByteString, SessionLock>,
+  locks: ReadonlyMap<ByteString, ConnectionLock>,
   holds: readonly OwnedHold[],
-): ReadonlyMap<SessionLock, OwnedHold> {
-  const found = new Map<SessionLock, OwnedHold>();
+): ReadonlyMap<ConnectionLock, OwnedHold> {
+  const found = new Map<ConnectionLock, OwnedHold>();
   for (const hold of holds) {
     const lock = locks.get(requestIdOf(hold));
     if (lock !== undefined) found.set(lock, hold);
@@ -424,7 +417,7 @@ function findLocks(
 }
 
 /** Returns the time to live for the next extension: `max-ttl` may have become shorter. */
-function ttlMsOf({ context, work }: Pick<SessionLock, 'context' | 'work'>): number {
+function ttlMsOf({ context, work }: Pick<ConnectionLock, 'context' | 'work'>): number {
   return Math.min(Number(work.args[3]), context.keyspace.ttlMsMax);
 }
 

@@ -1,0 +1,179 @@
+import { assert } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { keysOf } from '../commands/command.ts';
+import { timeLimitReply } from '../commands/context.ts';
+import { findOwnerOfRequest } from '../keyspace/holders.ts';
+import { error, type Reply } from '../resp/reply.ts';
+import type { Turn } from '../scheduler/turn.ts';
+import type { Worker } from '../scheduler/work-queue.ts';
+import type { PartitionContext, PartitionMap } from './partition-map.ts';
+import type { Request } from './request.ts';
+import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
+import { commandsOf, NEW_TICKET, type Work } from './work.ts';
+
+export interface WaitingOptions {
+  readonly partitions: PartitionMap;
+  readonly turn: Turn;
+  readonly beginTurn: () => void;
+  /** Prepares the context for the command of a parked request. */
+  readonly enter: (context: PartitionContext, request: WaitingRequest) => void;
+  /** Runs a parked request, and withholds its reply. */
+  readonly runAgain: (context: PartitionContext, request: WaitingRequest) => void;
+}
+
+const TOO_MANY_WAITING = error(
+  `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
+    `${limits.waitingCountMax} per partition`,
+);
+
+/**
+ * Parks, serves and ends the requests that wait for keys of the partitions that this node leads.
+ *
+ * A command that may wait runs like any other. Only if it returns nil is it parked in the
+ * `WaitQueue` of its partition. When one of its keys changes, it runs again. Its time limit belongs
+ * to the node of its client, which sends `end-wait`.
+ */
+export class Waiting {
+  readonly #options: WaitingOptions;
+  /** One per partition. Each is queued while `serve` has to continue in the next turn. */
+  readonly #workers: readonly Worker[];
+
+  constructor(options: WaitingOptions) {
+    this.#options = options;
+    this.#workers = options.partitions.data.map((context) => {
+      const worker: Worker = {
+        isQueued: false,
+        work: () => {
+          if (!this.#serveChanged(context)) options.turn.enqueue(worker);
+        },
+      };
+      return worker;
+    });
+  }
+
+  /** Parks a request that has just run, if it may wait and got nil. Returns false otherwise. */
+  maybePark({ queue }: PartitionContext, request: Request, reply: Reply): boolean {
+    if (!request.mayWait || (reply.kind !== 'null' && reply.kind !== 'null-array')) return false;
+    assert(isWaiting(request), 'only commands wait');
+    if (!queue.hasRoomFor(request)) {
+      request.finish(TOO_MANY_WAITING);
+      return true;
+    }
+    const { ticket } = request;
+    request.park(ticket.term === NEW_TICKET.term ? queue.nextTicket() : ticket, reply);
+    queue.add(request);
+    return true;
+  }
+
+  /**
+   * Ends the wait of a request. It gets the reply nil, which is withheld like any other reply. If
+   * the request has already got a lock, releases the lock, provided that `keys` contains it.
+   */
+  end(context: PartitionContext, work: Extract<Work, { readonly kind: 'end-wait' }>): void {
+    const { keyspace, partition, queue } = context;
+    const { requestId, db, keys } = work;
+    const request = queue.take(requestId);
+    if (request?.state === 'parked') {
+      request.withhold(this.#timeoutReplyOf(context, request));
+      request.isEarly = false;
+      partition.withhold(request);
+    }
+    // With keys, the client has disconnected.
+    if (request !== undefined && keys.length === 0) keyspace.history.counts.timeoutCount += 1;
+    for (const key of keys) {
+      const lease = keyspace.peek(db, key);
+      const owner = lease && findOwnerOfRequest(lease, requestId);
+      if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
+    }
+  }
+
+  /**
+   * Serves the requests whose keys have changed. Called at the end of each turn, so that a release
+   * and the next grant share a log entry. If this takes too long, it continues in the next turn,
+   * after other commands.
+   */
+  serve(): void {
+    for (const worker of this.#workers) if (!worker.isQueued) worker.work();
+    for (const { queue } of this.#options.partitions.data) if (queue.size > 0) queue.noteChanges();
+  }
+
+  /** Serves the requests that wait for the keys of new work, which would otherwise pass them. */
+  serveFirst(context: PartitionContext, work: Work): void {
+    const { queue, keyspace, commands } = context;
+    const untilMicros = this.#options.turn.begin() + limits.turnMicrosMax;
+    for (const { db, args } of commandsOf(work)) {
+      const command = commands.find(args);
+      for (const key of (command && keysOf(command, args)) ?? []) {
+        const waiting = queue.find(db, key);
+        if (waiting === undefined) continue;
+        // Expires the lease if it is due.
+        keyspace.peek(db, key);
+        if (!this.#serveKey(context, waiting, untilMicros, false)) return;
+      }
+    }
+  }
+
+  /** Called when a partition may have stopped leading. */
+  leadersChanged(): void {
+    for (const { queue } of this.#options.partitions.all) queue.loseIfDeposed();
+  }
+
+  #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply {
+    this.#options.enter(context, request);
+    context.server.timeLimit.begin();
+    try {
+      return request.command.wait?.endReply?.(context, request.work.args) ?? request.reply;
+    } catch (thrown) {
+      return timeLimitReply(thrown);
+    } finally {
+      context.leave();
+    }
+  }
+
+  /** Returns false if requests are left for the next turn. */
+  #serveChanged(context: PartitionContext): boolean {
+    const { queue, partition } = context;
+    if (queue.size === 0 || !partition.ready) return true;
+    const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
+    for (const changed of queue.changed) {
+      if (!this.#serveKey(context, changed, untilMicros, true)) return false;
+    }
+    return true;
+  }
+
+  /**
+   * Runs the requests that can succeed because their key has changed, in order. Serving has its own
+   * time limit: if it depended on the rest of the turn, a busy node would never get to it.
+   *
+   * @param mayPause false if a newcomer runs next: the time then limits only the search
+   * @returns false if it is over
+   */
+  #serveKey(
+    context: PartitionContext,
+    waiting: KeyQueue,
+    untilMicros: number,
+    mayPause: boolean,
+  ): boolean {
+    const { queue, partition } = context;
+    const { beginTurn, turn, runAgain } = this.#options;
+    const findNext = (): WaitingRequest | undefined =>
+      queue.findNext(waiting, () => turn.readClock() >= untilMicros);
+    for (let next = findNext(); next !== undefined; next = findNext()) {
+      // Reads the clock, because the next lease starts now.
+      const isOver = turn.readClock() >= untilMicros;
+      if ((isOver && mayPause) || partition.full) return false;
+      beginTurn();
+      queue.take(next.work.requestId);
+      // A client of this node may have left, while its `end-wait` is still queued.
+      if (next.state !== 'parked') continue;
+      runAgain(context, next);
+      const { nowMs, history } = context.keyspace;
+      history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
+    }
+    return queue.isChecked(waiting);
+  }
+}
+
+function isWaiting(request: Request): request is WaitingRequest {
+  return request.mayWait && request.command !== undefined && request.work.kind === 'command';
+}
