@@ -21,7 +21,7 @@ import {
   RequestParser,
   type Violation,
 } from '../resp/request-parser.ts';
-import type { RouterPort } from '../routing/router.ts';
+import type { Router } from '../routing/router.ts';
 import { type Client, Share } from '../routing/share.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import type { Dispatcher, Postponement } from './dispatch.ts';
@@ -534,7 +534,7 @@ export interface ConnectionObserver extends CommandObserver {
 export interface ConnectionServices {
   readonly dispatcher: Dispatcher;
   /** Undefined on a port that has no command that needs data. */
-  readonly router: RouterPort | undefined;
+  readonly router: Router | undefined;
   readonly registry: SessionRegistry;
   readonly subscriptions: Subscriptions;
   readonly turn: Turn;

@@ -29,7 +29,7 @@ import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Request } from '../execution/request.ts';
 import { type ErrorReply, error, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
-import type { RouterPort } from '../routing/router.ts';
+import type { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Connection } from './connection.ts';
 
@@ -38,7 +38,7 @@ export type Postponement = 'no-open-wait' | 'no-request' | 'slow';
 
 interface DispatcherOptions {
   readonly commands: CommandTable;
-  readonly router: RouterPort | undefined;
+  readonly router: Router | undefined;
   readonly observer: CommandObserver;
   readonly turn: Turn;
 }
@@ -50,7 +50,7 @@ interface DispatcherOptions {
  */
 export class Dispatcher {
   readonly #commands: CommandTable;
-  readonly #router: RouterPort | undefined;
+  readonly #router: Router | undefined;
   readonly #observer: CommandObserver;
   readonly #turn: Turn;
   readonly #entries: SpellingMap<Entry>;

@@ -52,19 +52,6 @@ export interface RouterOptions {
   readonly cluster?: PeerPort;
 }
 
-/** The part of the router that connections use. */
-export type RouterPort = Pick<
-  Router,
-  | 'pool'
-  | 'execute'
-  | 'mayFollowWait'
-  | 'executeTransaction'
-  | 'watch'
-  | 'unwatch'
-  | 'holdsLocks'
-  | 'disconnect'
-> & { readonly waits: Pick<ClientWaits, 'cancel' | 'end' | 'stop'> };
-
 const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
 const TOO_MANY_WATCHED = error(`ERR more than ${limits.watchedKeyCountMax} keys are watched`);
 const TOO_MANY_LONG_WATCHED = error(

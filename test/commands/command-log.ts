@@ -1,22 +1,30 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import type { Command } from '../../src/commands/command.ts';
-import type { Caller, CommandObserver } from '../../src/commands/context.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
+import type { Caller } from '../../src/commands/context.ts';
 import type { KeyspaceCaller } from '../../src/keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
 import { Monitors } from '../../src/server/monitors.ts';
+import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
 
 /**
  * Records one line per command: `get` if it succeeded, `get: ERR …` if it failed, and `get refused:
  * ERR …` if it was rejected before it ran.
  */
-export class CommandLog implements CommandObserver {
-  readonly monitors = new Monitors({ wallMicros: () => 0, deliveries: noDeliveries });
+export class CommandLog implements SessionObserver {
+  readonly monitors: Monitors;
+  /** What has happened to connections. */
+  readonly events: string[] = [];
   readonly lines: string[] = [];
   readonly senders: KeyspaceCaller[] = [];
   /** How far the clock advances each time it is read. */
   stepMicros = 0;
   #nowMicros = 0;
+
+  constructor(deliveries = noDeliveries, wallMicros = (): number => 0) {
+    this.monitors = new Monitors({ wallMicros, deliveries });
+  }
 
   micros(): number {
     this.#nowMicros += this.stepMicros;
@@ -45,9 +53,35 @@ export class CommandLog implements CommandObserver {
     this.lines.push(name);
   }
 
-  commandMissing(): void {}
+  sessionOpened({ id }: Session): void {
+    this.events.push(`opened ${id}`);
+  }
 
+  sessionClosed({ id }: Session, reason: string): void {
+    this.events.push(`closed ${id}: ${reason}`);
+  }
+
+  connectionRefused(_peerAddress: string, reason: string): void {
+    this.events.push(`refused: ${reason}`);
+  }
+
+  handshakeFailed(address: string, reason: string): void {
+    this.events.push(`handshake of ${address}: ${reason}`);
+  }
+
+  loginFailed(_session: Session, count: number): void {
+    this.events.push(`wrong password ${count}`);
+  }
+
+  messageDropped(): void {
+    this.events.push('dropped a message');
+  }
+
+  commandMissing(): void {}
   rolledBack(): void {}
+  bytesReceived(): void {}
+  bytesSent(): void {}
+  scriptLogged(): void {}
 
   redlockDetected(key: ByteString, problem: string): void {
     this.lines.push(`redlock: ${key} ${problem}`);

@@ -1,19 +1,19 @@
 import { PassThrough } from 'node:stream';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { clientList, heldBytesOf } from '../../src/commands/connection/client.ts';
 import { NO_BUFFERS, type Session } from '../../src/commands/connection/session.ts';
 import { connectionLimits } from '../../src/connection/connection.ts';
 import { Replies } from '../../src/connection/replies.ts';
 import { Request } from '../../src/execution/request.ts';
-import { bulk, error } from '../../src/resp/reply.ts';
+import { bulk } from '../../src/resp/reply.ts';
 import { argumentOverheadBytes } from '../../src/resp/request-parser.ts';
 import { requestOf } from '../harness/request.ts';
 import { TestServer } from '../server/test-server.ts';
 
 describe('replies', () => {
   test('replies wait for the commit and are sent in request order', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('PING\r\nSET k v\r\nPING\r\nfoo\r\nGET k\r\nPING\r\n');
     expect(await client.read('+PONG\r\n')).toBe('+PONG\r\n');
@@ -27,32 +27,35 @@ describe('replies', () => {
   });
 
   test('a client gets an error if the outcome of its request is lost', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('SET k v\r\n');
-    while (server.router.heldCount === 0) await turn();
-    server.router.failPending(error('ERR the outcome is unknown'));
-    const reply = '-ERR the outcome is unknown\r\n';
-    expect(await client.read(reply)).toBe(reply);
+    while (server.heldCount === 0) await turn();
+    server.partition(1).giveUp('the disk has failed');
+    const reply = await client.readUntil((text) => text.endsWith('\r\n'));
+    expect(reply).toMatch(/^-UNCERTAIN .*the disk has failed/);
   });
 
   test('each reply is sent as soon as it and all earlier ones are ready', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
-    client.send('GET a\r\nGET b\r\nPING\r\n');
-    while (server.router.heldCount < 2) await turn();
-    server.router.releaseFirst();
-    expect(await client.read('$-1\r\n')).toBe('$-1\r\n');
+    for (const requests of ['INCR a\r\n', 'INCR a\r\nPING\r\n']) {
+      client.send(requests);
+      await rest(1);
+    }
+    server.sync();
+    expect(await client.read(':1\r\n')).toBe(':1\r\n');
+    await rest(1);
     expect(client.received).toBe('');
-    server.router.releaseFirst();
-    expect(await client.read('$-1\r\n+PONG\r\n')).toBe('$-1\r\n+PONG\r\n');
+    server.sync();
+    expect(await client.read(':2\r\n+PONG\r\n')).toBe(':2\r\n+PONG\r\n');
   });
 
   test('a reply uses the protocol version of its request', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
-    client.send('GET none\r\nHELLO 3\r\nGET none\r\nHELLO 2\r\nGET none\r\n');
-    while (server.router.heldCount < 3) await turn();
+    client.send('SET k v\r\nGET none\r\nHELLO 3\r\nGET none\r\nHELLO 2\r\nGET none\r\n');
+    while (server.heldCount < 4) await turn();
     server.commit();
     const [first, second, third, ...more] = (
       await client.readUntil((text) => text.endsWith('$-1\r\n') && text.includes('_\r\n'))
@@ -70,9 +73,9 @@ describe('replies', () => {
     };
     const server = new TestServer();
     server.accept(stream);
-    stream.emit('data', Buffer.from('PING\r\nSET k v\r\nGET k\r\nPING\r\n'));
+    stream.emit('data', Buffer.from('SET k v\r\nPING\r\nGET k\r\nPING\r\n'));
     await rest(2);
-    expect(writes).toEqual(['+PONG\r\n+OK\r\n$1\r\nv\r\n+PONG\r\n']);
+    expect(writes).toEqual(['+OK\r\n+PONG\r\n$1\r\nv\r\n+PONG\r\n']);
   });
 
   test.each([
@@ -104,7 +107,8 @@ describe('the limits of a session', () => {
   });
 
   test('other sessions run after a long request', async () => {
-    const server = new TestServer({ nextMicros: () => limits.turnMicrosMax });
+    const server = new TestServer();
+    server.clock.nextMicros = () => limits.turnMicrosMax;
     const [greedy, modest] = [server.connect(), server.connect()];
     greedy.send(requestOf(['ECHO', 'x']).repeat(100));
     modest.send('ECHO y\r\n');
@@ -118,22 +122,22 @@ describe('the limits of a session', () => {
   test('no request runs while the turn is full', async () => {
     const server = new TestServer();
     const client = server.connect();
-    server.isFull = true;
+    const full = vi.spyOn(server.partition(1), 'full', 'get').mockReturnValue(true);
     client.send('SET k v\r\n'.repeat(10));
     await rest(5);
     expect(ran(server)).toBe(0);
-    server.isFull = false;
-    server.requestTurnEnd();
+    full.mockRestore();
+    server.endTurn();
     const replies = '+OK\r\n'.repeat(10);
     expect(await client.read(replies)).toBe(replies);
   });
 
   test('the number of outcomes in flight is limited', async () => {
-    const server = new TestServer({ commitByHand: true, limits: { heldReplyCountMax: 16 } });
+    const server = new TestServer({ holdsWrites: true, limits: { heldReplyCountMax: 16 } });
     const client = server.connect();
     client.send('SET k v\r\n'.repeat(100));
     await rest(5);
-    expect(server.router.heldCount).toBe(16);
+    expect(server.heldCount).toBe(16);
     const replies = '+OK\r\n'.repeat(100);
     const received = client.read(replies);
     for (let turnCount = 0; turnCount < 100; turnCount += 1) {
@@ -143,13 +147,52 @@ describe('the limits of a session', () => {
     expect(await received).toBe(replies);
   });
 
+  test('the limit on requests in flight includes those that CLIENT REPLY suppresses', async () => {
+    const server = new TestServer({ holdsWrites: true });
+    const client = server.connect();
+    const count = 3 * limits.shareCountMax;
+    client.send(`CLIENT REPLY off\r\n${'SET k v\r\n'.repeat(count)}CLIENT REPLY on\r\n`);
+    await rest(5);
+    expect(server.heldCount).toBe(limits.shareCountMax);
+    server.holdsWrites = false;
+    server.commit();
+    expect(await client.read('+OK\r\n')).toBe('+OK\r\n');
+    expect(ran(server)).toBe(count + 2);
+  });
+
+  test("no more requests run while the client doesn't read its replies", async () => {
+    const server = new TestServer({ limits: { outputPauseBytes: 50_000 } });
+    const client = server.connect();
+    client.stream.pause();
+    client.send('FILL 20000\r\n'.repeat(1_000));
+    await rest(20);
+    const stalledAt = ran(server);
+    expect(stalledAt * 20_000).toBeLessThan(limits.shareBytesMax + 200_000);
+    expect(client.session.connection.outputBytes).toBeLessThan(200_000);
+    await turn();
+    expect(ran(server)).toBe(stalledAt);
+    client.stream.resume();
+    const reply = `*4\r\n${`$5000\r\n${'x'.repeat(5_000)}\r\n`.repeat(4)}`;
+    const replies = reply.repeat(1_000);
+    expect((await client.read(replies)) === replies).toBe(true);
+  });
+
+  test('the memory for nested replies in flight is limited', async () => {
+    const server = new TestServer({ holdsWrites: true });
+    const bytes = Math.ceil(limits.shareBytesMax / 10) * 4;
+    server.connect().send(`SET k v\r\n${`FILL ${bytes}\r\n`.repeat(100)}`);
+    await rest(5);
+    expect(server.heldCount).toBe(1 + 3);
+  });
+
   test('replies that become ready at the same time are encoded gradually', async () => {
-    const server = new TestServer({ commitByHand: true, limits: { outputPauseBytes: 50_000 } });
+    const server = new TestServer({ holdsWrites: true, limits: { outputPauseBytes: 50_000 } });
     const client = server.connect();
     client.stream.pause();
     const value = 'v'.repeat(30_000);
     client.send(requestOf(['SET', 'k', value]) + 'GET k\r\n'.repeat(1_000));
-    while (server.router.heldCount < 1_001) await turn();
+    await rest(5);
+    expect(server.heldCount * value.length).toBeGreaterThan(500_000);
     server.commit();
     await rest(5);
     expect(client.session.connection.outputBytes).toBeLessThan(150_000);
@@ -218,7 +261,7 @@ describe('the limits of a session', () => {
 });
 
 test('a session reports the memory used by its requests and replies', async () => {
-  const server = new TestServer({ commitByHand: true });
+  const server = new TestServer({ holdsWrites: true });
   const client = server.connect();
   client.send('PING\r\n');
   await client.read('+PONG\r\n');
@@ -295,7 +338,7 @@ describe('a session', () => {
     const client = server.connect();
     client.send('SET k v\r\nQUIT\r\nSET k w\r\n');
     expect(await client.readToEnd()).toBe('+OK\r\n+OK\r\n');
-    expect(server.router.keyspace.find(0, 'k')?.value).toBe('v');
+    expect(server.keyspace.find(0, 'k')?.value).toBe('v');
     expect(server.registry.size).toBe(0);
   });
 
@@ -308,7 +351,7 @@ describe('a session', () => {
   });
 
   test('discards its replies and subscriptions when the client disconnects', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('SET k v\r\nSUBSCRIBE a\r\n');
     while (server.subscriptions.receiverCount('a') === 0) await turn();
@@ -316,13 +359,13 @@ describe('a session', () => {
     while (server.registry.size > 0) await turn();
     server.commit();
     expect(server.subscriptions.receiverCount('a')).toBe(0);
-    expect(server.router.keyspace.find(0, 'k')?.value).toBe('v');
+    expect(server.keyspace.find(0, 'k')?.value).toBe('v');
   });
 
   test('reports once that it was closed, with the reason', async () => {
     const server = new TestServer();
     const [killer, victim] = [server.connect(), server.connect()];
-    expect(await killer.ask(`CLIENT KILL ${victim.session.id}`)).toBe('+OK\r\n');
+    expect(await killer.ask(`CLIENT KILL ID ${victim.session.id}`)).toBe(':1\r\n');
     expect(await victim.readToEnd()).toBe('');
     victim.session.connection.close('closed by a command');
     const closed = server.events.filter((event) => event.startsWith('closed'));
@@ -341,24 +384,54 @@ describe('a session', () => {
     const [idle, busy, subscriber] = [server.connect(), server.connect(), server.connect()];
     subscriber.send('SUBSCRIBE a\r\n');
     while (!subscriber.session.connection.mayBeIdle) await turn();
-    server.nowMs += 10_000;
+    server.wallMs += 10_000;
     await busy.ask('PING');
-    server.registry.sweep(server.nowMs, 0);
+    server.registry.sweep(server.wallMs, 0);
     expect(server.registry.size).toBe(3);
-    server.registry.sweep(server.nowMs, 9_000);
+    server.registry.sweep(server.wallMs, 9_000);
     expect([...server.registry.all()]).toEqual([busy.session, subscriber.session]);
     expect(await idle.readToEnd()).toBe('');
     expect(server.events).toContain('closed 1: idle timeout');
   });
 
+  test('has no idle timeout while a command waits, or just after', async () => {
+    const server = new TestServer();
+    const client = server.connect();
+    client.send('BLPOP q 0\r\n');
+    while (!client.session.connection.isWaiting) await turn();
+    await rest(1);
+    server.wallMs += 10_000;
+    server.registry.sweep(server.wallMs, 9_000);
+    expect(client.session.connection.endWait()).toBe(true);
+    server.registry.sweep(server.wallMs, 9_000);
+    expect(await client.read('*-1\r\n')).toBe('*-1\r\n');
+    server.registry.sweep(server.wallMs, 9_000);
+    expect(await client.ask('PING')).toBe('+PONG\r\n');
+  });
+
+  test('delivers messages while a command waits', async () => {
+    const server = new TestServer();
+    const [client, other] = [server.connect(), server.connect()];
+    client.send('HELLO 3\r\nSUBSCRIBE a\r\nBLPOP q 0\r\n');
+    await client.readUntil((text) => text.endsWith(':1\r\n'));
+    for (const message of ['one', 'two']) {
+      await other.ask(`PUBLISH a ${message}`);
+      const text = `>3\r\n$7\r\nmessage\r\n$1\r\na\r\n$3\r\n${message}\r\n`;
+      expect(await client.read(text)).toBe(text);
+    }
+    await other.ask('RPUSH q x');
+    const popped = '*2\r\n$1\r\nq\r\n$1\r\nx\r\n';
+    expect(await client.read(popped)).toBe(popped);
+  });
+
   test("is forcibly closed if the client doesn't read its last replies", async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('SET k v\r\nQUIT\r\n');
     while (!client.session.connection.closing) await turn();
-    server.registry.sweep(server.nowMs + 9_000, 0);
+    server.registry.sweep(server.wallMs + 9_000, 0);
     expect(server.registry.size).toBe(1);
-    server.registry.sweep(server.nowMs + 11_000, 0);
+    server.registry.sweep(server.wallMs + 11_000, 0);
     expect(server.registry.size).toBe(0);
   });
 });
@@ -374,7 +447,7 @@ async function rest(count: number): Promise<void> {
 
 /** Returns how many commands have run. */
 function ran(server: TestServer): number {
-  return server.events.filter((event) => event.startsWith('done')).length;
+  return server.log.lines.length;
 }
 
 test('a connection writes only one large reply per turn', () => {
@@ -416,7 +489,7 @@ function repliesOf({
 }
 
 test('a client shows signs of life by sending, and while it waits for a reply', async () => {
-  const server = new TestServer({ commitByHand: true });
+  const server = new TestServer({ holdsWrites: true });
   const client = server.connect();
   const [session] = [...server.registry.all()];
   const takeThree = () => [1, 2, 3].map(() => session?.connection.takeSignOfLife());
@@ -424,7 +497,7 @@ test('a client shows signs of life by sending, and while it waits for a reply', 
   await client.read('+PONG\r\n');
   expect(takeThree()).toEqual([true, false, false]);
   client.send('SET k v\r\n');
-  while (server.router.heldCount === 0) await turn();
+  while (server.heldCount === 0) await turn();
   expect(takeThree()).toEqual([true, true, true]);
   server.commit();
   await client.read('+OK\r\n');

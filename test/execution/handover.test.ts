@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { lockCommands } from '../../src/commands/locks/locks.ts';
-import type { Request } from '../../src/execution/request.ts';
 import { Collection } from '../../src/keyspace/collections/collection.ts';
-import { cancel, plainReply, SmallCluster } from '../routing/small-cluster.ts';
+import { type Answer, plainReply } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
 import { seedOf } from '../seed.ts';
 
 const WAIT = '600000 WAIT 600000';
@@ -14,7 +14,7 @@ afterEach(() => vi.restoreAllMocks());
 class Locks {
   readonly cluster = new SmallCluster({ nodeCount: 1 }).lead(1);
 
-  send(lines: readonly string[]): readonly Request[] {
+  send(lines: readonly string[]): readonly Answer[] {
     const outcomes = lines.map((line) => this.cluster.node(1).open().say(line));
     this.cluster.settle();
     return outcomes;
@@ -34,7 +34,7 @@ function times(count: number, lineOf: (at: number) => string): readonly string[]
   return Array.from({ length: count }, (_, at) => lineOf(at));
 }
 
-function servedOf(outcomes: readonly Request[]): readonly number[] {
+function servedOf(outcomes: readonly Answer[]): readonly number[] {
   return outcomes.flatMap(({ isDone }, at) => (isDone ? [at] : []));
 }
 
@@ -151,7 +151,7 @@ test('after random requests, no client waits although its locks are free or its 
   const locks = new Locks();
   const { keyspace } = locks.cluster.node(1).partition(1);
   const [allKeys, owners] = [[...'abcd'], [...'uvwxyz']];
-  let waiting: { keys: readonly string[]; owner: string; outcome: Request | undefined }[] = [];
+  let waiting: { keys: readonly string[]; owner: string; outcome: Answer | undefined }[] = [];
   let servedCount = 0;
   for (let step = 0; step < 3_000; step += 1) {
     const keys = Array.from({ length: prng.between(1, 3) }, () => prng.pick(allKeys));
@@ -160,7 +160,7 @@ test('after random requests, no client waits although its locks are free or its 
     if (prng.oneIn(2)) {
       waiting.push({ keys, owner, outcome: locks.send([`${request} ${owner} ${WAIT}`])[0] });
     } else if (prng.oneIn(8)) {
-      cancel(waiting.splice(prng.below(waiting.length), 1)[0]?.outcome);
+      waiting.splice(prng.below(waiting.length), 1)[0]?.outcome?.client.close();
       locks.send(['EXISTS a']);
     } else {
       locks.send([prng.oneIn(5) ? `SET ${keys[0]} ${owner}` : `DEL ${keys.join(' ')}`]);

@@ -1,11 +1,11 @@
 import { describe, expect, test, vi } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
-import type { Request } from '../../src/execution/request.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
-import { cancel, endWait, plainReply, SmallCluster, tickMs } from '../routing/small-cluster.ts';
+import { type Answer, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 /** Sends each command from its own connection to the next node, and waits for its effect. */
-function say(cluster: SmallCluster, ...lines: readonly string[]): readonly Request[] {
+function say(cluster: SmallCluster, ...lines: readonly string[]): readonly Answer[] {
   return lines.map((line, at) => {
     const outcome = cluster
       .node(1 + (at % cluster.nodes.length))
@@ -80,7 +80,7 @@ describe('clients that wait for a lock with several holders', () => {
         'KLOCK a r2 60000 SHARED WAIT 60000',
       );
       expect(ownersOf(cluster)).toEqual(['r1']);
-      if (reason === 'its client disconnects') cancel(writer);
+      if (reason === 'its client disconnects') writer?.client.close();
       else cluster.run(500 + 2 * tickMs);
       cluster.settle();
       expect(reader && plainReply(reader)).toBe(1);
@@ -122,7 +122,7 @@ describe('clients that wait for a lock with several holders', () => {
     );
     cluster.node(1).open().say('KUNLOCK a w');
     cluster.node(1).endTurn();
-    cancel(one);
+    one?.client.close();
     cluster.settle();
     expect(ownersOf(cluster)).toEqual(['r2']);
   });
@@ -177,7 +177,7 @@ describe('KLOCK with WAIT and GET', () => {
     const cluster = new SmallCluster().lead(1);
     say(cluster, 'KLOCK a one 60000');
     const [waiting] = say(cluster, 'KLOCK a late 60000 WAIT 500 GET');
-    endWait(waiting, { kind: 'error', text: 'UNBLOCKED' });
+    waiting?.client.connection.endWait({ kind: 'error', text: 'UNBLOCKED' });
     cluster.settle();
     expect(waiting && plainReply(waiting)).toBe('UNBLOCKED');
   });
@@ -228,9 +228,11 @@ describe('KMLOCK with WAIT', () => {
 
   test('releases all locks if the client disconnects before it gets the reply', () => {
     const cluster = new SmallCluster().lead(1);
-    const [outcome] = say(cluster, 'KMLOCK 2 a b me 60000 WAIT 60000');
+    const client = cluster.node(1).open().stopReading();
+    client.say('KMLOCK 2 a b me 60000 WAIT 60000');
+    cluster.settle();
     expect(ownersOf(cluster, 'b')).toEqual(['me']);
-    cancel(outcome);
+    client.close();
     cluster.settle();
     expect([ownersOf(cluster, 'a'), ownersOf(cluster, 'b')]).toEqual([[], []]);
   });

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { UNLIMITED } from '../../src/commands/users/users.ts';
-import { type Client, plainReply, SmallCluster } from '../routing/small-cluster.ts';
+import { type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
 
 /** Runs a command and returns its reply once the cluster has settled. */
 function ask(cluster: SmallCluster, client: Client, ...args: readonly string[]): unknown {

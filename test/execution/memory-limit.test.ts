@@ -1,22 +1,23 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Reply } from '../../src/resp/reply.ts';
-import { Routed } from '../routing/routed.ts';
+import type { Client } from '../harness/small-client.ts';
+import { openSingle } from '../harness/small-cluster.ts';
 
 const OOM = "OOM command not allowed when used memory > 'maxmemory'.";
 const long = 'x'.repeat(2_000);
 const minutes = '600000';
 const days = '864000000';
 
-let routed: Routed;
+let client: Client;
 
 function run(...args: readonly string[]): Reply {
-  const { reply } = routed.run(...args);
-  routed.settle();
+  const { reply } = client.run(...args);
+  client.node.cluster.settle();
   return reply;
 }
 
 function transaction(...lines: readonly string[]): Reply {
-  return routed.exec(...lines);
+  return client.exec(...lines);
 }
 
 /** Returns the text of an error, or the kind of any other reply. */
@@ -25,11 +26,11 @@ function errorOf(reply: Reply): string {
 }
 
 function setGrowthLimit(bytes: number, lockBytes: number): void {
-  for (const { keyspace } of routed.partitions) keyspace.setGrowthLimit({ bytes, lockBytes });
+  for (const { keyspace } of client.node.partitions) keyspace.setGrowthLimit({ bytes, lockBytes });
 }
 
 beforeEach(() => {
-  routed = new Routed(1).lead();
+  client = openSingle();
   run('SET', 'held', 'me', 'PX', minutes);
   run('SET', 'kept', 'value');
   setGrowthLimit(-1, 100_000);
@@ -104,13 +105,13 @@ describe('beyond maxmemory', () => {
 
   test('a refused transaction does not change the database of its session', () => {
     expect(errorOf(transaction('SELECT 3', 'SET k v'))).toMatch(/^EXECABORT .*OOM/);
-    expect(routed.session.db).toBe(0);
+    expect(client.session.db).toBe(0);
     expect(transaction('SELECT 3', 'GET k')).toMatchObject({ kind: 'array' });
-    expect(routed.session.db).toBe(3);
+    expect(client.session.db).toBe(3);
   });
 
   test('a refused write does not invalidate WATCH', () => {
-    routed.router.watch(routed.client, ['k']);
+    client.watch('k');
     expect(errorOf(run('SET', 'k', 'v'))).toBe(OOM);
     expect(transaction('GET k')).toMatchObject({ kind: 'array' });
   });

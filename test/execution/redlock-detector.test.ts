@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { plainReply, SmallCluster } from '../routing/small-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
 
 const owner = 'a-random-owner-1';
 const other = 'a-random-owner-2';

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { plainReply, SmallCluster, tickMs } from '../routing/small-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 describe('a reply that a link rejects', () => {
   test('waits for room, while the small replies of other connections pass it', () => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Routed } from '../routing/routed.ts';
+import { openSingle } from '../harness/small-cluster.ts';
 
 const script = ['EVAL', "return redis.call('SET', 'a', 'me')", '0'];
 const fencing =
@@ -17,17 +17,17 @@ test.each([
   ['a script that calls KFENCE', ['EVAL', fencing, '0'], false, false],
   ['FLUSHALL', ['FLUSHALL'], false, false],
 ])('%s replies early: %j %s, with --durability ephemeral: %s', (_, args, explicit, byDefault) => {
-  const isEarly = (settings: { readonly isEphemeral?: boolean }): boolean => {
-    const routed = new Routed(1, settings).lead();
+  const isEarly = (settings: { readonly isEphemeral?: boolean }): boolean | undefined => {
+    const client = openSingle({ server: settings });
     // The first run of a script waits until the script is stored.
-    routed.run(...args);
-    routed.settle();
-    return routed.run(...args).isEarly;
+    client.run(...args);
+    client.node.cluster.settle();
+    return client.run(...args).request?.isEarly;
   };
   expect([isEarly({}), isEarly({ isEphemeral: true })]).toEqual([explicit, byDefault]);
 });
 
 test('transactions never reply early', () => {
-  const routed = new Routed(1, { isEphemeral: true }).lead();
-  expect(routed.transaction('KLOCK a me 9 EPHEMERAL').isEarly).toBe(false);
+  const client = openSingle({ server: { isEphemeral: true } });
+  expect(client.transaction('KLOCK a me 9 EPHEMERAL').request?.isEarly).toBe(false);
 });

@@ -8,7 +8,7 @@ import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
-import { SmallCluster } from '../routing/small-cluster.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
 import { TestWaiter } from './test-waiter.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);

@@ -1,6 +1,7 @@
 import { beforeEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 let cluster: SmallCluster;
 

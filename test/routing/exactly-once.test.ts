@@ -3,7 +3,8 @@ import { limits } from '../../src/base/limits.ts';
 import { decodeRequest } from '../../src/execution/forwarding-protocol.ts';
 import { findReceipts } from '../../src/keyspace/effect.ts';
 import { decodeReceipts } from '../../src/partition/receipts.ts';
-import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 /* Node 1 leads, and the client is connected to node 2, unless a test says otherwise. */
 

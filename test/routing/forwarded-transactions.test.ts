@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { sha1Hex } from '../harness/request.ts';
-import { plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 const { replyBytesMax, valueBytesMax } = limits;
 const tooLong = `ERR the reply is larger than ${replyBytesMax} bytes`;
@@ -119,7 +120,7 @@ describe('transactions', () => {
     const cluster = new SmallCluster().lead(1);
     const client = cluster.node(2).open();
     client.watch('k');
-    client.unwatch();
+    client.say('UNWATCH');
     cluster.settle();
     expect(cluster.node(1).partition(1).keyspace.watchedVersion(0, 'k')).toBe(-1);
     client.watch('k');

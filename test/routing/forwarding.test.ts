@@ -1,12 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { UNLIMITED } from '../../src/commands/users/users.ts';
-import type { Request } from '../../src/execution/request.ts';
+import { UNLIMITED, Users } from '../../src/commands/users/users.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { array, bulk, integer, type Reply } from '../../src/resp/reply.ts';
 import { sha256Hex } from '../harness/request.ts';
-import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
+import type { SmallNode } from '../harness/small-node.ts';
 
 const uncertain = 'UNCERTAIN the leader was lost; the command may or may not have taken effect';
 const noLeader = 'CLUSTERDOWN The partition of the key has no leader';
@@ -39,7 +40,7 @@ describe('a command', () => {
     const account = { name: 'ann' };
     const sender = { peerAddress, name: 'n'.repeat(64), account, noTouch: true, author: 'o' };
     expect(one?.senders).toEqual(one?.lines.map(() => sender));
-    expect(two?.lines).toEqual(['ping']);
+    expect(two?.lines).toEqual(['multi', 'ping', 'exec']);
   });
 
   test('is reported once if it runs in every partition, with its total time', () => {
@@ -53,10 +54,10 @@ describe('a command', () => {
 });
 
 test('passwords of users are sent to other nodes only as hashes', () => {
-  const cluster = new SmallCluster().lead(1);
-  const client = cluster.node(2).open();
-  client.run('ACL', 'SETUSER', 'bob', 'on', '>secret', '<former');
-  client.run('ACL', 'LOAD');
+  const file = { path: 'users.acl', read: () => 'user ann on >from-file', write: () => undefined };
+  const cluster = new SmallCluster({ server: { users: new Users({ sha256Hex, file }) } }).lead(1);
+  cluster.node(2).open().run('ACL', 'SETUSER', 'bob', 'on', '>secret', '<former');
+  cluster.node(2).open().run('ACL', 'LOAD');
   cluster.node(2).endTurn();
   const { packets } = cluster.link(2, 1);
   const sent = packets.map((each) => (each.kind === 'request' ? each.body.toString('latin1') : ''));
@@ -67,9 +68,19 @@ test('passwords of users are sent to other nodes only as hashes', () => {
 });
 
 describe('PUBLISH', () => {
+  /** Gives the node two subscribers, and makes counting them as slow as matching long patterns. */
+  function slowDown({ server }: SmallNode, patternCount: number): void {
+    server.subscriptions.receiverCount = (_, meter) => {
+      for (let at = 0; at < patternCount; at += 1) meter?.step(limits.stepsPerClockRead);
+      return 2;
+    };
+  }
+
   test.each([1, 2, 3])('counts the subscribers of the node that received it: %i', (asked) => {
     const cluster = new SmallCluster().lead(1);
-    // In this cluster, node N has N subscribers.
+    for (const node of cluster.nodes) {
+      for (let count = 0; count < node.id; count += 1) node.open().say('SUBSCRIBE a');
+    }
     const client = cluster.node(asked).open();
     const outcomes = [
       client.say('PUBLISH a m'),
@@ -82,7 +93,7 @@ describe('PUBLISH', () => {
   test('has its own time limit on a node that does not lead', () => {
     const cluster = new SmallCluster().lead(1);
     const node = cluster.node(2);
-    node.patternCount = 500;
+    slowDown(node, 500);
     const client = node.open();
     const outcomes = Array.from({ length: 20 }, () => client.say('PUBLISH a m'));
     cluster.settle();
@@ -95,10 +106,10 @@ describe('PUBLISH', () => {
     const client = node.open();
     client.watch('k');
     cluster.settle();
-    node.patternCount = 500;
+    slowDown(node, 500);
     const publications = Array<string>(20).fill('PUBLISH a m');
     const outcomes = [client.transaction(...publications), client.transaction(...publications)];
-    node.patternCount = 5_000;
+    slowDown(node, 5_000);
     outcomes.push(client.say('PUBLISH a m'));
     cluster.run(4 * tickMs);
     const refusal = expect.stringMatching(/^ERR execution took longer .*; nothing was written$/);
@@ -308,7 +319,7 @@ describe('during a planned leadership transfer', () => {
   });
 
   const script = "return redis.call('incr',KEYS[1])";
-  const asked: readonly (readonly [string, (client: Client) => Request, Reply])[] = [
+  const asked: readonly (readonly [string, (client: Client) => Answer, Reply])[] = [
     ['a script', (client) => client.run('EVAL', script, '1', 'n'), integer(2)],
     ['a read', (client) => client.say('GET n'), bulk('1')],
     ['a transaction', (client) => client.transaction('INCR n'), array([integer(2)])],
@@ -406,7 +417,7 @@ describe('when a link breaks', () => {
     const taken = client.say('SET k me NX');
     cluster.link(1, 2).up = false;
     // The reply to the acquisition is lost, but the reply to the release arrives.
-    const release = (): Request => client.say('DEL k');
+    const release = (): Answer => client.say('DEL k');
     const early = together ? release() : undefined;
     cluster.deliver(2, 1);
     while (cluster.deliver(1, 3));

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { Request } from '../../src/execution/request.ts';
 import { array, bulk, integer } from '../../src/resp/reply.ts';
+import { tickMs } from '../harness/small-cluster.ts';
 import { seedOf } from '../seed.ts';
 import {
   findFault,
@@ -10,7 +10,6 @@ import {
   type RunOptions,
   runRandomly,
 } from './random-run.ts';
-import { tickMs } from './small-cluster.ts';
 
 /** `FENCEPOST_SEED` replays one run, and `FENCEPOST_PARTITION_RUNS` sets the number of runs. */
 const firstSeed = seedOf(1);
@@ -44,11 +43,11 @@ test('every command gets its real reply if a leader is reachable before the dead
 
 test('the checker finds elements that were lost or delivered twice', () => {
   const client = new Run(firstSeed).cluster.node(1).open();
-  const push = { kind: 'push', number: 1, outcome: Request.answered(integer(1)) } as const;
+  const push = { kind: 'push', number: 1, outcome: { isDone: true, reply: integer(1) } } as const;
   const pop = {
     ...push,
     kind: 'pop',
-    outcome: Request.answered(array([bulk('q'), bulk('1')])),
+    outcome: { isDone: true, reply: array([bulk('q'), bulk('1')]) },
   } as const;
   expect(findListFault({ key: 'q', client, sent: [push, pop] })).toBeUndefined();
   expect(findListFault({ key: 'q', client, sent: [push] })).toMatch(/is lost/);

@@ -1,7 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import type { Request } from '../../src/execution/request.ts';
-import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 /*
  * On every node, clients append numbers to their own keys, acquire and release locks, read, and
@@ -17,7 +17,7 @@ const stepCount = 1_500;
 interface Sent {
   readonly kind: 'append' | 'take' | 'release' | 'read';
   readonly number: number;
-  readonly outcome: Request;
+  readonly outcome: Pick<Answer, 'isDone' | 'reply'>;
   /** The key that the command appends to or reads. */
   readonly key: string;
 }
@@ -33,7 +33,7 @@ interface List {
   readonly client: Client;
   readonly sent: (Pick<Sent, 'number' | 'outcome'> & { readonly kind: 'push' | 'pop' })[];
   /** The elements that are left at the end. */
-  rest?: Request;
+  rest?: Answer;
 }
 
 export class Run {
@@ -49,11 +49,13 @@ export class Run {
   leaderChanges = 0;
   /** The error replies that came before the deadline of their command. */
   readonly earlyErrors: string[] = [];
+  readonly #deadlinesMs = new Map<Answer, number>();
   readonly #leaders = new Map<number, number>();
 
   constructor(seed: number) {
     this.#prng = new Prng(seed);
     this.cluster = new SmallCluster({ nodeCount, partitionCount, seed });
+    this.cluster.beforeTick = () => this.#findEarlyErrors();
     this.#burstCount = seed % 3 === 0 ? 4 : 1;
     this.#hasSlow = seed % 2 === 0;
     // Some commands take so long that others wait for the next turn.
@@ -122,11 +124,11 @@ export class Run {
     const writer = this.writers[at];
     if (writer === undefined) return;
     const { client, sent } = writer;
-    const say = (line: string): Request => {
-      const request = this.#watch(client.say(line));
+    const say = (line: string): Answer => {
+      const answer = this.#watch(client.say(line));
       // As if it had run out of its trial.
-      request.isSlow ||= this.#hasSlow && this.#prng.oneIn(5);
-      return request;
+      if (answer.request && this.#hasSlow && this.#prng.oneIn(5)) answer.request.isSlow = true;
+      return answer;
     };
     const last = sent.at(-1);
     if (last?.kind === 'take' && this.#prng.oneIn(2)) {
@@ -148,14 +150,20 @@ export class Run {
     sent.push({ kind, number, outcome, key });
   }
 
-  #watch(outcome: Request): Request {
-    const deadlineMs = this.cluster.timeMs + limits.leaderWaitMs - tickMs;
-    outcome.onDone(() => {
-      const { reply } = outcome;
+  #watch(answer: Answer): Answer {
+    this.#deadlinesMs.set(answer, this.cluster.timeMs + limits.leaderWaitMs - tickMs);
+    return answer;
+  }
+
+  /** Runs before each tick, so that it sees a reply at the time at which it came. */
+  #findEarlyErrors(): void {
+    for (const [answer, deadlineMs] of this.#deadlinesMs) {
+      const { isDone, reply } = answer;
+      if (!isDone) continue;
+      this.#deadlinesMs.delete(answer);
       if (reply.kind === 'error' && this.cluster.timeMs < deadlineMs)
         this.earlyErrors.push(reply.text);
-    });
-    return outcome;
+    }
   }
 
   #deliver(count: number): void {
@@ -183,7 +191,7 @@ export class Run {
 
   #countLeaders(): void {
     for (const node of this.cluster.nodes) {
-      for (const { partition } of node.places) {
+      for (const partition of node.partitions) {
         const { id, servingTerm } = partition;
         if (servingTerm <= (this.#leaders.get(id) ?? 0)) continue;
         this.#leaders.set(id, servingTerm);

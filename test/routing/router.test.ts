@@ -1,9 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
-import { OK, type Reply } from '../../src/resp/reply.ts';
-import { Routed } from './routed.ts';
-import { plainReply, SmallCluster } from './small-cluster.ts';
+import type { Reply } from '../../src/resp/reply.ts';
+import type { Client } from '../harness/small-client.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { openSingle, SmallCluster } from '../harness/small-cluster.ts';
 
 const crossSlot = { kind: 'error', text: "CROSSSLOT Keys in request don't hash to the same slot" };
 
@@ -28,6 +29,11 @@ function keysOfEach(count: number): string[] {
   return keys;
 }
 
+/** Returns a client of the leader of three nodes, whose partitions can commit one by one. */
+function openLeader(partitionCount = 1): Client {
+  return new SmallCluster({ partitionCount }).lead(1).node(1).open();
+}
+
 function textsOf(reply: Reply | undefined): string[] {
   if (reply?.kind !== 'array') return [];
   return reply.items.map((item) => (item.kind === 'bulk' ? item.value : item.kind));
@@ -35,74 +41,80 @@ function textsOf(reply: Reply | undefined): string[] {
 
 describe('routing', () => {
   test('a key is written in the partition that owns its slot, and in no other', () => {
-    const routed = new Routed(4).lead();
+    const client = openSingle({ partitionCount: 4 });
     const keys = keysOfEach(4);
-    for (const key of keys) routed.run('SET', key, 'me');
-    routed.settle();
-    const held = routed.partitions.map(({ keyspace }) =>
+    for (const key of keys) client.run('SET', key, 'me');
+    client.node.cluster.settle();
+    const held = client.node.partitions.map(({ keyspace }) =>
       [...keyspace.leases(0)].map(({ key }) => key),
     );
     expect(held).toEqual([[], ...keys.map((key) => [key])]);
   });
 
   test('keys in two slots are refused with CROSSSLOT, and nothing is written', () => {
-    const routed = new Routed(4).lead();
-    const outcome = routed.say('MSET a 1 b 2');
+    const client = openSingle({ partitionCount: 4 });
+    const outcome = client.say('MSET a 1 b 2');
     expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toEqual(crossSlot);
-    expect(routed.partitions.every(({ keyspace }) => keyspace.effectCount === 0)).toBe(true);
+    expect(client.node.partitions.every(({ keyspace }) => keyspace.effectCount === 0)).toBe(true);
   });
 
   test('keys with the same hash tag can be combined, and all keys in a single partition', () => {
-    expect(new Routed(4).lead().say('MSET {t}a 1 {t}b 2').reply).toMatchObject({ text: 'OK' });
-    expect(new Routed(1).lead().say('MSET a 1 b 2').reply).toMatchObject({ text: 'OK' });
+    expect(openSingle({ partitionCount: 4 }).say('MSET {t}a 1 {t}b 2').reply).toMatchObject({
+      text: 'OK',
+    });
+    expect(openSingle().say('MSET a 1 b 2').reply).toMatchObject({ text: 'OK' });
   });
 
   test('a command for all partitions returns once all of them have replied', () => {
-    const routed = new Routed(3).lead();
-    for (const key of keysOfEach(3)) routed.run('SET', key, 'me');
-    const outcome = routed.say('DBSIZE');
+    const client = openLeader(3);
+    for (const key of keysOfEach(3)) client.run('SET', key, 'me');
+    const outcome = client.say('DBSIZE');
     for (const id of [1, 2]) {
-      routed.settle(id);
+      client.node.cluster.settleOnly(id);
       expect(outcome.isDone).toBe(false);
     }
-    routed.settle(3);
+    client.node.cluster.settleOnly(3);
     expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toEqual({ kind: 'integer', value: 3 });
   });
 
   test('every command waits until there is a leader, and then runs', () => {
-    const routed = new Routed(2);
+    const cluster = new SmallCluster({ nodeCount: 1, partitionCount: 2 });
+    const client = cluster.node(1).open();
     const outcomes = ['GET k', 'DBSIZE', 'SCAN 0', 'SCRIPT EXISTS x'].map((line) =>
-      routed.say(line),
+      client.node.open().say(line),
     );
-    outcomes.push(routed.router.watch(routed.client, ['k']), routed.transaction('GET k'));
-    routed.settle();
+    outcomes.push(client.watch('k'), client.transaction('GET k'));
+    client.node.cluster.settle();
     expect(outcomes.some(({ isDone }) => isDone)).toBe(false);
-    routed.lead().settle();
+    cluster.lead(1);
     expect(outcomes.every(({ isDone }) => isDone)).toBe(true);
     expect(outcomes.map(({ reply }) => reply.kind)).not.toContain('error');
   });
 });
 
 test('a command for all partitions that starts late in a turn delays no other command', () => {
-  const routed = new Routed(1).lead();
-  routed.turn.begin();
-  routed.clock.micros += limits.turnMicrosMax;
-  routed.say('KEYS *');
-  expect(routed.say('SET a b').reply).toEqual(OK);
+  const client = openSingle();
+  client.node.turn.begin();
+  client.node.clock.micros += limits.turnMicrosMax;
+  // The connection has already admitted these commands.
+  const { dispatcher } = client.node.services;
+  dispatcher.dispatch(client.connection, ['KEYS', '*']);
+  dispatcher.dispatch(client.connection, ['SET', 'a', 'b']);
+  expect(client.node.partition(1).keyspace.find(0, 'a')?.value).toBe('b');
 });
 
 test('SCAN visits all partitions with one cursor and returns every key once', () => {
-  const routed = new Routed(3).lead();
+  const client = openSingle({ partitionCount: 3 });
   const keys = Array.from({ length: 50 }, (_, at) => `key:${at}`);
-  for (const key of keys) routed.run('SET', key, 'me');
-  routed.settle();
+  for (const key of keys) client.run('SET', key, 'me');
+  client.node.cluster.settle();
   const seen: string[] = [];
   let cursor = '0';
   for (let step = 0; step < 100; step += 1) {
-    const outcome = routed.run('SCAN', cursor, 'COUNT', '4');
-    routed.settle();
+    const outcome = client.run('SCAN', cursor, 'COUNT', '4');
+    client.node.cluster.settle();
     const { reply } = outcome;
     if (reply.kind !== 'array') break;
     const [next, found] = reply.items;
@@ -116,10 +128,10 @@ test('SCAN visits all partitions with one cursor and returns every key once', ()
 
 describe('transactions', () => {
   test('run atomically, and their reply waits until their entry is durable', () => {
-    const routed = new Routed(4).lead();
-    const outcome = routed.transaction('SET {t}a 1', 'GET {t}a', 'INCR {t}a');
+    const client = openSingle({ partitionCount: 4 });
+    const outcome = client.transaction('SET {t}a 1', 'GET {t}a', 'INCR {t}a');
     expect(outcome.isDone).toBe(false);
-    routed.settle();
+    client.node.cluster.settle();
     expect(outcome.isDone).toBe(true);
     expect(outcome.reply).toMatchObject({
       items: [{ text: 'OK' }, { value: '1' }, { value: 2 }],
@@ -127,56 +139,56 @@ describe('transactions', () => {
   });
 
   test('with keys in several slots are refused and end all watches', () => {
-    const routed = new Routed(4).lead();
+    const client = openSingle({ partitionCount: 4 });
     const [here = '', there = ''] = keysOfEach(4);
-    routed.router.watch(routed.client, [here]);
-    expect(routed.exec(`SET ${there} 1`)).toEqual(crossSlot);
-    expect(routed.session.watchedKeys).toEqual([]);
-    routed.settle();
-    expect(routed.say(`GET ${there}`).reply).toEqual({ kind: 'null' });
+    client.watch(here);
+    expect(client.exec(`SET ${there} 1`)).toEqual(crossSlot);
+    expect(client.session.watchedKeys).toEqual([]);
+    client.node.cluster.settle();
+    expect(client.say(`GET ${there}`).reply).toEqual({ kind: 'null' });
   });
 
   test('do nothing if a watched key was changed and changed back', () => {
-    const routed = new Routed(1).lead();
-    routed.router.watch(routed.client, ['k']);
-    routed.say('SET k me');
-    routed.say('DEL k');
-    expect(routed.exec('SET other 1')).toEqual({ kind: 'null-array' });
-    expect(routed.say('GET other').reply).toEqual({ kind: 'null' });
+    const client = openSingle();
+    client.watch('k');
+    client.say('SET k me');
+    client.say('DEL k');
+    expect(client.exec('SET other 1')).toEqual({ kind: 'null-array' });
+    expect(client.say('GET other').reply).toEqual({ kind: 'null' });
   });
 
   test('end all watches, so that later transactions run', () => {
-    const routed = new Routed(1).lead();
-    routed.router.watch(routed.client, ['k', 'k', 'other']);
-    expect(routed.session.watchedKeys).toHaveLength(2);
-    expect(routed.exec('SET k 1')).toMatchObject({ kind: 'array' });
-    expect(routed.session.watchedKeys).toEqual([]);
-    expect(routed.partitions[1]?.keyspace.watchedVersion(0, 'k')).toBe(-1);
-    expect(routed.exec('SET k 2')).toMatchObject({ kind: 'array' });
+    const client = openSingle();
+    client.watch('k', 'k', 'other');
+    expect(client.session.watchedKeys).toHaveLength(2);
+    expect(client.exec('SET k 1')).toMatchObject({ kind: 'array' });
+    expect(client.session.watchedKeys).toEqual([]);
+    expect(client.node.partitions[1]?.keyspace.watchedVersion(0, 'k')).toBe(-1);
+    expect(client.exec('SET k 2')).toMatchObject({ kind: 'array' });
   });
 
   test('a key stays watched until the last session stops watching it', () => {
-    const routed = new Routed(1).lead();
-    const other = routed.open();
-    routed.router.watch(routed.client, ['k']);
-    routed.router.watch(other, ['k']);
-    routed.router.unwatch(other);
-    routed.say('SET k me');
-    expect(routed.exec('GET k')).toEqual({ kind: 'null-array' });
+    const client = openSingle();
+    const other = client.node.open();
+    client.watch('k');
+    other.watch('k');
+    other.say('UNWATCH');
+    client.say('SET k me');
+    expect(client.exec('GET k')).toEqual({ kind: 'null-array' });
   });
 
   test('are refused and write nothing if their effects are too large for the log', () => {
-    const routed = new Routed(1).lead();
+    const client = openSingle();
     const value = 'v'.repeat(valueBytesMax);
     const appends = Math.ceil(transactionEffectBytesMax / valueBytesMax) + 1;
-    routed.run('SET', 'k', value.slice(appends));
-    routed.settle();
+    client.run('SET', 'k', value.slice(appends));
+    client.node.cluster.settle();
     const queue = Array.from({ length: appends }, () => 'APPEND k x');
-    const outcome = routed.transaction(...queue);
-    expect(routed.partitions[1]?.keyspace.effectCount).toBe(0);
-    routed.settle();
+    const outcome = client.transaction(...queue);
+    expect(client.node.partitions[1]?.keyspace.effectCount).toBe(0);
+    client.node.cluster.settle();
     expect(outcome.reply).toEqual(tooLarge);
-    expect(routed.say('STRLEN k').reply).toEqual({
+    expect(client.say('STRLEN k').reply).toEqual({
       kind: 'integer',
       value: value.length - appends,
     });
@@ -206,16 +218,16 @@ describe('long replies', () => {
 
 describe('transactions with long replies', () => {
   test('are refused as soon as they are too long, and write nothing', () => {
-    const routed = new Routed(1).lead();
-    routed.run('SET', 'k', 'v'.repeat(valueBytesMax));
-    routed.settle();
+    const client = openSingle();
+    client.run('SET', 'k', 'v'.repeat(valueBytesMax));
+    client.node.cluster.settle();
     const reads = Math.ceil(replyBytesMax / valueBytesMax);
     const queue = Array.from({ length: reads }, () => 'GET k');
-    const outcome = routed.transaction('SET other 1', ...queue, 'RENAME missing k');
-    expect(routed.partitions[1]?.keyspace.effectCount).toBe(0);
-    routed.settle();
+    const outcome = client.transaction('SET other 1', ...queue, 'RENAME missing k');
+    expect(client.node.partitions[1]?.keyspace.effectCount).toBe(0);
+    client.node.cluster.settle();
     expect(outcome.reply).toEqual(tooLong);
-    expect(routed.exec('SET other 1', ...queue.slice(1)).kind).toBe('array');
+    expect(client.exec('SET other 1', ...queue.slice(1)).kind).toBe('array');
   });
 });
 
@@ -226,36 +238,36 @@ describe('scripts, which partition 0 stores', () => {
     for (const [first, second] of [
       [0, 1],
       [1, 0],
-    ]) {
-      const routed = new Routed(1).lead();
-      const outcome = routed.run('EVAL', source, '1', 'k');
-      routed.settle(first);
+    ] as const) {
+      const client = openLeader();
+      const outcome = client.run('EVAL', source, '1', 'k');
+      client.node.cluster.settleOnly(first);
       expect(outcome.isDone).toBe(false);
-      routed.settle(second);
+      client.node.cluster.settleOnly(second);
       expect(outcome.isDone).toBe(true);
       expect(outcome.reply).toMatchObject({ text: 'OK' });
     }
   });
 
   test('a known script waits only for its own partition', () => {
-    const routed = new Routed(1).lead();
-    routed.run('SCRIPT', 'LOAD', source);
-    routed.settle();
-    const outcome = routed.run('EVAL', source, '1', 'k');
-    routed.settle(1);
+    const client = openLeader();
+    client.run('SCRIPT', 'LOAD', source);
+    client.node.cluster.settle();
+    const outcome = client.run('EVAL', source, '1', 'k');
+    client.node.cluster.settleOnly(1);
     expect(outcome.isDone).toBe(true);
   });
 
   test('a script whose source is not durable yet delays the replies of every client', () => {
-    const routed = new Routed(1).lead();
-    const loaded = routed.run('SCRIPT', 'LOAD', 'return 1').reply;
+    const client = openLeader();
+    const loaded = client.run('SCRIPT', 'LOAD', 'return 1').reply;
     const sha1 = loaded.kind === 'bulk' ? loaded.value : '';
-    routed.settle(1);
-    const outcome = routed.run('EVALSHA', sha1, '0');
+    client.node.cluster.settleOnly(1);
+    const outcome = client.node.open().run('EVALSHA', sha1, '0');
     expect(outcome.reply).toEqual({ kind: 'integer', value: 1 });
-    routed.settle(1);
+    client.node.cluster.settleOnly(1);
     expect(outcome.isDone).toBe(false);
-    routed.settle(0);
+    client.node.cluster.settleOnly(0);
     expect(outcome.isDone).toBe(true);
   });
 });

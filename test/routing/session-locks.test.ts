@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { Request } from '../../src/execution/request.ts';
-import { type Client, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 const ttlMs = 3_000;
 const lock = `KLOCK a me ${ttlMs} SESSION`;
@@ -81,7 +81,7 @@ describe('KLOCK with SESSION', () => {
     const cluster = new SmallCluster().lead(1);
     ask(cluster, 'KLOCK a other 60000');
     const client = cluster.node(2).open();
-    const outcome: Request = client.say(`${lock} WAIT 60000`);
+    const outcome: Answer = client.say(`${lock} WAIT 60000`);
     cluster.run(4 * ttlMs);
     expect(plainReply(outcome)).toBe('waits');
     ask(cluster, 'KUNLOCK a other');
@@ -195,7 +195,7 @@ describe('KLOCK with SESSION', () => {
   test('is refused above the limit of a connection, except for a lock that it holds', () => {
     const cluster = new SmallCluster({ nodeCount: 1 }).lead(1);
     const client = cluster.node(1).open();
-    const acquire = (at: number): Request => client.say(`KLOCK ${at} me ${ttlMs} SESSION`);
+    const acquire = (at: number): Answer => client.say(`KLOCK ${at} me ${ttlMs} SESSION`);
     for (let at = 0; at < limits.sessionLocksPerConnectionMax; at += 1) acquire(at);
     cluster.settle();
     expect(acquire(-1).reply).toMatchObject({ text: expect.stringContaining('too many locks') });
@@ -227,7 +227,7 @@ describe('KLOCK with SESSION', () => {
     expect(askAs(cluster, cluster.node(2).open(), 'KLOCK a me x SESSION')).toMatch(
       /not an integer/,
     );
-    const acquire = (_: unknown, at: number): Request[] => {
+    const acquire = (_: unknown, at: number): Answer[] => {
       const client = cluster.node(2).open();
       const keys = Array.from({ length: 1_000 }, (_, key) => `${at}:${key}`);
       return keys.map((key) => client.say(`KLOCK ${key} me 1000 SESSION`));

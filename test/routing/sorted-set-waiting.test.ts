@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import { plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 const pops = [
   ['BZPOPMIN y z 0', ['z', 'a', 1]],

@@ -2,9 +2,9 @@ import { describe, expect, test, vi } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { lockCommands } from '../../src/commands/locks/locks.ts';
-import type { Request } from '../../src/execution/request.ts';
 import { replicaOf } from '../../src/raft/types.ts';
-import { type Client, cancel, endWait, plainReply, SmallCluster, tickMs } from './small-cluster.ts';
+import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 const ttlMs = 60_000;
 
@@ -12,7 +12,7 @@ const ttlMs = 60_000;
 function queueUp(
   cluster: SmallCluster,
   owners: readonly (readonly [nodeId: number, owner: string])[],
-): readonly Request[] {
+): readonly Answer[] {
   return owners.map(([nodeId, owner]) => {
     const outcome = cluster.node(nodeId).open().say(`KLOCK a ${owner} ${ttlMs} WAIT ${ttlMs}`);
     cluster.settle();
@@ -196,18 +196,22 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     cluster.node(1).endTurn();
     // Node 1 has granted the lock, but node 2 doesn't know it yet.
-    cancel(outcome);
+    outcome?.client.close();
     cluster.settle();
     expect(ownerOf(cluster)).toBeUndefined();
   });
 
-  test('releases the lock if the client disconnects before the reply is written', () => {
+  test.each([
+    ['releases the lock if the client disconnects before the reply is written', false, undefined],
+    ['keeps the lock if the client may have read the reply before it disconnects', true, 'two'],
+  ])('%s', (_, reads, owner) => {
     const cluster = new SmallCluster().lead(1);
-    const [outcome] = queueUp(cluster, [[2, 'two']]);
-    expect(outcome?.reply).toMatchObject({ value: 1 });
-    cancel(outcome);
+    const client = cluster.node(2).open();
+    if (!reads) client.stopReading();
+    expect(client.ask('KLOCK', 'a', 'two', `${ttlMs}`, 'WAIT', '1000')).toMatchObject({ value: 1 });
+    client.close();
     cluster.settle();
-    expect(ownerOf(cluster)).toBeUndefined();
+    expect(ownerOf(cluster)).toBe(owner);
   });
 
   test("releases no lock if a client disconnects that only renewed its owner's lease", () => {
@@ -215,7 +219,7 @@ describe('KLOCK with WAIT', () => {
     queueUp(cluster, [[2, 'two']]);
     const again = cluster.node(2).open().say(`KLOCK a two ${ttlMs} WAIT 1000`);
     cluster.node(2).endTurn();
-    cancel(again);
+    again.client.close();
     cluster.settle();
     expect(ownerOf(cluster)).toBe('two');
   });
@@ -227,7 +231,7 @@ describe('KLOCK with WAIT', () => {
     // Node 2 can't reach the leader, but the leader can still reach node 2.
     cluster.cut(2, 1);
     cluster.node(1).router.linkDown(2);
-    cancel(outcome);
+    outcome?.client.close();
     cluster.run(limits.leaderWaitMs + 1_000);
     cluster.heal();
     cluster.run(1_000);
@@ -240,13 +244,13 @@ describe('KLOCK with WAIT', () => {
     const cluster = new SmallCluster().lead(1);
     holder(cluster);
     const node = cluster.node(2);
-    const outcomes: Request[] = [];
+    const outcomes: Answer[] = [];
     const work = (): void => {
       outcomes.push(node.open().say(`KLOCK a slow ${ttlMs} WAIT ${ttlMs}`));
     };
     node.turn.enqueueSlow({ isQueued: false, work });
     node.turn.runWaiting();
-    cancel(outcomes[0]);
+    outcomes[0]?.client.close();
     // The request and its cancellation reach the leader in one turn.
     const { packets } = cluster.link(2, 1);
     expect(packets.map(({ kind }) => kind)).toEqual(['request', 'request']);
@@ -268,7 +272,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     cluster.settle();
     expect(outcomes.map(plainReply)).toEqual([2, 'waits', 2]);
-    cancel(outcomes[0]);
+    outcomes[0]?.client.close();
     cluster.settle();
     expect(ownerOf(cluster)).toBe('two');
   });
@@ -311,7 +315,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     cluster.timeMs += 350;
     const steal = "return redis.call('SET', KEYS[1], 'thief', 'NX')";
-    const outcomes: Request[] = [];
+    const outcomes: Answer[] = [];
     const work = (): void => {
       outcomes.push(node.open().run('EVAL', steal, '1', locks[at] ?? ''));
     };
@@ -382,7 +386,7 @@ describe('KLOCK with WAIT', () => {
     const node = cluster.node(1);
     const me = node.open();
     me.say(`KMLOCK 2 a b me ${ttlMs}`);
-    const wait = (_: unknown, at: number): Request =>
+    const wait = (_: unknown, at: number): Answer =>
       node.open().say(`KMLOCK 2 a b ${at} ${ttlMs} WAIT ${ttlMs}`);
     const waiting = Array.from({ length: 3_000 }, wait);
     cluster.settle();
@@ -400,7 +404,7 @@ describe('KLOCK with WAIT', () => {
     const node = cluster.node(1);
     const me = node.open();
     me.say(`KMLOCK 2 a b me ${ttlMs}`);
-    const wait = (_: unknown, at: number): Request =>
+    const wait = (_: unknown, at: number): Answer =>
       node.open().say(`KMLOCK 2 a b ${at} ${ttlMs} WAIT ${ttlMs}`);
     const waiting = Array.from({ length: 64 }, wait);
     cluster.settle();
@@ -419,7 +423,7 @@ describe('KLOCK with WAIT', () => {
   test('checks few of the waiting clients when the lock gets another owner', () => {
     const cluster = new SmallCluster({ nodeCount: 1 }).lead(1);
     const me = holder(cluster);
-    const wait = (_: unknown, at: number): Request =>
+    const wait = (_: unknown, at: number): Answer =>
       cluster.node(1).open().say(`KLOCK a ${at} ${ttlMs} WAIT ${ttlMs}`);
     // This client no longer waits when the lock is released.
     cluster.node(1).open().say(`KMLOCK 1 a other ${ttlMs} WAIT 1`);
@@ -439,7 +443,7 @@ describe('KLOCK with WAIT', () => {
     const cluster = new SmallCluster().lead(1);
     const node = cluster.node(1);
     holder(cluster);
-    const wait = (_: unknown, at: number): Request =>
+    const wait = (_: unknown, at: number): Answer =>
       node.open().say(`KLOCK a ${at} ${ttlMs} WAIT 100`);
     const waiting = Array.from({ length: 100 }, wait);
     cluster.run(2 * tickMs);
@@ -458,7 +462,7 @@ describe('KLOCK with WAIT', () => {
     me.say('KUNLOCK a me');
     const retry = cluster.node(1).open().say(`KLOCK a two ${ttlMs}`);
     cluster.node(1).endTurn();
-    cancel(outcome);
+    outcome?.client.close();
     cluster.settle();
     expect(plainReply(retry)).toBe(2);
     expect(ownerOf(cluster)).toBe('two');
@@ -467,22 +471,22 @@ describe('KLOCK with WAIT', () => {
   test('returns an error if too many clients wait for the lock, until one leaves', () => {
     const cluster = new SmallCluster().lead(1);
     holder(cluster);
-    const wait = (owner: string): Request =>
+    const wait = (owner: string): Answer =>
       cluster.node(1).open().say(`KLOCK a ${owner} ${ttlMs} WAIT ${ttlMs}`);
     const outcomes = Array.from({ length: limits.waitingPerKeyMax }, (_, at) => wait(`${at}`));
     cluster.settle();
     expect(outcomes.map(plainReply).filter((reply) => reply !== 'waits')).toEqual([]);
     expect(plainReply(wait('late'))).toMatch(/^ERR too many clients are waiting/);
-    cancel(outcomes[7]);
+    outcomes[7]?.client.close();
     expect(plainReply(wait('late'))).toBe('waits');
   });
 
   test('returns an error if the waiting commands are too large, but other commands run', () => {
     const cluster = new SmallCluster().lead(1);
     holder(cluster);
-    const bytes = limits.forwardedBytesMax - 1_000;
-    const outcomes = [1, 2, 3, 4, 5].map((number) => {
-      const owner = `${number}`.repeat(bytes);
+    const count = Math.ceil((4 * limits.forwardedBytesMax) / limits.valueBytesMax);
+    const outcomes = Array.from({ length: count + 1 }, (_, number) => {
+      const owner = `${number}`.padEnd(limits.valueBytesMax - 1_000);
       const outcome = cluster.node(2).open().run('KLOCK', 'a', owner, '1000', 'WAIT', '1000');
       cluster.settle();
       return outcome;
@@ -491,7 +495,7 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     expect(plainReply(other)).toBe('me');
     const refused = expect.stringMatching(/^ERR too many clients of this node are waiting/);
-    expect(outcomes.map(plainReply)).toEqual(['waits', 'waits', 'waits', 'waits', refused]);
+    expect(outcomes.map(plainReply)).toEqual([...Array(count).fill('waits'), refused]);
   });
 
   test('does not wait in a transaction', () => {
@@ -523,7 +527,7 @@ describe('BLPOP', () => {
     cluster.node(1).open().say('RPUSH q x');
     cluster.node(1).endTurn();
     // Node 1 has removed the element, but node 2 doesn't know it yet.
-    endWait(outcome);
+    outcome.client.connection.endWait();
     cluster.settle();
     expect(plainReply(outcome)).toEqual(['q', 'x']);
   });

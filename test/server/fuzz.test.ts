@@ -16,7 +16,16 @@ const word = fc.constantFrom(
 const name = fc.constantFrom(
   ...['PING', 'ECHO', 'SET', 'GET', 'MULTI', 'EXEC', 'DISCARD', 'WATCH', 'UNWATCH', 'SUBSCRIBE'],
   ...['UNSUBSCRIBE', 'PSUBSCRIBE', 'PUNSUBSCRIBE', 'PUBLISH', 'PUBSUB', 'CLIENT', 'HELLO', 'RESET'],
-  ...['SELECT', 'FILL', 'SINGLE', 'QUIT', 'nonsense', 'SSUBSCRIBE', 'SUNSUBSCRIBE', 'SPUBLISH'],
+  ...[
+    'SELECT',
+    'FILL',
+    'SENTINEL MASTERS',
+    'QUIT',
+    'nonsense',
+    'SSUBSCRIBE',
+    'SUNSUBSCRIBE',
+    'SPUBLISH',
+  ],
 );
 const request = fc
   .tuple(name, fc.array(fc.oneof(word, bytes), { maxLength: 4 }))
@@ -45,7 +54,16 @@ test('a session handles any input, and releases all resources when it closes', a
 /** Commands that get exactly one reply, regardless of the session's state. */
 const commandLine = fc.constantFrom(
   ...['PING', 'GET k', 'SET k v', 'MULTI', 'EXEC', 'DISCARD', 'WATCH k', 'UNWATCH', 'nonsense'],
-  ...['GET', 'EXEC x', 'CLIENT ID', 'CLIENT foo', 'SINGLE', 'PUBLISH a m', 'SELECT 1', 'RESET'],
+  ...[
+    'GET',
+    'EXEC x',
+    'CLIENT ID',
+    'CLIENT foo',
+    'SENTINEL MASTERS',
+    'PUBLISH a m',
+    'SELECT 1',
+    'RESET',
+  ],
 );
 
 test('every pipelined request gets exactly one reply', async () => {

@@ -114,7 +114,7 @@ describe('a listener', () => {
     for (const connection of unauthenticated) await exchange(connection, 'PING');
     // The unauthenticated clients still have time to log in, so they aren't closed yet.
     expect(await readToEnd(dial(listener))).toBe('-ERR max number of clients reached\r\n');
-    server.nowMs += limits.loginMs;
+    server.wallMs += limits.loginMs;
     clients.push(await login(), await login());
     expect(server.registry.size).toBe(3);
     expect(await readToEnd(dial(listener))).toBe('-ERR max number of clients reached\r\n');
@@ -129,7 +129,7 @@ describe('a listener', () => {
     const [stream] = duplexPair();
     listener.connect(stream, socket);
     expect(server.registry.size).toBe(2);
-    server.nowMs += 2_000;
+    server.wallMs += 2_000;
     await readToEnd(socket);
     expect(server.events.filter((event) => event.startsWith('closed'))).toEqual([
       'closed 1: idle timeout',
@@ -211,11 +211,11 @@ describe('protected mode', () => {
 
 describe('stop', () => {
   test('sends pending replies, runs no new requests, and closes', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const listener = await listen(server);
     const socket = dial(listener);
     socket.write('SET k v\r\n');
-    while (server.router.heldCount === 0) await turn();
+    while (server.heldCount === 0) await turn();
     const text = readToEnd(socket);
     const stopped = listener.stop(60_000);
     socket.write('SET k w\r\n');
@@ -223,18 +223,18 @@ describe('stop', () => {
     server.commit();
     await stopped;
     expect(await text).toBe('+OK\r\n');
-    expect(server.router.keyspace.find(0, 'k')?.value).toBe('v');
+    expect(server.keyspace.find(0, 'k')?.value).toBe('v');
     const late = dial(listener);
     const [failure] = await once(late, 'error');
     expect(failure).toMatchObject({ code: 'ECONNREFUSED' });
   });
 
   test('waits for pending replies only until the timeout', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const listener = await listen(server);
     const socket = dial(listener);
     socket.write('SET k v\r\n');
-    while (server.router.heldCount === 0) await turn();
+    while (server.heldCount === 0) await turn();
     const text = readToEnd(socket);
     await listener.stop(10);
     expect(await text).toBe('');

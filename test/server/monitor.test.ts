@@ -106,8 +106,8 @@ describe('a monitoring client', () => {
     const server = new TestServer();
     const monitor = server.connect();
     await start(monitor);
-    server.nowMs += 10_000;
-    server.registry.sweep(server.nowMs, 9_000);
+    server.wallMs += 10_000;
+    server.registry.sweep(server.wallMs, 9_000);
     expect(server.registry.size).toBe(1);
   });
 });

@@ -148,14 +148,14 @@ describe('a subscriber', () => {
 
 describe('a message', () => {
   test('reaches subscribers only once it is committed', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const [subscriber, publisher] = [server.connect(), server.connect()];
     const confirmed = confirmation('subscribe', 'a', 1);
     subscriber.send('SUBSCRIBE a\r\n');
     expect(await subscriber.read(confirmed)).toBe(confirmed);
     publisher.send('PUBLISH a m\r\nPING\r\n');
     const { turnCount } = server;
-    while (server.router.heldCount === 0 || server.turnCount === turnCount) await nextTurn();
+    while (server.heldCount === 0 || server.turnCount === turnCount) await nextTurn();
     expect(subscriber.received + publisher.received).toBe('');
     server.commit();
     const message = messageOf(['message', 'a', 'm']);
@@ -164,7 +164,7 @@ describe('a message', () => {
   });
 
   test('follows the replies to requests sent before the subscription', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('SET k v\r\nSUBSCRIBE a\r\n');
     while (client.session.channels.size === 0) await nextTurn();
@@ -223,6 +223,15 @@ describe('a message', () => {
     expect(await publisher.ask('PUBLISH a m\r\nPUBSUB NUMPAT\r\nPUBSUB CHANNELS')).toBe(
       ':0\r\n:0\r\n*0\r\n',
     );
+  });
+
+  test("isn't sent to a session that subscribed in the transaction that closed it", async () => {
+    const server = new TestServer();
+    const client = server.connect();
+    const kill = `CLIENT KILL ID ${client.session.id} SKIPME no`;
+    client.send(`MULTI\r\n${kill}\r\nSUBSCRIBE a\r\nWATCH k\r\nEXEC\r\n`);
+    await client.readToEnd();
+    expect(server.subscriptions.channels(undefined)).toEqual([]);
   });
 });
 

@@ -1,162 +1,61 @@
 import { type Duplex, duplexPair } from 'node:stream';
 import { type Command, createCommandTable, NO_KEYS } from '../../src/commands/command.ts';
-import { clientTracking } from '../../src/commands/connection/client-tracking.ts';
-import {
-  auth,
-  echo,
-  hello,
-  ping,
-  quit,
-  reset,
-  select,
-} from '../../src/commands/connection/connection.ts';
-import { monitor } from '../../src/commands/connection/monitor.ts';
-import { pubsubCommands } from '../../src/commands/connection/pubsub.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
-import {
-  discard,
-  exec,
-  multi,
-  unwatch,
-  watch,
-} from '../../src/commands/connection/transactions.ts';
-import type { ServerPort } from '../../src/commands/context.ts';
-import { keys } from '../../src/commands/keys/keys.ts';
-import { get, set } from '../../src/commands/keys/strings.ts';
-import { Users } from '../../src/commands/users/users.ts';
-import {
-  type Connection,
-  type ConnectionLimits,
-  type ConnectionServices,
-  connectionLimits,
-} from '../../src/connection/connection.ts';
-import { Dispatcher } from '../../src/connection/dispatch.ts';
-import { SessionRegistry } from '../../src/connection/session-registry.ts';
-import { Subscriptions } from '../../src/connection/subscriptions.ts';
-import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
-import type { TurnParts } from '../../src/node/turn-loop.ts';
-import { bulks, integer, NONE, OK, type Reply } from '../../src/resp/reply.ts';
-import { Monitors } from '../../src/server/monitors.ts';
-import { connectStream, delay } from '../../src/server/stream-socket.ts';
-import { Tracking } from '../../src/server/tracking.ts';
-import type { SessionObserver } from '../../src/telemetry/process-observer.ts';
-import { sha256Hex } from '../harness/request.ts';
-import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
-import { timeLimitOf } from '../time-limit.ts';
-import { TestRouter } from './test-router.ts';
+import { allCommands } from '../../src/commands/table.ts';
+import type { Connection } from '../../src/connection/connection.ts';
+import type { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { bulks } from '../../src/resp/reply.ts';
+import { connectStream } from '../../src/server/stream-socket.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
+import { SmallNode, type SmallNodeOptions } from '../harness/small-node.ts';
 
-export interface TestServerOptions {
+/** Returns a nested reply of about the requested size, from a partition. */
+const fill: Command = {
+  name: 'fill',
+  arity: 2,
+  flags: [],
+  keys: NO_KEYS,
+  group: 'connection',
+  since: '1.0.0',
+  summary: 'Returns a large reply.',
+  complexity: 'O(1)',
+  arguments: [],
+  runs: 'keys',
+  execute: (_context, args) => bulks(Array(4).fill('x'.repeat(Number(args[1]) / 4))),
+};
+
+const commands = createCommandTable([...allCommands, fill]);
+
+export interface TestServerOptions extends SmallNodeOptions {
   readonly password?: string;
-  readonly limits?: Partial<ConnectionLimits>;
-  /** Commits only when the test calls `commit`. By default each turn ends with a commit. */
-  readonly commitByHand?: boolean;
-  /** Returns how far the turn's clock advances between two reads. By default it stands still. */
-  readonly nextMicros?: () => number;
+  readonly holdsWrites?: boolean;
 }
 
-/** The server's sessions, dispatcher and pub/sub, connected by in-memory streams. */
-export class TestServer {
-  readonly router: TestRouter;
-  readonly #clock = new StillClock();
-  readonly #loop = loopBy(this.#clock, (callback) => setImmediate(callback));
-  readonly turn = this.#loop.turn;
-  readonly registry = new SessionRegistry();
-  readonly subscriptions = new Subscriptions({
-    deliveries: this.turn.deliveries,
-    onDropped: () => this.events.push('dropped a message'),
-  });
-  readonly tracking = new Tracking({
-    sessions: this.registry,
-    deliveries: this.turn.deliveries,
-    processId: 'test',
-  });
-  readonly services: ConnectionServices & { readonly observer: SessionObserver };
-  readonly events: string[] = [];
-  /** Whether the current log entry is full. */
-  isFull = false;
-  nowMs = 1_700_000_000_000;
-  turnCount = 0;
-  readonly #commitsByHand: boolean;
-  readonly users = new Users({ sha256Hex });
+/** A single `SmallNode` whose turns end on the event loop, for clients with streams or sockets. */
+export class TestServer extends SmallNode {
+  readonly registry = this.server.sessions;
+  readonly subscriptions = this.server.subscriptions;
+  readonly tracking = this.server.tracking;
+  readonly users = this.server.users;
+  readonly events = this.log.events;
+  readonly keyspace: Keyspace = this.partition(1).keyspace;
 
-  constructor({
-    password = '',
-    limits = {},
-    commitByHand = false,
-    nextMicros = () => 0,
-  }: TestServerOptions = {}) {
+  constructor({ password = '', holdsWrites = false, ...options }: TestServerOptions = {}) {
+    const defer = (callback: () => void): unknown => setImmediate(callback);
+    // The empty cluster provides only the clock.
+    super(new SmallCluster({ nodeCount: 0 }), 1, { commands, defer, ...options });
     this.users.requirePassword(password);
-    this.#commitsByHand = commitByHand;
-    this.#clock.nextMicros = nextMicros;
-    const { turn } = this.#loop;
-    this.router = new TestRouter({
-      onHeld: () => this.requestTurnEnd(),
-      deliver: ({ kind, channel, message }) =>
-        this.subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
-    });
-    const commands = createCommandTable(allCommands);
-    const observer = this.#observer();
-    const server = this.#serverPort(observer);
-    this.router.serve(server, commands);
-    const { router } = this;
-    this.#loop.start(this.#turnParts());
-    this.services = {
-      dispatcher: new Dispatcher({ commands, router, observer, turn }),
-      router,
-      registry: this.registry,
-      subscriptions: this.subscriptions,
-      turn,
-      unauthenticated: new UnauthenticatedSessions(),
-      failedLogins: new FailedLogins(),
-      observer,
-      limits: { ...connectionLimits, ...limits },
-      server,
-      commands,
-      wallMs: () => this.nowMs,
-      delay,
-    };
+    for (const { raft } of this.partitions) raft.campaign();
+    this.commit();
+    this.holdsWrites = holdsWrites;
   }
 
-  /** Ends the turn after all readable sockets have been read. */
-  requestTurnEnd(): void {
-    this.#loop.requestEnd();
-  }
-
-  /** Replaces the partitions and their engine with the `TestRouter`. */
-  #turnParts(): TurnParts {
-    const ignore = (): void => undefined;
-    const isFull = (): boolean => this.isFull;
-    const partition = {
-      get full() {
-        return isFull();
-      },
-    };
-    const endTurn = (): void => {
-      this.turnCount += 1;
-      if (!this.#commitsByHand) this.router.commit();
-    };
-    return {
-      partitions: [partition],
-      engine: {
-        setTime: ignore,
-        tick: ignore,
-        expire: () => false,
-        endTurn,
-        writing: false,
-        idle: true,
-      },
-      router: { serveWaiters: ignore, leadersChanged: ignore, tick: ignore },
-    };
-  }
-
-  /** Commits all pending effects and lets sessions write their replies. */
-  commit(): void {
-    this.router.commit();
-    this.turn.flush();
-  }
-
-  flush(): void {
-    this.turn.flush();
+  /** The number of requests that have no reply yet. */
+  get heldCount(): number {
+    return [...this.registry.all()].reduce(
+      (sum, { connection }) => sum + connection.share.count,
+      0,
+    );
   }
 
   connect(): TestClient {
@@ -171,57 +70,6 @@ export class TestServer {
     const addresses = { peerAddress: '127.0.0.1:50000', localAddress: '127.0.0.1:7379' };
     const origin = { ...addresses, isInternal, authenticated: this.users.areOpen };
     return connectStream(stream, origin, this.services).session;
-  }
-
-  #observer(): SessionObserver {
-    const note = (event: string): void => void this.events.push(event);
-    return {
-      monitors: new Monitors({
-        wallMicros: () => this.nowMs * 1_000,
-        deliveries: this.turn.deliveries,
-      }),
-      sessionOpened: ({ id }) => note(`opened ${id}`),
-      sessionClosed: ({ id }, reason) => note(`closed ${id}: ${reason}`),
-      connectionRefused: (_peerAddress, reason) => note(`refused: ${reason}`),
-      handshakeFailed: (address, reason) => note(`handshake of ${address}: ${reason}`),
-      loginFailed: (_session, count) => note(`wrong password ${count}`),
-      bytesReceived: () => {},
-      bytesSent: () => {},
-      micros: () => 0,
-      commandDone: (_sender, { name }, args, _micros, reply) =>
-        note(`done ${name} ${args.length}${reply.kind === 'error' ? `: ${reply.text}` : ''}`),
-      partitionDone: (_sender, { name }) => note(`part done of ${name}`),
-      commandReplaced: (name) => note(`replaced ${name}`),
-      commandMissing: () => {},
-      rolledBack: () => {},
-      redlockDetected: (key) => note(`redlock: ${key}`),
-      commandRefused: (command, { text }) => note(`refused ${command?.name}: ${text}`),
-    };
-  }
-
-  #serverPort(observer: SessionObserver): ServerPort {
-    return {
-      observer,
-      redisVersion: '8.4.0',
-      timeLimit: timeLimitOf(),
-      wallMicros: () => this.nowMs * 1_000,
-      sha1Hex: () => '0'.repeat(40),
-      randomSeed: () => 0,
-      log: () => {},
-      config: {
-        match: () => [],
-        set: () => undefined,
-        rewrite: () => undefined,
-        resetStatistics: () => {},
-      },
-      info: () => '',
-      users: this.users,
-      sessions: this.registry,
-      subscriptions: this.subscriptions,
-      tracking: this.tracking,
-      slowlog: { entries: () => [], length: 0, reset: () => {} },
-      shutdown: () => {},
-    };
   }
 }
 
@@ -294,83 +142,3 @@ export class TestClient {
     this.#onChange();
   }
 }
-
-const probe = {
-  keys: NO_KEYS,
-  group: 'connection',
-  since: '1.0.0',
-  complexity: 'O(1)',
-  arguments: [],
-  flags: [],
-} as const;
-
-/** A minimal CLIENT command with the subcommands that the tests need. */
-const client: Command = {
-  ...probe,
-  name: 'client',
-  arity: -2,
-  summary: 'A container for client commands.',
-  runs: 'container',
-  subcommands: [
-    clientTracking,
-    {
-      ...probe,
-      name: 'client|id',
-      arity: 2,
-      summary: 'Returns the connection ID.',
-      runs: 'session',
-      execute: ({ session }) => integer(session.id),
-    },
-    {
-      ...probe,
-      name: 'client|reply',
-      arity: 3,
-      summary: 'Turns replies on or off.',
-      arguments: [{ name: 'mode', type: 'string' }],
-      runs: 'session',
-      execute: ({ session }, args): Reply => {
-        const [, , mode] = args;
-        session.replyMode = mode === 'skip' ? 'skip-next' : mode === 'off' ? 'off' : 'on';
-        return mode === 'on' ? OK : NONE;
-      },
-    },
-    {
-      ...probe,
-      name: 'client|kill',
-      arity: 3,
-      summary: 'Closes a connection.',
-      runs: 'session',
-      execute: ({ server }, args): Reply => {
-        server.sessions.find(Number(args[2]))?.connection.close('closed by a command');
-        return OK;
-      },
-    },
-  ],
-};
-
-/** Returns a nested reply of about the requested size, through the router. */
-const fill: Command = {
-  ...probe,
-  name: 'fill',
-  arity: 2,
-  summary: 'Returns a large reply.',
-  runs: 'keys',
-  execute: (_context, args) =>
-    bulks(Array.from({ length: 4 }, () => 'x'.repeat(Number(args[1]) / 4))),
-};
-
-const single: Command = {
-  ...probe,
-  name: 'single',
-  arity: 1,
-  flags: ['no_multi'],
-  summary: "Can't run in a transaction.",
-  runs: 'session',
-  execute: () => OK,
-};
-
-const allCommands: readonly Command[] = [
-  ...[auth, hello, ping, echo, quit, reset, select, client, single, fill, get, keys, set, monitor],
-  ...[multi, exec, discard, watch, unwatch],
-  ...pubsubCommands,
-];

@@ -2,74 +2,37 @@ import { expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { assert } from '../../src/base/errors.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { createCommandTable } from '../../src/commands/command.ts';
-import type { SessionPort, TrackingMode } from '../../src/commands/context.ts';
-import { allCommands } from '../../src/commands/table.ts';
-import { connectionLimits } from '../../src/connection/connection.ts';
-import { Replies } from '../../src/connection/replies.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
+import { get } from '../../src/commands/keys/strings.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
-import { Tracking } from '../../src/server/tracking.ts';
 import { replyEnd } from '../harness/raw-connection.ts';
-import { type Client, SmallCluster } from '../routing/small-cluster.ts';
+import type { Client } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
+import type { SmallNode } from '../harness/small-node.ts';
 import { seedOf } from '../seed.ts';
 
 const firstSeed = seedOf(1);
 const runCount = 60;
 const stepCount = 150;
 
-const get = createCommandTable(allCommands).findByName('get');
-
-const mode: TrackingMode = {
-  redirect: 0,
-  isBroadcast: false,
-  prefixes: new Set(),
-  optIn: false,
-  optOut: false,
-  noLoop: false,
-  isCachingGiven: false,
-  isRedirectBroken: false,
-};
-
-interface CacheOptions {
-  readonly client: Client;
-  readonly tracking: Tracking;
-  readonly noLoop: boolean;
-  /** Tracks a read only when its reply has arrived, as a control for the test. */
-  readonly tracksLate: boolean;
-}
-
 /** A client that caches the value of `k` until it receives an invalidation. */
 class CachingClient {
   cached: ByteString | undefined;
-  readonly #options: CacheOptions;
-  readonly #output: Replies;
-  readonly #inFlight: ('read' | 'write')[] = [];
-  #received: ByteString = '';
+  readonly #client: Client;
+  readonly #inFlight: ('read' | 'write' | 'other')[] = ['other', 'other'];
+  /** Called when the reply to a read has arrived. */
+  onRead: (() => void) | undefined;
 
-  constructor(options: CacheOptions) {
-    this.#options = options;
-    const write = (text: ByteString): boolean => {
-      this.#received += text;
-      return true;
-    };
-    this.#output = new Replies({
-      socket: { unsentBytes: 0, write },
-      session: this.#session,
-      limits: connectionLimits,
-      onWritable: () => undefined,
-      onWritten: () => undefined,
-      cancel: () => undefined,
-    });
-    this.#session.protocol = 3;
-    this.#session.connection.push = (reply) => this.#output.add(reply);
-    options.tracking.setMode(this.#session, { ...mode, noLoop: options.noLoop });
+  constructor(client: Client, noLoop: boolean) {
+    this.#client = client;
+    client.say('HELLO 3');
+    client.say(noLoop ? 'CLIENT TRACKING ON NOLOOP' : 'CLIENT TRACKING ON');
   }
 
   readUnlessCached(): void {
     if (this.cached !== undefined || this.#inFlight.includes('read')) return;
     this.#inFlight.push('read');
-    this.#output.addRequest(this.#options.client.say('GET k'));
-    if (!this.#options.tracksLate) this.#track();
+    this.#client.say('GET k');
   }
 
   /** Writes a value and drops the cached one, because NOLOOP suppresses its invalidation. */
@@ -77,34 +40,30 @@ class CachingClient {
     if (this.#inFlight.includes('read')) return;
     this.cached = undefined;
     this.#inFlight.push('write');
-    this.#output.addRequest(this.#options.client.say(`SET k ${value}`));
+    this.#client.say(`SET k ${value}`);
   }
 
   receive(): void {
-    this.#output.flush();
-    while (this.#received !== '') {
-      const end = replyEnd(this.#received, 0);
+    const client = this.#client;
+    while (client.received !== '') {
+      const end = replyEnd(client.received, 0);
       assert(end !== undefined, 'replies are written completely');
-      const reply = this.#received.slice(0, end);
-      this.#received = this.#received.slice(end);
+      const reply = client.received.slice(0, end);
+      client.received = client.received.slice(end);
       if (reply.startsWith('>')) this.cached = undefined;
-      else if (this.#inFlight.shift() === 'read') this.#cache(reply);
+      else if (this.#inFlight.shift() === 'read') {
+        if (!reply.startsWith('-')) this.cached = reply;
+        this.onRead?.();
+      }
     }
   }
+}
 
-  #cache(reply: ByteString): void {
-    if (!reply.startsWith('-')) this.cached = reply;
-    if (this.#options.tracksLate) this.#track();
-  }
-
-  #track(): void {
-    assert(get !== undefined, 'GET exists');
-    this.#options.tracking.addReads(this.#session, [{ command: get, args: ['GET', 'k'] }]);
-  }
-
-  get #session(): SessionPort {
-    return this.#options.client.session;
-  }
+/** As a control for the test, lets the node track a read only when its reply has arrived. */
+function trackLate({ server: { tracking } }: SmallNode): (session: Session) => void {
+  const addReads = tracking.addReads.bind(tracking);
+  tracking.addReads = () => undefined;
+  return (session) => addReads(session, [{ command: get, args: ['GET', 'k'] }]);
 }
 
 /**
@@ -114,27 +73,16 @@ class CachingClient {
  */
 function countOutdated(seed: number, tracksLate: boolean): number {
   const prng = new Prng(seed);
-  const trackings = new Map<number, Tracking>();
-  const cluster = new SmallCluster({
-    seed,
-    invalidations: (id, { deliveries }) => {
-      const known = trackings.get(id);
-      if (known !== undefined) return known;
-      const tracking = new Tracking({
-        sessions: { find: (session) => cluster.node(id).sessions.get(session) },
-        deliveries,
-        processId: `node ${id}`,
-      });
-      trackings.set(id, tracking);
-      return tracking;
-    },
-  }).lead(1);
-  const clients = [...trackings].flatMap(([id, tracking]) =>
-    [false, true].map((noLoop) => {
-      const client = cluster.node(id).open();
-      return new CachingClient({ client, tracking, noLoop, tracksLate });
-    }),
-  );
+  const cluster = new SmallCluster({ seed }).lead(1);
+  const clients = cluster.nodes.flatMap((node) => {
+    const track = tracksLate ? trackLate(node) : undefined;
+    return [false, true].map((noLoop) => {
+      const client = node.open();
+      const caching = new CachingClient(client, noLoop);
+      caching.onRead = () => track?.(client.session);
+      return caching;
+    });
+  });
   for (let step = 0; step < stepCount; step += 1) {
     const client = prng.pick(clients);
     const node = prng.pick(cluster.nodes);

@@ -16,19 +16,21 @@ describe('an invalidation', () => {
   }
 
   test('follows the reply to a read that is in flight', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = await connect(server, '');
-    client.send('GET k\r\n');
+    // The read waits for the commit of the write.
+    client.send('SET other v\r\nGET k\r\n');
     while (server.tracking.keyCount === 0) await nextTurn();
     server.tracking.keyChanged('k', '');
     for (let turn = 0; turn < 3; turn += 1) await nextTurn();
     expect(client.received).toBe('');
     server.commit();
-    expect(await client.read(`_\r\n${invalidation('k')}`)).toBe(`_\r\n${invalidation('k')}`);
+    const expected = `+OK\r\n_\r\n${invalidation('k')}`;
+    expect(await client.read(expected)).toBe(expected);
   });
 
   test("of a client's own change is written together with the reply", async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = await connect(server, '');
     client.send('GET k\r\nSET k v\r\n');
     while (server.tracking.keyCount === 0) await nextTurn();
@@ -45,18 +47,19 @@ describe('an invalidation', () => {
   });
 
   test('that is redirected also waits for the reply', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const receiver = server.connect();
     await receiver.ask('HELLO 3');
     const client = await connect(server, `REDIRECT ${receiver.session.id}`);
-    client.send('GET k\r\n');
+    // The read waits for the commit of the write.
+    client.send('SET other v\r\nGET k\r\n');
     while (server.tracking.keyCount === 0) await nextTurn();
     server.tracking.keyChanged('k', '');
     for (let turn = 0; turn < 3; turn += 1) await nextTurn();
     expect(receiver.received).toBe('');
     server.commit();
     expect(await receiver.read(invalidation('k'))).toBe(invalidation('k'));
-    expect(client.received).toBe('_\r\n');
+    expect(client.received).toBe('+OK\r\n_\r\n');
   });
 
   test('arrives even if CLIENT REPLY turned replies off', async () => {
@@ -80,7 +83,7 @@ describe('an invalidation', () => {
     tracking.keyChanged('b', foreign);
     tracking.keyChanged('c', own);
     tracking.keyChanged('c', foreign);
-    tracking.keyChanged('d', own.replace('test', 'another process'));
+    tracking.keyChanged('d', `another process${own.slice(1)}`);
     expect(await client.read(invalidation('b', 'c', 'd'))).toBe(invalidation('b', 'c', 'd'));
     // The client may still cache `a`.
     tracking.keyChanged('a', foreign);

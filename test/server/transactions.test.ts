@@ -47,7 +47,7 @@ describe('MULTI and EXEC', () => {
     ],
     [
       "run nothing after a command that isn't allowed in transactions",
-      'MULTI\r\nSINGLE\r\nEXEC',
+      'MULTI\r\nSHUTDOWN\r\nEXEC',
       `+OK\r\n-ERR Command not allowed inside a transaction\r\n${EXECABORT}`,
     ],
     [
@@ -93,7 +93,7 @@ describe('MULTI and EXEC', () => {
   });
 
   test('the reply to EXEC waits for the commit, and so do later replies', async () => {
-    const server = new TestServer({ commitByHand: true });
+    const server = new TestServer({ holdsWrites: true });
     const client = server.connect();
     client.send('MULTI\r\nSET k v\r\nEXEC\r\nPING\r\n');
     const queued = `+OK\r\n${QUEUED}`;
@@ -148,7 +148,7 @@ describe('WATCH', () => {
       await writer.ask('SET k theirs');
       await watcher.ask(end);
       expect(watcher.session.watchedKeys).toEqual([]);
-      expect(server.router.keyspace.watchedVersion(0, 'k')).toBe(-1);
+      expect(server.keyspace.watchedVersion(0, 'k')).toBe(-1);
       expect(await watcher.ask('MULTI\r\nGET k\r\nEXEC')).toBe(
         `+OK\r\n${QUEUED}*1\r\n$6\r\ntheirs\r\n`,
       );
@@ -159,9 +159,9 @@ describe('WATCH', () => {
     const server = new TestServer();
     const watcher = server.connect();
     await watcher.ask('WATCH k');
-    expect(server.router.keyspace.watchedVersion(0, 'k')).not.toBe(-1);
+    expect(server.keyspace.watchedVersion(0, 'k')).not.toBe(-1);
     watcher.stream.destroy();
     await watcher.readToEnd();
-    expect(server.router.keyspace.watchedVersion(0, 'k')).toBe(-1);
+    expect(server.keyspace.watchedVersion(0, 'k')).toBe(-1);
   });
 });

@@ -15,7 +15,7 @@ import { Dispatcher } from '../../src/connection/dispatch.ts';
 import { SessionRegistry } from '../../src/connection/session-registry.ts';
 import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
-import type { RouterPort } from '../../src/routing/router.ts';
+import type { Router } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Monitors } from '../../src/server/monitors.ts';
 import { sha1Hex } from '../harness/request.ts';
@@ -95,7 +95,7 @@ export class SimServer {
   }
 
   /** Starts to accept connections. */
-  begin(router: RouterPort): void {
+  begin(router: Router): void {
     const { turn, wallMs, profile, watchRequest } = this.#options;
     const observer = this.#observer;
     const dispatcher = new Dispatcher({ commands, router, observer, turn });

@@ -2,7 +2,7 @@ import { expect, test, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { TimeLimit } from '../../../src/base/meter.ts';
 import { bulk, bulks, integer, type Reply } from '../../../src/resp/reply.ts';
-import { Routed } from '../../routing/routed.ts';
+import { openSingle } from '../../harness/small-cluster.ts';
 import { timeLimitOf } from '../../time-limit.ts';
 import { OnePartition } from '../one-partition.ts';
 
@@ -49,10 +49,10 @@ test('commands that stop early take as many steps for 10,000 elements as for 1,0
 });
 
 test('a script that exceeds the time limit leaves lists and hashes as they were', () => {
-  const routed = new Routed(1, { timeLimit: timeLimitOf(200_000) }).lead();
+  const client = openSingle({ server: { timeLimit: timeLimitOf(200_000) } });
   const ask = (...args: string[]): Reply => {
-    const outcome = routed.run(...args);
-    routed.settle();
+    const outcome = client.run(...args);
+    client.node.cluster.settle();
     return outcome.reply;
   };
   const texts = Array.from({ length: 2_000 }, (_, at) => `${at}`);
@@ -76,7 +76,7 @@ test('a script that exceeds the time limit leaves lists and hashes as they were'
 test.each(['LMOVE a b LEFT LEFT', 'BRPOPLPUSH a b 0', 'LMPOP 2 a b LEFT', 'BLMPOP 0 2 a b LEFT'])(
   'with several partitions, %s is refused',
   (line) => {
-    const { reply } = new Routed(4).lead().say(line);
+    const { reply } = openSingle({ partitionCount: 4 }).say(line);
     expect(reply).toMatchObject({ text: expect.stringMatching(/^CROSSSLOT /) });
   },
 );

@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { Routed } from '../../routing/routed.ts';
-import { shownReply } from '../../routing/small-cluster.ts';
+import { shownReply } from '../../harness/small-client.ts';
+import { openSingle } from '../../harness/small-cluster.ts';
 import { timeLimitOf } from '../../time-limit.ts';
 import { OnePartition } from '../one-partition.ts';
 
@@ -102,11 +102,11 @@ test('a full destination refuses SMOVE and stored results, and nothing changes',
 });
 
 test('a script that exceeds the time limit leaves all sets as they were', () => {
-  const routed = new Routed(1, { timeLimit: timeLimitOf(500_000) }).lead();
-  fill((...args) => routed.run(...args), 2_000);
-  routed.exec('SADD t x', 'SET d before');
+  const client = openSingle({ server: { timeLimit: timeLimitOf(500_000) } });
+  fill((...args) => client.run(...args), 2_000);
+  client.exec('SADD t x', 'SET d before');
   const read = () =>
-    routed.exec('SMEMBERS s', 'SMEMBERS t', 'ZRANGE z 0 -1 WITHSCORES', 'GET d', 'EXISTS e');
+    client.exec('SMEMBERS s', 'SMEMBERS t', 'ZRANGE z 0 -1 WITHSCORES', 'GET d', 'EXISTS e');
   const before = read();
   const calls = [
     ...['SMOVE s t m7', 'SPOP s 50', 'SUNIONSTORE d s t', 'SDIFFSTORE t t t', 'SINTERSTORE s s d'],
@@ -114,24 +114,24 @@ test('a script that exceeds the time limit leaves all sets as they were', () => 
     ...['ZREMRANGEBYSCORE z 100 900', 'ZRANGESTORE e z 0 9', 'ZINTERSTORE z 2 z s WEIGHTS 0 0'],
     ...['ZREMRANGEBYLEX z - [m15', 'ZUNIONSTORE d 2 z e', 'ZDIFFSTORE z 2 z z'],
   ].map((line) => `redis.call('${line.replaceAll(' ', "', '")}')`);
-  const outcome = routed.run('EVAL', `${calls.join(' ')} while true do end`, '0');
-  routed.settle();
+  const outcome = client.run('EVAL', `${calls.join(' ')} while true do end`, '0');
+  client.node.cluster.settle();
   expect(shownReply(outcome.reply)).toMatch(/command-time-limit/);
   expect(read()).toEqual(before);
 });
 
 describe('the work for 20,000 members', () => {
   const timeLimit = timeLimitOf();
-  const routed = new Routed(1, { timeLimit }).lead();
-  fill((...args) => routed.run(...args), 20_000);
-  routed.exec('SADD few m1 m2 x');
+  const client = openSingle({ server: { timeLimit } });
+  fill((...args) => client.run(...args), 20_000);
+  client.exec('SADD few m1 m2 x');
 
   function stepsOf(line: string): number {
     const step = vi.spyOn(timeLimit, 'step');
-    const outcome = routed.say(line);
+    const outcome = client.say(line);
     const steps = step.mock.calls.reduce((sum, [count = 1]) => sum + count, 0);
     step.mockRestore();
-    routed.settle();
+    client.node.cluster.settle();
     expect(outcome.reply.kind).not.toBe('error');
     return steps;
   }
@@ -166,24 +166,24 @@ test.each([
     'BZPOPMIN a b 0',
   ],
 ])('%s needs all keys in one slot if there are several partitions', (line) => {
-  const routed = new Routed(4).lead();
-  expect(shownReply(routed.say(line).reply)).toMatch(/^CROSSSLOT/);
+  const client = openSingle({ partitionCount: 4 });
+  expect(shownReply(client.say(line).reply)).toMatch(/^CROSSSLOT/);
 });
 
-test('numkeys and options do not count as keys when a command is routed', () => {
-  const routed = new Routed(4).lead();
-  routed.exec('ZADD {a}z 1 m');
-  const outcome = routed.say('ZUNIONSTORE {a}d 1 {a}z WEIGHTS 2 AGGREGATE MAX');
-  routed.settle();
+test('numkeys and options do not count as keys when a command is client', () => {
+  const client = openSingle({ partitionCount: 4 });
+  client.exec('ZADD {a}z 1 m');
+  const outcome = client.say('ZUNIONSTORE {a}d 1 {a}z WEIGHTS 2 AGGREGATE MAX');
+  client.node.cluster.settle();
   expect(shownReply(outcome.reply)).toBe(1);
-  expect(shownReply(routed.exec('ZRANGE {a}d 2 2 BYSCORE'))).toEqual([['m']]);
+  expect(shownReply(client.exec('ZRANGE {a}d 2 2 BYSCORE'))).toEqual([['m']]);
 });
 
 test('a command on two collections of the largest size finishes on any machine', () => {
-  const routed = new Routed(1, { timeLimit: timeLimitOf(0) }).lead();
+  const client = openSingle({ server: { timeLimit: timeLimitOf(0) } });
   const ask = (...args: string[]): string => {
-    const outcome = routed.run(...args);
-    routed.settle();
+    const outcome = client.run(...args);
+    client.node.cluster.settle();
     return outcome.reply.kind;
   };
   const names = Array.from({ length: limits.elementCountMax }, (_, at) => `${(at * 7_919) % 1e6}`);

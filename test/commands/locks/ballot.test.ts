@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { plainReply, SmallCluster } from '../../routing/small-cluster.ts';
+import { plainReply } from '../../harness/small-client.ts';
+import { SmallCluster } from '../../harness/small-cluster.ts';
 
 const owner = 'a:random%owner-1';
 const rival = 'a-random-owner-2';

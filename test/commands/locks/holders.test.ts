@@ -4,7 +4,7 @@ import { cancellableIdOf, requestIdOf } from '../../../src/keyspace/grant.ts';
 import { holdersOf } from '../../../src/keyspace/holders.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
 import { callerWith } from '../../caller.ts';
-import { shownReply } from '../../routing/small-cluster.ts';
+import { shownReply } from '../../harness/small-client.ts';
 import { OnePartition } from '../one-partition.ts';
 
 /** Runs commands in one partition and returns their replies. */

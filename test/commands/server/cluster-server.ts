@@ -1,8 +1,4 @@
-import { type Duplex, duplexPair } from 'node:stream';
-import { pino } from 'pino';
 import { protocolVersions } from '../../../src/base/versions.ts';
-import { createCommandTable } from '../../../src/commands/command.ts';
-import type { Session } from '../../../src/commands/connection/session.ts';
 import {
   type AdminRequest,
   type ClusterGroup,
@@ -11,15 +7,9 @@ import {
   slotRangeOf,
 } from '../../../src/commands/server/cluster-view.ts';
 import { isReachable } from '../../../src/commands/server/node-state.ts';
-import { allCommands } from '../../../src/commands/table.ts';
-import { Config } from '../../../src/config/config.ts';
-import type { Connection } from '../../../src/connection/connection.ts';
-import { Dispatcher } from '../../../src/connection/dispatch.ts';
 import { emptyStatus } from '../../../src/node/status.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
-import { Server } from '../../../src/server/server.ts';
-import { connectStream } from '../../../src/server/stream-socket.ts';
-import { TestClient, TestServer } from '../../server/test-server.ts';
+import { TestServer } from '../../server/test-server.ts';
 
 export const clusterId = '0123456789abcdef0123456789abcdef';
 
@@ -89,67 +79,22 @@ export interface Administration {
   done(reply: Reply): void;
 }
 
-/**
- * A server that supports all commands, but fakes the cluster. FENCEPOST requests are stored in
- * `asked` until the test replies to them.
- */
-export class ClusterServer {
-  readonly server: Server;
+/** A server whose cluster is made up. It keeps FENCEPOST requests in `asked`. */
+export class ClusterServer extends TestServer {
   readonly asked: Administration[] = [];
   /** If set, all FENCEPOST requests get this reply automatically. */
   answer: Reply | undefined;
-  readonly #committed: TestServer;
-  readonly #services: TestServer['services'];
 
   /** Without a view, the server runs as a single node. */
-  constructor(cluster?: ClusterView, settings: Readonly<Record<string, string>> = {}) {
-    this.#committed = new TestServer();
-    const commands = createCommandTable(allCommands);
-    const { router, services } = this.#committed;
-    this.server = new Server({
-      config: new Config(new Map(Object.entries(settings))),
-      log: pino({ level: 'silent' }),
-      deliveries: services.turn.deliveries,
-      node: {
-        running: {
-          status: () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) }),
-          view: cluster,
-          administer: cluster && this.#administer,
-        },
-      },
-      onShutdown: () => {},
-    });
-    router.serve(this.server, commands);
-    const { observer } = services;
-    const dispatcher = new Dispatcher({ commands, router, observer, turn: services.turn });
-    const { sessions: registry, subscriptions } = this.server;
-    this.#services = {
-      ...services,
-      registry,
-      subscriptions,
-      server: this.server,
-      commands,
-      dispatcher,
+  constructor(view?: ClusterView, settings: Readonly<Record<string, string>> = {}) {
+    const status = () => ({ ...emptyStatus, partitions: [0, 1, 2].map(partitionStatus) });
+    const administer = (request: AdminRequest, done: (reply: Reply) => void): void => {
+      this.asked.push({ request, done });
+      const { answer } = this;
+      if (answer !== undefined) setImmediate(() => done(answer));
     };
+    super({ settings, reports: { status, view, administer: view && administer } });
   }
-
-  connect(): TestClient {
-    const [near, far] = duplexPair();
-    near.on('close', () => far.destroy());
-    far.on('close', () => near.destroy());
-    return new TestClient(far, this.accept(near));
-  }
-
-  accept(stream: Duplex): Session<Connection> {
-    const origin = { peerAddress: '127.0.0.1:50000', localAddress: '127.0.0.1:7379' };
-    return connectStream(stream, origin, this.#services).session;
-  }
-
-  readonly #administer = (request: AdminRequest, done: (reply: Reply) => void): void => {
-    this.asked.push({ request, done });
-    const { answer } = this;
-    if (answer !== undefined) setImmediate(() => done(answer));
-  };
 }
 
 function partitionStatus(id: number) {

@@ -1,0 +1,275 @@
+import { pino } from 'pino';
+import { assert } from '../../src/base/errors.ts';
+import { Prng } from '../../src/base/prng.ts';
+import { timing } from '../../src/base/timing.ts';
+import { type CommandTable, createCommandTable } from '../../src/commands/command.ts';
+import type { ServerPort } from '../../src/commands/context.ts';
+import { clusterOf } from '../../src/commands/server/cluster-view.ts';
+import { allCommands } from '../../src/commands/table.ts';
+import { Config } from '../../src/config/config.ts';
+import {
+  type ConnectionLimits,
+  type ConnectionServices,
+  connectionLimits,
+} from '../../src/connection/connection.ts';
+import { Dispatcher } from '../../src/connection/dispatch.ts';
+import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
+import type { PeerPort } from '../../src/execution/forwarding-protocol.ts';
+import { CommittedState } from '../../src/keyspace/committed-state.ts';
+import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { tokenOf } from '../../src/keyspace/lease.ts';
+import { Engine } from '../../src/node/engine.ts';
+import { emptyStatus } from '../../src/node/status.ts';
+import type { TurnLoop, TurnLoopOptions } from '../../src/node/turn-loop.ts';
+import { Partition } from '../../src/partition/partition.ts';
+import { Raft } from '../../src/raft/raft.ts';
+import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
+import { Router } from '../../src/routing/router.ts';
+import type { Turn } from '../../src/scheduler/turn.ts';
+import { type ServedNode, Server } from '../../src/server/server.ts';
+import { delay } from '../../src/server/stream-socket.ts';
+import { CommandLog } from '../commands/command-log.ts';
+import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
+import { timeLimitOf } from '../time-limit.ts';
+import { CheckPhases } from './check-phases.ts';
+import { Client } from './small-client.ts';
+import type { Packet, SmallCluster } from './small-cluster.ts';
+
+export interface SmallNodeOptions {
+  /** As in a configuration file. */
+  readonly settings?: Readonly<Record<string, string>>;
+  /** Replaces parts of the server, such as its time limit. */
+  readonly server?: Partial<ServerPort>;
+  /** Replaces what the node tells its server about itself and its cluster. */
+  readonly reports?: Partial<ServedNode>;
+  readonly limits?: Partial<ConnectionLimits>;
+  readonly commands?: CommandTable;
+  /** By default, a turn ends only when the test or the cluster calls `endTurn`. */
+  readonly defer?: TurnLoopOptions['defer'];
+}
+
+const realCommands = createCommandTable(allCommands);
+const heartbeatTicks = 2;
+
+/** The product's server, connections, router, partitions and engine, without disk or sockets. */
+export class SmallNode {
+  readonly id: number;
+  readonly cluster: SmallCluster;
+  readonly clock = new StillClock(() => this.cluster.timeMs);
+  readonly turn: Turn;
+  readonly server: Server;
+  readonly partitions: readonly Partition[];
+  readonly router: Router;
+  readonly services: ConnectionServices & { readonly observer: CommandLog };
+  /** Records the commands and the connections that this node reports. */
+  readonly log: CommandLog;
+  /** The messages that were committed for its subscribers. */
+  readonly heard: string[] = [];
+  wallMs = 1_700_000_000_000;
+  turnCount = 0;
+  alive = true;
+  /** Whether writes complete only when the test calls `sync`. By default, they do so at once. */
+  holdsWrites = false;
+
+  readonly #checks = new CheckPhases();
+  readonly #loop: TurnLoop;
+  readonly #writes: (() => void)[] = [];
+
+  constructor(cluster: SmallCluster, id: number, options: SmallNodeOptions) {
+    const { commands = realCommands } = options;
+    this.id = id;
+    this.cluster = cluster;
+    const loop = loopBy(this.clock, options.defer ?? this.#checks.defer);
+    const { turn } = loop;
+    this.#loop = loop;
+    this.turn = turn;
+    const observer = new CommandLog(turn.deliveries, () => this.wallMs * 1_000);
+    this.log = observer;
+    const server = this.#createServer(options);
+    this.server = server;
+    const count = cluster.partitionCount + 1;
+    const partitions = Array.from({ length: count }, (_, number) => this.#openPartition(number));
+    this.partitions = partitions;
+    const parts = { commands, server, turn, observer, wallMs: () => this.wallMs };
+    const router = new Router({
+      ...parts,
+      partitions,
+      beginTurn: () => loop.beginCommand(),
+      ...(cluster.ids.length > 1 && { cluster: this.#createPeers() }),
+    });
+    this.router = router;
+    loop.start({ partitions, engine: this.#createEngine(), router });
+    this.services = {
+      ...parts,
+      router,
+      dispatcher: new Dispatcher({ ...parts, router }),
+      registry: server.sessions,
+      subscriptions: server.subscriptions,
+      unauthenticated: new UnauthenticatedSessions(),
+      failedLogins: new FailedLogins(),
+      limits: { ...connectionLimits, ...options.limits },
+      delay,
+    };
+  }
+
+  partition(number: number): Partition {
+    const partition = this.partitions[number];
+    assert(partition !== undefined, `there is no partition ${number}`);
+    return partition;
+  }
+
+  raft(number: number): Raft {
+    return this.partition(number).raft;
+  }
+
+  leads(number: number): boolean {
+    return this.partition(number).servingTerm > 0;
+  }
+
+  open(host = '10.0.0.1'): Client {
+    return new Client(this, `${host}:${this.cluster.nextPort()}`);
+  }
+
+  receive(from: number, packet: Packet): void {
+    if (!this.alive) return;
+    this.#loop.begin();
+    if (packet.kind === 'request') this.router.receiveRequest(from, packet.body);
+    else if (packet.kind === 'reply') this.router.receiveReply(from, packet.body);
+    else if (packet.kind === 'raft') {
+      this.raft(packet.partition).step(replicaOf(from, 1), packet.message);
+    }
+    this.endTurn();
+  }
+
+  tick(): void {
+    if (!this.alive) return;
+    this.#loop.tick();
+    this.endTurn();
+  }
+
+  /** Ends turns until no work is left. With `defer`, it only asks for the end of the turn. */
+  endTurn(): void {
+    if (!this.alive) return;
+    this.#loop.requestEnd();
+    for (let round = 0; this.#checks.isDue; round += 1) {
+      assert(round < 10_000, 'a turn comes to its end');
+      this.#checks.run();
+    }
+  }
+
+  /** Completes the write that is in flight, if any. */
+  sync(): void {
+    this.#writes.shift()?.();
+  }
+
+  /** Ends the turn at once, and completes all writes. */
+  commit(): void {
+    do {
+      this.sync();
+      this.#loop.end();
+    } while (this.#writes.length > 0);
+  }
+
+  /** The clocks, the random numbers and the observer of the server are those of the test. */
+  #createServer({ settings = {}, server, reports }: SmallNodeOptions): Server {
+    const view = this.cluster.ids.length > 1 ? { ...clusterOf({}), enabled: true } : undefined;
+    const real = new Server({
+      config: new Config(new Map(Object.entries(settings))),
+      log: silentLog,
+      deliveries: this.turn.deliveries,
+      node: { running: { status: () => emptyStatus, view, administer: undefined, ...reports } },
+      onShutdown: () => undefined,
+    });
+    const replaced = {
+      observer: this.log,
+      timeLimit: timeLimitOf(),
+      wallMicros: () => this.wallMs * 1_000,
+      randomSeed: () => 0,
+    };
+    return Object.assign(real, replaced, server);
+  }
+
+  #createPeers(): PeerPort {
+    const { id } = this;
+    const cluster = this.cluster;
+    return {
+      nodeId: id,
+      startId: `start-of-${id}`,
+      get protocolVersion() {
+        return cluster.protocolVersion;
+      },
+      isReachable: () => cluster.isReachable,
+      leaderOf: (number) => nodeOf(this.raft(number).leader),
+      sendRequest: (to, body) => cluster.send(id, to, { kind: 'request', body }),
+      sendReply: (to, body) => cluster.send(id, to, { kind: 'reply', body }),
+    };
+  }
+
+  #createEngine(): Engine {
+    const engine = new Engine({
+      ...timing,
+      partitions: this.partitions,
+      heartbeatTicks,
+      store: {
+        append: (_appends, onDurable) => {
+          if (this.holdsWrites) this.#writes.push(onDurable);
+          else onDurable();
+        },
+      },
+      send: ({ partition, to, message }) => {
+        this.cluster.send(this.id, nodeOf(to), { kind: 'raft', partition, message });
+      },
+      flush: () => this.#loop.flush(),
+      onOutput: () => undefined,
+      onProgress: () => this.#loop.requestEnd(),
+    });
+    const endTurn = engine.endTurn.bind(engine);
+    engine.endTurn = () => {
+      this.turnCount += 1;
+      endTurn();
+    };
+    return engine;
+  }
+
+  #openPartition(number: number): Partition {
+    const { prng } = this.cluster;
+    const ids = [...new Set([...this.cluster.ids, this.id])];
+    const { subscriptions, tracking, users } = this.server;
+    const start = { index: indexOf(0), term: termOf(0), timeMs: 0 };
+    const raft = new Raft({
+      self: replicaOf(this.id, 1),
+      configuration: { voters: ids.map((id) => replicaOf(id, 1)), outgoing: [], learners: [] },
+      hardState: { term: termOf(0), votedFor: NO_REPLICA },
+      snapshot: start,
+      entries: [],
+      electionTimeoutTicks: 10,
+      heartbeatTicks,
+      prng: new Prng(prng.below(1_000_000)),
+    });
+    return new Partition({
+      id: number,
+      raft,
+      isOnlyReplica: ids.length === 1,
+      keyspace: new Keyspace(new CommittedState(16), {
+        leaseGuardPercent: 0,
+        ttlMsMax: () => this.cluster.ttlMsMax,
+      }),
+      appliedIndex: start.index,
+      appliedTerm: start.term,
+      appliedTimeMs: start.timeMs,
+      monotonicMs: 0,
+      graceMs: 1_000,
+      lostToken: tokenOf(0),
+      listener: {
+        onPublish: ({ kind, channel, message }) => {
+          this.heard.push(message);
+          subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard');
+        },
+        invalidations: tracking,
+        onMetaChange: (committed) => users.follow(committed),
+      },
+    });
+  }
+}
+
+const silentLog = pino({ level: 'silent' }, { write: () => undefined });
