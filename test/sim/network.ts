@@ -1,3 +1,4 @@
+import { limits } from '../../src/base/limits.ts';
 import type { Prng } from '../../src/base/prng.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import type { NetworkProfile } from './profile.ts';
@@ -46,9 +47,8 @@ interface Link {
 const silenceMicros = 2_000_000;
 const reconnectMicros = { least: 50_000, most: 1_000_000 };
 const holdBackMicrosMax = 2_000_000;
-/** The bandwidth for replies and their queue, scaled down like the replies of `BatchClient`. */
+/** The bandwidth for replies, scaled down like the values of `BatchClient`. */
 const replyBytesPerMicro = 4;
-const replyQueueBytesMax = 100_000_000;
 
 /**
  * The network between the nodes. Raft frames can be lost, repeated, delayed and reordered, because
@@ -180,7 +180,10 @@ export class Network<Frame> {
       const { nowMicros } = this.#scheduler;
       const { length } = packet.body;
       const queuedMicros = Math.max(0, link.repliesSentAtMicros - nowMicros);
-      if (queuedMicros * replyBytesPerMicro + length > replyQueueBytesMax) return false;
+      // As in `SendQueue`.
+      const isLarge = length > limits.smallReplyBytes;
+      const bytesMax = isLarge ? limits.peerLargeReplyQueueBytesMax : limits.peerReplyQueueBytesMax;
+      if (queuedMicros > 0 && queuedMicros * replyBytesPerMicro + length > bytesMax) return false;
       link.repliesSentAtMicros = nowMicros + queuedMicros + Math.floor(length / replyBytesPerMicro);
       link.streamAtMicros = Math.max(link.streamAtMicros, link.repliesSentAtMicros);
     }

@@ -110,7 +110,14 @@ export interface Knobs {
   readonly expirationsPerTurnMax: number;
   readonly earlyWriteCountMax: number;
   readonly earlyTokenCount: number;
-  readonly peerPieceBytesMax: number;
+  readonly stepsPerClockRead: number;
+  readonly shareCountMax: number;
+  readonly shareBytesMax: number;
+  readonly sharedRequestCount: number;
+  readonly largeRequestBytes: number;
+  readonly largeBytesInFlightMax: number;
+  readonly peerLargeReplyQueueBytesMax: number;
+  readonly peerReplyQueueBytesMax: number;
   readonly packedElementCountMax?: number;
   readonly checkpointKeyCountMax?: number;
   readonly votesMsMin?: number;
@@ -194,7 +201,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
-    batchClientCount: prng.pick([0, 0]),
+    batchClientCount: prng.pick([0, 1]),
     connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }
@@ -235,7 +242,16 @@ function drawKnobs(prng: Prng): Knobs {
     expirationsPerTurnMax: prng.pick([1, 3, 1_000]),
     earlyWriteCountMax: 3,
     earlyTokenCount: 8,
-    peerPieceBytesMax: 1_024,
+    // A trial can end only where it reads the clock.
+    stepsPerClockRead: prng.pick([1, 10, 10_000]),
+    shareCountMax: prng.pick([3, 1_024]),
+    sharedRequestCount: prng.pick([8, 8_192, 8_192]),
+    // The sizes are scaled down like the values of `BatchClient`.
+    shareBytesMax: prng.pick([4_000, 32_000, 1_000_000]),
+    largeRequestBytes: 4_000,
+    largeBytesInFlightMax: prng.pick([4_000, 40_000]),
+    peerLargeReplyQueueBytesMax: 12_000,
+    peerReplyQueueBytesMax: 100_000,
   };
 }
 

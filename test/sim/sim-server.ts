@@ -38,6 +38,8 @@ export interface SimServerOptions {
   readonly watchRequest: (session: Session, args: readonly string[]) => () => Circumstances;
 }
 
+const longTrialOneIn = 4;
+
 const ignore = (): void => undefined;
 
 /** The connections of one simulated process, and the server functions that their commands use. */
@@ -77,7 +79,7 @@ export class SimServer {
     });
     const server = {
       redisVersion: '8.4.0',
-      timeLimit: new TimeLimit({ nowMs: () => 0, limitMs: () => 100 }),
+      timeLimit: timeLimitOf(prng),
       sha1Hex,
       observer: this.#observer,
       randomSeed: () => prng.u32(),
@@ -132,4 +134,15 @@ export class SimServer {
     this.#sockets.set(connection.session, socket);
     return connection;
   }
+}
+
+/** Commands take no virtual time, so trials end at random. No command exceeds the time limit. */
+function timeLimitOf(prng: Prng): TimeLimit {
+  let elapsedMs = 0;
+  const nowMs = (): number => {
+    if (timeLimit.isTrial && prng.oneIn(longTrialOneIn)) elapsedMs += 1_000;
+    return elapsedMs;
+  };
+  const timeLimit: TimeLimit = new TimeLimit({ nowMs, cpuMs: () => 0, limitMs: () => 100 });
+  return timeLimit;
 }
