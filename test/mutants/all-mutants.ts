@@ -1,4 +1,5 @@
 import { classes } from './classes.ts';
+import { connectionMutants } from './connection-mutants.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
 import { healthMutants } from './health-mutants.ts';
@@ -18,6 +19,7 @@ export const mutants: readonly Mutant[] = [
   ...leaseMutants,
   ...nodeMutants,
   ...forwardingMutants,
+  ...connectionMutants,
   ...voteMutants,
   ...heartbeatMutants,
   ...rollbackMutants,

@@ -1,0 +1,29 @@
+import type { Edit, Mutant } from './mutant.ts';
+
+function mutant(name: string, breaks: string, nodes: number, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], nodes };
+}
+
+/** Mutants for the way of a request from a client's socket to its reply. */
+export const connectionMutants: readonly Mutant[] = [
+  mutant('half-close-drops', 'a half-close drops the reply of a command that may wait', 3, {
+    file: 'src/connection/connection.ts',
+    from: 'this.#inputEnded = true;',
+    to: "this.#inputEnded = true; if (this.share.hasOpenWait) this.close('closed by the client');",
+  }),
+  mutant('half-close-cancels', 'a half-close loses the element that a wait has just got', 3, {
+    file: 'src/routing/client-waits.ts',
+    from: '(mayBeGone && isLock)',
+    to: 'mayBeGone',
+  }),
+  mutant('large-reply-dropped', 'a leader drops a large reply if the link is full', 3, {
+    file: 'src/execution/request-receiver.ts',
+    from: 'if (!isLarge)',
+    to: 'if (true)',
+  }),
+  mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
+    file: 'src/execution/execution.ts',
+    from: 'keyspace.rollback(savepoint);',
+    to: 'if (counts) keyspace.rollback(savepoint);',
+  }),
+];
