@@ -121,7 +121,9 @@ export class BatchClient {
     this.#unanswered.shift();
     const name = `${args[0]} ${args[1]}`;
     // A wait also ends if its time is over before it reaches a leader.
-    const isLate = mayWait(args) && reply.kind === 'null' && !this.#wasCalm();
+    const mayWait = args[0] === 'BLPOP' || args[0] === 'KLOCK';
+    const isLate =
+      mayWait && reply.kind === 'null' && !this.#options.port.wasFlawlessSince(this.#sentAtMicros);
     if (reply.kind === 'error') {
       const isDocumented = /^(CLUSTERDOWN |UNCERTAIN |UNBLOCKED |ERR .* lost with the leader)/;
       check(isDocumented.test(reply.text), getsItsReply, () => `${name} got ${reply.text}`);
@@ -142,25 +144,17 @@ export class BatchClient {
     if (!isOrderly || this.#isDisturbed) return;
     counts.batches += 1;
     const [[args] = []] = this.#unanswered;
-    // Without a leader, a node can't tell whether a request has to wait.
-    if (args === undefined || (mayWait(args) && !this.#wasCalm())) return;
+    if (args === undefined) return;
     const race = this.#race;
-    check(args[1] === race?.key, getsItsReply, () => `${args[0]} ${args[1]} got none`);
-    const sentAtMicros = this.#sentAtMicros;
-    const keys = this.#keys;
-    keys.pop();
+    const isWaiting = race !== undefined && args[1] === race.key;
+    check(isWaiting, getsItsReply, () => `${args[0]} ${args[1]} got none`);
+    // The next batch must not delete the list before the check.
+    this.#keys = this.#keys.filter((key) => key !== race.key);
     scheduler.after(settleMicros, () => {
-      if (race?.isPushed !== true) return;
       const isKept = book.leaseAt(0, race.key, Number.POSITIVE_INFINITY) !== undefined;
+      check(isKept || !race.isPushed, getsItsReply, () => `BLPOP ${race.key} took the element`);
       this.#keys.push(race.key);
-      check(isKept || !this.#wasCalm(sentAtMicros), getsItsReply, () => {
-        return `BLPOP ${race.key} took the element after a half-close`;
-      });
     });
-  }
-
-  #wasCalm(sinceMicros = this.#sentAtMicros): boolean {
-    return this.#options.port.wasFlawlessSince(sinceMicros);
   }
 
   #newKey(): string {
@@ -168,8 +162,4 @@ export class BatchClient {
     this.#keys.push(key);
     return key;
   }
-}
-
-function mayWait([name]: readonly string[]): boolean {
-  return name === 'BLPOP' || name === 'KLOCK';
 }
