@@ -212,8 +212,9 @@ export async function checkPorts(
   if (sentinelPorts !== undefined) await Listener.check(sentinelPorts);
 }
 
-function servicesOf(
-  { config, server, turn }: PortParts,
+/** Returns the objects that the connections of a port share. */
+export function servicesOf(
+  { config, server, turn }: Pick<PortParts, 'config' | 'server' | 'turn'>,
   given: Pick<ConnectionServices, 'commands' | 'router' | 'wallMs'>,
 ): ListenerOptions['services'] {
   const { observer, sessions: registry, subscriptions } = server;

@@ -47,7 +47,6 @@ export type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
 
 /** The process-wide state and services that commands use, in every state of the node. */
 export class Server implements ServerPort {
-  readonly sha1Hex = sha1Hex;
   readonly statistics = new Statistics();
   readonly timeLimit: TimeLimit;
   readonly slowlog: Slowlog;
@@ -164,6 +163,10 @@ export class Server implements ServerPort {
     return this.#clock.micros();
   }
 
+  sha1Hex(bytes: ByteString): ByteString {
+    return createHash('sha1').update(bytes, 'latin1').digest('hex');
+  }
+
   randomSeed(): number {
     return randomInt(2 ** 48 - 1);
   }
@@ -203,8 +206,4 @@ function administerWaiting(waiting: WaitingNode, request: AdminRequest): Reply {
   if (request.kind !== 'init') return noClusterReply(waiting);
   waiting.requestCluster(request.tokensAbove);
   return error(`TRYAGAIN ${waiting.reasonToWait()}; ${waiting.advice}`);
-}
-
-export function sha1Hex(bytes: ByteString): ByteString {
-  return createHash('sha1').update(bytes, 'latin1').digest('hex');
 }

@@ -9,7 +9,7 @@ import {
   prepareArguments,
   wrongArity,
 } from '../../src/commands/command.ts';
-import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
+import { type ConnectionPort, Session } from '../../src/commands/connection/session.ts';
 import type {
   KeyContext,
   ServerPort,
@@ -182,5 +182,7 @@ export class OnePartition {
 
 function stubSession(): SessionPort {
   const origin = { id: 1, peerAddress: '127.0.0.1:1', localAddress: '127.0.0.1:2' };
-  return new Session({ ...NO_CONNECTION, watch: () => OK }, origin);
+  // The cast is safe: tests of commands that use their connection run on a `SmallCluster`.
+  const connection = { watch: () => OK, unwatch: () => undefined } as Partial<ConnectionPort>;
+  return new Session(connection as ConnectionPort, origin);
 }

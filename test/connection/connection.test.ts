@@ -2,7 +2,7 @@ import { PassThrough } from 'node:stream';
 import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { clientList, heldBytesOf } from '../../src/commands/connection/client.ts';
-import { NO_BUFFERS, type Session } from '../../src/commands/connection/session.ts';
+import type { Session } from '../../src/commands/connection/session.ts';
 import { connectionLimits } from '../../src/connection/connection.ts';
 import { Replies } from '../../src/connection/replies.ts';
 import { Request } from '../../src/execution/request.ts';
@@ -265,7 +265,7 @@ test('a session reports the memory used by its requests and replies', async () =
   const client = server.connect();
   client.send('PING\r\n');
   await client.read('+PONG\r\n');
-  expect(client.session.connection.buffers).toEqual(NO_BUFFERS);
+  expect(new Set(Object.values(client.session.connection.buffers))).toEqual(new Set([0]));
   client.send('*3\r\n$3\r\nSET\r\n$4\r\nname\r\n$100\r\nabc');
   while (client.session.connection.buffers.argumentBytes === 0) await turn();
   expect(client.session.connection.buffers).toMatchObject({

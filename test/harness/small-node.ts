@@ -7,13 +7,7 @@ import type { ServerPort } from '../../src/commands/context.ts';
 import { clusterOf } from '../../src/commands/server/cluster-view.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Config } from '../../src/config/config.ts';
-import {
-  type ConnectionLimits,
-  type ConnectionServices,
-  connectionLimits,
-} from '../../src/connection/connection.ts';
-import { Dispatcher } from '../../src/connection/dispatch.ts';
-import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
+import type { ConnectionLimits } from '../../src/connection/connection.ts';
 import type { PeerPort } from '../../src/execution/forwarding-protocol.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -26,8 +20,9 @@ import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
 import { Router } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
+import { servicesOf } from '../../src/server/client-ports.ts';
+import type { ListenerOptions } from '../../src/server/listener.ts';
 import { type ServedNode, Server } from '../../src/server/server.ts';
-import { delay } from '../../src/server/stream-socket.ts';
 import { CommandLog } from '../commands/command-log.ts';
 import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
@@ -60,7 +55,7 @@ export class SmallNode {
   readonly server: Server;
   readonly partitions: readonly Partition[];
   readonly router: Router;
-  readonly services: ConnectionServices & { readonly observer: CommandLog };
+  readonly services: ListenerOptions['services'];
   /** Records the commands and the connections that this node reports. */
   readonly log: CommandLog;
   /** The messages that were committed for its subscribers. */
@@ -83,14 +78,14 @@ export class SmallNode {
     const { turn } = loop;
     this.#loop = loop;
     this.turn = turn;
-    const observer = new CommandLog(turn.deliveries, () => this.wallMs * 1_000);
-    this.log = observer;
-    const server = this.#createServer(options);
+    this.log = new CommandLog(turn.deliveries, () => this.wallMs * 1_000);
+    const config = new Config(new Map(Object.entries(options.settings ?? {})));
+    const server = this.#createServer(config, options);
     this.server = server;
     const count = cluster.partitionCount + 1;
     const partitions = Array.from({ length: count }, (_, number) => this.#openPartition(number));
     this.partitions = partitions;
-    const parts = { commands, server, turn, observer, wallMs: () => this.wallMs };
+    const parts = { commands, server, turn, wallMs: () => this.wallMs };
     const router = new Router({
       ...parts,
       partitions,
@@ -99,17 +94,8 @@ export class SmallNode {
     });
     this.router = router;
     loop.start({ partitions, engine: this.#createEngine(), router });
-    this.services = {
-      ...parts,
-      router,
-      dispatcher: new Dispatcher({ ...parts, router }),
-      registry: server.sessions,
-      subscriptions: server.subscriptions,
-      unauthenticated: new UnauthenticatedSessions(),
-      failedLogins: new FailedLogins(),
-      limits: { ...connectionLimits, ...options.limits },
-      delay,
-    };
+    const services = servicesOf({ config, server, turn }, { ...parts, router });
+    this.services = { ...services, limits: { ...services.limits, ...options.limits } };
   }
 
   partition(number: number): Partition {
@@ -171,10 +157,10 @@ export class SmallNode {
   }
 
   /** The clocks, the random numbers and the observer of the server are those of the test. */
-  #createServer({ settings = {}, server, reports }: SmallNodeOptions): Server {
+  #createServer(config: Config, { server, reports }: SmallNodeOptions): Server {
     const view = this.cluster.ids.length > 1 ? { ...clusterOf({}), enabled: true } : undefined;
     const real = new Server({
-      config: new Config(new Map(Object.entries(settings))),
+      config,
       log: silentLog,
       deliveries: this.turn.deliveries,
       node: { running: { status: () => emptyStatus, view, administer: undefined, ...reports } },

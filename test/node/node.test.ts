@@ -2,35 +2,16 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import type { Command } from '../../src/commands/command.ts';
-import { publish, spublish } from '../../src/commands/connection/pubsub.ts';
-import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
-import type { ServerPort } from '../../src/commands/context.ts';
-import { get, set } from '../../src/commands/keys/strings.ts';
-import { kget } from '../../src/commands/locks/lock-inspection.ts';
-import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import type { NodeOptions, RunningNode } from '../../src/node/node.ts';
+import type { NodeOptions } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
 import type { Reply } from '../../src/resp/reply.ts';
-import { Share } from '../../src/routing/share.ts';
-import { CommandLog } from '../commands/command-log.ts';
-import { timeLimitOf } from '../time-limit.ts';
-import { startNode } from './start-node.ts';
-
-const session = new Session(NO_CONNECTION);
-/** The cast is safe: these commands use no other parts of the server. */
-const server = {
-  timeLimit: timeLimitOf(),
-  observer: new CommandLog(),
-  subscriptions: { receiverCount: () => 0, subscriberCount: () => 0 },
-} as unknown as ServerPort;
+import { startNode, type TestNode } from './start-node.ts';
 
 const turnOfLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 let folder: string;
-let open: RunningNode | undefined;
+let open: TestNode | undefined;
 
 beforeEach(() => {
   folder = mkdtempSync(path.join(tmpdir(), 'fencepost-node-'));
@@ -45,8 +26,8 @@ afterEach(async () => {
 async function start(
   options: Partial<NodeOptions> = {},
   listener?: PartitionListener,
-): Promise<RunningNode> {
-  open = await startNode(server, { dataFolder: folder, ...options }, listener);
+): Promise<TestNode> {
+  open = await startNode({ dataFolder: folder, ...options }, listener);
   return open;
 }
 
@@ -55,32 +36,21 @@ async function stop(): Promise<void> {
   open = undefined;
 }
 
-function run(node: RunningNode, command: Command, ...args: string[]): Promise<Reply> {
-  assert(isPartitionCommand(command), 'the command runs in a partition');
-  const outcome = node.router.execute(
-    { session, share: new Share(node.router.pool, () => undefined) },
-    command,
-    [command.name, ...args],
-  );
-  return new Promise((resolve) => {
-    if (outcome.isDone) resolve(outcome.reply);
-    else outcome.onDone(() => resolve(outcome.reply));
-  });
-}
-
 for (const fsyncMode of ['on-loop', 'asynchronous'] as const) {
   test(`leases, tokens and log time survive a restart (${fsyncMode} fsync)`, async () => {
     const before = await start({ fsyncMode });
-    expect(await run(before, set, 'lock', 'me', 'NX', 'PX', '60000')).toMatchObject({ text: 'OK' });
-    expect(await run(before, set, 'other', 'me', 'NX')).toMatchObject({ text: 'OK' });
+    expect(await before.run('SET', 'lock', 'me', 'NX', 'PX', '60000')).toMatchObject({
+      text: 'OK',
+    });
+    expect(await before.run('SET', 'other', 'me', 'NX')).toMatchObject({ text: 'OK' });
     await stop();
     const after = await start({ fsyncMode });
-    expect(await run(after, set, 'lock', 'you', 'NX', 'PX', '60000')).toEqual({ kind: 'null' });
-    expect(await run(after, get, 'lock')).toMatchObject({ value: 'me' });
-    const held = await run(after, kget, 'lock');
+    expect(await after.run('SET', 'lock', 'you', 'NX', 'PX', '60000')).toEqual({ kind: 'null' });
+    expect(await after.run('GET', 'lock')).toMatchObject({ value: 'me' });
+    const held = await after.run('KGET', 'lock');
     expect(JSON.stringify(held)).toContain('{"kind":"integer","value":1}');
-    expect(await run(after, set, 'third', 'me')).toMatchObject({ text: 'OK' });
-    const third = await run(after, kget, 'third');
+    expect(await after.run('SET', 'third', 'me')).toMatchObject({ text: 'OK' });
+    const third = await after.run('KGET', 'third');
     expect(JSON.stringify(third)).toContain('{"kind":"integer","value":3}');
   });
 }
@@ -88,7 +58,7 @@ for (const fsyncMode of ['on-loop', 'asynchronous'] as const) {
 test('outcomes of one turn become ready together, after one write', async () => {
   const node = await start();
   const replies = await Promise.all(
-    Array.from({ length: 100 }, (_, at) => run(node, set, `k${at}`, 'me')),
+    Array.from({ length: 100 }, (_, at) => node.run('SET', `k${at}`, 'me')),
   );
   expect(replies).toHaveLength(100);
   expect(node.status().partitions[1]).toMatchObject({ lastIndex: 2, lastToken: 100 });
@@ -96,7 +66,7 @@ test('outcomes of one turn become ready together, after one write', async () => 
 
 test('keys survive a restart, and a different number of partitions is rejected', async () => {
   const before = await start({ partitionCount: 4 });
-  for (let at = 0; at < 50; at += 1) await run(before, set, `k${at}`, `v${at}`);
+  for (let at = 0; at < 50; at += 1) await before.run('SET', `k${at}`, `v${at}`);
   const counts = before.status().partitions.map(({ leaseCount }) => leaseCount);
   expect(counts[0]).toBe(0);
   expect(counts.slice(1).every((count) => count > 0)).toBe(true);
@@ -105,7 +75,7 @@ test('keys survive a restart, and a different number of partitions is rejected',
   open = undefined;
   const after = await start({ partitionCount: 4 });
   for (let at = 0; at < 50; at += 1) {
-    expect(await run(after, get, `k${at}`)).toMatchObject({ value: `v${at}` });
+    expect(await after.run('GET', `k${at}`)).toMatchObject({ value: `v${at}` });
   }
 });
 
@@ -113,7 +83,7 @@ test('checkpoints are written while commands run; a restart uses the last one', 
   const before = await start();
   for (let round = 0; round < 5; round += 1) {
     const sets = Array.from({ length: 10_000 }, (_, at) =>
-      run(before, set, `k${round}:${at}`, 'me', 'PX', '600000'),
+      before.run('SET', `k${round}:${at}`, 'me', 'PX', '600000'),
     );
     await Promise.all(sets);
   }
@@ -128,7 +98,7 @@ test('a turn with many bytes of effects is full until it ends', async () => {
   const value = 'v'.repeat(limits.entryBytesMax / 16);
   const replies: Promise<Reply>[] = [];
   while (!node.turn.isOver && replies.length < 100) {
-    replies.push(run(node, set, `large${replies.length}`, value));
+    replies.push(node.run('SET', `large${replies.length}`, value));
   }
   expect(replies).toHaveLength(16);
   await Promise.all(replies);
@@ -141,9 +111,9 @@ test('a message reaches local subscribers only after it is committed', async () 
     {},
     { onPublish: ({ channel, message, kind }) => seen.push(channel, message, kind) },
   );
-  await run(node, publish, 'released', 'lock');
+  await node.run('PUBLISH', 'released', 'lock');
   expect(seen.splice(0)).toEqual(['released', 'lock', 'publish']);
-  await run(node, spublish, 'released', 'lock');
+  await node.run('SPUBLISH', 'released', 'lock');
   expect(seen).toEqual(['released', 'lock', 'spublish']);
 });
 
@@ -158,7 +128,7 @@ test('a node stops cleanly while very many leases expire', async () => {
   const node = await start({ fsyncMode: 'on-loop' });
   const leaseCount = 3 * limits.expirationsPerTurnMax + 1;
   const sets = Array.from({ length: leaseCount }, (_, at) =>
-    run(node, set, `k${at}`, 'me', 'PX', '1'),
+    node.run('SET', `k${at}`, 'me', 'PX', '1'),
   );
   await Promise.all(sets);
   const lastToken = node.status().partitions[1]?.lastToken;

@@ -1,19 +1,35 @@
+import { PassThrough } from 'node:stream';
+import { pino } from 'pino';
+import { assert } from '../../src/base/errors.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
-import type { ServerPort } from '../../src/commands/context.ts';
 import { allCommands } from '../../src/commands/table.ts';
+import { Config } from '../../src/config/config.ts';
+import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { createLoop, Node, type NodeOptions, type RunningNode } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
+import type { Reply } from '../../src/resp/reply.ts';
+import { servicesOf } from '../../src/server/client-ports.ts';
+import { Server } from '../../src/server/server.ts';
+import { connectStream } from '../../src/server/stream-socket.ts';
+import { timeLimitOf } from '../time-limit.ts';
 
 const commands = createCommandTable(allCommands);
+const log = pino({ level: 'silent' }, { write: () => undefined });
+
+export interface TestNode extends RunningNode {
+  /** Submits a command in this turn, however long the turn has lasted. */
+  run(...args: string[]): Promise<Reply>;
+}
 
 /** Starts a node on a real folder, without ports for clients. Peers create their cluster. */
 export async function startNode(
-  server: ServerPort,
   options: Partial<NodeOptions> & Pick<NodeOptions, 'dataFolder'>,
   listener?: PartitionListener,
-): Promise<RunningNode> {
+): Promise<TestNode> {
+  const { clock, loop } = createLoop();
   const node = new Node({
-    ...createLoop(),
+    clock,
+    loop,
     partitionCount: 1,
     leaseGuardPercent: 1,
     memoryBytesMax: () => 2 ** 30,
@@ -24,8 +40,22 @@ export async function startNode(
     },
     ...options,
   });
+  const { turn } = loop;
+  const config = new Config(new Map());
+  const real = new Server({ config, log, node, deliveries: turn.deliveries, onShutdown() {} });
+  const server = Object.assign(real, { timeLimit: timeLimitOf() });
   const opened = await node.open(listener);
   node.waiting?.requestCluster(0);
   const data = 'waiting' in opened ? await opened.enter() : opened;
-  return await node.start(data, { commands, server, connectionBytes: () => 0 });
+  const running = await node.start(data, { commands, server, connectionBytes: () => 0 });
+  const { router } = running;
+  const services = servicesOf({ config, server, turn }, { commands, router, wallMs: () => 0 });
+  const connection = connectStream(new PassThrough(), { peerAddress: '' }, services);
+  const run = (...args: string[]): Promise<Reply> => {
+    const command = commands.find(args);
+    assert(isPartitionCommand(command), 'the command runs in a partition');
+    const request = router.execute(connection, command, args);
+    return new Promise((done) => (request.isDone ? done(request.reply) : request.onDone(done)));
+  };
+  return Object.assign(running, { run });
 }

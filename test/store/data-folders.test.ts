@@ -3,18 +3,8 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
-import { assert } from '../../src/base/errors.ts';
-import { createCommandTable } from '../../src/commands/command.ts';
-import { NO_CONNECTION, Session } from '../../src/commands/connection/session.ts';
-import type { ServerPort } from '../../src/commands/context.ts';
-import { allCommands } from '../../src/commands/table.ts';
-import { isPartitionCommand } from '../../src/execution/partition-map.ts';
-import type { RunningNode } from '../../src/node/node.ts';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';
-import { Share } from '../../src/routing/share.ts';
-import { CommandLog } from '../commands/command-log.ts';
-import { startNode } from '../node/start-node.ts';
-import { timeLimitOf } from '../time-limit.ts';
+import { startNode, type TestNode } from '../node/start-node.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 /*
@@ -170,38 +160,20 @@ async function writeLeases(folder: string): Promise<void> {
 }
 
 /** Publishes messages until the node writes a checkpoint. */
-async function fillLog(node: RunningNode): Promise<void> {
+async function fillLog(node: TestNode): Promise<void> {
   while (node.status().log.checkpointCount === 0) {
     await run(node, 'publish', 'channel', 'm'.repeat(64 * 1024));
   }
 }
 
-async function start(folder: string): Promise<RunningNode> {
+async function start(folder: string): Promise<TestNode> {
   // Little memory makes the node write a checkpoint after 1 MiB of log.
-  return await startNode(server, { dataFolder: folder, memoryBytesMax: () => 16 * 1024 * 1024 });
+  return await startNode({ dataFolder: folder, memoryBytesMax: () => 16 * 1024 * 1024 });
 }
 
-const commands = createCommandTable(allCommands);
-
-const session = new Session(NO_CONNECTION);
-/** The cast is safe: these commands use no other parts of the server. */
-const server = {
-  timeLimit: timeLimitOf(),
-  observer: new CommandLog(),
-  subscriptions: { receiverCount: () => 0 },
-} as unknown as ServerPort;
-
 /** Returns the reply as JSON. */
-async function run(node: RunningNode, ...args: string[]): Promise<string> {
-  const command = commands.find(args);
-  assert(isPartitionCommand(command), 'the command runs in a partition');
-  const outcome = node.router.execute(
-    { session, share: new Share(node.router.pool, () => undefined) },
-    command,
-    args,
-  );
-  if (!outcome.isDone) await new Promise<void>((resolve) => outcome.onDone(() => resolve()));
-  return JSON.stringify(outcome.reply);
+async function run(node: TestNode, ...args: string[]): Promise<string> {
+  return JSON.stringify(await node.run(...args));
 }
 
 /** Packs all files except the reserved disk space and LevelDB's own lock and log files. */

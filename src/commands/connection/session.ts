@@ -1,5 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
-import { NONE, type Reply } from '../../resp/reply.ts';
+import type { Reply } from '../../resp/reply.ts';
 import type { QueuedCommand, TrackingMode, Transaction, WatchedKey } from '../context.ts';
 import type { Handshake } from '../server/presentation.ts';
 import { type Account, UNLIMITED } from '../users/users.ts';
@@ -142,16 +142,6 @@ export interface ConnectionBuffers {
   readonly waitingReplyBytes: number;
 }
 
-export const NO_BUFFERS: ConnectionBuffers = {
-  queryBytes: 0,
-  queryFreeBytes: 0,
-  argumentBytes: 0,
-  watchedKeyBytes: 0,
-  replyBytes: 0,
-  waitingReplyCount: 0,
-  waitingReplyBytes: 0,
-};
-
 /** The reason for closing a connection, as shown in the log. */
 export type CloseReason =
   | 'closed by the client'
@@ -171,25 +161,3 @@ export type CloseReason =
   | 'output buffer limit exceeded'
   | 'evicted because all clients together exceed maxmemory-clients'
   | 'server shutdown';
-
-const ignore = (): void => undefined;
-
-/** The connection of a session whose client is on another node. */
-export const NO_CONNECTION: ConnectionPort = {
-  buffers: NO_BUFFERS,
-  isWaiting: false,
-  hasTimedOut: false,
-  executeTransaction: () => NONE,
-  watch: () => NONE,
-  unwatch: ignore,
-  deferReply: () => ignore,
-  endWait: () => false,
-  takeSignOfLife: () => true,
-  push: ignore,
-  afterReplies: ignore,
-  followLogin: ignore,
-  failLogin: ignore,
-  stall: ignore,
-  closeAfterReply: ignore,
-  close: ignore,
-};
