@@ -14,14 +14,13 @@ import type { Account, Users } from './users/users.ts';
 
 /**
  * The client that sent a command, as the node that runs it knows the client. A session is the
- * caller of the commands that run at once. Requests that run later, or on another node, carry a
- * copy.
+ * caller of the commands that use it. A request carries a copy.
  */
 export interface Caller extends KeyspaceCaller, ClientRoute {
   /** The user, which is `default` until the client logs in as another one. */
   readonly account: Account;
   readonly protocol: 2 | 3;
-  /** The ID and the handshake of the session. Absent in a copy. */
+  /** The ID and the handshake of the session. Absent on other nodes. */
   readonly id?: number;
   readonly handshake?: Handshake;
 }

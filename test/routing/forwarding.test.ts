@@ -5,7 +5,7 @@ import { holderOf } from '../../src/keyspace/grant.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { array, bulk, integer, type Reply } from '../../src/resp/reply.ts';
 import { sha256Hex } from '../harness/request.ts';
-import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import { type Answer, type Client, plainReply, shownReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 import type { SmallNode } from '../harness/small-node.ts';
 
@@ -51,6 +51,31 @@ describe('a command', () => {
     const logs = cluster.nodes.map(({ log }) => log.lines);
     expect(logs).toEqual([['dbsize'], ['part of dbsize'], ['part of dbsize']]);
   });
+});
+
+test("a user's rules apply to forwarded scripts, and the leader's ACL LOG names the client", () => {
+  const cluster = new SmallCluster().lead(1);
+  const [admin, client] = [cluster.node(1).open(), cluster.node(2).open()];
+  admin.ask('ACL', 'SETUSER', 'ann', 'on', 'nopass', '+eval');
+  cluster.run(4 * tickMs);
+  client.ask('AUTH', 'ann', 'any');
+  expect(shownReply(client.ask('EVAL', "redis.call('ping')", '0'))).toMatch(/ACL failure/);
+  const [entry] = shownReply(admin.ask('ACL', 'LOG')) as Record<string, string>[];
+  expect(entry?.['client-info']).toMatch(`addr=${client.session.peerAddress} `);
+  const { value = '' } = admin.ask('CLIENT', 'INFO') as { value?: string };
+  expect(entry?.['client-info']?.match(/\S+=/g)).toEqual(value.match(/\S+=/g));
+});
+
+test('TOUCH in a script leaves CLIENT NO-TOUCH on for its other commands', () => {
+  const cluster = new SmallCluster().lead(1);
+  const client = cluster.node(2).open();
+  client.ask('MSET', 'a', '1', 'b', '2');
+  client.ask('SET', 'clock', '1', 'EX', '60');
+  client.ask('CLIENT', 'NO-TOUCH', 'ON');
+  cluster.run(3_000);
+  client.ask('EVAL', "redis.call('touch', 'a') redis.call('get', 'b')", '0');
+  const idleSeconds = ['a', 'b'].map((key) => shownReply(client.ask('OBJECT', 'IDLETIME', key)));
+  expect(idleSeconds.map((seconds) => seconds === 0)).toEqual([true, false]);
 });
 
 test('passwords of users are sent to other nodes only as hashes', () => {

@@ -293,12 +293,17 @@ export function describeClient(
   });
 }
 
-/** Like `describeClient`, but has only a few fields if the caller's session isn't known here. */
+/** Like `describeClient`. Libraries expect all fields, even for a client of another node. */
 export function describeCaller(server: ServerPort, caller: Caller): ByteString {
   const session = server.sessions.find(caller.id ?? 0);
   if (session !== undefined) return describeClient(server, session);
   const { peerAddress, name, account, protocol } = caller;
-  return `id=0 addr=${peerAddress} name=${name} user=${account.name} resp=${protocol}`;
+  return (
+    `id=0 addr=${peerAddress} laddr= fd=-1 name=${name} age=0 idle=0 flags=N db=0 sub=0 psub=0 ` +
+    'ssub=0 multi=-1 watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 ' +
+    `omem=0 tot-mem=0 events=r cmd=NULL user=${account.name} redir=-1 resp=${protocol} ` +
+    'lib-name= lib-ver='
+  );
 }
 
 /** Estimated memory use of a connection with empty buffers, including kernel memory. */
