@@ -19,7 +19,7 @@ export const votesVersion = 13;
 /** The first protocol version whose nodes report their health to each other. */
 export const healthVersion = 13;
 
-/** The first protocol version in which leaders return requests, and extend their deadlines. */
+/** The first protocol version whose leaders return a request that follows a parked one. */
 export const sharesVersion = 13;
 
 /** Log segments and the identity file. */

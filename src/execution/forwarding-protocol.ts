@@ -59,6 +59,8 @@ export interface PeerRequest {
   readonly term: number;
   /** Whether its connection is new, or its last request took long; see `Worker.longRunCount`. */
   readonly isSlow: boolean;
+  /** Whether the sender knows the answers `returned` and `delayed`. Those of 0.2.0 don't. */
+  readonly isPatient: boolean;
   /** The receiver must have applied partition 0 up to this index, to know the scripts. */
   readonly scriptsIndex: number;
   readonly sequence: RequestSequence;
@@ -125,7 +127,7 @@ const workTags = {
   'read-index': 7,
 } as const;
 
-const requestFlags = { isSlow: 1, hasSequence: 2, isBarrier: 4 } as const;
+const requestFlags = { isSlow: 1, hasSequence: 2, isBarrier: 4, isPatient: 8 } as const;
 
 const writer = new ByteWriter();
 
@@ -138,6 +140,7 @@ export function encodeRequest(request: PeerRequest): Buffer {
   writer.u8(
     (request.isSlow ? requestFlags.isSlow : 0) |
       requestFlags.hasSequence |
+      (request.isPatient ? requestFlags.isPatient : 0) |
       (sequence.isBarrier ? requestFlags.isBarrier : 0),
   );
   writer.varint(request.scriptsIndex);
@@ -158,17 +161,18 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const term = reader.varint();
   const flags = reader.u8();
   const isSlow = (flags & requestFlags.isSlow) !== 0;
+  const isPatient = (flags & requestFlags.isPatient) !== 0;
   const scriptsIndex = reader.varint();
   const hasSequence = (flags & requestFlags.hasSequence) !== 0;
-  // A node of 08eebd17 omits it until its first tick.
+  // A node of 0.2.0 omits it just after its start. Its requests then form one chain.
   const sequence = hasSequence
     ? readSequence(reader, { id, flags })
-    : { previousId: 0, oldestId: 0, isBarrier: false };
+    : { previousId: id - 1, oldestId: 0, isBarrier: false };
   const tag = reader.u8();
   const ticket = tag === workTags.waitingCommand ? readTicket(reader) : undefined;
   const work = readWork(reader, tag, hasSequence);
   if (!reader.done) throw damaged('bytes follow a request');
-  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, ticket, work };
+  return { startId, id, partition, term, isSlow, isPatient, scriptsIndex, sequence, ticket, work };
 }
 
 function readSequence(

@@ -2,7 +2,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { sharesVersion } from '../base/versions.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
@@ -78,6 +77,7 @@ export class RequestStream {
   #oldestId = 0;
   #barrierId = 0;
   #renewedMs = 0;
+  #isPatient = false;
 
   constructor(context: PartitionContext, origin: Origin, options: RequestStreamOptions) {
     this.lane = new Lane(options.turn, origin.nodeId);
@@ -91,6 +91,7 @@ export class RequestStream {
     const { id, sequence, work } = received;
     const { previousId, oldestId } = sequence;
     this.#oldestId = oldestId;
+    this.#isPatient = received.isPatient;
     this.#unlogged.forgetBelow(oldestId);
     if (sequence.isBarrier) {
       this.#barrierId = id;
@@ -114,8 +115,7 @@ export class RequestStream {
 
   /** Refuses requests whose deadline has passed, and extends the deadline of the others. */
   tick(): void {
-    const { clock, cluster } = this.#options;
-    const { nowMs } = clock;
+    const { nowMs } = this.#options.clock;
     for (const request of this.lane.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
       // A request without a deadline is sent again.
       if (request.hasDeadline) request.finish(NO_LEADER);
@@ -125,19 +125,19 @@ export class RequestStream {
     if (nowMs - this.#renewedMs < limits.delayNoticeMs) return;
     this.#renewedMs = nowMs;
     const isDelayed = [...this.lane.backlog].some(({ obstacle }) => obstacle !== 'leader');
-    if ((isDelayed || this.#origin.hasUnsentAnswers) && cluster.protocolVersion >= sharesVersion) {
+    if ((isDelayed || this.#origin.hasUnsentAnswers) && this.#isPatient) {
       this.#answer(this.#origin.lastId, { kind: 'delayed' });
     }
   }
 
   admit(chain: ReceivedChain, request: ReceivedRequest): Admission {
-    const { cluster, execution, gate } = this.#options;
+    const { execution, gate } = this.#options;
     const { received, work } = request;
     if (this.#isAbandoned(request)) return this.#leave(request, undefined);
     if (this.#context.partition.servingTerm !== received.term) {
       return this.#mayServeLater(request) ? 'leader' : this.#refuse(request);
     }
-    if (chain.returns(request, cluster.protocolVersion >= sharesVersion)) {
+    if (received.isPatient && chain.returns(request)) {
       return this.#leave(request, { kind: 'returned' });
     }
     if (execution.isRunning) return 'turn';
@@ -228,13 +228,12 @@ class ReceivedChain extends Chain {
     return this.#largeBytes > 0 || Math.min(this.#parkedId, this.#returnedId) < Infinity;
   }
 
-  /** @param hasShare false while the client's node may be too old to take requests back */
-  returns({ id, mayWait, received }: ReceivedRequest, hasShare: boolean): boolean {
+  returns({ id, mayWait, received }: ReceivedRequest): boolean {
     // The node sends a request only while the replies that it has received fit into the share.
     while (this.#large?.[0] !== undefined && this.#large[0].id < received.sequence.oldestId) {
       this.#largeBytes -= this.#large.shift()?.bytes ?? 0;
     }
-    const isUsedUp = hasShare && this.#largeBytes >= limits.shareBytesMax;
+    const isUsedUp = this.#largeBytes >= limits.shareBytesMax;
     const isNew = id > (this.#large?.at(-1)?.id ?? 0);
     if ((isUsedUp && isNew) || (mayWait && id > this.#parkedId)) {
       this.#returnedId = Math.min(this.#returnedId, id);

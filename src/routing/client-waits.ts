@@ -133,13 +133,16 @@ export class ClientWaits {
     if (request.wasTried) tellLeader(request, keysOfWait(request));
   }
 
-  /** Cancels the waits of a connection that has closed, and drops its slow requests. */
+  /**
+   * Cancels the waits of a connection that has closed. Also drops its slow or large requests that
+   * haven't started, because no share limits them anymore.
+   */
   disconnect({ chains }: Share): void {
     for (const chain of chains) {
-      if (chain?.next?.isSlow === true) {
-        const slow = chain.next;
-        this.#dropAfter(slow);
-        if (!slow.mayWait) slow.finish(NONE);
+      const next = chain?.next;
+      if (next !== undefined && (next.isSlow || next.bytes > limits.largeRequestBytes)) {
+        this.#dropAfter(next);
+        if (!next.mayWait && !next.isAnswered) next.finish(NONE);
       }
       for (let request = chain?.last; request !== undefined; ) {
         const { previous } = request;

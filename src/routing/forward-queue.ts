@@ -180,6 +180,8 @@ export class ForwardQueue {
   pump(): void {
     if (this.inFlight.size > 0) this.#followLeader();
     this.#settleDoubted();
+    // Thousands of chains may be waiting, so a turn tries them only if the first could start.
+    if (this.#isStalled && !this.#mayStart()) return;
     this.#isStalled = false;
     this.lane.retry();
   }
@@ -190,6 +192,8 @@ export class ForwardQueue {
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
     this.inFlight.timeOut(nowMs);
     this.#settleDoubted();
+    // Without a leader, the deadlines of the requests that waited for room have to run too.
+    if (this.#isStalled) this.lane.retry();
     for (const request of this.lane.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
       if (request.hasDeadline && request.state === 'queued') timeOut(this.context, request, false);
     }
@@ -200,6 +204,13 @@ export class ForwardQueue {
     const { partition } = this.context;
     if (this.#doubted.length > 0 || this.inFlight.isResolving) return false;
     return partition.ready ? this.inFlight.size === 0 : !partition.mayReturnCommands;
+  }
+
+  #mayStart(): boolean {
+    const { partition } = this.context;
+    const route = this.#options.routes.find(partition);
+    const isServed = partition.ready || (route !== undefined && this.inFlight.accepts(route));
+    return partition.failed || (isServed && this.#isOpen());
   }
 
   #settleDoubted(): void {
@@ -228,6 +239,7 @@ export class ForwardQueue {
       partition: this.context.partition.id,
       term: route.term,
       isSlow: false,
+      isPatient: true,
       scriptsIndex: 0,
       sequence: { previousId: 0, oldestId: id, isBarrier: true },
       ticket: undefined,
@@ -248,6 +260,7 @@ export class ForwardQueue {
       partition: this.context.partition.id,
       term: route.term,
       isSlow,
+      isPatient: true,
       scriptsIndex: gate.indexFor(request),
       sequence: this.inFlight.sequenceOf(id, request),
       ticket: request.ticket,

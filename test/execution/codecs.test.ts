@@ -64,6 +64,7 @@ const request: fc.Arbitrary<PeerRequest> = fc
     partition: count,
     term: count,
     isSlow: fc.boolean(),
+    isPatient: fc.boolean(),
     scriptsIndex: count,
     sequence: fc.record({
       previousId: fc.nat(100_000),
@@ -203,6 +204,7 @@ test('one large message does not enlarge the encoders permanently', async () => 
         term: 1,
         sequence: { previousId: 0, oldestId: 1, isBarrier: false },
         ticket: undefined,
+        isPatient: true,
         isSlow: false,
         scriptsIndex: 0,
         work,
