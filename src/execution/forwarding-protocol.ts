@@ -164,10 +164,10 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const isPatient = (flags & requestFlags.isPatient) !== 0;
   const scriptsIndex = reader.varint();
   const hasSequence = (flags & requestFlags.hasSequence) !== 0;
-  // A node of 0.2.0 omits it just after its start. Its requests then form one chain.
+  // A node of 0.2.0 omits it just after its start.
   const sequence = hasSequence
     ? readSequence(reader, { id, flags })
-    : { previousId: id - 1, oldestId: 0, isBarrier: false };
+    : { previousId: 0, oldestId: 0, isBarrier: false };
   const tag = reader.u8();
   const ticket = tag === workTags.waitingCommand ? readTicket(reader) : undefined;
   const work = readWork(reader, tag, hasSequence);

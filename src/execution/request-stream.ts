@@ -76,6 +76,7 @@ export class RequestStream {
   /** The latest `RequestSequence.oldestId`, and the id of the latest barrier. */
   #oldestId = 0;
   #barrierId = 0;
+  #lastId = 0;
   #renewedMs = 0;
   #isPatient = false;
 
@@ -89,7 +90,10 @@ export class RequestStream {
 
   receive(received: PeerRequest): void {
     const { id, sequence, work } = received;
-    const { previousId, oldestId } = sequence;
+    const { oldestId } = sequence;
+    // Without a sequence, the connections are unknown, so all requests keep their order.
+    const previousId = oldestId === 0 ? this.#lastId : sequence.previousId;
+    this.#lastId = id;
     this.#oldestId = oldestId;
     this.#isPatient = received.isPatient;
     this.#unlogged.forgetBelow(oldestId);

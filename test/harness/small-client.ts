@@ -34,6 +34,7 @@ export class Client {
   received: ByteString = '';
   isOpen = true;
   #isDeaf = false;
+  readonly #socket: { unsentBytes: number };
   readonly #undispatched: Answer[] = [];
 
   constructor(node: SmallNode, peerAddress: string) {
@@ -52,6 +53,7 @@ export class Client {
         this.isOpen = false;
       },
     };
+    this.#socket = socket;
     const connection = new Connection(socket, { peerAddress }, node.services);
     const { reply, replyLater } = connection;
     connection.reply = (value) => {
@@ -111,6 +113,12 @@ export class Client {
     this.#isDeaf = true;
     this.say('PING');
     return this;
+  }
+
+  /** Reads everything that the node has written so far. */
+  read(): void {
+    this.#socket.unsentBytes = 0;
+    this.connection.drained();
   }
 
   close(): void {
