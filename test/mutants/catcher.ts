@@ -2,7 +2,7 @@ import { messageOf } from '../../src/base/errors.ts';
 import type { SeedRun } from './hunt.ts';
 import type { Mutant } from './mutant.ts';
 
-/** Runs one seed. Returns undefined if the seed lacks a fault that the bug needs. */
+/** Runs one seed. Returns undefined if the seed lacks a fault or client that the bug needs. */
 export type RunSeed = (seed: number) => Promise<SeedRun | undefined>;
 
 export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs'>;
@@ -23,8 +23,12 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     isPartial: catcher === 'partial',
   };
   return async (seed) => {
-    const { faults } = drawProfile(new Prng(seed), options);
-    if (!needs.every((kind) => faults.includes(kind))) return undefined;
+    const profile = drawProfile(new Prng(seed), options);
+    const drawn = new Set<string>(profile.faults);
+    if (profile.ephemeralClientCount > 0) drawn.add('ephemeral-clients');
+    if (profile.batchClientCount > 0) drawn.add('batch-clients');
+    if (profile.transactionClientCount > 0) drawn.add('transaction-clients');
+    if (!needs.every((kind) => drawn.has(kind))) return undefined;
     const { violation, counts } = await runSeed({ seed, ...options, trace: undefined });
     const { simulatedMs } = counts;
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };

@@ -135,6 +135,7 @@ export const forwardingMutants: readonly Mutant[] = [
     name: 'blind-rewatch',
     breaks: 'after a failover, EXEC runs although a watched key has changed',
     nodes: 3,
+    needs: ['transaction-clients'],
     edits: [
       {
         file: 'src/execution/watch-registry.ts',

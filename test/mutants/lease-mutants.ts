@@ -235,7 +235,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'ephemeral-loss',
     breaks: 'ephemeral replies are sent before a majority has written their entry',
     nodes: 3,
-    seed: 172,
+    needs: ['ephemeral-clients'],
     edits: [
       {
         file: 'src/partition/partition.ts',
@@ -248,7 +248,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'ephemeral-token',
     breaks: 'a new leader ignores the token ceiling',
     nodes: 1,
-    seed: 193,
+    needs: ['ephemeral-clients', 'power-loss'],
     edits: [
       {
         file: 'src/partition/partition.ts',
