@@ -71,6 +71,8 @@ export const limits = {
   queryBytesMax: 64 * 1024 * 1024,
   /** The server stops reading from a socket while this many bytes of requests are waiting. */
   readAheadBytesMax: 16 * 1024,
+  /** So many further bytes in that socket hold expiry back; see `Arrivals`. */
+  unreadBytesMax: 1024 * 1024,
   /** A connection is closed once it has this many bytes of unread replies. */
   outputBytesMax: 64 * 1024 * 1024,
   /** A connection's requests are paused once it has this many bytes of unsent replies. */

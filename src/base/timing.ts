@@ -7,12 +7,10 @@ export const timing = {
   electionTimeoutTicks: 10,
   /** Three heartbeats fit into an election timeout, so two may be lost. */
   heartbeatTicks: 3,
-  /** The event loop counts as late if a turn starts this long after the next tick was due. */
-  lateMs: 100,
-  /** After such a delay, expiry waits at most this long for the requests that have piled up. */
-  backlogMs: 1_000,
-  /** These requests have all run once the node has been idle for this long. */
-  backlogIdleMs: 40,
+  /** Leases expire at most this much later while requests wait; see `Horizon`. */
+  expiryDelayMsMax: 3_000,
+  /** A longer gap between two turns is a pause of the process, and counts only as this long. */
+  pauseMs: 300,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
   /** Partition 0 of a cluster appends an entry at every so many of these checks. */

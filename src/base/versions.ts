@@ -22,6 +22,9 @@ export const healthVersion = 13;
 /** The first protocol version whose leaders return a request that follows a parked one. */
 export const sharesVersion = 13;
 
+/** The first protocol version whose nodes report how long their requests have waited. */
+export const delayVersion = 13;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

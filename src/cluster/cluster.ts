@@ -1,7 +1,7 @@
 import { assertNever, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { protocolVersions } from '../base/versions.ts';
+import { delayVersion, protocolVersions } from '../base/versions.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
@@ -61,6 +61,7 @@ export class Cluster {
   /** When the preferred leader last led, by partition. */
   readonly #ledMs = new Map<number, number>();
   #draining = false;
+  #reportedDelayMs = 0;
 
   constructor(options: ClusterDependencies) {
     this.#options = options;
@@ -265,6 +266,8 @@ export class Cluster {
         return this.#memories?.record(message);
       case 'health':
         return this.health.receive(message.nodeId, message.report);
+      case 'delay':
+        return this.#options.onDelay?.(message.nodeId, message.delayMs);
       case 'transfer':
         return this.#pinAndTransfer(message.partition, message.nodeId);
       default:
@@ -298,10 +301,14 @@ export class Cluster {
   /** Transfers leadership to a node and tells every peer to keep it there. */
   transfer(partition: number, nodeId: number): void {
     this.#pinAndTransfer(partition, nodeId);
-    const body = encodeControl({ kind: 'transfer', partition, nodeId });
-    for (const peer of this.peers.keys()) {
-      if (peer !== this.#options.nodeId) this.#options.sendControl(peer, body);
-    }
+    this.#sendToAll({ kind: 'transfer', partition, nodeId });
+  }
+
+  /** Tells the leaders how long requests have been waiting here, and once that none is. */
+  reportDelay(delayMs: number): void {
+    if (delayMs + this.#reportedDelayMs === 0 || this.protocolVersion < delayVersion) return;
+    this.#reportedDelayMs = delayMs;
+    this.#sendToAll({ kind: 'delay', nodeId: this.nodeId, delayMs });
   }
 
   /**
@@ -342,6 +349,13 @@ export class Cluster {
   }
 
   /** Sends a request to the partition's leader. It is lost if there is none, so callers retry. */
+  #sendToAll(message: ControlMessage): void {
+    const body = encodeControl(message);
+    for (const peer of this.peers.keys()) {
+      if (peer !== this.nodeId) this.#options.sendControl(peer, body);
+    }
+  }
+
   #sendToLeader({ raft }: Partition, request: ControlMessage): void {
     const leader = raft.leader === NO_REPLICA ? this.#options.nodeId : nodeOf(raft.leader);
     if (leader !== this.#options.nodeId) this.#options.sendControl(leader, encodeControl(request));
@@ -438,6 +452,8 @@ export interface ClusterDependencies extends AddressBookOptions, HealthOptions {
   readonly clientTlsPort?: number | undefined;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
+  /** Receives the report of another node; see `reportDelay`. */
+  readonly onDelay?: (nodeId: number, delayMs: number) => void;
   readonly catchUpWithMeta: CatchUp;
   /** Called after a proposal. */
   readonly onProgress: () => void;

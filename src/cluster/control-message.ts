@@ -22,6 +22,8 @@ export type ControlMessage =
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
   /** To every node: the sender's health. */
   | { readonly kind: 'health'; readonly nodeId: number; readonly report: HealthReport }
+  /** To every node: how long the sender's oldest request has waited; see `Horizon`. */
+  | { readonly kind: 'delay'; readonly nodeId: number; readonly delayMs: number }
   /** To every node: transfer leadership of the partition to node `nodeId`, and keep it there. */
   | { readonly kind: 'transfer'; readonly partition: number; readonly nodeId: number };
 
@@ -31,6 +33,7 @@ const kindCodes = {
   claim: 3,
   maxmemory: 4,
   health: 5,
+  delay: 6,
 } as const;
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -49,6 +52,9 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'maxmemory':
       writer.varint(message.bytesMax);
+      break;
+    case 'delay':
+      writer.varint(message.delayMs);
       break;
     case 'health':
       writeHealthReport(writer, message.report);
@@ -69,6 +75,7 @@ export function decodeControl(body: Buffer): ControlMessage {
   const code = reader.u8();
   const nodeId = reader.varint();
   if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
+  if (code === kindCodes.delay) return { kind: 'delay', nodeId, delayMs: reader.varint() };
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.claim) {

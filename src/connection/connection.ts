@@ -23,7 +23,9 @@ import {
 } from '../resp/request-parser.ts';
 import type { Router } from '../routing/router.ts';
 import { type Client, Share } from '../routing/share.ts';
+import type { Backlog, PollTimes } from '../scheduler/horizon.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
+import { Arrivals } from './arrivals.ts';
 import type { Dispatcher, Postponement } from './dispatch.ts';
 import { Replies, type ReplyLimits, type Socket } from './replies.ts';
 import type { SessionRegistry } from './session-registry.ts';
@@ -51,7 +53,7 @@ import {
  * `work` stops while the client doesn't read its replies, and while its `Share` says so. If
  * too many request bytes accumulate in the meantime, the connection stops reading from its socket.
  */
-export class Connection implements ConnectionPort, Client {
+export class Connection implements ConnectionPort, Client, Backlog {
   readonly session: Session<Connection>;
   readonly share: Share;
   /** Passed to commands that run on this node. */
@@ -80,6 +82,9 @@ export class Connection implements ConnectionPort, Client {
   #isPaused = false;
   #isReadingPaused = false;
   #inputEnded = false;
+  #receivedBytes = 0;
+  /** Undefined unless requests have had to wait since the last turn. */
+  #arrivals: Arrivals | undefined;
   /** Whether bytes have arrived since the last `takeSignOfLife`, or it found the client excused. */
   #hasSignOfLife = false;
   /** How many more bytes to read and discard after a malformed request. */
@@ -123,6 +128,7 @@ export class Connection implements ConnectionPort, Client {
     });
     this.followLogin();
     registry.add(session);
+    if (session.authenticated && !session.isInternal) services.turn.horizon.noteAccepted();
     observer.sessionOpened(session);
   }
 
@@ -133,6 +139,7 @@ export class Connection implements ConnectionPort, Client {
     this.#hasSignOfLife = true;
     if (this.#state !== 'open') return this.#discard(length);
     this.session.lastActiveAtMs = wallMs();
+    this.#receivedBytes += length;
     this.#parser.feed(buffer, length);
     if (this.session.authenticated && !this.#isBlocked()) turn.offer(this);
     else this.#queueWork();
@@ -145,6 +152,26 @@ export class Connection implements ConnectionPort, Client {
     } else if (this.#isBlocked() && pendingBytes > limits.readAheadBytesMax && !this.isWaiting) {
       this.#pauseReading();
     }
+    if (!this.#isBlocked()) return;
+    this.#arrivals ??= new Arrivals();
+    this.#arrivals.add(this.#receivedBytes, turn.horizon.arrivalMs, this.#isReadingPaused);
+    turn.horizon.add(this);
+  }
+
+  measureOldestMs(times: PollTimes): number | undefined {
+    const end = this.#receivedBytes;
+    // Unless the connection has to wait, the parser holds only an incomplete request.
+    const start = end - (this.#isBlocked() ? this.#parser.pendingBytes + this.#postponedBytes : 0);
+    const input = { start, end, isPaused: this.#isReadingPaused };
+    const oldestMs =
+      this.#state === 'open' ? this.#arrivals?.measureOldestMs(input, times) : undefined;
+    if (oldestMs === undefined) this.#arrivals = undefined;
+    const isOwnDelay =
+      !this.session.authenticated ||
+      this.#isSuspended() ||
+      this.isWaiting ||
+      this.#replies.isBlocked;
+    return oldestMs !== undefined && isOwnDelay ? Number.POSITIVE_INFINITY : oldestMs;
   }
 
   /** The client has ended its side of the connection. It still gets all its replies. */

@@ -122,6 +122,11 @@ export class Replies {
     return this.#head === this.#tail;
   }
 
+  /** Whether the client isn't reading its replies. */
+  get isBlocked(): boolean {
+    return this.#blocked;
+  }
+
   /** Whether requests have to wait until the client reads its replies or the log catches up. */
   get congested(): boolean {
     return (

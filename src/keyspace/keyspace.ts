@@ -118,8 +118,8 @@ export class Keyspace extends EffectRecorder {
    * Sets the clock for the following commands.
    *
    * @param nowMs log time, from which new expiries are calculated
-   * @param horizonMs the log time up to which leases may expire. It is earlier than `nowMs` if this
-   *   process was delayed, because its sockets may still contain unread renewals.
+   * @param horizonMs the log time up to which leases may expire. It is earlier than `nowMs` while
+   *   requests wait, because they may be renewals.
    */
   setTime({ nowMs, horizonMs }: { readonly nowMs: number; readonly horizonMs: number }): void {
     assert(

@@ -90,8 +90,8 @@ export class Engine {
   }
 
   /** See `Partition.setTime`. */
-  setTime(monotonicMs: number, mayExpire: boolean): void {
-    for (const partition of this.#partitions) partition.setTime(monotonicMs, mayExpire);
+  setTime(monotonicMs: number, horizonMs: number): void {
+    for (const partition of this.#partitions) partition.setTime(monotonicMs, horizonMs);
   }
 
   /** Advances the partitions by one tick, and log time where leases need it. */

@@ -38,8 +38,7 @@ export interface ProcessLoop {
 export function createLoop(): ProcessLoop {
   const clock = new LoopClock();
   const defer = (callback: () => void): unknown => setImmediate(callback);
-  const lateMs = timing.tickMs + timing.lateMs;
-  return { clock, loop: new TurnLoop({ clock, defer, lateMs }) };
+  return { clock, loop: new TurnLoop({ clock, defer, tickMs: timing.tickMs }) };
 }
 
 export interface NodeOptions extends OpenOptions, ProcessLoop {
@@ -226,6 +225,7 @@ export class RunningNode {
         store,
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,
+        horizon: loop.turn.horizon,
         beginTurn: () => loop.begin(),
         requestTurnEnd: () => loop.requestEnd(),
         catchUpWithMeta: (done) => this.router.catchUp(0, done),

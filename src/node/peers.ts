@@ -23,6 +23,7 @@ import {
 } from '../recovery/snapshot-transfer.ts';
 import { error, OK, type Reply } from '../resp/reply.ts';
 import type { Router } from '../routing/router.ts';
+import type { Horizon } from '../scheduler/horizon.ts';
 import type { Store } from '../store/store.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import type { Packet, RaftPacket } from '../transport/packet.ts';
@@ -39,6 +40,7 @@ interface ClusterPartsOptions {
   readonly store: Store;
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
+  readonly horizon: Horizon;
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
   readonly catchUpWithMeta: ClusterDependencies['catchUpWithMeta'];
@@ -56,12 +58,14 @@ export class ClusterParts {
   readonly #healthLog: HealthLog;
   readonly #partitions: readonly Partition[];
   readonly #beginTurn: () => void;
+  readonly #horizon: Horizon;
   #tickCount = 0;
 
   constructor(start: ClusterStart, options: ClusterPartsOptions) {
     const { partitions, store, monotonicMs, beginTurn, requestTurnEnd, log } = options;
     const { clusterId, nodeId, listen, secret, tls } = start;
     this.#beginTurn = beginTurn;
+    this.#horizon = options.horizon;
     this.#partitions = partitions;
     this.#healthLog = new HealthLog(log);
     this.peers = new Peers({
@@ -91,6 +95,7 @@ export class ClusterParts {
       monotonicMs,
       lastHeardMs: (id) => this.peers.lastHeardMs(id),
       diskTimes: options.diskTimes,
+      onDelay: (id, delayMs) => options.horizon.noteDelay(id, delayMs),
       sendControl: (id, body) => this.peers.sendControl(id, body),
       catchUpWithMeta: options.catchUpWithMeta,
       onPeers: (peers) => {
@@ -120,6 +125,7 @@ export class ClusterParts {
     this.#tickCount += 1;
     this.peers.tick();
     this.cluster.tick();
+    this.cluster.reportDelay(this.#horizon.ownDelayMs);
     if (this.#tickCount % (timing.healthMs / timing.tickMs) === 0) this.cluster.checkHealth();
     if (this.#tickCount % timing.maintenanceTicks === 0) {
       this.cluster.maintain();

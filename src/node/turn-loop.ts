@@ -1,6 +1,6 @@
-import { timing } from '../base/timing.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Router } from '../routing/router.ts';
+import { Horizon } from '../scheduler/horizon.ts';
 import { Turn } from '../scheduler/turn.ts';
 import type { TurnClock } from '../scheduler/work-queue.ts';
 import type { Engine } from './engine.ts';
@@ -17,8 +17,8 @@ export interface TurnLoopOptions {
    * is deferred by another one must wait until the sockets have been read again.
    */
   readonly defer: (callback: () => void) => void;
-  /** The loop counts as late if two turns start further apart than this. */
-  readonly lateMs: number;
+  /** The interval at which the caller calls `tick`. */
+  readonly tickMs: number;
   /** Called at the start of each turn. */
   readonly onBegin?: () => void;
 }
@@ -28,19 +28,11 @@ type TurnPartition = Pick<Partition, 'full'>;
 /** The components that take part in each turn. */
 export interface TurnParts {
   readonly partitions: readonly TurnPartition[];
-  readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing' | 'idle'>;
-  readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick'>;
+  readonly engine: Pick<Engine, 'setTime' | 'tick' | 'expire' | 'endTurn' | 'writing'>;
+  readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick' | 'oldestQueuedMicros'>;
   /** Undefined for a single node. */
   readonly cluster?: { tick(): void; flush(): void } | undefined;
   readonly checkpointer?: { maybeBegin(): void };
-}
-
-/** The wait for the requests that have piled up during a delay. */
-interface Backlog {
-  readonly delayMs: number;
-  readonly endMs: number;
-  /** Since when no turn has had work for clients. */
-  idleSinceMs: number | undefined;
 }
 
 /**
@@ -52,17 +44,14 @@ interface Backlog {
  * and sent to each peer in one frame. Once they are committed, each connection writes its replies
  * in one call.
  *
- * The loop is late if two turns start further apart than its timer should allow: after a garbage
- * collection, a SIGSTOP, a slow script or a burst of requests. Node then runs due timers before it
- * reads the sockets, so a renewal that arrived in time may still be unread. Nothing may expire
- * until a full poll phase has passed, and the requests that it found have run. Thousands of them
- * take several turns. This backlog ends with a moment without commands, which a busy node may never
- * have, so the wait for it is limited to the length of the delay, and to `timing.backlogMs`.
+ * After a pause, Node runs due timers before it reads the sockets, so a renewal that arrived in
+ * time may still be unread. Leases therefore expire only up to the `Horizon`.
  */
 export class TurnLoop {
   readonly turn: Turn;
   readonly #options: TurnLoopOptions;
   readonly #clock: TurnLoopClock;
+  readonly #horizon: Horizon;
   readonly #poll = (): void => this.#pollAgainOrEnd();
   /** Undefined until `start`. Until then, the loop serves only connections. */
   #parts: TurnParts | undefined;
@@ -70,14 +59,8 @@ export class TurnLoop {
   #isHalted = false;
   #isWindingDown = false;
   #hasBegun = false;
-  #beganMs: number;
   /** The time last passed to the partitions. */
   #timeSetMs = 0;
-  /** The number of delays so far, and that of the last one after which a poll phase has passed. */
-  #delayCount = 0;
-  #caughtUpCount = 0;
-  /** Undefined once leases may expire again. */
-  #backlog: Backlog | undefined;
   /** Whether more leases are due than the last turn could expire. */
   #expiresMore = false;
   #isEndRequested = false;
@@ -91,9 +74,10 @@ export class TurnLoop {
     const { clock } = options;
     this.#options = options;
     this.#clock = clock;
-    this.#beganMs = clock.monotonicMs;
+    this.#horizon = new Horizon(clock.monotonicMs, options.tickMs);
     this.turn = new Turn({
       clock,
+      horizon: this.#horizon,
       isFull: () => this.#partitions.some(isFull),
       requestEnd: () => this.requestEnd(),
     });
@@ -126,13 +110,12 @@ export class TurnLoop {
    * `Turn.readClock`.
    *
    * The clock advances within a turn, so that a lease starts when its command runs and not at the
-   * start of a long turn. Leases expire only as of the start of the turn, because a renewal may
-   * still be in a socket that hasn't been read.
+   * start of a long turn.
    */
   beginCommand(): void {
     this.#commandCount += 1;
     if (!this.#hasBegun) this.#beginTurn();
-    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime(false);
+    else if (this.#clock.monotonicMs !== this.#timeSetMs) this.#setTime();
   }
 
   /** Ends the turn once all currently readable sockets have been read. */
@@ -155,15 +138,16 @@ export class TurnLoop {
 
   /** Ends the turn now. Any step can halt the loop. */
   end(): void {
+    if (!this.#hasBegun) this.#wake();
     if (!this.#isHalted) {
       this.turn.runWaiting();
       this.#parts?.router.serveWaiters();
     }
-    if (this.#backlog !== undefined) this.#watchBacklog(this.#backlog);
     this.#hasBegun = false;
     if (this.#isHalted) this.turn.endWithoutCommands();
     else this.#propose();
     this.flush();
+    this.#advanceHorizon();
   }
 
   /** Sends messages and replies that don't depend on the next disk write. */
@@ -176,64 +160,29 @@ export class TurnLoop {
     return this.#isHalted ? undefined : this.#parts;
   }
 
-  /** A connection with many replies in flight continues only once they are committed. */
-  #watchBacklog(backlog: Backlog): void {
-    const isIdle = this.turn.isIdle && this.#parts?.engine.idle === true;
-    backlog.idleSinceMs = isIdle ? (backlog.idleSinceMs ?? this.#clock.monotonicMs) : undefined;
-  }
-
   #beginTurn(): void {
-    const clock = this.#clock;
-    clock.update();
-    const delayMs = clock.monotonicMs - this.#beganMs;
-    if (delayMs > this.#options.lateMs) {
-      this.#waitForPoll();
-      this.#waitForBacklog(delayMs);
-    }
-    this.#beganMs = clock.monotonicMs;
+    this.#wake();
     this.#hasBegun = true;
     this.#options.onBegin?.();
-    const mayExpire = this.#hasCaughtUp();
-    if (mayExpire) this.#backlog = undefined;
-    this.#setTime(mayExpire);
+    this.#setTime();
     this.requestEnd();
   }
 
-  #hasCaughtUp(): boolean {
-    if (this.#caughtUpCount !== this.#delayCount) return false;
-    if (this.#backlog === undefined) return true;
-    const { endMs, idleSinceMs = endMs } = this.#backlog;
-    // One idle turn proves nothing: new connections are accepted one by one, and some are silent.
-    return this.#clock.monotonicMs >= Math.min(endMs, idleSinceMs + timing.backlogIdleMs);
+  #wake(): void {
+    this.#clock.update();
+    this.#horizon.wake(this.#clock.monotonicMs);
   }
 
-  /** Only a much longer delay restarts the wait. Otherwise, slow scripts could prevent expiry. */
-  #waitForBacklog(delayMs: number): void {
-    if (this.#backlog === undefined || delayMs > 2 * this.#backlog.delayMs) {
-      const endMs = this.#clock.monotonicMs + Math.min(delayMs, timing.backlogMs);
-      this.#backlog = { delayMs, endMs, idleSinceMs: undefined };
-    }
-    this.#backlog.idleSinceMs = undefined;
-  }
-
-  #setTime(mayExpire: boolean): void {
+  #setTime(): void {
     this.#timeSetMs = this.#clock.monotonicMs;
-    this.#parts?.engine.setTime(this.#timeSetMs, mayExpire);
+    this.#parts?.engine.setTime(this.#timeSetMs, this.#horizon.ms);
   }
 
-  /**
-   * Waits until a full poll phase has passed. The first deferred callback may follow a poll phase
-   * that started before the delay; the second can't. A later delay starts its own wait.
-   */
-  #waitForPoll(): void {
-    const { defer } = this.#options;
-    this.#delayCount += 1;
-    const delay = this.#delayCount;
-    defer(() =>
-      defer(() => {
-        this.#caughtUpCount = delay;
-      }),
-    );
+  #advanceHorizon(): void {
+    this.#clock.update();
+    const { monotonicMs: nowMs, micros } = this.#clock;
+    const oldestQueuedMicros = this.#parts?.router.oldestQueuedMicros;
+    if (this.#horizon.advance({ nowMs, micros, oldestQueuedMicros })) this.requestEnd();
   }
 
   /**
@@ -247,6 +196,7 @@ export class TurnLoop {
     this.#polledCommandCount = this.#commandCount;
     if (foundMore && isBusy && this.#pollCount < pollCountMax) {
       this.#pollCount += 1;
+      this.#horizon.pollAgain();
       this.#options.defer(this.#poll);
       return;
     }

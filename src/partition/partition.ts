@@ -245,13 +245,13 @@ export class Partition {
    * caller has checked that this replica leads.
    *
    * @param monotonicMs the node's monotonic clock in whole ms
-   * @param mayExpire false while sockets may hold unread renewals; no further leases expire then
+   * @param horizonMs the monotonic time up to which leases may expire; see `Horizon`
    */
-  setTime(monotonicMs: number, mayExpire: boolean): void {
+  setTime(monotonicMs: number, horizonMs: number = monotonicMs): void {
     this.#waitClock.advance(monotonicMs);
     this.#monotonicMs = monotonicMs;
     this.raft.setTime(this.#clock.now(monotonicMs));
-    if (this.#ready) this.#setKeyspaceTime(mayExpire);
+    if (this.#ready) this.#setKeyspaceTime(monotonicMs - horizonMs);
   }
 
   /**
@@ -612,17 +612,17 @@ export class Partition {
     this.#keyspace.drop();
     this.#expiredCount = 0;
     this.#ready = true;
-    // Don't expire leases yet: only at the start of a turn have all renewals certainly been read.
-    this.#setKeyspaceTime(false);
+    // Leases expire only once `setTime` has given the horizon.
+    this.#setKeyspaceTime(Number.POSITIVE_INFINITY);
     const { lastToken, committed } = this.#keyspace;
     const lostToken = tokenOf(Math.max(this.#lostToken, committed.tokenCeiling));
     if (lastToken < lostToken) this.#keyspace.raiseToken(lostToken);
     this.#tokenCeiling = committed.tokenCeiling;
   }
 
-  #setKeyspaceTime(mayExpire: boolean): void {
+  #setKeyspaceTime(delayMs: number): void {
     const nowMs = this.#clock.now(this.#monotonicMs);
-    if (mayExpire) this.#horizonMs = nowMs;
+    this.#horizonMs = Math.max(this.#horizonMs, nowMs - delayMs);
     this.#keyspace.setTime({ nowMs, horizonMs: Math.min(this.#horizonMs, nowMs) });
   }
 

@@ -1,4 +1,5 @@
 import { limits } from '../base/limits.ts';
+import { type Horizon, QueueBacklog } from './horizon.ts';
 import { SlowWork } from './slow-work.ts';
 import { type TurnClock, type Worker, WorkQueue, type WorkQueueOptions } from './work-queue.ts';
 
@@ -11,6 +12,7 @@ export interface Flushable {
 
 export interface TurnOptions {
   readonly clock: TurnClock;
+  readonly horizon: Horizon;
   /** Whether a partition's effects have reached the size limit of one entry. */
   readonly isFull: () => boolean;
   /** Asks the node to end this turn once all currently readable sockets have been read. */
@@ -34,12 +36,15 @@ export interface TurnOptions {
  * for at most one slow request, and slow requests take up at most half of a saturated node's time.
  */
 export class Turn {
+  /** Holds expiry back while requests wait. */
+  readonly horizon: Horizon;
   /** Messages, invalidations and the lines of MONITOR. */
   readonly deliveries: WorkQueue;
   /** HTTP requests that haven't started. Health checks must start even if no command can. */
   readonly http: WorkQueue;
   /** Connections that have to authenticate. */
   readonly unauthenticated: WorkQueue;
+  readonly #httpBacklog: QueueBacklog;
   readonly #quick: WorkQueue;
   readonly #busy: WorkQueue;
   readonly #slow: WorkQueue;
@@ -75,8 +80,10 @@ export class Turn {
     const isPaused = (): boolean => this.isOver;
     const run = (worker: Worker): void => this.#run(worker);
     this.#options = options;
+    this.horizon = options.horizon;
     this.deliveries = queueOf(limits.deliveryMicrosMax);
     this.http = queueOf(limits.httpMicrosMax);
+    this.#httpBacklog = new QueueBacklog(this.http, this.horizon);
     this.unauthenticated = queueOf(limits.unauthenticatedMicrosMax, { isPaused });
     this.#quick = queueOf(limits.turnMicrosMax, { isPaused, run });
     this.#busy = queueOf(limits.turnMicrosMax, { isPaused, run });
@@ -95,12 +102,6 @@ export class Turn {
   /** Whether a worker may run commands at once, because none is waiting that has to go first. */
   get isOpen(): boolean {
     return this.#quick.size + this.unauthenticated.size === 0 && !this.#isBusyFirst && !this.isOver;
-  }
-
-  /** Whether no command has run in this turn, and none is waiting. */
-  get isIdle(): boolean {
-    const queues = [this.#quick, this.#busy, this.#slow, this.http, this.unauthenticated];
-    return this.#beganMicros === undefined && queues.every(({ size }) => size === 0);
   }
 
   /** Whether slow commands are running now. */
@@ -199,6 +200,7 @@ export class Turn {
   /** Runs the queued workers, as far as their budgets allow. */
   runWaiting(): void {
     this.deliveries.runQueued();
+    this.#httpBacklog.mark();
     this.http.runQueued();
     this.unauthenticated.runQueued();
     if (this.#quick.size + this.#busy.size > 0) this.#runCommands();

@@ -132,6 +132,22 @@ describe('the limits of a session', () => {
     expect(await client.read(replies)).toBe(replies);
   });
 
+  test.each([
+    ['hold expiry back', '', 0],
+    ["don't hold expiry back before the client has logged in", 'secret', Number.POSITIVE_INFINITY],
+  ])('requests that wait for a turn %s', async (_, password, oldestMs) => {
+    const server = new TestServer({ password });
+    const client = server.connect();
+    const full = vi.spyOn(server.partition(1), 'full', 'get').mockReturnValue(true);
+    client.send('PING\r\n');
+    await rest(5);
+    expect(client.session.connection.measureOldestMs({ nowMs: 0, readMs: 0 })).toBe(oldestMs);
+    full.mockRestore();
+    server.endTurn();
+    await client.read(password === '' ? '+PONG\r\n' : '-NOAUTH Authentication required.\r\n');
+    expect(client.session.connection.measureOldestMs({ nowMs: 0, readMs: 0 })).toBeUndefined();
+  });
+
   test('the number of outcomes in flight is limited', async () => {
     const server = new TestServer({ holdsWrites: true, limits: { heldReplyCountMax: 16 } });
     const client = server.connect();

@@ -53,7 +53,7 @@ test('renewals that take several turns after a pause prevent the expiry', async 
   const resumedMs = monotonicMs();
   const lostCount = (await renewed).filter((reply) => reply !== 1).length;
   // A busy machine may need longer for the renewals than the server waits for them.
-  const mayLose = monotonicMs() - resumedMs >= timing.backlogMs / 2;
+  const mayLose = monotonicMs() - resumedMs >= timing.expiryDelayMsMax / 2;
   expect(mayLose ? 0 : lostCount).toBe(0);
   client.close();
 });

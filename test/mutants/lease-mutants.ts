@@ -258,6 +258,35 @@ export const leaseMutants: readonly Mutant[] = [
     ],
   },
   {
+    name: 'expiry-passes-connection',
+    seed: 11,
+    breaks: 'a lease expires while its extension waits in a connection',
+    nodes: 1,
+    edits: [{ file: 'src/connection/connection.ts', from: 'turn.horizon.add(this);', to: '' }],
+  },
+  {
+    name: 'expiry-passes-queue',
+    seed: 63,
+    breaks: "a lease expires while its extension waits in the leader's queue",
+    nodes: 3,
+    edits: [
+      {
+        file: 'src/scheduler/horizon.ts',
+        from: 'this.#findSampleBefore(oldestQueuedMicros)',
+        to: 'undefined',
+      },
+    ],
+  },
+  {
+    name: 'expiry-passes-follower',
+    seed: 63,
+    breaks: 'a lease expires while its extension waits on a follower',
+    nodes: 3,
+    edits: [
+      { file: 'src/scheduler/horizon.ts', from: 'this.#measureReports());', to: 'Infinity);' },
+    ],
+  },
+  {
     name: 'blind-watch',
     breaks: 'EXEC runs although a watched key has changed',
     nodes: 1,

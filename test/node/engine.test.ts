@@ -214,7 +214,7 @@ class MachineGroup {
     for (let tick = 0; tick < ticks; tick += 1) {
       this.#timeMs += tickMs;
       for (const { engine } of this.machines) {
-        engine.setTime(this.#timeMs, true);
+        engine.setTime(this.#timeMs, this.#timeMs);
         engine.tick();
       }
       this.settle();

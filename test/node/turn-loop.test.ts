@@ -4,31 +4,37 @@ import { TurnLoop } from '../../src/node/turn-loop.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { StillClock } from '../scheduler/turn-clock.ts';
 
-const lateMs = 150;
-
 /** A loop whose parts record their calls. */
 class Bench {
   nowMs = 1_000;
   /** The number of further rounds that it takes to expire all due leases. */
   dueRoundCount = 0;
-  mayExpire = false;
-  hasUncommittedEntries = false;
+  /** How long after their deadline leases expire. */
+  delayMs = 0;
   readonly calls: string[] = [];
   readonly checks = new CheckPhases();
+  readonly clock = new StillClock(() => this.nowMs);
+  readonly router = {
+    serveWaiters: () => void this.calls.push('serve waiting'),
+    leadersChanged: () => void this.calls.push('forward'),
+    tick: () => void this.calls.push('tick router'),
+    oldestQueuedMicros: undefined as number | undefined,
+  };
   readonly loop = new TurnLoop({
-    clock: new StillClock(() => this.nowMs),
+    clock: this.clock,
     defer: this.checks.defer,
-    lateMs,
+    tickMs: timing.tickMs,
   });
+
+  readonly horizon = this.loop.turn.horizon;
 
   constructor() {
     const record = (name: string) => (): void => void this.calls.push(name);
-    const isIdle = (): boolean => !this.hasUncommittedEntries;
     this.loop.start({
       partitions: [],
       engine: {
-        setTime: (_, mayExpire) => {
-          this.mayExpire = mayExpire;
+        setTime: (nowMs, horizonMs) => {
+          this.delayMs = nowMs - horizonMs;
         },
         tick: record('tick engine'),
         expire: () => {
@@ -38,25 +44,25 @@ class Bench {
         },
         endTurn: record('propose'),
         writing: false,
-        get idle() {
-          return isIdle();
-        },
       },
-      router: {
-        serveWaiters: record('serve waiting'),
-        leadersChanged: record('forward'),
-        tick: record('tick router'),
-      },
+      router: this.router,
       cluster: { tick: record('tick cluster'), flush: record('flush') },
       checkpointer: { maybeBegin: record('checkpoint') },
     });
   }
 
-  /** Starts a turn after a delay, and returns whether leases may expire in it. */
-  beginAfter(delayMs: number): boolean {
-    this.nowMs += delayMs;
+  /** Runs a turn after some time, and returns its `delayMs`. */
+  delayAfter(ms: number): number {
+    this.nowMs += ms;
+    this.clock.micros += ms * 1_000;
     this.loop.begin();
-    return this.mayExpire;
+    this.checks.run();
+    return this.delayMs;
+  }
+
+  delayAfterTicks(count: number): number {
+    for (let left = count; left > 0; left -= 1) this.delayAfter(timing.tickMs);
+    return this.delayMs;
   }
 
   countOf(name: string): number {
@@ -134,96 +140,74 @@ describe('a turn', () => {
   });
 });
 
-describe('leases may expire', () => {
-  test('only as of the start of a turn', () => {
+describe('leases expire', () => {
+  const { tickMs, expiryDelayMsMax } = timing;
+
+  test('on time while the loop is idle between its ticks', () => {
     const bench = new Bench();
-    expect([bench.beginAfter(1), bench.beginAfter(1)]).toEqual([true, false]);
+    expect([bench.delayAfter(tickMs), bench.delayAfter(1), bench.delayAfter(20)]).toEqual([
+      0, 0, 0,
+    ]);
   });
 
-  test('unless two turns start further apart than allowed', () => {
+  test('only as of the start of a long turn, until the sockets have been read again', () => {
     const bench = new Bench();
-    expect(bench.beginAfter(lateMs)).toBe(true);
-    bench.checks.run();
-    expect(bench.beginAfter(lateMs + 1)).toBe(false);
+    bench.loop.begin();
+    expect(bench.delayAfter(250)).toBe(250);
+    expect(bench.delayAfter(0)).toBe(250);
+    expect(bench.delayAfter(0)).toBe(0);
   });
 
-  test('again after one full poll phase has followed a delay', () => {
+  test('after a pause of any length only once a full poll phase has followed it', () => {
     const bench = new Bench();
-    bench.beginAfter(10_000);
-    bench.checks.run();
-    expect(bench.beginAfter(timing.backlogIdleMs)).toBe(false);
-    bench.checks.run();
-    expect(bench.beginAfter(0)).toBe(true);
+    const delaysMs = [60_000, 0, 0].map((ms) => bench.delayAfter(ms));
+    expect(delaysMs).toEqual([60_000 - tickMs, 60_000 - tickMs, 0]);
   });
 
-  test('not right after a long turn of many short commands', () => {
+  test('after a pause only once all connections have been accepted', () => {
     const bench = new Bench();
-    for (let command = 0; command < 100; command += 1) bench.beginAfter(100);
-    bench.runUntilIdle();
-    expect(bench.beginAfter(0)).toBe(false);
-  });
-
-  /** Runs turns of 10 ms with `act` after a pause, and returns when leases may first expire. */
-  function firstExpiryMs(pauseMs: number, act: (bench: Bench, sinceMs: number) => void): number {
-    const bench = new Bench();
-    const startMs = bench.nowMs + pauseMs;
-    for (bench.beginAfter(pauseMs); !bench.mayExpire; bench.beginAfter(10)) {
-      expect(bench.nowMs - startMs).toBeLessThan(10_000);
-      act(bench, bench.nowMs - startMs);
-      bench.checks.run();
+    bench.delayAfter(5_000);
+    for (let count = 0; count < 5; count += 1) {
+      bench.horizon.noteAccepted();
+      expect(bench.delayAfter(0)).toBe(5_000 - tickMs);
     }
-    return bench.nowMs - startMs;
-  }
-
-  test('only once the commands that piled up during a pause have run', () => {
-    const run = ({ loop }: Bench, sinceMs: number) => sinceMs < 300 && loop.turn.begin();
-    expect(firstExpiryMs(5_000, run)).toBe(340);
+    bench.runUntilIdle();
+    expect(bench.delayAfter(0)).toBe(0);
   });
 
-  test('only once those commands are committed, because more may follow them', () => {
-    const commitLate = (bench: Bench, sinceMs: number): void => {
-      bench.hasUncommittedEntries = sinceMs < 300;
-    };
-    expect(firstExpiryMs(5_000, commitLate)).toBe(340);
-  });
-
-  test.each([
-    [200, 200],
-    [60_000, 1_000],
-  ])('after a pause of %i ms within %i ms, although commands keep coming', (pauseMs, msMax) => {
-    expect(firstExpiryMs(pauseMs, ({ loop }) => loop.turn.begin())).toBe(msMax);
-  });
-
-  test('not after a single turn without commands', () => {
-    const run = ({ loop }: Bench, sinceMs: number) => sinceMs === 30 && loop.turn.begin();
-    expect(firstExpiryMs(5_000, run)).toBe(80);
-  });
-
-  test('only after the backlog of a long pause that follows a short one', () => {
-    const pauseAgain = (bench: Bench, sinceMs: number): void => {
-      bench.loop.turn.begin();
-      if (sinceMs === 50) bench.nowMs += 5_000;
-    };
-    expect(firstExpiryMs(200, pauseAgain)).toBe(5_060 + timing.backlogMs);
-  });
-
-  test('although slow commands keep delaying the loop', () => {
-    let turnCount = 0;
-    const runSlowly = (bench: Bench): void => {
-      bench.loop.turn.begin();
-      if (turnCount++ % 5 === 0) bench.nowMs += 250;
-    };
-    expect(firstExpiryMs(5_000, runSlowly)).toBeLessThan(1_300);
-  });
-
-  test('only after the last of two overlapping delays', () => {
+  test('only as of the arrival of a request that waits in a connection, then in the router', () => {
     const bench = new Bench();
-    bench.beginAfter(10_000);
-    bench.checks.run();
-    bench.beginAfter(10_000);
-    bench.checks.run();
-    expect(bench.beginAfter(timing.backlogIdleMs)).toBe(false);
-    bench.checks.run();
-    expect(bench.beginAfter(0)).toBe(true);
+    let oldestMs: number | undefined = bench.nowMs;
+    bench.horizon.add({ measureOldestMs: () => oldestMs });
+    expect(bench.delayAfterTicks(10)).toBe(10 * tickMs);
+    oldestMs = undefined;
+    bench.router.oldestQueuedMicros = bench.clock.micros + 1;
+    expect(bench.delayAfterTicks(10)).toBe(20 * tickMs);
+    expect(bench.horizon.ownDelayMs).toBe(20 * tickMs);
+    bench.router.oldestQueuedMicros = undefined;
+    expect([bench.delayAfterTicks(2), bench.horizon.ownDelayMs]).toEqual([0, 0]);
+  });
+
+  test('at most a few seconds late, however long a request waits', () => {
+    const bench = new Bench();
+    bench.horizon.add({ measureOldestMs: () => 0 });
+    expect(bench.delayAfterTicks(500)).toBe(expiryDelayMsMax + tickMs);
+  });
+
+  test('only as of the arrival of an HTTP request that has not started', () => {
+    const bench = new Bench();
+    const { http } = bench.loop.turn;
+    const work = (): void => http.charge(Number.POSITIVE_INFINITY);
+    for (let count = 0; count < 10; count += 1) http.add({ isQueued: false, work });
+    expect(bench.delayAfterTicks(10)).toBe(10 * tickMs);
+    expect(bench.delayAfterTicks(4)).toBe(0);
+  });
+
+  test('late while another node reports a delay, which is not reported back', () => {
+    const bench = new Bench();
+    bench.horizon.noteDelay(2, 100);
+    expect([bench.delayAfterTicks(4), bench.horizon.ownDelayMs]).toEqual([100 + 4 * tickMs, 0]);
+    // The node has crashed.
+    expect(bench.delayAfterTicks(timing.silentMs / tickMs)).toBe(0);
   });
 });

@@ -61,7 +61,7 @@ class Bench {
   }
 
   lead(): this {
-    this.partition.setTime(0, true);
+    this.partition.setTime(0);
     this.#raft.campaign();
     this.settle();
     return this;
@@ -82,7 +82,7 @@ class Bench {
 
   /** Commits the changes that `run` makes in a turn, and returns their events. */
   events(run: (keyspace: Keyspace) => void, timeMs = 1): readonly string[] {
-    this.partition.setTime(timeMs, true);
+    this.partition.setTime(timeMs);
     run(this.partition.keyspace);
     this.partition.endTurn();
     this.settle();

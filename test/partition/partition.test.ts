@@ -52,7 +52,7 @@ class Bench {
   }
 
   lead(monotonicMs = 0): this {
-    this.partition.setTime(monotonicMs, true);
+    this.partition.setTime(monotonicMs);
     this.partition.raft.campaign();
     this.settle();
     return this;
@@ -60,7 +60,7 @@ class Bench {
 
   /** Elects the replica. The disk syncs its no-op only when `finish` is called. */
   electOnly(monotonicMs: number): { readonly partition: Partition; readonly finish: () => void } {
-    this.partition.setTime(monotonicMs, true);
+    this.partition.setTime(monotonicMs);
     this.partition.raft.campaign();
     this.write();
     this.sync();
@@ -116,7 +116,7 @@ class Bench {
     mayExpire = true,
     isEarly = false,
   ): TestWaiter {
-    this.partition.setTime(monotonicMs, mayExpire);
+    this.partition.setTime(monotonicMs, mayExpire ? monotonicMs : 0);
     run(this.partition.keyspace);
     const outcome = new TestWaiter(isEarly);
     this.partition.withhold(outcome);
@@ -131,12 +131,12 @@ test('a time entry that reaches the disk late in a turn does not set the clock b
   bench.turn(0, (keyspace) => keyspace.put(0, 'k', 'me', 60_000));
   bench.settle();
   const { partition } = bench;
-  partition.setTime(5_000, true);
+  partition.setTime(5_000);
   partition.maybeProposeTime(8, 1_000);
-  partition.setTime(5_004, false);
+  partition.setTime(5_004, 0);
   const before = partition.keyspace.nowMs;
   bench.settle();
-  partition.setTime(5_005, true);
+  partition.setTime(5_005);
   expect(partition.keyspace.nowMs).toBe(before + 1);
 });
 
@@ -248,10 +248,10 @@ describe('time', () => {
     const bench = new Bench().lead();
     bench.turn(10, (keyspace) => keyspace.put(0, 'k', 'me', keyspace.nowMs + 100));
     bench.settle();
-    bench.partition.setTime(109, true);
+    bench.partition.setTime(109);
     expect(bench.partition.expireDue()).toBe(false);
     expect(bench.partition.keyspace.find(0, 'k')).toBeDefined();
-    bench.partition.setTime(110, true);
+    bench.partition.setTime(110);
     bench.partition.expireDue();
     expect(bench.partition.keyspace.effects).toMatchObject([
       { kind: 'expire', key: 'k', token: 1 },
@@ -292,7 +292,7 @@ describe('time', () => {
     }
     cluster.run(59_000);
     cluster.timeMs += 2_000;
-    leader.setTime(cluster.timeMs, true);
+    leader.setTime(cluster.timeMs);
     // While the disk is slow, many ticks fall into one turn.
     for (let tick = 0; tick < 17; tick += 1) leader.expireDue();
     cluster.run(20_000);
@@ -309,7 +309,7 @@ describe('time', () => {
     });
     bench.settle();
     const { partition } = bench;
-    partition.setTime(110, true);
+    partition.setTime(110);
     const expiredCounts = [1, 2, 3].map(() => {
       for (let tick = 0; tick < 5; tick += 1) {
         partition.expireDue();
@@ -338,9 +338,9 @@ describe('time', () => {
       false,
     );
     bench.settle();
-    bench.partition.setTime(599, true);
+    bench.partition.setTime(599);
     expect(bench.partition.keyspace.find(0, 'k')?.token).toBe(1);
-    bench.partition.setTime(600, true);
+    bench.partition.setTime(600);
     expect(bench.partition.keyspace.find(0, 'k')).toBeUndefined();
   });
 
@@ -348,9 +348,9 @@ describe('time', () => {
     const bench = new Bench().lead();
     bench.turn(5_000, (keyspace) => keyspace.put(0, 'k', 'me', keyspace.nowMs + 100), false);
     bench.settle();
-    bench.partition.setTime(5_099, true);
+    bench.partition.setTime(5_099);
     expect(bench.partition.keyspace.find(0, 'k')).toBeDefined();
-    bench.partition.setTime(5_100, true);
+    bench.partition.setTime(5_100);
     expect(bench.partition.keyspace.find(0, 'k')).toBeUndefined();
   });
 
@@ -363,7 +363,7 @@ describe('time', () => {
     const after = new Bench(before.disk, 70_000).lead(70_000);
     expect(after.partition.ready).toBe(true);
     const remainingMs = (monotonicMs: number): number => {
-      after.partition.setTime(monotonicMs, true);
+      after.partition.setTime(monotonicMs);
       const lease = after.partition.keyspace.find(0, 'k');
       return (lease?.expiresAtMs ?? 0) - after.partition.keyspace.nowMs;
     };
@@ -382,12 +382,12 @@ describe('time', () => {
 
     const { partition, ...after } = new Bench(before.disk, 70_000).electOnly(70_000);
     expect(partition.ready).toBe(false);
-    partition.setTime(73_000, true);
+    partition.setTime(73_000);
     after.finish();
     expect(partition.ready).toBe(true);
-    partition.setTime(75_000, true);
+    partition.setTime(75_000);
     expect(partition.keyspace.nowMs).toBe(stampedMs);
-    partition.setTime(75_500, true);
+    partition.setTime(75_500);
     expect(partition.keyspace.nowMs).toBe(stampedMs + 500);
   });
 
@@ -402,13 +402,13 @@ describe('time', () => {
       const bench = new Bench(before.disk, 70_000);
       const { partition } = bench;
       const { finish } = bench.electOnly(70_000);
-      if (readyInTurn) partition.setTime(70_500, false);
+      if (readyInTurn) partition.setTime(70_500, 0);
       finish();
-      if (!readyInTurn) partition.setTime(70_500, false);
+      if (!readyInTurn) partition.setTime(70_500, 0);
       expect(partition.ready).toBe(true);
       expect(partition.expireDue()).toBe(false);
       expect(partition.keyspace.find(0, 'k')?.value).toBe('me');
-      partition.setTime(70_501, true);
+      partition.setTime(70_501);
       expect(partition.keyspace.find(0, 'k')).toBeUndefined();
     }
   });
@@ -416,24 +416,24 @@ describe('time', () => {
   test('without leases there is no grace period after a restart', () => {
     const bench = new Bench([], 70_000).lead(70_000);
     const startMs = bench.partition.keyspace.nowMs;
-    bench.partition.setTime(70_500, true);
+    bench.partition.setTime(70_500);
     expect(bench.partition.keyspace.nowMs - startMs).toBe(500);
   });
 
   test('an idle leader proposes time entries only while leases exist', () => {
     const bench = new Bench().lead();
     const written = bench.disk.length;
-    bench.partition.setTime(5_000, true);
+    bench.partition.setTime(5_000);
     bench.partition.maybeProposeTime(8, 1_000);
     bench.settle();
     expect(bench.disk.length).toBe(written);
     bench.turn(5_001, (keyspace) => keyspace.put(0, 'k', 'me', keyspace.nowMs + 60_000));
     bench.settle();
-    bench.partition.setTime(5_900, true);
+    bench.partition.setTime(5_900);
     bench.partition.maybeProposeTime(8, 1_000);
     bench.settle();
     expect(bench.disk.at(-1)?.kind).toBe('effects');
-    bench.partition.setTime(6_001, true);
+    bench.partition.setTime(6_001);
     bench.partition.maybeProposeTime(8, 1_000);
     bench.settle();
     expect(bench.disk.at(-1)).toMatchObject({ kind: 'time', timeMs: 6_001 });
@@ -453,7 +453,7 @@ describe('time', () => {
     put('last', 3_600_000, 0);
     put('first', ms, 1);
     for (let look = 1; look <= 9; look += 1) {
-      bench.partition.setTime(look * 1_000, true);
+      bench.partition.setTime(look * 1_000);
       bench.partition.maybeProposeTime(look, 1_000);
       bench.settle();
     }
@@ -516,7 +516,7 @@ describe('a replica in a cluster', () => {
       partition.raft.tick();
     }
     // The time is set after the check that a command may run, but before the command runs.
-    partition.setTime(cluster.timeMs + 1, true);
+    partition.setTime(cluster.timeMs + 1);
     expect(partition.ready).toBe(true);
     partition.advance(partition.raft.takeOutput());
     expect(partition.ready).toBe(false);
@@ -526,7 +526,7 @@ describe('a replica in a cluster', () => {
     const { partition } = new Bench();
     const committed = new CommittedState(16);
     committed.restoreTokens({ lastToken: tokenOf(7), tokenCeiling: tokenOf(0), flushedTokens: [] });
-    partition.setTime(500, true);
+    partition.setTime(500);
     partition.replaceCommitted(committed, { index: indexOf(9), term: termOf(3), timeMs: 4_000 });
     expect(partition.keyspace.committed).toBe(committed);
     expect(partition.keyspace.lastToken).toBe(7);

@@ -1,4 +1,5 @@
 import { TurnLoop, type TurnLoopClock, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
+import { Horizon } from '../../src/scheduler/horizon.ts';
 import { Turn, type TurnOptions } from '../../src/scheduler/turn.ts';
 import type { TurnClock } from '../../src/scheduler/work-queue.ts';
 
@@ -33,6 +34,7 @@ export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Tu
   const never = () => false;
   return new Turn({
     clock,
+    horizon: new Horizon(0, 0),
     isFull: never,
     requestEnd: () => {},
     ...options,
@@ -42,7 +44,7 @@ export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Tu
 /** The deliveries of a server whose tests have no subscribers or monitors. */
 export const noDeliveries = turnBy(new StillClock()).deliveries;
 
-/** Returns a loop that is never late, so that a test can move its clock by any amount. */
+/** Returns a loop that notices no pauses, so that a test can move its clock by any amount. */
 export function loopBy(clock: TurnLoopClock, defer: TurnLoopOptions['defer']): TurnLoop {
-  return new TurnLoop({ clock, defer, lateMs: Number.POSITIVE_INFINITY });
+  return new TurnLoop({ clock, defer, tickMs: Number.POSITIVE_INFINITY });
 }

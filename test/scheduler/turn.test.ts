@@ -233,9 +233,9 @@ describe.each([
     for (const each of 'abcde') loop.turn[name].offer(loop.slowWorker(each, budgetMicros / 2));
     const turns = [1, 2, 3].map(() => {
       loop.endRequestCount = 0;
-      return `${loop.end()} ${loop.endRequestCount}`;
+      return `${loop.end()} ${loop.endRequestCount > 0}`;
     });
-    expect(turns).toEqual(['ab 1', 'cd 1', 'e 0']);
+    expect(turns).toEqual(['ab true', 'cd true', 'e false']);
   });
 
   test('runs although a partition is full and commands have used up the turn', () => {

@@ -38,6 +38,8 @@ export interface Profile {
   readonly faults: readonly FaultKind[];
   /** Whether `SickParts` injects its faults. */
   readonly hasSickParts?: boolean;
+  /** Whether an `OverloadClient` may run. */
+  readonly hasOverload?: boolean;
   /** The average time between two faults. */
   readonly faultEveryMs: number;
   readonly safetyMs: number;
@@ -202,6 +204,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     pipelineClientCount: prng.pick([0, 1, 2, 3]),
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
     batchClientCount: prng.pick([0, 1]),
+    hasOverload: drawn.keyCount % 4 === 2,
     connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }

@@ -1,7 +1,6 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
-import { timing } from '../../src/base/timing.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { Connection } from '../../src/connection/connection.ts';
 import { Engine } from '../../src/node/engine.ts';
@@ -96,6 +95,8 @@ export class SimProcess implements DiskUser {
   readonly #checks = new CheckPhases();
   #isCheckScheduled = false;
   #turnAtMicros = 0;
+  /** To the loop, an overload looks like a partition whose entry is full. */
+  readonly #overload = { full: false };
   /** The entries of this process that the observer already knows. */
   readonly #proposed = new WeakSet<Entry>();
 
@@ -104,7 +105,7 @@ export class SimProcess implements DiskUser {
     this.#loop = new TurnLoop({
       clock: loopClock(options),
       defer: this.#checks.defer,
-      lateMs: options.profile.tickMs + timing.lateMs,
+      tickMs: options.profile.tickMs,
       onBegin: () => {
         this.#turnAtMicros = options.scheduler.nowMicros;
       },
@@ -201,7 +202,7 @@ export class SimProcess implements DiskUser {
       heartbeatTicks: simTiming.heartbeatTicks,
     });
     this.#loop.start({
-      partitions,
+      partitions: [...partitions, this.#overload],
       engine: this.#engine,
       router: this.#router,
       cluster: this.#cluster,
@@ -260,6 +261,15 @@ export class SimProcess implements DiskUser {
 
   mayResume(): void {
     this.#options.observer.mayResume();
+  }
+
+  /** Starts no commands for some time. */
+  overload(ms: number): void {
+    this.#overload.full = true;
+    this.later(ms * 1_000, () => {
+      this.#overload.full = false;
+      this.#loop.requestEnd();
+    });
   }
 
   /** Pauses the process, like SIGSTOP. */
@@ -349,6 +359,7 @@ export class SimProcess implements DiskUser {
       store: watchSnapshots(store, observer, () => this.#alive),
       monotonicMs: () => clock.monotonicMs,
       diskTimes: () => this.#engine?.diskTimes ?? emptyStatus.diskTimes,
+      horizon: this.#loop.turn.horizon,
       beginTurn: () => this.#loop.begin(),
       requestTurnEnd: () => this.#loop.requestEnd(),
       catchUpWithMeta: (done) => this.#router?.catchUp(0, done),

@@ -10,6 +10,7 @@ import { FlushClient } from './flush-client.ts';
 import { HeartbeatClient } from './heartbeat-client.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { MessageChecker } from './message-checker.ts';
+import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { PipelineClient } from './pipeline-client.ts';
 import type { Profile } from './profile.ts';
@@ -24,7 +25,7 @@ import type { VoteChecker } from './vote-checker.ts';
 
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
- * locks or Redlock, sends heartbeats, or flushes a database.
+ * locks or Redlock, sends heartbeats, flushes a database, or overloads a node.
  */
 export interface OtherClient {
   start(): void;
@@ -44,6 +45,7 @@ export interface TrafficOptions {
   readonly pipelines: PipelineChecker;
   readonly votes: VoteChecker;
   readonly strikeNow: () => void;
+  readonly overload: OverloadClientOptions['overload'];
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
   readonly book: LeaseBook;
@@ -109,6 +111,11 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   // They run where several clients use SESSION anyway, so that all other runs stay as they were.
   for (let at = 0; flushClientCount > 1 && at < flushClientCount; at += 1) {
     clients.push(new HeartbeatClient({ ...connection(clients.length), drift: profile.drift }));
+  }
+  // An overload would delay the last request of a `HeartbeatClient`, and so its silence.
+  if (profile.hasOverload && flushClientCount <= 1) {
+    const own = { overload: options.overload, profile };
+    clients.push(new OverloadClient({ ...connection(clients.length), ...own }));
   }
   return clients;
 }

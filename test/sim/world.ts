@@ -280,6 +280,7 @@ export class World {
       pipelines: this.pipelines,
       votes: this.votes,
       strikeNow: () => this.nemesis.strikeNow(),
+      overload: (nodeId, ms) => this.#node(nodeId).process?.overload(ms),
       replies,
       trust: this.#trust,
       port: this.#clientPort(),
