@@ -62,8 +62,6 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Whether the connection is queued for its turn to run requests. */
   isQueued = false;
   longRunCount = busyRunCount;
-  /** Wall-clock time in ms at which `closeAfterReply` was called; 0 before. */
-  closingSinceMs = 0;
   hasTimedOut = false;
 
   readonly #services: ConnectionServices;
@@ -75,6 +73,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
    * and ended its side of the socket.
    */
   #state: 'open' | 'closing' | 'ended' | 'closed' = 'open';
+  /** While it is closing: the wall-clock time at which that began, or of the last write. */
+  #progressMs = 0;
   #isStalled = false;
   /** Whether `flush` will be called at the end of this turn. */
   #isFlushQueued = false;
@@ -123,7 +123,10 @@ export class Connection implements ConnectionPort, Client, Backlog {
       session,
       limits,
       onWritable: () => this.#queueFlush(),
-      onWritten: (bytes) => observer.bytesSent(bytes),
+      onWritten: (bytes) => {
+        observer.bytesSent(bytes);
+        if (this.#state === 'closing') this.#progressMs = services.wallMs();
+      },
       cancel: (request) => services.router?.waits.cancel(request),
     });
     this.followLogin();
@@ -390,10 +393,17 @@ export class Connection implements ConnectionPort, Client, Backlog {
     return this.#state !== 'open';
   }
 
+  /** Returns how long a closing connection has been waiting for its client to read. */
+  measureUnreadMs(nowMs: number): number {
+    // Until the node has the replies, the client can't read them.
+    if (this.share.count > 0 && this.#socket.unsentBytes === 0) this.#progressMs = nowMs;
+    return nowMs - this.#progressMs;
+  }
+
   closeAfterReply(): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
-    this.closingSinceMs = this.#services.wallMs();
+    this.#progressMs = this.#services.wallMs();
     this.share.isLeaving = true;
     this.#queueFlush();
   }
@@ -501,7 +511,9 @@ export class Connection implements ConnectionPort, Client, Backlog {
   }
 
   #endSocketIfIdle(): void {
-    if (!this.#replies.empty) return;
+    // Requests whose replies CLIENT REPLY suppresses have to run too.
+    this.share.pauseUntil('no-request');
+    if (this.share.pauses() || !this.#replies.empty) return;
     this.#state = 'ended';
     // After a malformed request the client may still be writing. It gets time to read the error;
     // `SessionRegistry.sweep` limits that time.

@@ -62,13 +62,13 @@ export class SessionRegistry implements SessionsPort {
 
   /**
    * Closes sessions that have been idle for more than `idleMsMax` (0: never), except those without
-   * an idle timeout. Also closes sessions that have been in the closing state for too long.
+   * an idle timeout. Also closes those that are closing, but whose client has stopped reading.
    */
   sweep(nowMs: number, idleMsMax: number): void {
     for (const { connection, lastActiveAtMs } of this.#sessions.values()) {
       const idleMs = nowMs - lastActiveAtMs;
       if (connection.closing) {
-        if (nowMs - connection.closingSinceMs > closingMsMax) connection.close('connection error');
+        if (connection.measureUnreadMs(nowMs) > closingMsMax) connection.close('connection error');
       } else if (idleMsMax > 0 && idleMs > idleMsMax && !connection.mayBeIdle) {
         connection.close('idle timeout');
       }

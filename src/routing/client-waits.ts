@@ -77,7 +77,9 @@ export class ClientWaits {
         request.waitEndMs = nowMs;
         replaceTimeout(request, NONE);
       }
-      const isOverdue = request.waitEndMs + limits.leaderWaitMs <= nowMs;
+      // The deadline moves while the request waits for anything but a leader.
+      const isOverdue =
+        Math.max(request.waitEndMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
       const mayAsk = request.state === 'parked' && !request.isEnding;
       // Most late waits are already ending: their leader has been asked to answer.
       if (!mayAsk && !isOverdue) continue;

@@ -439,17 +439,6 @@ describe('a session', () => {
     const popped = '*2\r\n$1\r\nq\r\n$1\r\nx\r\n';
     expect(await client.read(popped)).toBe(popped);
   });
-
-  test("is forcibly closed if the client doesn't read its last replies", async () => {
-    const server = new TestServer({ holdsWrites: true });
-    const client = server.connect();
-    client.send('SET k v\r\nQUIT\r\n');
-    while (!client.session.connection.closing) await turn();
-    server.registry.sweep(server.wallMs + 9_000, 0);
-    expect(server.registry.size).toBe(1);
-    server.registry.sweep(server.wallMs + 11_000, 0);
-    expect(server.registry.size).toBe(0);
-  });
 });
 
 function turn(): Promise<void> {

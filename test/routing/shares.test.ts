@@ -91,6 +91,21 @@ describe.each(places)('on %s', (_, nodeId) => {
     expect(answers.every((answer) => plainReply(answer) === value)).toBe(true);
   });
 
+  test('a short wait behind unread replies gets its element', () => {
+    const { cluster, node, client } = start();
+    node.open().ask('SET', 'k', 'v'.repeat(limits.valueBytesMax));
+    node.open().ask('RPUSH', 'q', 'x');
+    client.stopReading();
+    for (let at = 0; at < 5; at += 1) client.say('GET k');
+    const answer = client.say('BLPOP q 0.1');
+    cluster.run(2 * limits.leaderWaitMs);
+    for (let round = 0; round < 10; round += 1) {
+      client.read();
+      cluster.settle();
+    }
+    expect(plainReply(answer)).toEqual(['q', 'x']);
+  });
+
   test('a slow script runs once and in order, after the commands of other connections', () => {
     const { cluster, node, client } = start();
     const answers = [client.say('APPEND log a'), runSlow(client, 'b'), client.say('APPEND log c')];
@@ -152,6 +167,39 @@ test('large requests wait for room on the link, and small ones pass them', () =>
   expect(sent).toEqual([0, 1, 2, 3, 10]);
   cluster.settle();
   expect(new Set(answers.map(plainReply))).toEqual(new Set(['OK']));
+});
+
+test('a closing connection stays while it waits for replies or reads them, and no longer', () => {
+  const cluster = new SmallCluster().lead(1);
+  const node = cluster.node(2);
+  node.open().ask('SET', 'k', 'v'.repeat(limits.valueBytesMax));
+  const client = node.open();
+  for (let at = 0; at < 9; at += 1) client.say('GET k');
+  client.say('QUIT');
+  const isOpenAfter = (ms: number): boolean => {
+    node.wallMs += ms;
+    node.services.registry.sweep(node.wallMs, 0);
+    return client.isOpen;
+  };
+  expect(isOpenAfter(60_000)).toBe(true);
+  client.stopReading();
+  for (const ms of [9_000, 9_000, 9_000, 11_000]) {
+    client.read();
+    cluster.settle();
+    expect(isOpenAfter(ms)).toBe(ms < 10_000);
+  }
+});
+
+test('commands without replies all run, although their clients have ended their input', () => {
+  const cluster = new SmallCluster().lead(1);
+  const value = 'v'.repeat(limits.valueBytesMax / 2);
+  const clients = times(20, () => cluster.node(2).open());
+  for (const client of clients) {
+    for (const line of ['CLIENT REPLY OFF', `SET k ${value}`, 'APPEND log x']) client.say(line);
+    client.connection.endInput();
+  }
+  cluster.settle();
+  expect([logOf(cluster), clients.some(({ isOpen }) => isOpen)]).toEqual(['x'.repeat(20), false]);
 });
 
 test('a command whose reply has no room on the link is rolled back until it has', () => {
