@@ -56,6 +56,8 @@ export const limits = {
    */
   unauthenticatedTotalBytesMax: 16 * 1024 * 1024,
   unauthenticatedMicrosMax: 2_000,
+  /** Such a connection waits this long whenever it has sent more requests than a login takes. */
+  floodDelayMs: 100,
   /**
    * Time that a client has to authenticate. After that, its connection can be closed to make room.
    */
@@ -212,6 +214,9 @@ export const limits = {
   expirationsPerTurnMax: 500,
   /** Number of steps between two clock reads. A lock script takes fewer steps. See `TimeLimit`. */
   stepsPerClockRead: 10_000,
+  /** The first calls of a script or transaction each add this much to its time limit. */
+  callMicros: 25,
+  creditedCallCountMax: 6_000,
   /** More steps than any command takes for two collections of the largest size. */
   collectionStepCountMax: 1_500_000,
   /** Maximum number of tokens in a script. Compiling takes about 4 µs per token. */
@@ -337,7 +342,7 @@ export const limits = {
   /** Maximum size of the requests waiting for the window. Further ones are rejected. */
   peerRequestQueueBytesMax: 32 * 1024 * 1024,
   /** Maximum size of the replies waiting for the window. Beyond the first, only small ones join. */
-  peerLargeReplyQueueBytesMax: 2 * 1024 * 1024,
+  peerLargeReplyQueueBytesMax: 128 * 1024,
   peerReplyQueueBytesMax: 128 * 1024 * 1024,
   /** The same log line about the same client or peer is written at most once in this time. */
   logIntervalMs: 10_000,

@@ -58,6 +58,7 @@ export class TimeLimit implements Meter {
   #stepsAllowed = 0;
   #startMs: number | undefined;
   #startCpuMs = 0;
+  #callCount = 0;
   #trialMicros = Number.POSITIVE_INFINITY;
 
   constructor({ nowMs, cpuMs, limitMs }: TimeLimitOptions) {
@@ -70,6 +71,7 @@ export class TimeLimit implements Meter {
   begin(trialMicros: number = Number.POSITIVE_INFINITY): void {
     this.#stepsLeft = limits.stepsPerClockRead;
     this.#stepsAllowed = 0;
+    this.#callCount = 0;
     this.#startMs = undefined;
     this.#trialMicros = trialMicros;
     if (this.#postponed.length > 0) this.#postponed.length = 0;
@@ -96,6 +98,16 @@ export class TimeLimit implements Meter {
     this.#stepsAllowed = stepCount;
   }
 
+  /**
+   * Counts a command of a script or transaction. Lock libraries make a few calls for each holder,
+   * and a rollback would cost those their lock, so calls extend the limit. An endless loop without
+   * them blocks the node for much less than an election timeout.
+   */
+  call(stepCount: number): void {
+    if (this.#callCount < limits.creditedCallCountMax) this.#callCount += 1;
+    this.step(stepCount);
+  }
+
   step(count = 1): void {
     this.#stepsLeft -= count;
     if (this.#stepsLeft <= 0) this.#readClock();
@@ -111,8 +123,9 @@ export class TimeLimit implements Meter {
     if (elapsedMs * 1_000 > this.#trialMicros) throw new TrialOver();
     // CPU time is slower to read, and a thread can't use more of it than the time that has passed.
     const limitMs = this.#limitMs();
-    if (elapsedMs <= limitMs || this.#stepsAllowed > 0) return;
+    const allowedMs = limitMs + (this.#callCount * limits.callMicros) / 1_000;
+    if (elapsedMs <= allowedMs || this.#stepsAllowed > 0) return;
     const usedMs = this.#cpuMs === undefined ? elapsedMs : this.#cpuMs() - this.#startCpuMs;
-    if (usedMs > limitMs) throw new TimeLimitExceeded(limitMs);
+    if (usedMs > allowedMs) throw new TimeLimitExceeded(limitMs);
   }
 }

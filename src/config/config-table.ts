@@ -372,7 +372,7 @@ const configurable = [
     kind: 'integer',
     min: 10,
     max: 1_000,
-    initial: '250',
+    initial: '100',
     changes: 'live',
     summary:
       'CPU time after which a command, script or transaction is rolled back. ' +

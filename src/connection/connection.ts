@@ -96,7 +96,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #postponedBytes = 0;
   /** Whether the last `flush` found the client waiting for its keys. */
   #wasWaiting = false;
-  /** Set while the reply to a wrong password is delayed. */
+  /** Set while the replies to a wrong password, or to a flood without one, are delayed. */
   #cancelLoginDelay: (() => void) | undefined;
   /** Memory used by `watchedKeys`. */
   #watchedKeyBytes = 0;
@@ -205,6 +205,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
       if (this.#isPaused || this.#isSuspended()) return;
       if (left === 0 || (turn.isOver && !turn.isRunningSlow)) {
         if (!this.session.authenticated) unauthenticated.countExcess(this.session);
+        // Otherwise, a flood without a password would get all the CPU time that others leave.
+        if (!this.session.authenticated && left === 0) this.#suspend(limits.floodDelayMs);
         return this.#queueWork();
       }
       const args = this.#postponed ?? this.#parser.next();
@@ -329,12 +331,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     const { failedLogins, observer, wallMs } = this.#services;
     const count = failedLogins.add(this.peerHost, wallMs());
     observer.loginFailed(this.session, count);
-    this.#cancelLoginDelay?.();
-    this.#cancelLoginDelay = this.#services.delay(loginDelayMs(count), () => {
-      this.#cancelLoginDelay = undefined;
-      this.#queueFlush();
-      this.#queueWork();
-    });
+    this.#suspend(loginDelayMs(count));
   }
 
   stall(): void {
@@ -455,6 +452,16 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Whether requests have to wait, or the connection is already queued to run them. */
   #isBlocked(): boolean {
     return this.isQueued || this.#isPaused || this.#isSuspended();
+  }
+
+  #suspend(ms: number): void {
+    if (this.#state === 'closed') return;
+    this.#cancelLoginDelay?.();
+    this.#cancelLoginDelay = this.#services.delay(ms, () => {
+      this.#cancelLoginDelay = undefined;
+      this.#queueFlush();
+      this.#queueWork();
+    });
   }
 
   /** Whether the connection runs no requests and writes nothing. */

@@ -373,7 +373,7 @@ export class Execution {
       const command = this.#options.commands.find(args);
       if (!isPartitionCommand(command)) return unknownHere(args);
       caller = own?.runBefore(replies.length) ?? caller;
-      timeLimit.step(stepsOf(command));
+      timeLimit.call(stepsOf(command));
       if (isRefused(keyspace, command, args)) return full;
       addsData ||= mayAddData(command);
       const source = caller;

@@ -113,7 +113,7 @@ export class Transaction implements OwnCommands {
       // A closed connection, even one that the transaction has closed, must not subscribe again.
       if (queued?.command.runs !== 'session' || !sessions.find(session.id)) continue;
       const { command, args } = queued;
-      timeLimit.step(stepsOf(command));
+      timeLimit.call(stepsOf(command));
       const beganMicros = observer.micros();
       let reply: Reply = STOPPED;
       try {

@@ -32,8 +32,8 @@ export interface TurnOptions {
  * leave no time for it, it comes first in the next turn.
  *
  * A request that has run out of its trial is slow. Slow requests run last, with their own budget.
- * If they take longer than a whole turn, other requests then get as much time. So a request waits
- * for at most one slow request, and slow requests take up at most half of a saturated node's time.
+ * If they take longer than a whole turn, other requests then get twice as much time. So a request,
+ * which needs several turns until it is committed, waits for at most one slow request.
  */
 export class Turn {
   /** Holds expiry back while requests wait. */
@@ -68,7 +68,7 @@ export class Turn {
   /** The empty array that the next turn will use. */
   #spare: Flushable[] = [];
   #isRunningSlow = false;
-  /** Until when other requests get the time that the last slow request took. */
+  /** Until when other requests have the node to themselves. */
   #slowPauseEndMicros = 0;
   /** Whether other requests have run since the last slow request. */
   #othersRan = false;
@@ -289,11 +289,11 @@ export class Turn {
     while (slow.runQueued() > 0);
     this.#isRunningSlow = false;
     if (slow.usedMicros < limits.turnMicrosMax) return;
-    this.#slowPauseEndMicros = this.readClock() + slow.usedMicros;
+    this.#slowPauseEndMicros = this.readClock() + 2 * slow.usedMicros;
     this.#othersRan = false;
   }
 
-  /** Whether other requests have had less time so far than the last slow request took. */
+  /** Whether other requests haven't had their time since the last slow request. */
   #pausesSlow(): boolean {
     return this.#othersRan && this.#options.clock.micros < this.#slowPauseEndMicros;
   }

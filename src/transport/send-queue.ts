@@ -58,7 +58,7 @@ export class SendQueue {
     const lane = laneOf(packet) ?? 'ordered';
     const isLargeReply = packet.kind === 'reply' && packet.body.length > limits.smallReplyBytes;
     const bytesMax = isLargeReply
-      ? limits.peerLargeReplyQueueBytesMax
+      ? limits.peerLargeReplyQueueBytesMax + packet.body.length
       : waitingBytesMax[packet.kind];
     if (this.#lanes[lane].offer(packet, packet.body.length, bytesMax)) return true;
     this.#askAgainBelow.set(

@@ -27,6 +27,21 @@ test.each([
   expect(stop(cpuShare)).toStrictEqual([new TimeLimitExceeded(100), expectedMs]);
 });
 
+test.each([
+  [0, 100],
+  [2_000, 150],
+  [1_000_000, 250],
+])('work with %i calls may take %i ms', (callCount, expectedMs) => {
+  let nowMs = 0;
+  const limit = new TimeLimit({ nowMs: () => nowMs, limitMs: () => 100 });
+  limit.begin();
+  for (let at = 0; at < callCount; at += 1) limit.call(0);
+  expect(() => {
+    for (; ; nowMs += 1) limit.step(limits.stepsPerClockRead);
+  }).toThrow(TimeLimitExceeded);
+  expect(nowMs).toBe(expectedMs + 1);
+});
+
 test('a trial ends after its budget of real time', () => {
   expect(stop(0.5, 2_000)).toStrictEqual([new TrialOver(), 2]);
 });

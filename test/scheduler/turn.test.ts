@@ -191,13 +191,13 @@ describe('slow requests', () => {
     expect(loop.end()).toBe('aax');
   });
 
-  test('leave other requests as much time as they take themselves', () => {
+  test('leave other requests twice as much time as they take themselves', () => {
     const loop = new Loop();
     const turns: string[] = [];
     for (const name of ['x', 'y', 'z']) loop.turn.enqueueSlow(loop.slowWorker(name, slow));
     loop.turn.offer(loop.worker('a', 100, limits.turnMicrosMax));
     while (turns.length < 13) turns.push(loop.end());
-    expect(turns.join(' ')).toBe('ax a a a a ay a a a a az a a');
+    expect(turns.join(' ')).toBe('ax a a a a a a a a a ay a a');
   });
 
   test('run without a pause while there are no other requests', () => {

@@ -327,7 +327,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     this.#checkEffectBytes();
     const command = this.commands.find(args);
     if (command === undefined) return this.#refuseUnknown(args);
-    this.meter.step(stepsOf(command));
+    this.server.timeLimit.call(stepsOf(command));
     const refusal = this.#findRefusal(command, args);
     if (refusal !== undefined) return this.#refuse(command, refusal);
     if (this.#savepoint === undefined && mayLeaveEffects(command)) {
