@@ -178,8 +178,8 @@ const leftCountMax = 4_096;
  */
 class SendLane {
   readonly #lane: Lane;
-  /** Packets before `#first` have been sent. */
-  #waiting: Waiting[] = [];
+  /** Packets before `#first` have been sent, and their slots are empty. */
+  #waiting: (Waiting | undefined)[] = [];
   #first = 0;
   #waitingBytes = 0;
   #sentBytes = 0;
@@ -262,6 +262,7 @@ class SendLane {
   }
 
   #leave({ packet, byteCount }: Waiting): void {
+    this.#waiting[this.#first] = undefined;
     this.#first += 1;
     if (this.#first >= leftCountMax || this.#empty) {
       this.#waiting = this.#waiting.slice(this.#first);
