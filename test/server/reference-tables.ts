@@ -131,7 +131,12 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['databases for `SELECT`', count(limits.databaseCount), refused],
   ],
   'Commands, transactions and scripts': [
-    ['CPU time of a command, script or transaction', `100 ms (\`--command-time-limit\`), plus ${limits.callMicros} µs for each of the first ` + `${count(limits.creditedCallCountMax)} commands that it calls`, undone],
+    [
+      'CPU time of a command, script or transaction',
+      `100 ms (\`--command-time-limit\`), plus ${limits.callMicros} µs for each of the first ` +
+        `${count(limits.creditedCallCountMax)} commands that it calls`,
+      undone,
+    ],
     ['reply', bytes(limits.replyBytesMax), undone],
     [
       'transaction',

@@ -8,6 +8,7 @@ import {
 } from '../../src/transport/packet.ts';
 import { frameHeaderBytes, PacketPieces } from '../../src/transport/peer-connection.ts';
 import { SendQueue } from '../../src/transport/send-queue.ts';
+import { collectGarbage } from '../harness/garbage.ts';
 import { append, heartbeat, opaque } from './transport-node.ts';
 
 /** Collects frames. While `stuck` is set, they count as waiting to be sent. */
@@ -167,4 +168,23 @@ describe('a queue', () => {
     });
     expect(places).toEqual(['2:1', '1:1', '1:2']);
   });
+});
+
+test('few large replies wait for the window, and small ones still join them', () => {
+  const accepted = [1e6, 1e6, 10].map((bytes) =>
+    queue.offer({ kind: 'reply', body: Buffer.alloc(bytes) }),
+  );
+  expect(accepted).toEqual([true, false, true]);
+});
+
+test('a packet that was sent is forgotten, although later ones still wait', async () => {
+  const [first] = [1e5, 1e6].map((bytes) => {
+    const body = Buffer.alloc(bytes);
+    queue.offer({ kind: 'request', body });
+    return new WeakRef(body);
+  });
+  queue.flush();
+  await new Promise((resolve) => setImmediate(resolve));
+  collectGarbage();
+  expect(first?.deref() === undefined).toBe(true);
 });
