@@ -112,9 +112,10 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.session = session;
     this.context = { session, caller: session, server, commands, meter: server.timeLimit };
     this.peerHost = origin.peerAddress.slice(0, origin.peerAddress.lastIndexOf(':'));
-    this.share = new Share(services.router?.pool ?? { pipeliningCount: 0 }, () =>
-      this.#queueFlush(),
-    );
+    this.share = new Share(services.router?.pool ?? { pipeliningCount: 0 }, {
+      onChange: () => this.#queueFlush(),
+      isOwnDelay: () => this.#isOwnDelay(),
+    });
     this.#services = services;
     this.#socket = socket;
     this.#parser = new RequestParser(limits.parser);
@@ -169,12 +170,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     const oldestMs =
       this.#state === 'open' ? this.#arrivals?.measureOldestMs(input, times) : undefined;
     if (oldestMs === undefined) this.#arrivals = undefined;
-    const isOwnDelay =
-      !this.session.authenticated ||
-      this.#isSuspended() ||
-      this.isWaiting ||
-      this.#replies.isBlocked;
-    return oldestMs !== undefined && isOwnDelay ? Number.POSITIVE_INFINITY : oldestMs;
+    return oldestMs !== undefined && this.#isOwnDelay() ? Number.POSITIVE_INFINITY : oldestMs;
   }
 
   /** The client has ended its side of the connection. It still gets all its replies. */
@@ -452,6 +448,11 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Whether requests have to wait, or the connection is already queued to run them. */
   #isBlocked(): boolean {
     return this.isQueued || this.#isPaused || this.#isSuspended();
+  }
+
+  #isOwnDelay(): boolean {
+    const isServed = this.session.authenticated && !this.#isSuspended();
+    return !isServed || this.isWaiting || this.#replies.isBlocked;
   }
 
   #suspend(ms: number): void {

@@ -57,6 +57,8 @@ export class ForwardQueue {
   readonly #doubted: Request[] = [];
   /** Whether requests wait for a leader. New ones then wait too, so that they keep their order. */
   #isStalled = false;
+  /** The chains that have used up their share of replies, and their last position back then. */
+  readonly #throttled = new Map<OwnChain, number>();
 
   constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
@@ -67,6 +69,24 @@ export class ForwardQueue {
       const isOwn = receipt.startId === options.cluster.startId;
       if (isOwn && this.inFlight.noteReceipt(receipt)) options.gate.noteIndex(receipt.scriptsIndex);
     };
+  }
+
+  /**
+   * See `Lane.oldestQueuedMicros`. The requests of a throttled chain count in every state, because
+   * they go back and forth, unless its client has stopped reading.
+   */
+  get oldestQueuedMicros(): number {
+    let micros = this.lane.oldestQueuedMicros;
+    for (const [chain, lastPosition] of this.#throttled) {
+      const { first, share } = chain;
+      if (first === undefined || first.position > lastPosition) this.#throttled.delete(chain);
+      else if (share?.isOwnDelay() === false) micros = Math.min(micros, first.arrivalMicros);
+    }
+    return micros;
+  }
+
+  noteThrottled(chain: OwnChain): void {
+    this.#throttled.set(chain, chain.last?.position ?? 0);
   }
 
   /** @param share undefined for a request of the node itself, which has no order */

@@ -35,6 +35,7 @@ export class OwnChain extends Chain {
   /** Queues a request again that the leader hasn't run, because its share there was used up. */
   takeBack(request: Request): void {
     this.#sentCountMax = 0;
+    this.queue.noteThrottled(this);
     request.queue();
   }
 
@@ -73,8 +74,11 @@ export class OwnChain extends Chain {
     const { previous } = request;
     if (previous?.isOpenWait === true && !this.queue.mayFollow(previous, request)) return 'client';
     // A later request that has its reply may be waiting for this one to be written.
-    if (this.#replyBytes >= limits.shareBytesMax && !request.mayHaveRun) return 'client';
-    return this.queue.admit(this, request);
+    if (this.#replyBytes < limits.shareBytesMax || request.mayHaveRun) {
+      return this.queue.admit(this, request);
+    }
+    this.queue.noteThrottled(this);
+    return 'client';
   }
 
   protected run(request: Request): void {

@@ -14,6 +14,13 @@ export interface SharePool {
   pipeliningCount: number;
 }
 
+interface ShareOwner {
+  /** Called when a request is parked, and when a pause has ended. */
+  readonly onChange: () => void;
+  /** Whether the client itself delays its requests: it waits for keys, or doesn't read. */
+  readonly isOwnDelay: () => boolean;
+}
+
 /**
  * The requests that one connection has in flight, in all partitions, and its share of the node.
  *
@@ -28,6 +35,7 @@ export class Share {
   wasSlow = true;
   /** Whether the connection sends no further requests, so that it no longer waits for keys. */
   isLeaving = false;
+  readonly isOwnDelay: ShareOwner['isOwnDelay'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;
   #count = 0;
@@ -42,10 +50,10 @@ export class Share {
   #pausedUntil: 'no-open-wait' | 'no-request' | undefined = undefined;
   #isPaused = false;
 
-  /** @param onChange called when a request is parked, and when a pause has ended */
-  constructor(pool: SharePool, onChange: () => void) {
+  constructor(pool: SharePool, { onChange, isOwnDelay }: ShareOwner) {
     this.#pool = pool;
     this.#onChange = onChange;
+    this.isOwnDelay = isOwnDelay;
   }
 
   /** The number of requests that aren't done. */

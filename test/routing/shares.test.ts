@@ -190,6 +190,20 @@ test('a closing connection stays while it waits for replies or reads them, and n
   }
 });
 
+test('returned requests hold expiry back, unless their client has stopped reading', () => {
+  const cluster = new SmallCluster().lead(1);
+  const node = cluster.node(2);
+  node.open().ask('SET', 'k', 'v'.repeat(limits.valueBytesMax));
+  const client = node.open();
+  for (let at = 0; at < 9; at += 1) client.say('GET k');
+  while (cluster.deliver(2, 1));
+  while (cluster.deliver(1, 2));
+  expect(node.router.oldestQueuedMicros).toBeDefined();
+  client.stopReading();
+  cluster.settle();
+  expect(node.router.oldestQueuedMicros).toBeUndefined();
+});
+
 test('commands without replies all run, although their clients have ended their input', () => {
   const cluster = new SmallCluster().lead(1);
   const value = 'v'.repeat(limits.valueBytesMax / 2);
