@@ -231,7 +231,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
   }
 
   push(reply: Reply): void {
-    if (this.#state !== 'open') return;
+    // A client that has ended its input still reads, also the messages that it has published.
+    if (this.#state !== 'open' && !(this.#state === 'closing' && this.#inputEnded)) return;
     this.#replies.add(reply, true);
     // The message overtakes the reply of a command that waits; see `Replies`.
     if (this.share.hasOpenWait) this.#queueFlush();

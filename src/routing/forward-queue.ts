@@ -10,7 +10,7 @@ import {
   type ResponseBody,
 } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
-import type { Request } from '../execution/request.ts';
+import { Request } from '../execution/request.ts';
 import type { ScriptGate } from '../execution/script-gate.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { type Loss, NO_LEADER, uncertain } from '../partition/waiter.ts';
@@ -210,7 +210,8 @@ export class ForwardQueue {
   tick(): void {
     const { nowMs } = this.#options.clock;
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
-    this.inFlight.timeOut(nowMs);
+    // The leader stops running a request once any later one shows that it has timed out.
+    if (this.inFlight.timeOut(nowMs)) this.submit(new Request({ kind: 'read-index' }), undefined);
     this.#settleDoubted();
     // Without a leader, the deadlines of the requests that waited for room have to run too.
     if (this.#isStalled) this.lane.retry();

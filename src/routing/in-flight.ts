@@ -153,7 +153,7 @@ export class InFlight {
   renew(lastId: number, deadlineMs: number): void {
     if (this.#doubt !== undefined) return;
     for (const { id, request } of this.#sent.values()) {
-      if (id <= lastId) request.deadlineMs = deadlineMs;
+      if (id <= lastId && !isOrphan(request)) request.deadlineMs = deadlineMs;
     }
   }
 
@@ -269,11 +269,13 @@ export class InFlight {
     this.#isResolving = false;
   }
 
-  /** Answers the requests whose deadline has passed. */
-  timeOut(nowMs: number): void {
+  /** Answers the requests whose deadline has passed. Returns whether one was an orphan. */
+  timeOut(nowMs: number): boolean {
+    let hasOrphan = false;
     for (const attempt of this.#sent.values()) {
       const { request } = attempt;
       if (!request.hasDeadline || request.deadlineMs > nowMs) continue;
+      hasOrphan ||= isOrphan(request);
       const fate = this.#fateOf(attempt, false);
       const { next } = request;
       this.#remove(attempt);
@@ -286,6 +288,7 @@ export class InFlight {
       else timeOut(this.#context, request, fate.kind === 'unknown');
       this.#finishAnswered(next);
     }
+    return hasOrphan;
   }
 
   #beginDoubt(sinceMs: number): void {
@@ -360,6 +363,11 @@ export class InFlight {
     yield* this.#sent.values();
     yield* this.#parked.values();
   }
+}
+
+/** Whether its connection has closed. No share limits such requests, so their deadline has to. */
+function isOrphan({ chain }: Request): boolean {
+  return chain instanceof OwnChain && chain.share?.isClosed === true;
 }
 
 function largeBytesOf({ bytes }: Request): number {

@@ -246,6 +246,7 @@ export class Router {
 
   /** Ends the waits, the watches and the locks with `SESSION` of a connection that has closed. */
   disconnect(client: Client): void {
+    client.share.isClosed = true;
     this.waits.disconnect(client.share);
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);

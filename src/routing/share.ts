@@ -35,6 +35,7 @@ export class Share {
   wasSlow = true;
   /** Whether the connection sends no further requests, so that it no longer waits for keys. */
   isLeaving = false;
+  isClosed = false;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;

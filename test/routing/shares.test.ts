@@ -230,6 +230,21 @@ test('a command whose reply has no room on the link is rolled back until it has'
   expect(answers.every((answer) => plainReply(answer) === value)).toBe(true);
 });
 
+test('a busy leader forgets the requests of a closed connection after their deadline', () => {
+  const cluster = new SmallCluster().lead(1);
+  const value = 'v'.repeat(limits.valueBytesMax);
+  for (let at = 0; at < 6; at += 1) cluster.node(1).open().ask('SET', `k${at}`, value);
+  cluster.replyBytesMax = limits.smallReplyBytes;
+  const clients = times(6, () => cluster.node(2).open());
+  for (const [at, client] of clients.entries()) client.say(`GETDEL k${at}`);
+  cluster.settle();
+  for (const client of clients) client.close();
+  cluster.run(limits.leaderWaitMs + 4 * tickMs);
+  cluster.replyBytesMax = Number.POSITIVE_INFINITY;
+  cluster.settle();
+  expect(cluster.node(1).partition(1).keyspace.size(0)).toBe(2);
+});
+
 describe('a request that the leader has queued', () => {
   /** The leader has run the trial of a slow script, and no turn has ended since. */
   function queued() {
