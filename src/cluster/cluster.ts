@@ -304,7 +304,7 @@ export class Cluster {
     this.#sendToAll({ kind: 'transfer', partition, nodeId });
   }
 
-  /** Tells the leaders how long requests have been waiting here, and once that none is. */
+  /** Reports to the leaders how long requests have been waiting here, and once that none is. */
   reportDelay(delayMs: number): void {
     if (delayMs + this.#reportedDelayMs === 0 || this.protocolVersion < delayVersion) return;
     this.#reportedDelayMs = delayMs;

@@ -95,7 +95,7 @@ export function defaultMemoryBytesMax(): number {
  * generation, which holds no lasting data, and is a large part of a small heap.
  */
 export function usableHeapBytes(
-  flags: string = `${process.env['NODE_OPTIONS']} ${process.execArgv.join(' ')}`,
+  flags: string = `${process.env.NODE_OPTIONS} ${process.execArgv.join(' ')}`,
 ): number {
   const megabytes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1];
   const oldBytes = Number(megabytes) * 1024 * 1024 || Infinity;

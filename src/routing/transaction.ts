@@ -20,7 +20,7 @@ import type { Client } from './share.ts';
 export interface TransactionOptions extends Client {
   readonly context: PartitionContext;
   readonly queue: readonly QueuedCommand[];
-  /** Tells the leader to forget the session's watches. */
+  /** Ends the session's watches at the leader. */
   readonly endWatches: (watchId: number) => void;
 }
 

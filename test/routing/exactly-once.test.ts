@@ -195,7 +195,7 @@ test('an answer is discarded if an earlier command of its connection has to run 
   expect(outcomes.map(plainReply)).toEqual(['OK', 'me']);
 });
 
-test('a fence ends a wait at the leader, so that it never takes a second element', () => {
+test('a barrier ends a wait at the leader, so that it never takes a second element', () => {
   const { cluster, client } = start();
   const popped = client.say('BLPOP q 0');
   cluster.settle();
@@ -230,7 +230,7 @@ test('a repeated EXEC does not rely on a later WATCH of its connection', () => {
   expect([plainReply(executed), ask(cluster, 'GET k')]).toEqual([null, 'changed']);
 });
 
-test('a doubt ends even if the answer to each fence arrives after the next one is sent', () => {
+test('a doubt ends even if the answer to each barrier arrives after the next one is sent', () => {
   const { cluster, client } = start();
   client.say('BLPOP q 0');
   cluster.settle();
