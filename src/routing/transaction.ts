@@ -120,7 +120,8 @@ export class Transaction implements OwnCommands {
         reply = command.execute(sessionContextOf(context, session, 'transaction'), args);
       } finally {
         this.#selectedDb = session.db;
-        observer.commandDone(session, command, args, observer.micros() - beganMicros, reply);
+        const micros = observer.micros() - beganMicros;
+        timeLimit.whenCounted(() => observer.commandDone(session, command, args, micros, reply));
       }
       this.#ownReplies[this.#ranCount] = reply;
       this.replyBytes += replyBytes(reply);

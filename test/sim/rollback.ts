@@ -34,6 +34,7 @@ export function rollBack(node: SimNode, isWhole: () => boolean, options: Nemesis
       if (!node.rollback.lacksProof(rollback)) return;
       trace(`node ${node.nodeId} has no proof of its rollback, so its disk is emptied`);
       node.crash(false);
+      died(node.nodeId);
       node.erase();
       node.start();
     });
