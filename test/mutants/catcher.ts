@@ -40,8 +40,13 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
 async function openRouting(): Promise<RunSeed> {
   const { runRandomly } = await import('../routing/random-run.ts');
   return async (seed) => {
-    const { fault, errors } = runRandomly({ seed, recovers: true });
-    const invariant = fault ?? errors[0] ?? runRandomly({ seed, recovers: false }).fault;
+    let invariant: string | undefined;
+    try {
+      const { fault, errors } = runRandomly({ seed, recovers: true });
+      invariant = fault ?? errors[0] ?? runRandomly({ seed, recovers: false }).fault;
+    } catch (failure) {
+      invariant = `assertion: ${messageOf(failure)}`;
+    }
     return { invariant, message: invariant ?? '', simulatedMs: 0 };
   };
 }

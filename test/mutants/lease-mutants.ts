@@ -6,7 +6,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'B6',
     classId: 'B6',
     breaks: 'a new leader runs commands before it has applied its whole log',
-    nodes: 3,
+    catcher: 'routing',
     edits: [
       {
         file: 'src/partition/partition.ts',

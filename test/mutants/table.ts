@@ -70,7 +70,8 @@ function rowOf({ title }: BugClass, { mutant, finding }: Outcome): string {
   if (finding.kind === 'stale') return `${head} | | STALE: ${finding.reason} | | |`;
   if (finding.kind !== 'caught') return `${head} | | **${finding.kind.toUpperCase()}** | | |`;
   const { seed, invariant, simulatedMs, wallMs, seeds } = finding;
-  const simulated = catcher === 'core' ? 'core alone' : `${Math.round(simulatedMs / 1000)} s`;
+  const isAlone = catcher === 'core' || catcher === 'routing';
+  const simulated = isAlone ? `${catcher} alone` : `${Math.round(simulatedMs / 1000)} s`;
   const nodes = mutant.nodes === undefined ? '' : ` (${mutant.nodes} nodes)`;
   const wall = `${secondsOf(wallMs)} s, ${seeds} seeds`;
   return `${head} | ${seed}${nodes} | ${invariant} | ${simulated} | ${wall} |`;
@@ -87,7 +88,7 @@ one at a time. It searches for the first seed at which the mutant violates an in
 the original code doesn't. A mutant is an exact replacement in the compiled code of one
 process; \`src/\` contains no switches for it. The command fails if a mutant survives, or if
 the code that it replaces has changed. Mutants are caught by the simulator (\`test/sim\`), or
-by random runs of the Raft core (\`test/sim/core\`) where the table says "core alone".
+by random runs of the Raft core (\`test/sim/core\`) or of routing where the table says "alone".
 \`npm run mutants -- --only B4 --seed N\` repeats a row, and \`npm run mutants -- --write\`
 updates this section. The tests in \`test/mutants\` also search for mutants that break a single
 rule. All mutants are in \`test/mutants/*-mutants.ts\`.
