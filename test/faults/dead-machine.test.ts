@@ -22,6 +22,12 @@ const client = `
   const options = { host: '127.0.0.1', port: Number(port), localAddress: '${machine}' };
   require(kind).connect({ ...options, rejectUnauthorized: false }).resume().write(request);`;
 
+/** One process does both, so that the grants are in flight before a keepalive probe fails. */
+const dieAndUnlock = `
+  require('child_process').execSync('ip addr del ${machine}/32 dev lo');
+  const unlocks = 'KUNLOCK taken first\\r\\nKUNLOCK taken second\\r\\n';
+  require('net').connect(7379, '127.0.0.1').resume().end(unlocks);`;
+
 test.runIf(probe.status === 0)(
   'tcp-keepalive ends the locks and waits of a dead machine, also with replies in flight',
   async () => {
@@ -63,10 +69,9 @@ test.runIf(probe.status === 0)(
     send('tls', '8379', 'GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n');
     await until('all wait', () => /blocked_clients:2.*pubsub_clients:1/s.test(call('INFO')));
 
-    inside('ip', 'addr', 'del', `${machine}/32`, 'dev', 'lo');
-    for (const owner of ['first', 'second']) call('KUNLOCK', 'taken', owner);
+    inside(process.execPath, '-e', dieAndUnlock);
     await until('all are closed', () => /connected_clients:1\b/.test(call('INFO', 'clients')));
     expect(call('EXISTS', 'taken')).toContain('0');
-    expect(server.output).toContain("the client's machine has stopped acknowledging data");
+    await until('it is logged', () => server.output.includes('has stopped acknowledging data'));
   },
 );
