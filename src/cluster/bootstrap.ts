@@ -39,7 +39,8 @@ import { newClaim } from './member-record.ts';
  * because that takes a majority.
  *
  * Nodes in this state exchange no messages. A node's hello contains its whole state, so the node
- * reconnects whenever its state changes.
+ * reconnects whenever its state changes. That closes every connection on which it has sent an older
+ * hello, so the last hello that a peer receives is the current one.
  */
 
 /** A cluster that is being created. */

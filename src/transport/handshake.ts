@@ -71,7 +71,8 @@ export interface HandshakeOptions {
   readonly secret: Buffer;
   /** Returns the keying material of the TLS connection. Absent without TLS. */
   readonly keyingMaterial?: (() => Buffer) | undefined;
-  readonly hello: PeerHello;
+  /** An acceptor calls it again when it answers, because the hello may have changed by then. */
+  readonly hello: () => PeerHello;
   /** A random id of this process. It distinguishes two processes that use the same node id. */
   readonly instance: string;
   /** 32 random bytes, never used before. */
@@ -117,7 +118,7 @@ export class DiallerHandshake {
 
   constructor(options: HandshakeOptions) {
     this.#options = options;
-    this.#greeting = encodeGreeting(options.hello.protocolVersions, options.nonce);
+    this.#greeting = encodeGreeting(options.hello().protocolVersions, options.nonce);
     this.#hello = encodeHello(options);
   }
 
@@ -137,7 +138,7 @@ export class DiallerHandshake {
   }
 
   #receiveGreeting({ protocolVersions, bytes }: Greeting): HandshakeStep {
-    const refusal = findVersionRefusal(this.#options.hello.protocolVersions, protocolVersions);
+    const refusal = findVersionRefusal(this.#options.hello().protocolVersions, protocolVersions);
     if (refusal !== undefined) return refuse(refusal, undefined);
     if (bytes.equals(this.#greeting)) return invalid('the peer returned our own greeting');
     this.#peerGreeting = bytes;
@@ -180,7 +181,7 @@ export class AcceptorHandshake {
 
   constructor(options: AcceptorOptions) {
     this.#options = options;
-    this.#greeting = encodeGreeting(options.hello.protocolVersions, options.nonce);
+    this.#greeting = encodeGreeting(options.hello().protocolVersions, options.nonce);
   }
 
   /** @throws FencepostError `DATA_DAMAGED` or `PEER_PROTOCOL` */
@@ -194,7 +195,7 @@ export class AcceptorHandshake {
   }
 
   #receiveGreeting({ protocolVersions, bytes }: Greeting): HandshakeStep {
-    const refusal = findVersionRefusal(this.#options.hello.protocolVersions, protocolVersions);
+    const refusal = findVersionRefusal(this.#options.hello().protocolVersions, protocolVersions);
     if (refusal !== undefined) {
       return refuse(refusal, encodeRefusalFrame(encodeRefusal(refusal), nothing));
     }
@@ -229,7 +230,7 @@ export class AcceptorHandshake {
 
   /** Refuses a dialler that expected another node here. `check` reports duplicate node ids. */
   #findMismatch({ hello, instance, to }: HelloFrame): Refusal | undefined {
-    const { nodeId } = this.#options.hello;
+    const { nodeId } = this.#options.hello();
     const isDuplicate = hello.nodeId === nodeId && instance !== this.#options.instance;
     if (to === 0 || to === nodeId || isDuplicate) return undefined;
     const text = `expected node ${to} at this address, found node ${nodeId}`;
@@ -436,7 +437,9 @@ function readRefusal(reader: ByteReader): Refusal {
   return reader.done ? refusal : { ...refusal, usedIncarnation: reader.varint() };
 }
 
-function encodeHello({ hello, instance, expectedNodeId: to = 0 }: HandshakeOptions): Buffer {
+function encodeHello(options: HandshakeOptions): Buffer {
+  const { instance, expectedNodeId: to = 0 } = options;
+  const hello = options.hello();
   assert(hello.peers.length <= limits.peerCountMax, 'a hello lists at most `peerCountMax` peers');
   const writer = new ByteWriter(512);
   writeText(writer, hello.clusterId);

@@ -222,7 +222,7 @@ export class LinkContext {
     return {
       secret,
       otherSecrets,
-      hello: this.#options.hello(),
+      hello: () => this.#options.hello(),
       instance: this.#instance,
       nonce: randomBytes(nonceBytes),
     };

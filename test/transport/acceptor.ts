@@ -67,7 +67,7 @@ export class Acceptor {
     this.connectionCount += 1;
     const reader = new FrameReader(1024 * 1024);
     const nonce = Buffer.alloc(32, 'a');
-    const options = { secret, hello: helloOf(2), instance: 'acceptor', nonce };
+    const options = { secret, hello: () => helloOf(2), instance: 'acceptor', nonce };
     const handshake = new AcceptorHandshake({ ...options, check: () => undefined });
     let done = false;
     socket.on('error', () => {});

@@ -22,7 +22,7 @@ import { helloOf, secret } from './transport-node.ts';
 const dialler = (changes: Partial<HandshakeOptions> = {}) =>
   new DiallerHandshake({
     secret,
-    hello: helloOf(1),
+    hello: () => helloOf(1),
     instance: 'one',
     nonce: randomBytes(32),
     ...changes,
@@ -31,7 +31,7 @@ const dialler = (changes: Partial<HandshakeOptions> = {}) =>
 const acceptor = (changes: Partial<AcceptorOptions> = {}) =>
   new AcceptorHandshake({
     secret,
-    hello: helloOf(2),
+    hello: () => helloOf(2),
     instance: 'two',
     nonce: randomBytes(32),
     check: () => undefined,
@@ -77,14 +77,20 @@ const isProven = (step: HandshakeStep | undefined) =>
 describe('a handshake', () => {
   test('identifies both nodes if they have the same secret', () => {
     const { dialled, accepted } = converse(dialler(), acceptor());
-    expect(dialled).toMatchObject({ kind: 'done', peer: { hello: helloOf(2), instance: 'two' } });
-    expect(accepted).toMatchObject({ kind: 'done', peer: { hello: helloOf(1), instance: 'one' } });
+    expect(dialled).toMatchObject({
+      kind: 'done',
+      peer: { hello: helloOf(2), instance: 'two' },
+    });
+    expect(accepted).toMatchObject({
+      kind: 'done',
+      peer: { hello: helloOf(1), instance: 'one' },
+    });
   });
 
   test.each([undefined, 0, 2 ** 52])('transfers the state of an empty node (%s)', (tokensAbove) => {
     const state = { claim: 'c1'.repeat(16), mayFound: true, founding: 'f0'.repeat(16) };
     const hello = helloOf(1, { waiting: { ...state, tokensAbove } });
-    const { accepted } = converse(dialler({ hello }), acceptor());
+    const { accepted } = converse(dialler({ hello: () => hello }), acceptor());
     expect(accepted).toMatchObject({ kind: 'done', peer: { hello } });
   });
 
@@ -93,7 +99,9 @@ describe('a handshake', () => {
     ['an incarnation', { incarnation: limits.incarnationMax + 1 }],
   ])('is invalid with %s that no replica can have', (_, changes) => {
     const hello = helloOf(1, changes);
-    expect(() => converse(dialler({ hello }), acceptor())).toThrow(/^hello with node id /);
+    expect(() => converse(dialler({ hello: () => hello }), acceptor())).toThrow(
+      /^hello with node id /,
+    );
   });
 
   test('fails with an unexpected node at the dialled address', () => {
@@ -104,7 +112,7 @@ describe('a handshake', () => {
       refusal: { code: 'other-node', text: expect.stringContaining('expected node 5') },
     });
     // A node that dials itself must not be reported as a duplicate node id.
-    const itself = { hello: helloOf(2), instance: 'two', expectedNodeId: 5 };
+    const itself = { hello: () => helloOf(2), instance: 'two', expectedNodeId: 5 };
     expect(codeOf(converse(dialler(itself), acceptor()).dialled)).toBe('other-node');
   });
 
@@ -124,7 +132,10 @@ describe('a handshake', () => {
   ])('succeeds if both support a common protocol version: %s', (_, ours, theirs) => {
     const hello = helloOf(1, { protocolVersions: ours });
     const peer = helloOf(2, { protocolVersions: theirs });
-    const { dialled, accepted } = converse(dialler({ hello }), acceptor({ hello: peer }));
+    const { dialled, accepted } = converse(
+      dialler({ hello: () => hello }),
+      acceptor({ hello: () => peer }),
+    );
     expect(dialled).toMatchObject({ kind: 'done', peer: { hello: peer } });
     expect(accepted).toMatchObject({ kind: 'done', peer: { hello } });
   });
@@ -132,7 +143,10 @@ describe('a handshake', () => {
   test('fails without a common protocol version before a hello is sent', () => {
     const hello = helloOf(1, { protocolVersions: { oldest: 6, current: 7 } });
     const peer = helloOf(2, { protocolVersions: { oldest: 4, current: 5 } });
-    const { dialled, accepted } = converse(dialler({ hello }), acceptor({ hello: peer }));
+    const { dialled, accepted } = converse(
+      dialler({ hello: () => hello }),
+      acceptor({ hello: () => peer }),
+    );
     expect([codeOf(dialled), codeOf(accepted)]).toEqual(['protocol-version', 'protocol-version']);
     expect(dialled).toMatchObject({
       refusal: {
@@ -143,7 +157,9 @@ describe('a handshake', () => {
 
   test.each([dialler, acceptor])('tells how to upgrade a node that speaks protocol 10', (old) => {
     const options = (side: unknown) =>
-      side === old ? { hello: helloOf(1, { protocolVersions: { oldest: 10, current: 10 } }) } : {};
+      side === old
+        ? { hello: () => helloOf(1, { protocolVersions: { oldest: 10, current: 10 } }) }
+        : {};
     const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
     const text = expect.stringMatching(
       /^[^;]+; [^;]+ to 08eebd17 first, or stop all nodes[^;]+;[^;]+$/,

@@ -38,7 +38,7 @@ export class Stranger {
     const stranger = await Stranger.connect(address);
     const handshake = new DiallerHandshake({
       secret,
-      hello: helloOf(nodeId),
+      hello: () => helloOf(nodeId),
       instance: 'a test',
       nonce: Buffer.alloc(32, 'n'),
     });

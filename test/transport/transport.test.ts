@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { ByteWriter } from '../../src/base/byte-codec.ts';
 import { FencepostError } from '../../src/base/errors.ts';
 import { type Packet, writePacket } from '../../src/transport/packet.ts';
-import { append, heartbeat, opaque, TransportNode } from './transport-node.ts';
+import { append, heartbeat, helloOf, opaque, TransportNode } from './transport-node.ts';
 
 const opened: TransportNode[] = [];
 
@@ -41,6 +41,28 @@ describe('a link', () => {
     await receiver.untilText('frame-end', '1');
     expect(receiver.packets()).toEqual(sent);
     expect(receiver.texts('frame-end')).toHaveLength(1);
+  });
+
+  test('starts with the hello that the acceptor has at the end of the handshake', async () => {
+    // Otherwise the creator of a cluster could replace a node's confirmation with an older hello.
+    let incarnation = 1;
+    const received: (number | undefined)[] = [];
+    const receiver = await openNode(2, {
+      hello: () => helloOf(2, { incarnation }),
+      accept: () => {
+        incarnation = 2;
+        return undefined;
+      },
+    });
+    const sender = await openNode(1, {
+      accept: (hello) => {
+        received.push(hello.incarnation);
+        return undefined;
+      },
+    });
+    sender.dial(receiver);
+    await sender.untilText('link', '2 up');
+    expect(received).toEqual([2]);
   });
 
   test('measures the round trip to the peer', async () => {
