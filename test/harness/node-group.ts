@@ -86,7 +86,20 @@ export class NodeGroup {
   /** Starts all nodes for the first time, and creates their cluster. */
   async startAll(): Promise<void> {
     const [first = 1] = this.places.keys();
-    await Promise.all([...[...this.places.keys()].map((id) => this.start(id)), this.init(first)]);
+    const starts = [...this.places.keys()].map((id) => this.start(id));
+    const created = this.init(first);
+    // The failure of a node explains more.
+    created.catch(() => undefined);
+    // One node may fail because of another, so the error includes the output of all of them.
+    const failures = (await Promise.allSettled(starts)).flatMap((result) =>
+      result.status === 'rejected' ? [String(result.reason)] : [],
+    );
+    if (failures.length === 0) return await created;
+    const others = this.running.map((id) => {
+      const { isRunning, output } = this.server(id);
+      return `node ${id} started, and ${isRunning ? 'is running' : 'has exited'}:\n${output}`;
+    });
+    throw new Error([...failures, ...others].join('\n'));
   }
 
   /** Creates the cluster, as `fencepost cluster init` does. */

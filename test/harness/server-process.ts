@@ -139,7 +139,10 @@ async function waitUntilServing(
 ): Promise<string | undefined> {
   const deadlineMs = monotonicMs() + startMsMax;
   while (monotonicMs() < deadlineMs) {
-    if (!server.isRunning) return `the process exited:\n${server.output}`;
+    if (!server.isRunning) {
+      const { code, signal } = await server.ended();
+      return `the process exited (code ${code}, signal ${signal}):\n${server.output}`;
+    }
     if (await isServing(server)) {
       return server.isRunning ? undefined : 'the port is in use by another server';
     }

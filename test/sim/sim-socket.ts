@@ -29,7 +29,7 @@ export interface SimSocketOptions {
   readonly prng: Prng;
   /** The longest time that bytes take in either direction. */
   readonly delayMicrosMax: number;
-  /** Returns the process behind the port, if it serves clients. */
+  /** Returns the process that listens on the port, if it serves clients. */
   readonly findProcess: () => SimProcess | undefined;
   /** Called when the node writes a reply. */
   readonly onWritten?: (args: readonly string[], reply: Reply, span: Span) => void;
@@ -47,7 +47,7 @@ export interface SentRequest {
   isAnswered: boolean;
 }
 
-/** A reply on its way to the client. */
+/** A reply in flight to the client. */
 interface Written {
   bytes: number;
   readonly deliver: () => void;
@@ -70,7 +70,7 @@ export class SimSocket implements Socket {
   readonly #unanswered: SentRequest[] = [];
   #readCount = 0;
   #lastRead: readonly string[] | undefined;
-  /** The latest bytes on their way to the node. Later ones join them until they arrive. */
+  /** The latest bytes in flight to the node. Later ones join them until they arrive. */
   #segment: { text: ByteString } | undefined;
   #segmentAtMicros = 0;
   #sendFromMicros = 0;
