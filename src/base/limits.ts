@@ -472,6 +472,29 @@ export const limits = {
   votesMsMin: 30_000,
   /** Maximum number of locks for which a leader remembers the last request (`RedlockDetector`). */
   refusedLockCountMax: 256,
+  /** Longer values are taken for data, and not for the random owner of a lock. */
+  randomOwnerBytesMax: 128,
+  /** Maximum memory of a node for the leases that ended without a release (`doctor/lapses.ts`). */
+  lapseBytesMax: 32 * 1024 * 1024,
+  /** Maximum number of these lapses for one key. */
+  lapsesPerKeyMax: 64,
+  /** A lapse is remembered for three times the length of its lease, and at least for this long. */
+  lapseMsMin: 600_000,
+  /** The guard doubts the next release of the same client for twice that length, or this long. */
+  doubtMsMin: 10_000,
+  /** For this long after a failover, a late request may be a retry, and is no finding. */
+  retryMsMax: 60_000,
+  failoverCountMax: 16,
+  /** A node remembers up to twice so many requests of each kind (`doctor/recollection.ts`). */
+  recalledRequestCountMax: 16_384,
+  /** Maximum number of keys and run time of a rehearsal (`execution/rehearsal.ts`). */
+  rehearsedKeyCountMax: 1_000,
+  rehearsalMicros: 2_000,
+  /** Maximum number of groups of findings, and memory of each for the findings of single keys. */
+  findingGroupCountMax: 256,
+  findingKeyBytesMax: 16 * 1024,
+  /** Findings show this much of a key, and of its pattern. */
+  keyPatternBytesMax: 200,
   /** Maximum number of keys that a leader watches for the clients of each other node. */
   forwardedWatchCountMax: 65_536,
   /**

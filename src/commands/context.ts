@@ -1,6 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Glob } from '../base/glob.ts';
 import { type Meter, type TimeLimit, TimeLimitExceeded } from '../base/meter.ts';
+import type { Doctor } from '../doctor/doctor.ts';
+import type { DoctorEvent } from '../doctor/finding.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { KeyspaceCaller } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
@@ -32,8 +34,8 @@ export interface CommandContext {
   readonly commands: CommandTable;
   /** Counts the work of commands whose cost depends on the request or the data. */
   readonly meter: Meter;
-  /** Whether the command runs alone (the default), in a script or in a transaction. */
-  readonly within?: 'nothing' | 'script' | 'transaction';
+  /** Whether the command runs alone (the default), or as part of something else. */
+  readonly within?: 'nothing' | 'script' | 'transaction' | 'rehearsal';
 }
 
 /** The context of commands that use the client's connection. */
@@ -72,6 +74,8 @@ export interface KeyContext extends CommandContext {
   readonly nodeId?: number;
   /** The latest protocol version that all members support. Undefined if `nodeId` is. */
   readonly protocolVersion?: number;
+  /** Undefined for the commands of a script. */
+  readonly doctor?: Doctor;
   /** Returns whether all keys belong to this partition. */
   owns(keys: readonly string[]): boolean;
   /** Returns the requests that wait for a key, or only those of a command, in order. */
@@ -221,8 +225,8 @@ export interface CommandObserver {
    * unknown command.
    */
   commandRefused(command: Command | undefined, refusal: ErrorReply): void;
-  /** Called if a lock refused its own owner, so that a Redlock library can't reach its quorum. */
-  redlockDetected(key: ByteString, problem: RedlockProblem): void;
+  /** Called for each finding, and for each change that the guard withholds. */
+  doctorEvent(event: DoctorEvent): void;
   /**
    * Called, in addition to `commandRefused`, for a Redis command that Fencepost lacks.
    *
@@ -233,9 +237,6 @@ export interface CommandObserver {
   /** Called if a limit rolled back a script or a transaction. */
   rolledBack(caller: Caller, rollback: Rollback): void;
 }
-
-/** Why the requests of a Redlock library got no votes. */
-export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-members';
 
 /** The limits that roll back scripts and transactions. */
 export const rollbackLimits = [
@@ -270,6 +271,8 @@ export interface ServerPort {
   readonly clusterEnabled?: string;
   /** Returns whether a key matches `--unique-owners`. Undefined if there are no patterns. */
   readonly uniqueOwners?: ((key: ByteString, meter?: Meter) => boolean) | undefined;
+  /** The same for `--guard-locks`. */
+  readonly guardedLocks?: ServerPort['uniqueOwners'];
   /** True for the connections of `--sentinel-port`. */
   readonly isSentinel?: boolean;
   /** The Redis version that clients see. */

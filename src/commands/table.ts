@@ -17,6 +17,7 @@ import { keyCommands } from './keys/keys.ts';
 import { stringCommands } from './keys/strings.ts';
 import { kfence } from './locks/fence.ts';
 import { guardedValueCommands } from './locks/guarded-values.ts';
+import { kdoctor } from './locks/kdoctor.ts';
 import { lockInspectionCommands } from './locks/lock-inspection.ts';
 import { lockCommands } from './locks/locks.ts';
 import { throttle } from './locks/throttle.ts';
@@ -32,6 +33,7 @@ import { acl } from './users/acl.ts';
 export const allCommands: readonly Command[] = [
   ...lockCommands,
   ...lockInspectionCommands,
+  kdoctor,
   kfence,
   ...guardedValueCommands,
   throttle,

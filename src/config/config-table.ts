@@ -416,6 +416,17 @@ const configurable = [
       'Redlock library can use several nodes. Repeat it for each pattern',
   },
   {
+    name: 'guard-locks',
+    flag: 'guard-locks',
+    placeholder: 'pattern',
+    kind: 'patterns',
+    initial: '',
+    changes: 'live',
+    summary:
+      "Keys, such as `lock:*`, whose leases a late holder can't delete or change, and no SET " +
+      'can overwrite. Repeat it for each pattern',
+  },
+  {
     name: 'fsync',
     flag: 'fsync',
     placeholder: 'mode',

@@ -37,6 +37,7 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
+import { Rehearsal } from './rehearsal.ts';
 import type { Request } from './request.ts';
 import type { WaitingRequest } from './wait-queue.ts';
 import { Waiting } from './waiting.ts';
@@ -104,6 +105,7 @@ export class Execution {
   readonly #server: ServerPort;
   readonly #meta: PartitionContext;
   readonly #watches: readonly WatchRegistry[];
+  readonly #rehearsals: readonly Rehearsal[];
   readonly #redlockDetector = new RedlockDetector();
   #isRunning = false;
   /** Whether the reply to the running request may be large. */
@@ -116,6 +118,7 @@ export class Execution {
     this.#watches = options.partitions.all.map(
       ({ partition }) => new WatchRegistry(partition, options.nodeId),
     );
+    this.#rehearsals = options.partitions.all.map((context) => new Rehearsal(context));
     this.waiting = new Waiting({
       ...options,
       enter: (context, request) => this.#enter(context, request, request.work, true),
@@ -176,10 +179,12 @@ export class Execution {
         if (command === undefined) return unknownHere(work.args);
         const { effectCount } = context.keyspace;
         this.#enter(context, request, work, false);
+        context.doctor.begin(context.keyspace, work.caller, [work]);
         const reply = this.#execute(context, request, command, work.args);
-        if (reply === undefined || request.mayWait) return reply;
+        if (reply === undefined) return undefined;
         const ran = { commandName: command.name, args: work.args, reply, effectCount };
-        this.#redlockDetector.check(context, ran);
+        const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
+        context.doctor.end(this.#rehearsalOf(context), redlock);
         return reply;
       }
       case 'transaction': {
@@ -207,6 +212,12 @@ export class Execution {
       default:
         return assertNever(work);
     }
+  }
+
+  #rehearsalOf({ partition }: PartitionContext): Rehearsal {
+    const rehearsal = this.#rehearsals[partition.id];
+    assert(rehearsal !== undefined, 'every partition has rehearsals');
+    return rehearsal;
   }
 
   /** Runs a parked request whose keys have changed. */
@@ -319,6 +330,7 @@ export class Execution {
     const counts = this.#counts(request, rollback?.refusal ?? reply);
     if (counts && rollback === undefined) return reply;
     keyspace.rollback(savepoint);
+    context.doctor.cancel();
     if (rollback !== undefined && command.group === 'scripting' && command.runs === 'keys') {
       this.#server.observer.rolledBack(context.caller, rollback);
     }
@@ -336,6 +348,7 @@ export class Execution {
   ): Reply | undefined {
     const keyspaces = [context.keyspace, this.#meta.keyspace];
     const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
+    context.doctor.begin(context.keyspace, work.caller, work.queue);
     this.#begin(request);
     let reply: Reply | undefined;
     try {
@@ -346,7 +359,11 @@ export class Execution {
     context.leave();
     this.#meta.leave();
     const counted = this.#counts(request, reply) ? reply : undefined;
-    if (counted?.kind === 'array') return counted;
+    if (counted?.kind === 'array') {
+      context.doctor.end(this.#rehearsalOf(context));
+      return counted;
+    }
+    context.doctor.cancel();
     for (const { keyspace, point } of savepoints) keyspace.rollback(point);
     if (counted?.kind === 'error') {
       const rollback = { limit: transactionLimits.get(counted) ?? 'time', refusal: counted };

@@ -3,6 +3,7 @@ import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { type Command, type CommandTable, keysOf } from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort } from '../commands/context.ts';
+import type { Doctor } from '../doctor/doctor.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -109,6 +110,11 @@ export class PartitionContext implements KeyContext {
     this.#map = map;
     this.#wallMs = wallMs;
     this.#cluster = cluster;
+    partition.doctor.start(server);
+  }
+
+  get doctor(): Doctor {
+    return this.partition.doctor;
   }
 
   /** An installed snapshot replaces the keyspace. */

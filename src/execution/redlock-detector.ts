@@ -3,7 +3,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
-import type { RedlockProblem } from '../commands/context.ts';
+import type { RedlockProblem } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { grantedAtMs, holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
@@ -41,35 +41,38 @@ export class RedlockDetector {
   /** The last such request for each lock. */
   readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
 
-  /** Called after each command. */
-  check(context: PartitionContext, command: LockCommand): void {
+  /** Called after each command. Returns the lock and the problem, if there is one. */
+  check(
+    context: PartitionContext,
+    command: LockCommand,
+  ): readonly [Lease, RedlockProblem] | undefined {
     const { keyspace, caller, db, nodeId, server } = context;
     const { commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);
-    if (keyAt === undefined) return;
+    if (keyAt === undefined) return undefined;
     const isRefused = keyspace.effectCount === effectCount;
-    if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return;
+    if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return undefined;
     const key = args[keyAt] ?? '';
     // The script of `@sesamecare-oss/redlock` selects a database, by default 0.
     const lease = keyspace.peek(db, key) ?? keyspace.peek(0, key);
-    if (lease === undefined) return;
+    if (lease === undefined) return undefined;
     const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
     const owner = values.findLast((value) => isHeldBy(lease, value));
-    if (owner === undefined || key.length + owner.length > limits.lockBytesMax) return;
-    if (!mayBeUnique(owner) && server.uniqueOwners?.(key) !== true) return;
+    if (owner === undefined || key.length + owner.length > limits.lockBytesMax) return undefined;
+    if (!mayBeUnique(owner) && server.uniqueOwners?.(key) !== true) return undefined;
     const repeat = { owner, nodeId, peerAddress: caller.peerAddress, atMs: keyspace.nowMs };
     const name = `${lease.db} ${key}`;
     const last = this.#repeats.find(name);
     this.#repeats.set(name, repeat, 1);
-    if (last === undefined || !areOneAttempt(last, repeat)) return;
+    if (last === undefined || !areOneAttempt(last, repeat)) return undefined;
     // A pool of connections may extend a lock through several nodes, but not right after the grant.
-    if (!isRefused && !followsGrant(lease, repeat)) return;
+    if (!isRefused && !followsGrant(lease, repeat)) return undefined;
     if (last.nodeId !== nodeId) {
       const problem = findProblem(context, lease, owner);
-      if (problem !== undefined) server.observer.redlockDetected(key, problem);
-    } else if (isRefused && mayBeUnique(owner) && isListedAgain(lease, last, repeat)) {
-      server.observer.redlockDetected(key, 'same-node');
+      return problem && [lease, problem];
     }
+    const isRepeated = isRefused && mayBeUnique(owner) && isListedAgain(lease, last, repeat);
+    return isRepeated ? [lease, 'same-node'] : undefined;
   }
 }
 

@@ -13,6 +13,7 @@ import {
 import { KeyCounts } from './key-counts.ts';
 import type { KeyspaceCaller, Lease, Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
+import type { LockWatcher } from './lock-watcher.ts';
 import { Overlay } from './overlay.ts';
 import type { GrowthLimit } from './reserve.ts';
 import { Watches } from './watches.ts';
@@ -56,6 +57,8 @@ export abstract class EffectRecorder {
   readonly committed: CommittedState;
   readonly counts: KeyCounts;
   readonly history: LockHistory;
+  /** Set by the partition, unless its keys are internal. */
+  watcher: LockWatcher | undefined;
   protected readonly overlay: Overlay;
   protected readonly watches = new Watches();
   /** `lastToken` at the last savepoint, which precedes each command, script and transaction. */
@@ -323,7 +326,7 @@ export abstract class EffectRecorder {
         ? (this.overlay.findResolved(logged) ?? committed.resolve(logged))
         : logged;
     history.isReplaying = timeMs < this.#reportedUntilMs;
-    const previous = history.follow(effect, committed, timeMs, isOwn);
+    const previous = history.follow(effect, committed, timeMs, isOwn, this.watcher);
     onEffect?.(effect, previous);
   }
 }

@@ -138,6 +138,14 @@ export function isGrantOf({ grant }: Granted, requestId: ByteString): boolean {
 const cancellableMark = 'w';
 const sessionMark = 's';
 
+/** The id of all other requests that acquire a lock only if it is free, such as SET NX. */
+export const claimId = 'n';
+
+/** Returns whether the lease was acquired as a lock, and not stored as a value. */
+export function isClaimed(granted: Granted): boolean {
+  return granted.grant.startsWith(claimId) || isCancellable(granted);
+}
+
 /**
  * Returns the id of a request that waits for a lock. If its client disconnects before it gets the
  * reply, the lease with this id is released.
@@ -176,5 +184,5 @@ export function grantAfterUse(used: Granted, requestId: ByteString): PackedGrant
   const isSession = isSessionId(requestId);
   if ((!isCancellable(used) && !isSession) || isGrantOf(used, requestId)) return used.grant;
   const end = used.grant.indexOf(' ');
-  return packedGrantOf((isSession ? requestId : '') + (end < 0 ? '' : used.grant.slice(end)));
+  return packedGrantOf((isSession ? requestId : claimId) + (end < 0 ? '' : used.grant.slice(end)));
 }

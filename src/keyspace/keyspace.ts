@@ -10,6 +10,7 @@ import type { PublishEffect } from './effect.ts';
 import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-recorder.ts';
 import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
+  claimId,
   encodeClientGrant,
   encodeGrant,
   grantAfterUse,
@@ -39,10 +40,12 @@ import {
   isCollection,
   type Lease,
   leaseOf,
+  leaseOfHold,
   NEVER,
   type Token,
   tokenOf,
 } from './lease.ts';
+import { type Change, changeOfExpiry, type SetCondition } from './lock-watcher.ts';
 import type { ScanRequest, ScanStep } from './overlay.ts';
 import { reserveUseOf } from './reserve.ts';
 import {
@@ -137,12 +140,43 @@ export class Keyspace extends EffectRecorder {
    */
   withCommitted(committed: CommittedState): Keyspace {
     const { counts, history } = this;
-    return new Keyspace(committed, { ...this.#options, counts, history, reportedUntilMs: 0 });
+    const options = { ...this.#options, counts, history, reportedUntilMs: 0 };
+    const keyspace = new Keyspace(committed, options);
+    keyspace.watcher = this.watcher;
+    return keyspace;
   }
 
-  /** Counts a request for a lock that is refused at once because the lock has an owner. */
-  countRefusal(): void {
-    if (this.#mask?.hasAlteredKeys !== true) this.history.counts.refusalCount += 1;
+  /** Counts a request for a lock that is refused at once because the lock has this lease. */
+  countRefusal(lease: Lease): void {
+    if (this.#mask?.hasAlteredKeys === true) return;
+    this.history.counts.refusalCount += 1;
+    this.watcher?.observe({ kind: 'refusal', lease });
+  }
+
+  /**
+   * Returns whether the guard withholds the deletion of the key, or its new expiry. The command
+   * must then reply as if the key didn't exist. Commands that ignore the owner call this first.
+   */
+  isWithheld(db: number, key: ByteString, expiresAtMs?: number): boolean {
+    if (this.watcher?.isGuarding !== true) return false;
+    const lease = this.peek(db, key);
+    if (lease === undefined) return false;
+    const change = expiresAtMs === undefined ? 'release' : changeOfExpiry(lease, expiresAtMs);
+    return this.watcher.withholds(lease, change);
+  }
+
+  /** Returns whether the guard refuses to store the value, because another owner holds the key. */
+  refusesSet(db: number, key: ByteString, value: ByteString, condition: SetCondition): boolean {
+    if (this.watcher?.isGuarding !== true) return false;
+    const lease = this.peek(db, key);
+    return lease !== undefined && this.watcher.refusesSet(lease, value, condition);
+  }
+
+  /** Gives a key another lease, or none, for a request that is then rolled back. */
+  stage(db: number, key: ByteString, lease: Lease | undefined): void {
+    const held = this.peek(db, key) !== undefined;
+    if (lease !== undefined) this.add({ kind: 'put', lease, minted: false }, held);
+    else if (held) this.add({ kind: 'delete', db, key }, true);
   }
 
   /** Runs a request that sees the keys through a mask. */
@@ -235,6 +269,12 @@ export class Keyspace extends EffectRecorder {
     return this.#put(db, key, value, isHidden ? WITHOUT_EXPIRY : this.#expiryAt(expiresAtMs));
   }
 
+  /** Like `put`, for a request that acquires a lock only if it is free. */
+  claim(db: number, key: ByteString, owner: ByteString, expiresAtMs: number): Lease {
+    const isFill = this.watcher?.isCacheFill(key, owner) === true;
+    return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), isFill ? '' : claimId);
+  }
+
   /** Stores the state of a rate limit. If `max-ttl` applied, clients could exceed the limit. */
   putRateLimit(db: number, key: ByteString, value: ByteString, expiresAtMs: number): void {
     const expiry = { expiresAtMs, serverExpiresAtMs: expiresAtMs };
@@ -280,6 +320,7 @@ export class Keyspace extends EffectRecorder {
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
     const moved = leaseOf({ ...lease, ...this.#moveExpiry(lease, expiresAtMs) });
     this.#noteActor(lease);
+    this.#observe(lease, changeOfExpiry(lease, moved.expiresAtMs), moved.expiresAtMs);
     this.addUpdate(
       effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),
       true,
@@ -311,7 +352,11 @@ export class Keyspace extends EffectRecorder {
     const isReader = source !== undefined && mode === 'shared';
     const token = isReader ? source.token : tokenOf(this.lastToken + 1);
     const holders = source === undefined ? new Draft('holders') : collectionOf(source).draft();
-    setHold(holders, owner, { token, ...this.#expiryAt(expiresAtMs), grant: this.#newGrant() });
+    setHold(holders, owner, {
+      token,
+      ...this.#expiryAt(expiresAtMs),
+      grant: this.#newGrant(claimId),
+    });
     const lease = leaseOfHolders({ db, key, token }, mode, holders);
     const update = { lease, source, minted: !isReader, isExtension: false };
     this.addUpdate(effectsOfDraft(holders, update), source !== undefined);
@@ -327,6 +372,8 @@ export class Keyspace extends EffectRecorder {
     const holders = collectionOf(lease).draft();
     setHold(holders, owner, { token, ...this.#moveExpiry(hold, expiresAtMs) });
     this.#noteActor(hold);
+    const own = leaseOfHold(lease, owner, hold);
+    this.#observe(own, changeOfExpiry(own, expiresAtMs), expiresAtMs);
     this.#putHolders(lease, holders, true);
     return token;
   }
@@ -337,6 +384,7 @@ export class Keyspace extends EffectRecorder {
     const hold = lease && findHold(lease, owner);
     if (lease === undefined || hold === undefined) return;
     this.#noteActor(hold);
+    this.#observe(hold === lease ? lease : leaseOfHold(lease, owner, hold), 'release');
     if (holderCountOf(lease) === 1) return this.add({ kind: 'delete', db, key }, true);
     const holders = collectionOf(lease).draft();
     holders.delete(owner);
@@ -365,9 +413,14 @@ export class Keyspace extends EffectRecorder {
   /** Deletes the key and returns whether it existed. */
   delete(db: number, key: ByteString): boolean {
     const lease = this.find(db, key);
-    if (lease === undefined) return false;
+    if (lease === undefined) {
+      const isReal = this.#mask?.hasAlteredKeys !== true;
+      if (isReal) this.watcher?.observe({ kind: 'miss', db, key });
+      return false;
+    }
     if (this.#mask?.absorbsDelete(lease) === true) return true;
     this.#noteActor(lease);
+    this.#observe(lease, 'release');
     this.add({ kind: 'delete', db, key }, true);
     return true;
   }
@@ -401,10 +454,11 @@ export class Keyspace extends EffectRecorder {
   }
 
   /**
-   * Records that the client of the current command forces the release of a lock with its next
+   * Records that the client of the current command forces the release of the lease with its next
    * change, and why.
    */
-  force(reason: ByteString): void {
+  force(lease: Lease, reason: ByteString): void {
+    this.watcher?.observe({ kind: 'force', lease });
     assert(this.caller !== undefined, 'only a command forces a release');
     const { name } = this.caller;
     const peerAddress = addressWithUser(this.caller);
@@ -474,6 +528,10 @@ export class Keyspace extends EffectRecorder {
     return this.watches.version(db, key);
   }
 
+  isWatched(db: number, key: ByteString): boolean {
+    return this.watches.version(db, key) !== -1;
+  }
+
   unwatch(db: number, key: ByteString): void {
     this.watches.remove(db, key);
   }
@@ -507,16 +565,19 @@ export class Keyspace extends EffectRecorder {
     return this.#mask === undefined ? lease : this.#mask.show(db, key, lease);
   }
 
-  #put(db: number, key: ByteString, value: ByteString, expiry: Expiry): Lease {
+  /** @param defaultId see `#newGrant` */
+  #put(db: number, key: ByteString, value: ByteString, expiry: Expiry, defaultId = ''): Lease {
     const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
     this.#mask?.beforePut(db, key, value);
     const source = this.find(db, key);
     if (source !== undefined && !this.committed.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
-      const grant = this.#newGrant();
+      const grant = this.#newGrant(defaultId);
+      if (source !== undefined) this.#observe(source, 'replace');
       return this.#grant(fields, source, isImplied ? markImpliedExpiry(grant, true) : grant);
     }
+    this.#observe(source, changeOfExpiry(source, expiresAtMs), expiresAtMs);
     const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
     const lease = leaseOf({ ...source, expiresAtMs, serverExpiresAtMs, grant });
     this.add({ kind: 'set-expiry', lease }, true);
@@ -545,9 +606,14 @@ export class Keyspace extends EffectRecorder {
     this.addUpdate(effectsOfDraft(holders, { lease, source, minted: false, isExtension }), true);
   }
 
-  /** Returns the `grant` of a lease that the current request acquires. */
-  #newGrant(): PackedGrant {
-    const { requestId, caller } = this;
+  /**
+   * Returns the `grant` of a lease that the current request acquires.
+   *
+   * @param defaultId stands in if the request has no id
+   */
+  #newGrant(defaultId = ''): PackedGrant {
+    const { caller } = this;
+    const requestId = this.requestId || defaultId;
     if (caller === undefined) return encodeGrant({ kind: 'anonymous', requestId });
     return encodeClientGrant(requestId, this.#nowMs, caller);
   }
@@ -559,6 +625,8 @@ export class Keyspace extends EffectRecorder {
     const { db, key, token } = lease;
     if (hasExpired(lease, this.#horizonMs)) {
       this.counts.expiredCount += 1;
+      const isOrdinary = lease.type !== 'holders' && !this.committed.isHidden(db);
+      if (isOrdinary) this.watcher?.leaseExpired(lease);
       this.add({ kind: 'expire', db, key, token }, true);
       return undefined;
     }
@@ -609,6 +677,11 @@ export class Keyspace extends EffectRecorder {
       { kind: 'actor', peerAddress: addressWithUser(caller), name },
       name.length,
     );
+  }
+
+  #observe(lease: Lease, change: Change, expiresAtMs: number = NEVER): void {
+    if (this.committed.isHidden(lease.db)) return;
+    this.watcher?.observe({ kind: 'change', lease, change, expiresAtMs });
   }
 
   /** Returns the new expiry of a lease or hold that its owner has just used; see `setExpiry`. */

@@ -69,6 +69,17 @@ export function leaseOf(fields: Lease): Lease {
   };
 }
 
+/** Returns the hold of one of several owners as if it were an ordinary lock. */
+export function leaseOfHold(
+  { db, key }: Pick<Lease, 'db' | 'key'>,
+  owner: ByteString,
+  hold: Pick<Lease, 'token' | 'expiresAtMs' | 'serverExpiresAtMs' | 'grant'>,
+): Lease {
+  const { token, expiresAtMs, serverExpiresAtMs, grant } = hold;
+  const type = 'string';
+  return leaseOf({ db, key, type, value: owner, token, expiresAtMs, serverExpiresAtMs, grant });
+}
+
 /** Returns the length of the value, or the estimated memory use of the elements. */
 export function valueBytesOf({ value, elements }: Lease): number {
   return value.length + (elements?.memoryBytes ?? 0);

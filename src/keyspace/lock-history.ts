@@ -14,7 +14,8 @@ import {
 import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
 import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
-import { type Lease, NEVER, tokenOf } from './lease.ts';
+import { type Lease, leaseOfHold, NEVER, tokenOf } from './lease.ts';
+import type { LockWatcher } from './lock-watcher.ts';
 
 /** Who holds, or held, a lock. */
 interface RecordedHold extends Pick<Lease, 'db' | 'token' | 'grant'> {
@@ -103,6 +104,8 @@ export class LockHistory {
   #older: EventPage | undefined;
   #cause: Cause | undefined;
   #isCounted = false;
+  /** The watcher of the partition whose change is being recorded. */
+  #watcher: LockWatcher | undefined;
 
   /** @param onEvent unlike the history, it also receives the grants of ordinary locks */
   constructor(bytesMax: number = limits.lockHistoryBytesMax, onEvent?: LockEventListener) {
@@ -121,7 +124,9 @@ export class LockHistory {
     committed: CommittedState,
     atMs: number,
     isOwn: boolean,
+    watcher?: LockWatcher,
   ): Lease | undefined {
+    this.#watcher = watcher;
     if (effect.kind === 'flush' && !committed.isHidden(effect.db)) {
       this.#addFlush(effect.db, committed.size(effect.db), atMs, isOwn);
     }
@@ -164,6 +169,7 @@ export class LockHistory {
       const { key } = previous;
       if (next === undefined || !isKept) {
         this.#push(key, holdOf(previous), endOf(effect), atMs);
+        this.#watcher?.leaseEnded(previous, endOf(effect), false);
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
       }
@@ -241,6 +247,9 @@ export class LockHistory {
         const isDue = hold.serverExpiresAtMs !== NEVER && hold.serverExpiresAtMs <= atMs;
         const kind = isPart ? (isDue ? 'expired' : 'released') : endOf(effect);
         this.#push(key, { ...hold, db }, kind, atMs);
+        if (owner === undefined) continue;
+        const isShared = previous?.type === 'holders';
+        this.#watcher?.leaseEnded(leaseOfHold({ db, key }, owner, hold), kind, isShared);
       } else if (kept.expiresAtMs !== hold.expiresAtMs) {
         this.#push(key, { ...hold, db }, 'extended', atMs);
       }

@@ -53,7 +53,7 @@ export function checkOptions(options: LocalServerOptions): CheckedOptions {
     if (fixedFlags.includes(name)) refuse(`the setting '${name}' is fixed for a local server`);
     if (typeof value === 'string' || typeof value === 'number') return [name, String(value)];
     const isList = Array.isArray(value) && value.every((each) => typeof each === 'string');
-    if (isList && name === 'unique-owners') return [name, value];
+    if (isList && ['unique-owners', 'guard-locks'].includes(name)) return [name, value];
     return refuse(`the setting '${name}' must be a string or a number, got ${inspect(value)}`);
   });
   return { nodeCount: nodes, port, flags: Object.fromEntries(flags) };

@@ -2,6 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
+import { Doctor } from '../doctor/doctor.ts';
+import { isNote } from '../doctor/note.ts';
 import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import {
   type AppliedEffect,
@@ -65,6 +67,8 @@ export interface PartitionOptions {
   readonly raft: Raft;
   /** Whether this is the only replica, now and in the future. By default, it isn't. */
   readonly isOnlyReplica?: boolean | undefined;
+  /** The number of data partitions, which share the memory of their doctors. By default, 1. */
+  readonly partitionCount?: number;
   readonly keyspace: Keyspace;
   /** The index of the last entry in the checkpoint from which the keyspace was restored. */
   readonly appliedIndex: Index;
@@ -93,6 +97,7 @@ const NO_PAYLOAD = Buffer.alloc(0);
 export class Partition {
   readonly id: number;
   readonly raft: Raft;
+  readonly doctor: Doctor;
   /** Running totals since the start. */
   readonly counts = {
     /** How often this replica became the leader. */
@@ -167,6 +172,8 @@ export class Partition {
     this.#keyEventFlags = (isInternal ? undefined : listener?.keyEventFlags) ?? (() => '');
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
+    this.doctor = new Doctor(options.partitionCount);
+    if (!isInternal) this.#keyspace.watcher = this.doctor;
     this.#lostToken = options.lostToken;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;
@@ -415,6 +422,7 @@ export class Partition {
     // A snapshot doesn't show which entries it contains.
     this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
+    this.doctor.restart();
     this.#keyspace = this.#keyspace.withCommitted(committed);
     this.#appliedIndex = place.index;
     this.#scriptsIndex = place.index;
@@ -511,10 +519,16 @@ export class Partition {
       this.#held.release(this.#appliedIndex);
       this.#stopLeading();
     }
-    if (entry.term > this.#appliedTerm) this.#held.decide(this.#appliedIndex);
+    if (entry.term > this.#appliedTerm) {
+      this.#held.decide(this.#appliedIndex);
+      this.doctor.recent.noteNewTerm({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
+    }
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
-      const tell: EffectListener = (effect, previous) => this.#tell(effect, previous, entry.index);
+      const tell: EffectListener = (effect, previous) => {
+        if (isNote(effect)) this.doctor.commit(effect.message, own);
+        else this.#tell(effect, previous, entry.index);
+      };
       this.#author = '';
       if (own) this.#keyspace.commit(entry.index, entry.timeMs, tell);
       else this.#applyForeign(entry, tell);

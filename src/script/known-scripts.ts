@@ -115,8 +115,9 @@ const acquireAll: NativeScript = (keyspace, db, keys, argv, calls) => {
   if (grant === undefined) return undefined;
   for (const key of keys) {
     calls.commandReplaced('exists');
-    if (keyspace.read(db, key) === undefined) continue;
-    keyspace.countRefusal();
+    const lease = keyspace.read(db, key);
+    if (lease === undefined) continue;
+    keyspace.countRefusal(lease);
     return ZERO;
   }
   return putAll(keyspace, db, keys, grant, calls);

@@ -61,6 +61,7 @@ export class Server implements ServerPort {
   readonly discovery: Discovery;
   isEphemeral = false;
   uniqueOwners: ServerPort['uniqueOwners'];
+  guardedLocks: ServerPort['guardedLocks'];
   /** What INFO and `/metrics` read. */
   readonly infoSources: InfoSources;
   readonly #node: ServerOptions['node'];
@@ -88,6 +89,9 @@ export class Server implements ServerPort {
     });
     config.onChange('unique-owners', () => {
       this.uniqueOwners = findMatcher(config.text('unique-owners'));
+    });
+    config.onChange('guard-locks', () => {
+      this.guardedLocks = findMatcher(config.text('guard-locks'));
     });
     this.users = createUsers(config);
     const monotonicMs = (): number => performance.now();

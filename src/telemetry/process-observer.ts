@@ -2,41 +2,17 @@ import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type { CloseReason } from '../commands/connection/session.ts';
-import type {
-  Caller,
-  MonitorsPort,
-  RedlockProblem,
-  Rollback,
-  SessionPort,
-} from '../commands/context.ts';
+import type { Caller, MonitorsPort, Rollback, SessionPort } from '../commands/context.ts';
 import { probes } from '../commands/redis-names.ts';
 import type { ConnectionObserver } from '../connection/connection.ts';
+import type { DoctorEvent } from '../doctor/finding.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { type Statistics, sampleMs } from './info.ts';
 import type { Slowlog } from './slowlog.ts';
-
-const atSeveralNodes =
-  'clients requested a lock through several nodes with the same owner. If they use a Redlock ' +
-  'library, it gets no lock or may lose it, so';
-
-const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
-  'no-setting': `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys`,
-  'short-owner':
-    `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
-    `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,
-  'old-members':
-    `${atSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
-    'effect until then',
-  'same-node':
-    'clients requested a lock several times through one node with the same owner, and only one ' +
-    'request can succeed. If they use a Redlock library, list each node only once, and see ' +
-    'whether it needs --unique-owners',
-};
 
 /** Records events in the statistics, the slow log and the server log. */
 export class ProcessObserver implements SessionObserver {
@@ -166,11 +142,11 @@ export class ProcessObserver implements SessionObserver {
     this.#statistics.countRejected(command?.name, text);
   }
 
-  redlockDetected(key: ByteString, problem: RedlockProblem): void {
-    const message = `${redlockWarnings[problem]} (docs/clients.md#redlock-libraries)`;
+  doctorEvent({ finding }: DoctorEvent): void {
+    if (finding === undefined) return;
     // One warning per hour is enough, whichever locks are affected.
-    if (this.#redlockLimiter.admit('', message) === undefined) return;
-    this.#log.warn({ key: decodeText(key) }, message);
+    if (this.#redlockLimiter.admit('', finding.kind) === undefined) return;
+    this.#log.warn({ key: decodeText(finding.key) }, decodeText(finding.message));
   }
 
   commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void {

@@ -2,6 +2,7 @@ import type { ByteString } from '../../src/base/byte-string.ts';
 import type { Command } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { Caller } from '../../src/commands/context.ts';
+import type { DoctorEvent } from '../../src/doctor/finding.ts';
 import type { KeyspaceCaller } from '../../src/keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
 import { Monitors } from '../../src/server/monitors.ts';
@@ -15,6 +16,7 @@ import { noDeliveries } from '../scheduler/turn-clock.ts';
 export class CommandLog implements SessionObserver {
   readonly monitors: Monitors;
   /** What has happened to connections. */
+  readonly doctorEvents: DoctorEvent[] = [];
   readonly events: string[] = [];
   readonly lines: string[] = [];
   readonly senders: KeyspaceCaller[] = [];
@@ -83,8 +85,8 @@ export class CommandLog implements SessionObserver {
   bytesSent(): void {}
   scriptLogged(): void {}
 
-  redlockDetected(key: ByteString, problem: string): void {
-    this.lines.push(`redlock: ${key} ${problem}`);
+  doctorEvent(event: DoctorEvent): void {
+    this.doctorEvents.push(event);
   }
 
   commandRefused(command: Command | undefined, { text }: ErrorReply): void {

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { redlockSentence } from '../../src/doctor/wording.ts';
 import { plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 
@@ -12,7 +13,12 @@ const script =
 
 /** Returns the reports of all nodes. */
 function reportsOf(cluster: SmallCluster): readonly string[] {
-  return cluster.nodes.flatMap(({ log }) => log.lines.filter((line) => /^redlock/.test(line)));
+  const problems = ['no-setting', 'short-owner', 'same-node', 'old-members'] as const;
+  const events = cluster.nodes.flatMap(({ log }) => log.doctorEvents);
+  return events.flatMap(({ finding }) => {
+    const problem = problems.find((each) => finding?.message.endsWith(redlockSentence(each)));
+    return problem === undefined ? [] : [`redlock: ${finding?.key} ${problem}`];
+  });
 }
 
 /** Sends a command through each of the nodes, in this order, and returns the reports. */

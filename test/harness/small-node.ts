@@ -233,6 +233,7 @@ export class SmallNode {
       prng: new Prng(prng.below(1_000_000)),
     });
     return new Partition({
+      partitionCount: this.cluster.partitionCount,
       id: number,
       raft,
       isOnlyReplica: ids.length === 1,

@@ -41,8 +41,8 @@ test.each(stored)('the shortcuts agree with the codec on "%s"', (text, grant) =>
 
 test.each([
   ['1', '2', '1'],
-  ['w1', '2', ''],
-  ['s1', '', ''],
+  ['w1', '2', 'n'],
+  ['s1', '', 'n'],
   ['s1', 's1', 's1'],
   ['s10', 's1', 's1'],
   ['1', 's2', 's2'],

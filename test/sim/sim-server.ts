@@ -66,7 +66,7 @@ export class SimServer {
     commandRefused: ignore,
     commandMissing: ignore,
     rolledBack: ignore,
-    redlockDetected: ignore,
+    doctorEvent: ignore,
   };
   #services: ConnectionServices | undefined;
 

@@ -17,7 +17,7 @@ interface Layer {
   readonly pure: boolean;
 }
 
-const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'commands', 'partition'];
+const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands', 'partition'];
 const belowRouting = [...belowScheduler, 'scheduler', 'execution'];
 const belowCluster = [...belowScheduler, 'store', 'transport'];
 const belowNode = [
@@ -39,8 +39,9 @@ export const layers: Readonly<Record<string, Layer>> = {
   raft: { mayImport: ['base'], pure: true },
   keyspace: { mayImport: ['base'], pure: true },
   script: { mayImport: ['base', 'resp', 'keyspace'], pure: true },
-  commands: { mayImport: ['base', 'resp', 'keyspace', 'script'], pure: true },
-  partition: { mayImport: ['base', 'resp', 'raft', 'keyspace', 'commands'], pure: true },
+  doctor: { mayImport: ['base', 'keyspace'], pure: true },
+  commands: { mayImport: ['base', 'resp', 'keyspace', 'script', 'doctor'], pure: true },
+  partition: { mayImport: ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands'], pure: true },
   scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
   execution: { mayImport: [...belowScheduler, 'scheduler'], pure: true },
   routing: { mayImport: belowRouting, pure: true },

@@ -1,6 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
+import { noteChannel } from '../../doctor/note.ts';
 import { array, bulk, bulks, error, integer, NULL, type Reply } from '../../resp/reply.ts';
 import {
   ALL_KEYS,
@@ -80,6 +81,7 @@ export const spublish: Command = {
   runs: 'channel',
   execute(context, args) {
     const [, channel = '', message = ''] = args;
+    if (channel === noteChannel) return error(`ERR the channel ${noteChannel} is reserved`);
     context.keyspace.publish(channel, message, 'spublish');
     return countShardReceivers(context, args);
   },

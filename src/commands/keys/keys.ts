@@ -4,6 +4,7 @@ import { limits } from '../../base/limits.ts';
 import { type Meter, stepsPerKey } from '../../base/meter.ts';
 import { Prng } from '../../base/prng.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { ScanStep } from '../../keyspace/overlay.ts';
 import {
@@ -57,11 +58,16 @@ const del: Command = {
     let count = 0;
     for (let at = 1; at < args.length; at += 1) {
       meter.step(stepsPerKey);
-      if (keyspace.delete(db, args[at] ?? '')) count += 1;
+      if (deleteKey(keyspace, db, args[at] ?? '')) count += 1;
     }
     return integer(count);
   },
 };
+
+/** Deletes a key, unless the guard withholds that. Returns whether it has deleted one. */
+export function deleteKey(keyspace: Keyspace, db: number, key: ByteString): boolean {
+  return !keyspace.isWithheld(db, key) && keyspace.delete(db, key);
+}
 
 /** redis.io/commands/unlink */
 const unlink: Command = {

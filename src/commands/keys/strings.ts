@@ -2,6 +2,7 @@ import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { isCollection, NEVER } from '../../keyspace/lease.ts';
+import type { SetCondition } from '../../keyspace/lock-watcher.ts';
 import {
   array,
   bulk,
@@ -35,6 +36,7 @@ import type { KeyContext } from '../context.ts';
 import { countingVotes } from '../locks/ballot.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
+import { deleteKey } from './keys.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {
   COMPARISONS,
@@ -44,6 +46,7 @@ import {
   isMet,
   parseSetOptions,
   type SetOptions,
+  setConditionOf,
 } from './set-options.ts';
 
 /*
@@ -78,6 +81,7 @@ export const set: KeyCommand = {
     const { keyspace, db, meter } = context;
     const [, key = '', value = ''] = args;
     if (args.length === 3) {
+      if (keyspace.refusesSet(db, key, value, 'none')) return LOCKED;
       keyspace.put(db, key, value, NEVER);
       return OK;
     }
@@ -95,8 +99,11 @@ export const set: KeyCommand = {
       const isRepeated =
         options.condition === 'NX' && lease !== undefined && keyspace.isOwnGrant(lease);
       if (isRepeated) return get ? NULL : OK;
-      if (options.condition === 'NX') keyspace.countRefusal();
+      if (options.condition === 'NX' && lease !== undefined) keyspace.countRefusal(lease);
       return get ? bulkOrNull(lease?.value) : NULL;
+    }
+    if (lease !== undefined && keyspace.refusesSet(db, key, value, setConditionOf(options))) {
+      return LOCKED;
     }
     store(context, [key, value], expiresAtMs, options);
     return get ? bulkOrNull(lease?.value) : OK;
@@ -116,12 +123,33 @@ function store(
   context: KeyContext,
   [key, value]: readonly [ByteString, ByteString],
   expiresAtMs: number,
-  { unit, keepTtl }: SetOptions,
+  { unit, keepTtl, condition }: SetOptions,
 ): void {
   const { keyspace, db } = context;
   if (keepTtl) keyspace.putKeepingExpiry(db, key, value);
   else if (unit !== undefined && isPast(context, expiresAtMs)) keyspace.delete(db, key);
+  else if (condition === 'NX') keyspace.claim(db, key, value, expiresAtMs);
   else keyspace.put(db, key, value, expiresAtMs);
+}
+
+const LOCKED = error(
+  'LOCKED another owner holds this lock, and --guard-locks forbids overwriting it; ' +
+    'acquire it with SET NX, or release it with KFORCE',
+);
+
+/** Returns whether the guard refuses one of the keys and values in this range of `args`. */
+function refusesAny(
+  { keyspace, db, meter }: KeyContext,
+  args: readonly ByteString[],
+  { start, end }: { readonly start: number; readonly end: number },
+  condition: SetCondition,
+): boolean {
+  if (keyspace.watcher?.isGuarding !== true) return false;
+  for (let at = start; at < end; at += 2) {
+    meter.step(stepsPerKey);
+    if (keyspace.refusesSet(db, args[at] ?? '', args[at + 1] ?? '', condition)) return true;
+  }
+  return false;
 }
 
 /** redis.io/commands/setnx */
@@ -142,10 +170,10 @@ const setnx: KeyCommand = {
     const lease = keyspace.find(db, key);
     if (lease !== undefined) {
       if (keyspace.isOwnGrant(lease)) return ONE;
-      keyspace.countRefusal();
+      keyspace.countRefusal(lease);
       return ZERO;
     }
-    keyspace.put(db, key, value, NEVER);
+    keyspace.claim(db, key, value, NEVER);
     return ONE;
   },
 };
@@ -190,6 +218,7 @@ function setWithExpiry(
 ): Reply {
   const expiresAtMs = parseExpiry(context, time, format);
   if (typeof expiresAtMs !== 'number') return expiresAtMs;
+  if (context.keyspace.refusesSet(context.db, key, value, 'none')) return LOCKED;
   context.keyspace.put(context.db, key, value, expiresAtMs);
   return OK;
 }
@@ -206,9 +235,10 @@ export const get: Command = {
   complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',
-  execute({ keyspace, db }, args) {
-    const lease = keyspace.read(db, args[1] ?? '');
+  execute({ keyspace, db, within }, [, key = '']) {
+    const lease = keyspace.read(db, key);
     if (isCollection(lease)) return WRONG_TYPE;
+    if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
     return lease === undefined ? NULL : bulk(lease.value);
   },
 };
@@ -236,9 +266,12 @@ const getex: Command = {
     if (unit !== undefined) {
       const expiresAtMs = parseExpiry(context, options.expiry, { unit, commandName: 'getex' });
       if (typeof expiresAtMs !== 'number') return expiresAtMs;
-      if (isPast(context, expiresAtMs)) keyspace.delete(db, lease.key);
+      const isDeleted = isPast(context, expiresAtMs);
+      if (keyspace.isWithheld(db, lease.key, isDeleted ? undefined : expiresAtMs)) return NULL;
+      if (isDeleted) keyspace.delete(db, lease.key);
       else keyspace.setExpiry(lease, expiresAtMs);
     } else if (options.persist && lease.expiresAtMs !== NEVER) {
+      if (keyspace.isWithheld(db, lease.key, NEVER)) return NULL;
       keyspace.setExpiry(lease, NEVER);
     }
     return bulk(lease.value);
@@ -261,10 +294,8 @@ const getdel: Command = {
   execute({ keyspace, db }, args) {
     const key = args[1] ?? '';
     const lease = keyspace.read(db, key);
-    if (lease === undefined) return NULL;
     if (isCollection(lease)) return WRONG_TYPE;
-    keyspace.delete(db, key);
-    return bulk(lease.value);
+    return deleteKey(keyspace, db, key) ? bulkOrNull(lease?.value) : NULL;
   },
 };
 
@@ -284,6 +315,7 @@ const getset: Command = {
     const [, key = '', value = ''] = args;
     const previous = keyspace.read(db, key);
     if (isCollection(previous)) return WRONG_TYPE;
+    if (keyspace.refusesSet(db, key, value, 'none')) return LOCKED;
     keyspace.put(db, key, value, NEVER);
     return bulkOrNull(previous?.value);
   },
@@ -329,7 +361,8 @@ const mset: Command = {
   runs: 'keys',
   execute(context, args) {
     if (args.length % 2 === 0) return wrongArity('mset');
-    setAll(context, args);
+    if (refusesAny(context, args, { start: 1, end: args.length }, 'none')) return LOCKED;
+    setAll(context, args, 'put');
     return OK;
   },
 };
@@ -353,11 +386,12 @@ const msetnx: KeyCommand = {
     if (args.length % 2 === 0) return wrongArity('msetnx');
     for (let at = 1; at < args.length; at += 2) {
       meter.step(stepsPerKey);
-      if (keyspace.find(db, args[at] ?? '') === undefined) continue;
-      keyspace.countRefusal();
+      const lease = keyspace.find(db, args[at] ?? '');
+      if (lease === undefined) continue;
+      keyspace.countRefusal(lease);
       return ZERO;
     }
-    setAll(context, args);
+    setAll(context, args, 'claim');
     return ONE;
   },
 };
@@ -395,10 +429,12 @@ const msetex: KeyCommand = {
     if (typeof expiresAtMs !== 'number') return expiresAtMs;
     for (let at = 2; at < end; at += 2) {
       meter.step(stepsPerKey);
-      if (isMet(options, keyspace.find(db, args[at] ?? ''), meter) === true) continue;
-      if (options.condition === 'NX') keyspace.countRefusal();
+      const lease = keyspace.find(db, args[at] ?? '');
+      if (isMet(options, lease, meter) === true) continue;
+      if (options.condition === 'NX' && lease !== undefined) keyspace.countRefusal(lease);
       return ZERO;
     }
+    if (refusesAny(context, args, { start: 2, end }, setConditionOf(options))) return LOCKED;
     for (let at = 2; at < end; at += 2) {
       meter.step(stepsPerKey);
       store(context, [args[at] ?? '', args[at + 1] ?? ''], expiresAtMs, options);
@@ -409,10 +445,14 @@ const msetex: KeyCommand = {
 
 const int32Max = 2 ** 31 - 1;
 
-function setAll({ keyspace, db, meter }: KeyContext, args: readonly ByteString[]): void {
+function setAll(
+  { keyspace, db, meter }: KeyContext,
+  args: readonly ByteString[],
+  method: 'put' | 'claim',
+): void {
   for (let at = 1; at < args.length; at += 2) {
     meter.step(stepsPerKey);
-    keyspace.put(db, args[at] ?? '', args[at + 1] ?? '', NEVER);
+    keyspace[method](db, args[at] ?? '', args[at + 1] ?? '', NEVER);
   }
 }
 
@@ -642,7 +682,7 @@ const delex: KeyCommand = {
   runs: 'keys',
   execute({ keyspace, db, meter }, args) {
     const [, key = '', option = '', compared = ''] = args;
-    if (args.length === 2) return keyspace.delete(db, key) ? ONE : ZERO;
+    if (args.length === 2) return deleteKey(keyspace, db, key) ? ONE : ZERO;
     if (args.length !== 4) return wrongArity('delex');
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
@@ -653,9 +693,7 @@ const delex: KeyCommand = {
     }
     const met = compare(lease.value, { condition, compared }, meter);
     if (typeof met !== 'boolean') return met;
-    if (!met) return ZERO;
-    keyspace.delete(db, key);
-    return ONE;
+    return met && deleteKey(keyspace, db, key) ? ONE : ZERO;
   },
 };
 
@@ -676,9 +714,7 @@ const delifeq: KeyCommand = {
     const [, key = '', value = ''] = args;
     const lease = keyspace.find(db, key);
     if (isCollection(lease)) return WRONG_TYPE;
-    if (lease?.value !== value) return ZERO;
-    keyspace.delete(db, key);
-    return ONE;
+    return lease?.value === value && deleteKey(keyspace, db, key) ? ONE : ZERO;
   },
 };
 

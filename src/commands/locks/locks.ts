@@ -115,13 +115,13 @@ const klock: Command = {
       if (!hasRoom(lease, options) || isOvertaking(context, key)) {
         // A client that waits gets the holder at the end; see `endReply`.
         if (options.waitMs > 0 && context.within === 'nothing') return NULL;
-        keyspace.countRefusal();
+        keyspace.countRefusal(lease);
         return options.wantsHolder ? holderFor(context, lease) : NULL;
       }
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
-    if (mode === 'exclusive') return integer(keyspace.put(db, key, owner, expiresAtMs).token);
+    if (mode === 'exclusive') return integer(keyspace.claim(db, key, owner, expiresAtMs).token);
     return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
   },
 };
@@ -397,14 +397,14 @@ const kmlock: Command = {
       const lease = keyspace.find(db, key);
       if (lease === undefined) continue;
       if (findHold(lease, owner) === undefined) {
-        if (group.waitMs === 0 || context.within !== 'nothing') keyspace.countRefusal();
+        if (group.waitMs === 0 || context.within !== 'nothing') keyspace.countRefusal(lease);
         return NULL_ARRAY;
       }
       if (modeOf(lease) !== 'exclusive') return OTHER_MODE;
     }
     const tokens = keys.map((key) => {
       const lease = keyspace.find(db, key);
-      if (lease === undefined) return keyspace.put(db, key, owner, expiresAtMs).token;
+      if (lease === undefined) return keyspace.claim(db, key, owner, expiresAtMs).token;
       return renew(context, lease, { owner, hold: lease, expiresAtMs });
     });
     return array(tokens.map(integer));

@@ -214,9 +214,7 @@ export function runOverKeyspace(
   const writesNothing = script.flags.includes('no-writes');
   if (call.readOnly && script.hasShebang && !writesNothing) return MAY_WRITE;
   const { observer } = context.server;
-  // Only the interpreter shows each command to monitoring clients.
-  const mustInterpret = call.readOnly || observer.monitors.isActive || !allowsKnownScripts(context);
-  const known = mustInterpret ? undefined : findKnown(sha1);
+  const known = mustInterpret(context, call) ? undefined : findKnown(sha1);
   if (known !== undefined && context.owns(call.keys)) {
     const reply = known.run(context.keyspace, context.db, call.keys, call.argv, observer);
     if (reply !== undefined) return reply;
@@ -237,6 +235,17 @@ export function runOverKeyspace(
     run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
   }
   return outcome.limited ? run.undo(outcome.reply) : run.markError(outcome.reply);
+}
+
+/**
+ * Only the interpreter shows each command to monitoring clients, asks the guard, and postpones its
+ * statistics until a trial counts.
+ */
+function mustInterpret(context: KeyContext, { readOnly, keys }: ScriptCall): boolean {
+  const { watcher } = context.keyspace;
+  if (readOnly || context.within === 'rehearsal') return true;
+  if (context.server.observer.monitors.isActive || !allowsKnownScripts(context)) return true;
+  return watcher?.isGuarding === true && keys.some((key) => watcher.mayWithhold(key));
 }
 
 /** Whether the user may run all commands that the well-known scripts call. */

@@ -190,7 +190,7 @@ describe.each(['SHARED', 'LIMIT 9'])('a lock with several holders (%s)', (mode) 
     // The owner uses its lease again, so its first request can't be cancelled any more.
     run(`KLOCK a one 10 ${mode}`);
     const ids = [...partition.keyspace.leases(0)].flatMap(holdersOf).map(requestIdOf);
-    expect(ids).toEqual(['', 'wtwo']);
+    expect(ids).toEqual(['n', 'wtwo']);
   });
 
   test('is unchanged after a transaction is rolled back', () => {

@@ -1,0 +1,83 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import { assert } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { isSerious, patternOf } from '../../doctor/finding.ts';
+import { type Group, mergeGroups } from '../../doctor/groups.ts';
+import { remedyOf } from '../../doctor/wording.ts';
+import { array, bulk, integer, map, OK, type Reply } from '../../resp/reply.ts';
+import { type Command, NO_KEYS, wrongArity } from '../command.ts';
+
+/** The findings of one partition. Its leader returns them as JSON, which clients never see. */
+interface Part {
+  readonly sinceMs: number;
+  readonly omittedCount: number;
+  readonly groups: readonly Group[];
+}
+
+/** `KDOCTOR`. A node adds the address of a connection, to report that it has closed. */
+export const kdoctor: Command = {
+  name: 'kdoctor',
+  arity: -1,
+  flags: ['readonly', 'noscript', 'no_multi'],
+  keys: NO_KEYS,
+  tips: ['nondeterministic_output'],
+  group: 'lease',
+  since: 'fencepost 0.3.0',
+  summary: 'Returns the locking faults of clients, for the keys that the user may read.',
+  complexity: 'O(N), where N is the number of groups of findings',
+  arguments: [],
+  runs: 'every',
+  execute({ doctor, caller, keyspace, meter }, [, closedAddress]) {
+    assert(doctor !== undefined, 'a command that scripts cannot call runs in a partition');
+    if (closedAddress !== undefined) {
+      if (caller.peerAddress !== '') return wrongArity('kdoctor');
+      doctor.recent.noteClosed(closedAddress, keyspace.nowMs);
+      return OK;
+    }
+    const { permissions } = caller.account;
+    const mayRead = (key: ByteString): boolean => permissions?.allowsReading(key, meter) !== false;
+    const { sinceMs, groups } = doctor;
+    const omittedCount = mayRead('*') ? groups.omittedCount : 0;
+    return bulk(
+      JSON.stringify({ sinceMs, omittedCount, groups: groups.list(mayRead) } satisfies Part),
+    );
+  },
+  merge(replies) {
+    const parts = replies.flatMap((reply): Part[] =>
+      reply.kind === 'bulk' ? [JSON.parse(reply.value)] : [],
+    );
+    const groups = mergeGroups(parts.flatMap((part) => part.groups));
+    const omitted = [
+      ...parts.map(({ omittedCount }) => omittedCount),
+      ...groups.slice(limits.findingGroupCountMax).map(({ count }) => count),
+    ];
+    return map({
+      'since-ms': integer(Math.max(...parts.map(({ sinceMs }) => sinceMs))),
+      omitted: integer(omitted.reduce((sum, count) => sum + count, 0)),
+      findings: array(groups.slice(0, limits.findingGroupCountMax).map(describeGroup)),
+    });
+  },
+};
+
+function describeGroup(group: Group): Reply {
+  const { worst } = group;
+  return map({
+    kind: bulk(worst.kind),
+    pattern: bulk(patternOf(worst.key)),
+    'client-name': bulk(worst.client.name),
+    'client-host': bulk(worst.client.host),
+    'client-user': bulk(worst.client.user),
+    count: integer(group.count),
+    overlaps: integer(group.overlapCount),
+    guarded: integer(group.guardedCount),
+    serious: integer(Number(isSerious(worst))),
+    'first-ms': integer(group.firstMs),
+    'last-ms': integer(group.lastMs),
+    key: bulk(worst.key),
+    db: integer(worst.db),
+    'time-ms': integer(worst.atMs),
+    'worst-ms': integer(worst.lateMs),
+    message: bulk(worst.message),
+    remedy: bulk(remedyOf(worst)),
+  });
+}

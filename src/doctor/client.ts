@@ -1,0 +1,44 @@
+import { splitAddress } from '../base/address.ts';
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { holderOf } from '../keyspace/grant.ts';
+import type { Holder, Lease } from '../keyspace/lease.ts';
+
+/** A program that uses locks. The port isn't part of it, because a pool has many connections. */
+export interface Client {
+  readonly host: string;
+  readonly user: ByteString;
+  readonly name: ByteString;
+}
+
+/** One connection of a client. */
+export interface Sender extends Client {
+  readonly address: string;
+}
+
+export function senderOf({ peerAddress, account, name }: Holder): Sender {
+  return {
+    host: splitAddress(peerAddress).host,
+    user: account.name,
+    name: name.slice(0, limits.forwardedNameBytesMax),
+    address: peerAddress,
+  };
+}
+
+/** Returns the connection that acquired the lease; undefined if that is unknown. */
+export function findAcquirer(lease: Pick<Lease, 'grant'>): Sender | undefined {
+  const holder = holderOf(lease);
+  return holder === undefined || holder.peerAddress === '' ? undefined : senderOf(holder);
+}
+
+export function clientOf({ host, user, name }: Client): Client {
+  return { host, user, name };
+}
+
+export function isSameClient(one: Client, other: Client | undefined): boolean {
+  return one.host === other?.host && one.name === other.name && one.user === other.user;
+}
+
+export function idOfClient({ host, user, name }: Client): ByteString {
+  return `${host} ${user} ${name}`;
+}

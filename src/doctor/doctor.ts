@@ -1,0 +1,212 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { isClaimed, packedGrantOf } from '../keyspace/grant.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
+import type { LockEvent } from '../keyspace/lock-history.ts';
+import type { Change, LockWatcher, Observation, SetCondition } from '../keyspace/lock-watcher.ts';
+import { type Examiner, examineObservation, examineOwners } from './examination.ts';
+import type { DoctorEvent } from './finding.ts';
+import { Groups } from './groups.ts';
+import { guardChange, guardSet, type Withheld } from './guard.ts';
+import { Lapses } from './lapses.ts';
+import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
+import { isExclusive, looksRandom, ownersOf } from './owners.ts';
+import { Recollection } from './recollection.ts';
+import { Reporter } from './reporter.ts';
+import { type Call, type Knowledge, Visit } from './visit.ts';
+import type { RedlockProblem } from './wording.ts';
+
+/** The parts of the server that a doctor uses. */
+export interface DoctorHost {
+  readonly guardedLocks?: ((key: ByteString) => boolean) | undefined;
+  readonly observer: { doctorEvent(event: DoctorEvent): void };
+  wallMicros(): number;
+}
+
+const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMicros: () => 0 };
+
+/**
+ * Finds the locking faults of clients in one partition, and guards locks against them.
+ *
+ * Every replica follows the lock history, and remembers the leases that ended without a release
+ * (`lapses.ts`). The leader compares each request with them (`visit.ts`): while it runs, to
+ * withhold changes (`guard.ts`), and afterwards (`examination.ts`). Its conclusions reach all
+ * replicas through the log (`note.ts`), and each of them counts the findings (`groups.ts`).
+ */
+export class Doctor implements LockWatcher, Knowledge {
+  readonly lapses: Lapses;
+  readonly recent: Recollection;
+  readonly groups: Groups;
+  /** The Unix time since which this replica has all findings. */
+  sinceMs = 0;
+  #host = NO_HOST;
+  readonly #wallMs = (): number => this.#host.wallMicros() / 1_000;
+  readonly #publish = (note: Note): void => this.#publishNote(note);
+  /** The running request; undefined if it isn't a client's. */
+  #visit: Visit | undefined = undefined;
+  #observations: (Observation | Withheld)[] = [];
+  #isExamining = false;
+
+  /** @param partitionCount the partitions of a node share the limits */
+  constructor(partitionCount = 1) {
+    const shareOf = (limit: number): number => limit / Math.min(partitionCount, 32);
+    this.lapses = new Lapses(shareOf(limits.lapseBytesMax));
+    this.recent = new Recollection(shareOf(limits.recalledRequestCountMax));
+    this.groups = new Groups(Math.max(32, shareOf(limits.findingGroupCountMax)));
+  }
+
+  start(host: DoctorHost): void {
+    this.#host = host;
+    this.restart();
+  }
+
+  /** Called if this replica has missed entries, and so perhaps findings. */
+  restart(): void {
+    this.sinceMs = Math.floor(this.#wallMs());
+  }
+
+  guards(key: ByteString): boolean {
+    return this.#host.guardedLocks?.(key) === true;
+  }
+
+  /** Starts to watch a request. Call `end` or `cancel` after it has run. */
+  begin(keyspace: Keyspace, caller: Holder, calls: readonly Call[]): void {
+    this.#visit = caller.peerAddress === '' ? undefined : new Visit(this, keyspace, caller, calls);
+    if (this.#observations.length > 0) this.#observations = [];
+  }
+
+  /** Examines the request, and adds the notes about it to the effects of the turn. */
+  end(examiner: Examiner, redlock?: readonly [Lease, RedlockProblem]): void {
+    const visit = this.#visit;
+    const observations = this.#observations;
+    const isPlain = observations.length === 0 && this.lapses.isEmpty && redlock === undefined;
+    if (visit !== undefined && !isPlain) {
+      this.#isExamining = true;
+      const report = new Reporter(visit, observations, this.#wallMs, this.#publish);
+      if (redlock !== undefined) report.redlock(...redlock);
+      for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
+      if (!this.lapses.isEmpty)
+        for (const call of visit.calls) examineOwners(report, call, examiner);
+      this.#isExamining = false;
+    }
+    this.#visit = undefined;
+  }
+
+  /** Forgets a request that has been rolled back. */
+  cancel(): void {
+    this.#visit = undefined;
+  }
+
+  /** Applies a committed note. */
+  commit(message: ByteString, isOwn: boolean): void {
+    const note = decodeNote(message);
+    if (note === undefined) return;
+    this.#applyNote(note);
+    const { db, key, client, finding, isWithheld } = note;
+    if (finding !== undefined) this.groups.add(finding);
+    if (!isOwn || (finding === undefined && !isWithheld)) return;
+    const withheld = isWithheld ? { db, key, client } : undefined;
+    this.#host.observer.doctorEvent({ finding, withheld });
+  }
+
+  leaseEnded(lease: Lease, kind: LockEvent['kind'], isShared: boolean): void {
+    if (!this.lapses.isEmpty) this.lapses.noteEnd(lease, kind === 'released');
+    if (kind === 'expired') this.leaseExpired(lease, isShared);
+  }
+
+  leaseExpired(lease: Lease, isShared = false): void {
+    const { type, key } = lease;
+    const isLock = isShared || (type === 'string' && (isClaimed(lease) || this.guards(key)));
+    const owners = ownersOf(lease);
+    if (!isLock && !owners.some(looksRandom)) return;
+    const mark = this.recent.findMark(lease);
+    this.lapses.add({
+      lease,
+      owners,
+      ending: 'expired',
+      endedBy: undefined,
+      isLock,
+      isShared: isShared || !isExclusive(lease),
+      isWaived: mark === 'waived',
+      isRetried: mark !== undefined && mark !== 'waived',
+    });
+  }
+
+  observe(observation: Observation | Withheld): void {
+    if (this.#visit !== undefined && !this.#isExamining) this.#observations.push(observation);
+  }
+
+  isCacheFill(key: ByteString, value: ByteString): boolean {
+    const visit = this.#visit;
+    if (visit === undefined) return false;
+    const miss = { token: 0, atMs: visit.keyspace.nowMs };
+    return this.recent.hasRead(visit.caller, key, miss) && !looksRandom(value);
+  }
+
+  get isGuarding(): boolean {
+    return this.#host.guardedLocks !== undefined && !this.#isExamining;
+  }
+
+  withholds(lease: Lease, change: Change): boolean {
+    return this.#isWithheld(this.#visit && guardChange(this.#visit, lease, change));
+  }
+
+  refusesSet(lease: Lease, value: ByteString, condition: SetCondition): boolean {
+    return this.#isWithheld(this.#visit && guardSet(this.#visit, lease, value, condition));
+  }
+
+  mayWithhold(key: ByteString): boolean {
+    const nowMs = this.#visit?.keyspace.nowMs ?? 0;
+    const isConstant = ({ owners }: { owners: readonly ByteString[] }) => !owners.some(looksRandom);
+    return this.lapses.of(key, nowMs).some(isConstant) && this.guards(key);
+  }
+
+  #isWithheld(withheld: Withheld | undefined): boolean {
+    if (withheld !== undefined) this.observe(withheld);
+    return withheld !== undefined;
+  }
+
+  #publishNote(note: Note): void {
+    this.#visit?.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+    this.#applyNote(note);
+  }
+
+  #applyNote({ db, key, client, finding, update, victim }: Note): void {
+    if (update !== undefined) this.lapses.update(key, update, finding !== undefined);
+    if (victim === undefined) return;
+    const { owner: value, atMs, ending } = victim;
+    const lease = leaseOfHold({ db, key }, value, {
+      token: tokenOf(victim.token),
+      expiresAtMs: atMs,
+      serverExpiresAtMs: atMs,
+      grant: packedGrantOf(victim.grant),
+    });
+    this.lapses.add({
+      lease,
+      owners: value === '' ? [] : [value],
+      ending,
+      endedBy: client,
+      // A cache may be filled with NX, and updated without it.
+      isLock: ending !== 'overwritten',
+      isShared: false,
+      isWaived: false,
+      isRetried: false,
+    });
+  }
+}
+
+/** A request may run several times, or change a lease several times. The first time counts. */
+function withoutRepeats<Seen extends Observation | Withheld>(
+  all: readonly Seen[],
+): readonly Seen[] {
+  if (all.length < 2) return all;
+  const known = new Set<ByteString>();
+  return all.filter((seen) => {
+    const { db, key } = seen.kind === 'miss' || seen.kind === 'read' ? seen : seen.lease;
+    // The deletion of KFORCE, and a second deletion, are no changes of their own.
+    const kind = seen.kind === 'force' || seen.kind === 'miss' ? 'change' : seen.kind;
+    const id = `${kind} ${db} ${key}`;
+    return !known.has(id) && known.add(id);
+  });
+}

@@ -1,0 +1,239 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { assertNever } from '../base/errors.ts';
+import { grantedAtMs, isClaimed, isGrantTo } from '../keyspace/grant.ts';
+import { findHold } from '../keyspace/holders.ts';
+import { type Lease, NEVER } from '../keyspace/lease.ts';
+import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
+import { findAcquirer, isSameClient } from './client.ts';
+import type { Withheld } from './guard.ts';
+import type { Lapse } from './lapses.ts';
+import { looksRandom, ownersOf } from './owners.ts';
+import type { Reporter } from './reporter.ts';
+import { type Call, isScript, type Visit, valuesOf } from './visit.ts';
+
+/*
+ * Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules.
+ * They run for every request, so each one starts with its cheapest test.
+ */
+
+/** The functions of the examination that need the commands themselves. */
+export interface Examiner {
+  /** Returns the keys of a call; none if it can't change them. */
+  keysOf(call: Call): readonly ByteString[];
+  /** Finds out what the call would have done to these leases; see `execution/rehearsal.ts`. */
+  rehearse(call: Call, leases: readonly Lease[]): readonly Intent[];
+}
+
+export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
+
+/** Examines one thing that the request did to a key. */
+export function examineObservation(report: Reporter, seen: Observation | Withheld): void {
+  switch (seen.kind) {
+    case 'change':
+      return examineChange(report, seen);
+    case 'force':
+      if (report.visit.isLock(seen.lease)) report.victim(seen.lease, 'forced');
+      return;
+    case 'refusal':
+      return examineRefusal(report, seen.lease);
+    case 'miss':
+      return examineMiss(report, seen);
+    case 'read':
+      return examineRead(report, seen);
+    case 'withheld':
+      return report.withheld(seen);
+    default:
+      return assertNever(seen);
+  }
+}
+
+/** Finds late holders that name their owner, as correct libraries do, and so change nothing. */
+export function examineOwners(report: Reporter, call: Call, examiner: Examiner): void {
+  const { visit } = report;
+  const { keyspace, knowledge } = visit;
+  const named: Lapse[] = [];
+  for (const key of examiner.keysOf(call)) {
+    for (const lapse of knowledge.lapses.of(key, keyspace.nowMs)) {
+      if (isNamedBy(visit, call, lapse) && !report.hasJudged(lapse)) named.push(lapse);
+    }
+  }
+  if (named.length === 0) return;
+  const leases = named.map(({ lease }) => lease);
+  const intents = examiner.rehearse(call, leases);
+  for (const [at, lapse] of named.entries()) {
+    const intent = intents[at] ?? 'nothing';
+    if (intent === 'acquire' || (intent !== 'nothing' && report.hasUsedOwner(lapse))) {
+      lapse.isRetried = true;
+    } else if (intent !== 'nothing' && !report.hasJudged(lapse, 'key')) {
+      report.late(lapse, intent);
+    }
+  }
+}
+
+function isNamedBy(visit: Visit, call: Call, lapse: Lapse): boolean {
+  const { isRetried, isReleased, isLock, owners, holder } = lapse;
+  if (isRetried || isReleased || !visit.names(owners)) return false;
+  // A plain command with a random value may as well update a cache.
+  if (!isLock && lapse.ending === 'expired' && !isScript(call)) return false;
+  if (visit.calls.length > 1 && !valuesOf(call).some((each) => owners.includes(each))) return false;
+  return isSameClient(holder, visit.sender) || owners.some(looksRandom);
+}
+
+function examineChange(report: Reporter, seen: Extract<Observation, { kind: 'change' }>): void {
+  const { visit } = report;
+  const { keyspace, knowledge } = visit;
+  const { lease, expiresAtMs } = seen;
+  const suspicion = visit.suspect(lease);
+  if (suspicion === undefined) examineOrdinary(report, lease, seen.change);
+  else if (suspicion.isCertain) examineTaking(report, lease, suspicion.lapse);
+  const isNew = grantedAtMs(lease) === keyspace.nowMs && lease.expiresAtMs === NEVER;
+  if (expiresAtMs !== NEVER && !isNew) {
+    knowledge.recent.noteExtension(lease.key, { atMs: keyspace.nowMs, expiresAtMs });
+  }
+}
+
+function examineTaking(report: Reporter, lease: Lease, lapse: Lapse): void {
+  const change = findNetChange(report.visit, lease);
+  // Throttles may set the expiry again after each attempt, whether or not it succeeded.
+  if (change === undefined || (change === 'extend' && lapse.wasRefused)) return;
+  report.taken(lapse, lease, change);
+}
+
+/** Examines a change that comes from no late holder. */
+function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
+  const { visit } = report;
+  const { recent } = visit.knowledge;
+  if (change === 'replace') return examineOverwrite(report, lease);
+  if (change === 'shorten') return waive(visit, lease);
+  if (lease.expiresAtMs === NEVER) return;
+  examineCloseCall(report, lease, change);
+  if (!visit.isLock(lease)) return;
+  if (visit.hasChecked(lease) && looksRandom(lease.value)) {
+    recent.noteChecker(visit.sender, lease.key);
+  }
+  if (change !== 'release') return;
+  for (const lapse of visit.ownLapses(lease)) {
+    const { meeting, isReleased } = lapse;
+    // The second release proves that the one in doubt came from a late holder.
+    const isSecond = isReleased && meeting?.result === 'doubted' && meeting.token === lease.token;
+    if (isSecond) report.confirmed(lapse, lease);
+  }
+  if (!isGrantTo(lease, visit.caller)) examineHandover(visit, lease);
+}
+
+/** Learns from a release through another connection than that of the grant. */
+function examineHandover(visit: Visit, lease: Lease): void {
+  const { knowledge, keyspace, caller } = visit;
+  const lapses = knowledge.lapses.of(lease.key, keyspace.nowMs);
+  if (lapses.length === 0 && knowledge.recent.isPooled(caller.peerAddress)) return;
+  const holder = findAcquirer(lease);
+  if (holder !== undefined && isSameClient(holder, visit.sender)) {
+    knowledge.recent.notePooled(holder.address);
+    knowledge.recent.notePooled(caller.peerAddress);
+  } else if (!knowledge.guards(lease.key) && !visit.names(ownersOf(lease))) {
+    // Clients delete this key for each other, so a DEL doesn't show whose lease it means.
+    for (const lapse of lapses) lapse.isReleased ||= lapse.lease.db === lease.db;
+  }
+}
+
+function examineOverwrite(report: Reporter, lease: Lease): void {
+  const { visit } = report;
+  if (!isClaimed(lease) || lease.expiresAtMs === NEVER) return;
+  const after = visit.keyspace.peek(lease.db, lease.key);
+  if (after === undefined || after.token === lease.token) return;
+  const isOwn = visit.knowledge.recent.isSameProgram(visit.sender, findAcquirer(lease));
+  if (isOwn || visit.names(ownersOf(lease))) {
+    if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(visit, after);
+  } else if (looksRandom(lease.value) && looksRandom(after.value) && after.expiresAtMs !== NEVER) {
+    report.overwritten(lease);
+  } else {
+    report.victim(lease, 'overwritten');
+  }
+}
+
+/** A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`. */
+function waive({ knowledge }: Visit, lease: Lease): void {
+  knowledge.recent.mark(lease, 'waived');
+}
+
+function examineCloseCall(report: Reporter, lease: Lease, change: Change): void {
+  const { visit } = report;
+  const { recent } = visit.knowledge;
+  const { nowMs } = visit.keyspace;
+  const leftMs = lease.expiresAtMs - nowMs;
+  // No time to live is longer than the whole lease.
+  if (10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease)) return;
+  const lengthMs = recent.findTtlMs(lease);
+  if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
+  if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
+  const owners = ownersOf(lease);
+  const isNamed = visit.names(owners);
+  const isHolder = visit.isLock(lease)
+    ? isNamed || isSameClient(visit.sender, findAcquirer(lease))
+    : isNamed && visit.hasScript && owners.some(looksRandom);
+  if (!isHolder || report.wasRefused(lease) || findNetChange(visit, lease) === undefined) return;
+  report.closeCall(lease, change, { leftMs, lengthMs });
+}
+
+function examineRefusal(report: Reporter, lease: Lease): void {
+  const { visit } = report;
+  const { recent } = visit.knowledge;
+  const { value } = lease;
+  for (const lapse of visit.ownLapses(lease)) {
+    lapse.wasRefused = true;
+    lapse.isRetried ||= visit.names(lapse.owners);
+  }
+  if (lease.type !== 'string') return;
+  if (lease.expiresAtMs === NEVER) {
+    // Counters are created with SETNX key 0.
+    const isContended = isClaimed(lease) && value !== '0' && !isGrantTo(lease, visit.caller);
+    if (isContended && recent.findMark(lease) !== 'reported') report.noExpiry(lease);
+  } else if (visit.calls.some(({ args }) => args.includes(value, 2))) {
+    if (recent.findMark(lease) !== undefined) return;
+    const isOwn = looksRandom(value) || recent.isSameProgram(visit.sender, findAcquirer(lease));
+    if (isOwn) recent.mark(lease, 'unaware');
+  }
+}
+
+/** Examines a DEL of a free key. It may reset a throttle, whose leases are never released. */
+function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
+  const { visit } = report;
+  const { recent } = visit.knowledge;
+  const lapse = visit.likeliest(visit.ownLapses(at));
+  if (lapse === undefined || lapse.isReleased) return;
+  const isEvident =
+    lapse.next?.isReleased === true &&
+    lapse.ending === 'expired' &&
+    recent.isSameProgram(visit.sender, lapse.holder) &&
+    !recent.mayBeRetry(visit.keyspace.nowMs);
+  if (isEvident) report.late(lapse, 'release');
+  else report.settled(lapse);
+}
+
+/** Some clients compare the owner themselves, so a GET is all that the server sees of a release. */
+function examineRead(report: Reporter, seen: Extract<Observation, { kind: 'read' }>): void {
+  const { visit } = report;
+  const { keyspace, knowledge, caller } = visit;
+  const { recent } = knowledge;
+  const { db, key, lease } = seen;
+  recent.noteReading(caller, key, { token: lease?.token ?? 0, atMs: keyspace.nowMs });
+  const lapse = visit.ownLapses(seen).findLast(({ isReported, isReleased, holder }) => {
+    return !isReported && !isReleased && recent.isSameProgram(visit.sender, holder);
+  });
+  if (lapse === undefined) return;
+  // The client may be about to release a later lease of its own.
+  if (lease !== undefined && recent.isSameProgram(visit.sender, findAcquirer(lease))) return;
+  const isChecker = lapse.owners.some(looksRandom) && recent.isChecker(visit.sender, key);
+  if (isChecker || keyspace.isWatched(db, key)) report.late(lapse, 'check');
+}
+
+/** Returns how the lease has changed after all, because a request may be partly rolled back. */
+function findNetChange({ keyspace }: Visit, before: Lease): Change | undefined {
+  const lease = keyspace.peek(before.db, before.key);
+  const isHold = lease?.type === 'holders' && before.type === 'string';
+  const after = isHold ? findHold(lease, before.value) : lease;
+  if (after === undefined) return 'release';
+  if (after.token !== before.token) return 'replace';
+  if (after.expiresAtMs === before.expiresAtMs) return undefined;
+  return changeOfExpiry(before, after.expiresAtMs);
+}

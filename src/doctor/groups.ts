@@ -1,0 +1,115 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { idOfClient } from './client.ts';
+import { type Finding, findingKinds, isSerious, patternOf } from './finding.ts';
+
+/** Findings of the same kind, client and key pattern. */
+export interface Group {
+  readonly count: number;
+  readonly overlapCount: number;
+  readonly guardedCount: number;
+  readonly firstMs: number;
+  readonly lastMs: number;
+  readonly worst: Finding;
+}
+
+/** The first keys of a group are counted separately, because a user may read only some of them. */
+interface StoredGroup {
+  total: Group;
+  readonly byKey: Map<ByteString, Group>;
+  keyBytes: number;
+}
+
+/** The findings of one partition, in bounded memory. */
+export class Groups {
+  /** The number of findings in the groups that had to make room for others. */
+  omittedCount = 0;
+  readonly #countMax: number;
+  /** The least recently changed group comes first. */
+  readonly #groups = new Map<ByteString, StoredGroup>();
+
+  constructor(countMax: number) {
+    this.#countMax = countMax;
+  }
+
+  add(finding: Finding): void {
+    const { key, atMs } = finding;
+    const added: Group = {
+      count: 1,
+      overlapCount: Number(finding.isOverlap),
+      guardedCount: Number(finding.isGuarded),
+      firstMs: atMs,
+      lastMs: atMs,
+      worst: finding,
+    };
+    const id = idOfGroup(finding);
+    const known = this.#groups.get(id);
+    const stored = known ?? { total: added, byKey: new Map<ByteString, Group>(), keyBytes: 0 };
+    if (known !== undefined) known.total = sumOf(known.total, added);
+    const ofKey = stored.byKey.get(key);
+    if (ofKey !== undefined) {
+      stored.byKey.set(key, sumOf(ofKey, added));
+    } else if (stored.keyBytes < limits.findingKeyBytesMax) {
+      stored.byKey.set(key, added);
+      stored.keyBytes += key.length + findingBytes;
+    }
+    this.#groups.delete(id);
+    this.#groups.set(id, stored);
+    if (this.#groups.size > this.#countMax) this.#evict();
+  }
+
+  /** Returns the groups, without the findings of keys that the user may not read. */
+  list(mayRead: (key: ByteString) => boolean): readonly Group[] {
+    return [...this.#groups.values()].flatMap(({ total, byKey }) => {
+      const readable = [...byKey.values()].filter(({ worst }) => mayRead(worst.key));
+      if (readable.length === byKey.size && mayRead(total.worst.key)) return [total];
+      return readable.length === 0 ? [] : [readable.reduce(sumOf)];
+    });
+  }
+
+  /** Evicts the oldest of the least serious groups. */
+  #evict(): void {
+    const [id, { total }] = [...this.#groups].reduce((least, entry) =>
+      rankOf(entry[1].total.worst) < rankOf(least[1].total.worst) ? entry : least,
+    );
+    this.#groups.delete(id);
+    this.omittedCount += total.count;
+  }
+}
+
+/** Adds up the groups of several partitions, and sorts them with the most serious one first. */
+export function mergeGroups(groups: readonly Group[]): readonly Group[] {
+  const merged = new Map<ByteString, Group>();
+  for (const group of groups) {
+    const id = idOfGroup(group.worst);
+    const known = merged.get(id);
+    merged.set(id, known === undefined ? group : sumOf(known, group));
+  }
+  return [...merged.values()].sort(
+    (one, other) => rankOf(other.worst) - rankOf(one.worst) || other.count - one.count,
+  );
+}
+
+/** Estimated memory use of a finding, excluding its key. */
+const findingBytes = 512;
+
+function idOfGroup({ kind, client, key }: Finding): ByteString {
+  const pattern = patternOf(key);
+  return `${kind} ${pattern.length} ${pattern} ${idOfClient(client)}`;
+}
+
+function sumOf(one: Group, other: Group): Group {
+  const order = rankOf(one.worst) - rankOf(other.worst) || one.worst.lateMs - other.worst.lateMs;
+  return {
+    count: one.count + other.count,
+    overlapCount: one.overlapCount + other.overlapCount,
+    guardedCount: one.guardedCount + other.guardedCount,
+    firstMs: Math.min(one.firstMs, other.firstMs),
+    lastMs: Math.max(one.lastMs, other.lastMs),
+    worst: order > 0 ? one.worst : other.worst,
+  };
+}
+
+function rankOf(finding: Finding): number {
+  return (isSerious(finding) ? findingKinds.length : 0) - findingKinds.indexOf(finding.kind);
+}

@@ -1,0 +1,195 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { grantedAtMs } from '../keyspace/grant.ts';
+import { type Lease, leaseOf } from '../keyspace/lease.ts';
+import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
+import { patternOf } from './finding.ts';
+import type { LapseUpdate, Meeting, Victim } from './note.ts';
+
+/** A lease that has ended without a release, so that its holder may still rely on it. */
+export interface Lapse {
+  /** Its `expiresAtMs` is the time at which it ended. */
+  readonly lease: Lease;
+  readonly owners: readonly ByteString[];
+  readonly holder: Sender;
+  readonly ending: 'expired' | Victim['ending'];
+  /** The client that ended it, unless it expired. */
+  readonly endedBy: Client | undefined;
+  /** Whether it is known to be a lock, so that requests count even if they name no owner. */
+  readonly isLock: boolean;
+  /** Whether others may have held the lock legitimately at the same time. */
+  readonly isShared: boolean;
+  /** Whether its holder has shortened it, and so probably lets it expire on purpose. */
+  readonly isWaived: boolean;
+  /** The log time until which it is remembered. */
+  readonly untilMs: number;
+  /** Until then, it casts doubt on the release of a later lease of the same client. */
+  readonly doubtUntilMs: number;
+  isReported: boolean;
+  isReleased: boolean;
+  /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
+  isRetried: boolean;
+  /** Whether its client has been refused the lock since. */
+  wasRefused: boolean;
+  meeting: Meeting | undefined;
+  /** The latest lease that has begun and ended since. */
+  next: (Pick<Lease, 'grant'> & { readonly isReleased: boolean }) | undefined;
+}
+
+export type NewLapse = Pick<
+  Lapse,
+  'lease' | 'owners' | 'ending' | 'endedBy' | 'isLock' | 'isShared' | 'isWaived' | 'isRetried'
+>;
+
+interface KeyLapses {
+  readonly pattern: ByteString;
+  /** Oldest first, of all databases. */
+  readonly lapses: readonly Lapse[];
+  readonly bytes: number;
+}
+
+const NONE: readonly Lapse[] = [];
+
+/** Estimated memory use of a lapse, excluding its key and value. */
+const lapseBytes = 800;
+
+/**
+ * The recent lapses of one partition, in bounded memory.
+ *
+ * The leader learns of each change twice: when it makes it, because the next request may depend on
+ * it, and from the log. So every change can be repeated.
+ */
+export class Lapses {
+  readonly #bytesMax: number;
+  /** The key with the oldest last lapse comes first. */
+  readonly #byKey = new Map<ByteString, KeyLapses>();
+  #bytes = 0;
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax;
+  }
+
+  get isEmpty(): boolean {
+    return this.#byKey.size === 0;
+  }
+
+  /** Returns the lapses of a key in all databases, oldest first. */
+  of(key: ByteString, nowMs: number): readonly Lapse[] {
+    const lapses = this.#byKey.get(key)?.lapses ?? NONE;
+    if (lapses.every(({ untilMs }) => untilMs >= nowMs)) return lapses;
+    const kept = lapses.filter(({ untilMs }) => untilMs >= nowMs);
+    this.#store(key, kept);
+    return kept;
+  }
+
+  add(added: NewLapse): void {
+    const { lease, owners, ending, endedBy, isLock, isShared, isWaived, isRetried } = added;
+    const { key, token, grant, expiresAtMs: endMs } = lease;
+    const earlier = this.of(key, endMs);
+    if (earlier.some((each) => isOf(each, lease) && each.lease.expiresAtMs >= endMs)) return;
+    const holder = findAcquirer({ grant });
+    if (holder === undefined) return;
+    const lengthMs = endMs - grantedAtMs(lease);
+    const cause = earlier.findLast(({ meeting }) => meeting?.token === token);
+    const result = cause?.meeting?.result;
+    const isShortened = ending === 'expired' && result === 'shortened';
+    const lapse: Lapse = {
+      lease: owners.length === 0 ? leaseOf({ ...lease, value: '' }) : lease,
+      owners,
+      holder,
+      ending: isShortened ? 'taken' : ending,
+      endedBy: isShortened ? cause?.holder : endedBy,
+      isLock,
+      isShared,
+      isWaived,
+      untilMs: endMs + Math.max(limits.lapseMsMin, 3 * lengthMs),
+      // If the guard was wrong about the last release, it would be wrong about each further one.
+      doubtUntilMs:
+        cause !== undefined && result === 'doubted'
+          ? cause.doubtUntilMs
+          : endMs + Math.max(limits.doubtMsMin, 2 * lengthMs),
+      isReported: false,
+      isReleased: false,
+      isRetried,
+      wasRefused: false,
+      meeting: undefined,
+      next: undefined,
+    };
+    const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, token));
+    this.#store(key, [...kept.slice(1 - limits.lapsesPerKeyMax), lapse]);
+    if (this.#bytes > this.#bytesMax) this.#evict(endMs);
+  }
+
+  /** Records the end of a lease, which concerns the earlier lapses of its key. */
+  noteEnd(lease: Lease, isReleased: boolean): void {
+    const { db, key, token, grant, value } = lease;
+    const lapses = this.#byKey.get(key)?.lapses;
+    if (lapses === undefined) return;
+    const next = { grant, isReleased };
+    for (const lapse of lapses) {
+      if (lapse.lease.db !== db || lapse.lease.token >= token) continue;
+      if (isReleased || lapse.next?.isReleased !== true) lapse.next = next;
+      if (lapse.isRetried || !lapse.owners.includes(value)) continue;
+      lapse.isRetried = isSameClient(lapse.holder, findAcquirer(lease));
+    }
+    // This replica expired the lease as a leader, but lost that change.
+    const isVoid = (lapse: Lapse): boolean => lapse.ending === 'expired' && isOf(lapse, lease);
+    if (!isReleased || !lapses.some(isVoid)) return;
+    const kept = lapses.filter((lapse) => !isVoid(lapse));
+    this.#store(key, kept);
+  }
+
+  update(key: ByteString, update: LapseUpdate, isReported: boolean): void {
+    const lapse = this.#byKey.get(key)?.lapses.find((each) => isOf(each, update));
+    if (lapse === undefined) return;
+    lapse.isReported ||= isReported;
+    lapse.isReleased ||= update.isReleased;
+    const { meeting } = update;
+    if (meeting !== undefined && meeting.atMs >= (lapse.meeting?.atMs ?? 0)) {
+      lapse.meeting = meeting;
+    }
+  }
+
+  #store(key: ByteString, lapses: readonly Lapse[]): void {
+    const known = this.#byKey.get(key);
+    this.#byKey.delete(key);
+    this.#bytes -= known?.bytes ?? 0;
+    if (lapses.length === 0) return;
+    const bytes = lapses.reduce(
+      (sum, { lease }) => sum + lapseBytes + key.length + 2 * lease.value.length,
+      0,
+    );
+    this.#byKey.set(key, { pattern: known?.pattern ?? patternOf(key), lapses, bytes });
+    this.#bytes += bytes;
+  }
+
+  /**
+   * Frees at least a quarter of the memory. No pattern keeps more than a quarter, so a flood of
+   * throttles doesn't displace the lapses of other keys.
+   */
+  #evict(nowMs: number): void {
+    const quarter = this.#bytesMax / 4;
+    const byPattern = new Map<ByteString, number>();
+    this.#bytes = 0;
+    for (const [key, { pattern, lapses, bytes }] of [...this.#byKey].reverse()) {
+      const used = byPattern.get(pattern) ?? 0;
+      const isOpen = lapses.some(({ untilMs }) => untilMs >= nowMs);
+      if (isOpen && used < quarter && this.#bytes + bytes <= 3 * quarter) {
+        byPattern.set(pattern, used + bytes);
+        this.#bytes += bytes;
+      } else {
+        this.#byKey.delete(key);
+      }
+    }
+  }
+}
+
+/** The readers of a lock share a token. */
+function isOf({ lease }: Lapse, { token, grant }: Pick<LapseUpdate, 'token' | 'grant'>): boolean {
+  return lease.token === token && lease.grant === grant;
+}
+
+/** A lapse that has been released matters only while the lease lasts that its release has met. */
+function isObsolete({ isReleased, meeting }: Lapse, endedToken: number): boolean {
+  return isReleased && (meeting?.token ?? 0) <= endedToken;
+}

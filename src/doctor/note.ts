@@ -1,0 +1,124 @@
+import type { ByteString } from '../base/byte-string.ts';
+import type { AppliedEffect, PublishEffect } from '../keyspace/effect.ts';
+import type { Client } from './client.ts';
+import { type Finding, findingKinds } from './finding.ts';
+
+/*
+ * Only the leader sees requests that change nothing, such as a refused release. It passes its
+ * conclusions to the other replicas as messages on a shard channel. They are therefore committed
+ * together with the request, and need no new kind of effect: a node of an earlier release delivers
+ * them to the subscribers of that channel, of which there are none.
+ */
+
+export const noteChannel = '__fencepost__:doctor';
+
+type NoteEffect = PublishEffect & { readonly channel: typeof noteChannel };
+
+export function isNote(effect: AppliedEffect): effect is NoteEffect {
+  return effect.kind === 'spublish' && effect.channel === noteChannel;
+}
+
+export interface Note {
+  readonly db: number;
+  readonly key: ByteString;
+  /** The client of the request. */
+  readonly client: Client;
+  readonly isWithheld: boolean;
+  readonly finding?: Finding | undefined;
+  readonly update?: LapseUpdate | undefined;
+  readonly victim?: Victim | undefined;
+}
+
+/** A request of a late holder. `token` and `grant` identify its lapse. */
+export interface LapseUpdate {
+  readonly token: number;
+  readonly grant: ByteString;
+  readonly isReleased: boolean;
+  readonly meeting?: Meeting | undefined;
+}
+
+/** What a late request did to the current lease, which has this token. */
+export interface Meeting {
+  readonly token: number;
+  /** `doubted`: withheld, although the request may have come from the holder. */
+  readonly result: (typeof results)[number];
+  /** Log time. */
+  readonly atMs: number;
+}
+
+/** A lease that the request has ended without the knowledge of its holder. */
+export interface Victim {
+  readonly token: number;
+  readonly grant: ByteString;
+  readonly owner: ByteString;
+  /** Log time. */
+  readonly atMs: number;
+  /** `taken` has been reported. `overwritten` is a fault only if the holder still used the lock. */
+  readonly ending: (typeof endings)[number];
+}
+
+const results = ['withheld', 'doubted', 'changed', 'shortened'] as const;
+const endings = ['taken', 'overwritten', 'forced'] as const;
+
+export function encodeNote(note: Note): ByteString {
+  return JSON.stringify(note);
+}
+
+/** Returns undefined for other messages, which a leader of an earlier release lets clients send. */
+export function decodeNote(message: ByteString): Note | undefined {
+  try {
+    const note: unknown = JSON.parse(message);
+    return hasNoteShape(note) ? (note as Note) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+type Check = (value: unknown) => boolean;
+
+const text: Check = (value) => typeof value === 'string';
+const number: Check = Number.isSafeInteger;
+const flag: Check = (value) => typeof value === 'boolean';
+
+function oneOf(words: readonly unknown[]): Check {
+  return (value) => words.includes(value);
+}
+
+function optional(check: Check): Check {
+  return (value) => value === undefined || check(value);
+}
+
+function shape(fields: Readonly<Record<string, Check>>): Check {
+  const checks = Object.entries(fields);
+  return (value) =>
+    value instanceof Object && checks.every(([name, check]) => check(Reflect.get(value, name)));
+}
+
+const subject = { db: number, key: text, client: shape({ host: text, user: text, name: text }) };
+
+const hasNoteShape = shape({
+  ...subject,
+  isWithheld: flag,
+  finding: optional(
+    shape({
+      ...subject,
+      kind: oneOf(findingKinds),
+      atMs: number,
+      lateMs: number,
+      isOverlap: flag,
+      isGuarded: flag,
+      message: text,
+    }),
+  ),
+  update: optional(
+    shape({
+      token: number,
+      grant: text,
+      isReleased: flag,
+      meeting: optional(shape({ token: number, result: oneOf(results), atMs: number })),
+    }),
+  ),
+  victim: optional(
+    shape({ token: number, grant: text, owner: text, atMs: number, ending: oneOf(endings) }),
+  ),
+});

@@ -1,0 +1,48 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { collectionOf } from '../keyspace/collections/packed.ts';
+import type { Lease } from '../keyspace/lease.ts';
+
+const uuid = /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/i;
+
+/** Hexadecimal digits or Base64, as long as `limits.uniqueOwnerBytesMin`. */
+const longWord = /[A-Za-z0-9+/]{13,}/;
+
+/**
+ * Returns whether a value looks like the random owner that a lock library creates, and not like
+ * cached data or a constant such as `locked`.
+ */
+export function looksRandom(value: ByteString): boolean {
+  const { length } = value;
+  if (length < limits.uniqueOwnerBytesMin || length > limits.randomOwnerBytesMax) return false;
+  if (/["{<\s]/.test(value)) return false;
+  if (uuid.test(value)) return true;
+  const word = longWord.exec(value)?.[0] ?? '';
+  return /[0-9]/.test(word) && /[a-z]/i.test(word);
+}
+
+/**
+ * Returns the possible owners of a lease: its value, or the random names in a small collection, as
+ * Redisson and Symfony keep them.
+ */
+export function ownersOf(lease: Lease): readonly ByteString[] {
+  const { type, value, elements } = lease;
+  if (value.length > limits.lockBytesMax) return [];
+  if (type === 'string') return [value];
+  if (elements !== undefined || type === 'list' || type === 'holders') return [];
+  if (!uuid.test(value) && !longWord.test(value)) return [];
+  const names = collectionOf(lease).slice();
+  return names.map(({ name }) => name).filter(looksRandom);
+}
+
+/** Returns whether the owner is the value of the key, or a name in its collection. */
+export function hasOwner(lease: Lease | undefined, owner: ByteString): boolean {
+  if (lease === undefined || lease.type === 'list') return false;
+  if (lease.type === 'string') return lease.value === owner;
+  return collectionOf(lease).find(owner) !== undefined;
+}
+
+/** Returns whether the lock has one holder at a time. Redisson's is a hash with only its owner. */
+export function isExclusive(lease: Lease): boolean {
+  return lease.type === 'string' || (lease.type === 'hash' && collectionOf(lease).size === 1);
+}

@@ -1,0 +1,246 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import type { Lease } from '../keyspace/lease.ts';
+import type { Change, Observation } from '../keyspace/lock-watcher.ts';
+import { type Client, clientOf, findAcquirer } from './client.ts';
+import type { Finding, FindingKind } from './finding.ts';
+import type { Withheld } from './guard.ts';
+import type { Lapse } from './lapses.ts';
+import type { Meeting, Note, Victim } from './note.ts';
+import { hasOwner } from './owners.ts';
+import type { Visit } from './visit.ts';
+import {
+  type Action,
+  closeCallSentence,
+  guardedSentence,
+  lateSentence,
+  messageOf,
+  noExpirySentence,
+  overwriteSentence,
+  type RedlockProblem,
+  redlockSentence,
+  type Successor,
+  successorSentence,
+  takenSentence,
+} from './wording.ts';
+
+type Subject = Pick<Lease, 'db' | 'key'>;
+
+type Details = Partial<Pick<Finding, 'client' | 'lateMs' | 'isOverlap' | 'isGuarded'>>;
+
+/** Turns the conclusions about one request into notes. Each lease is reported once. */
+export class Reporter {
+  readonly visit: Visit;
+  readonly #observations: readonly (Observation | Withheld)[];
+  readonly #wallMs: () => number;
+  readonly #publish: (note: Note) => void;
+  #judged: Set<Lapse | ByteString> | undefined = undefined;
+
+  constructor(
+    visit: Visit,
+    observations: readonly (Observation | Withheld)[],
+    wallMs: () => number,
+    publish: (note: Note) => void,
+  ) {
+    this.visit = visit;
+    this.#observations = observations;
+    this.#wallMs = wallMs;
+    this.#publish = publish;
+  }
+
+  /** Returns whether the request has already been attributed to the lapse, or to one of its key. */
+  hasJudged(lapse: Lapse, scope?: 'key'): boolean {
+    return this.#judged?.has(scope === undefined ? lapse : lapse.lease.key) === true;
+  }
+
+  /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */
+  hasUsedOwner({ lease: { db, key }, owners }: Lapse): boolean {
+    const changed = this.#observations.find(
+      (seen) => seen.kind === 'change' && seen.lease.db === db && seen.lease.key === key,
+    );
+    const lease = changed?.kind === 'change' ? changed.lease : this.visit.keyspace.peek(db, key);
+    return owners.some((owner) => hasOwner(lease, owner));
+  }
+
+  wasRefused({ token }: Lease): boolean {
+    return this.#observations.some((seen) => seen.kind === 'refusal' && seen.lease.token === token);
+  }
+
+  /** The holder of a lapse has sent a request that changed nothing. */
+  late(lapse: Lapse, action: Action): void {
+    const { keyspace, knowledge } = this.visit;
+    const { lease, ending, endedBy } = lapse;
+    const isExcused = lapse.isRetried || knowledge.recent.mayBeRetry(keyspace.nowMs, lease);
+    let finding: Finding | undefined;
+    if (lapse.isReported) {
+      finding = undefined;
+    } else if (ending === 'overwritten' && endedBy !== undefined) {
+      finding = this.#overwriteFinding(lease, endedBy, false);
+    } else if (ending === 'expired' && !isExcused) {
+      finding = this.#lateFinding(lapse, action, keyspace.peek(lease.db, lease.key));
+    }
+    const isReleased = action === 'release';
+    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased });
+  }
+
+  /** The holder of a lapse has released it, but that is no evidence of a fault. */
+  settled(lapse: Lapse): void {
+    this.#update(lapse, { isReleased: true });
+  }
+
+  /** The holder of a lapse has changed the lease of the next holder. */
+  taken(lapse: Lapse, current: Lease, change: Change): void {
+    const { sender, keyspace } = this.visit;
+    const isEnded = change === 'release' || change === 'replace';
+    if (!lapse.isReported && lapse.ending === 'expired' && this.visit.names(lapse.owners)) {
+      this.#update(lapse, { finding: this.#lateFinding(lapse, change, current) });
+    }
+    const sentences = [
+      lateSentence(sender, change, lapse, keyspace.nowMs),
+      takenSentence(change, findAcquirer(current)),
+    ];
+    const details = { lateMs: keyspace.nowMs - lapse.lease.expiresAtMs, isOverlap: true };
+    const isRepeated = !isEnded && lapse.meeting?.token === current.token;
+    this.#update(lapse, {
+      finding: isRepeated
+        ? undefined
+        : this.#finding('lock-taken-away', current, sentences, details),
+      isReleased: isEnded,
+      meeting: this.#meeting(current, change === 'shorten' ? 'shortened' : 'changed'),
+      victim: isEnded ? this.#victim(current, 'taken') : undefined,
+    });
+  }
+
+  withheld({ lease, change, suspicion }: Withheld): void {
+    if (suspicion === undefined) {
+      const finding = this.#overwriteFinding(lease, this.visit.sender, true);
+      return this.#note(lease, { finding, isWithheld: true });
+    }
+    const { lapse, isCertain } = suspicion;
+    const isNew = isCertain && !(lapse.isReported && lapse.meeting?.token === lease.token);
+    this.#update(lapse, {
+      finding: isNew ? this.#lateFinding(lapse, change, lease, true) : undefined,
+      isWithheld: true,
+      isReleased: change === 'release',
+      meeting: this.#meeting(lease, isCertain ? 'withheld' : 'doubted'),
+    });
+  }
+
+  /** The client has released `current` after the guard withheld a release in doubt. */
+  confirmed(lapse: Lapse, current: Lease): void {
+    const { keyspace, knowledge } = this.visit;
+    if (lapse.isReported || knowledge.recent.mayBeRetry(keyspace.nowMs)) return;
+    const finding = this.#lateFinding(lapse, 'release', current, true, lapse.meeting?.atMs);
+    this.#update(lapse, { finding });
+  }
+
+  /** The request has replaced the lease of another client with its own. */
+  overwritten(lease: Lease): void {
+    const finding = this.#overwriteFinding(lease, this.visit.sender, false);
+    this.#note(lease, { finding, victim: this.#victim(lease, 'taken') });
+  }
+
+  victim(lease: Lease, ending: Victim['ending']): void {
+    const victim = this.#victim(lease, ending);
+    if (victim !== undefined) this.#note(lease, { victim });
+  }
+
+  closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
+    const sentence = closeCallSentence(this.visit.sender, change, times);
+    const finding = this.#finding('close-call', lease, [sentence], { lateMs: -times.leftMs });
+    this.#note(lease, { finding });
+  }
+
+  noExpiry(lease: Lease): void {
+    const client = findAcquirer(lease);
+    if (client === undefined) return;
+    this.visit.knowledge.recent.mark(lease, 'reported');
+    const sentence = noExpirySentence(client, this.visit.sender);
+    this.#note(lease, { finding: this.#finding('no-expiry', lease, [sentence], { client }) });
+  }
+
+  redlock(lease: Lease, problem: RedlockProblem): void {
+    const { recent } = this.visit.knowledge;
+    if (recent.findMark(lease) === 'reported') return;
+    recent.mark(lease, 'reported');
+    const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
+    this.#note(lease, { finding });
+  }
+
+  /** @param current the lease that the request has met */
+  #lateFinding(
+    lapse: Lapse,
+    action: Action,
+    current: Lease | undefined,
+    isGuarded = false,
+    atMs = this.visit.keyspace.nowMs,
+  ): Finding {
+    const last = current ?? lapse.next;
+    const next: Successor | undefined = last && {
+      holder: findAcquirer(last),
+      isCurrent: last === current,
+    };
+    const isExclusive = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
+    const isOverlap = next !== undefined && isExclusive;
+    const sentences = [
+      lateSentence(this.visit.sender, action, lapse, atMs),
+      successorSentence(next, isOverlap),
+      isGuarded ? guardedSentence : '',
+    ];
+    const lateMs = atMs - lapse.lease.expiresAtMs;
+    return this.#finding('late-holder', lapse.lease, sentences, { lateMs, isOverlap, isGuarded });
+  }
+
+  #overwriteFinding(lease: Lease, client: Client, isGuarded: boolean): Finding {
+    const sentences = [
+      overwriteSentence(client, findAcquirer(lease), isGuarded),
+      isGuarded ? guardedSentence : '',
+    ];
+    const details = { client, isGuarded, isOverlap: !isGuarded };
+    return this.#finding('lock-taken-away', lease, sentences, details);
+  }
+
+  #finding(
+    kind: FindingKind,
+    { db, key }: Subject,
+    sentences: readonly ByteString[],
+    { client = this.visit.sender, lateMs = 0, isOverlap = false, isGuarded = false }: Details,
+  ): Finding {
+    return {
+      kind,
+      db,
+      key,
+      client: clientOf(client),
+      atMs: Math.floor(this.#wallMs()),
+      lateMs: Math.round(lateMs),
+      isOverlap,
+      isGuarded,
+      message: messageOf(key, sentences),
+    };
+  }
+
+  #meeting({ token }: Lease, result: Meeting['result']): Meeting {
+    return { token, result, atMs: this.visit.keyspace.nowMs };
+  }
+
+  #victim({ type, token, grant, value }: Lease, ending: Victim['ending']): Victim | undefined {
+    if (type !== 'string') return undefined;
+    const owner = value.length > limits.lockBytesMax ? '' : value;
+    return { token, grant, owner, atMs: this.visit.keyspace.nowMs, ending };
+  }
+
+  #update(
+    lapse: Lapse,
+    fields: Partial<Note> & { readonly isReleased?: boolean; readonly meeting?: Meeting },
+  ): void {
+    const { isReleased = false, meeting, ...rest } = fields;
+    const { key, token, grant } = lapse.lease;
+    this.#judged ??= new Set();
+    this.#judged.add(lapse).add(key);
+    this.#note(lapse.lease, { ...rest, update: { token, grant, isReleased, meeting } });
+  }
+
+  #note({ db, key }: Subject, fields: Partial<Note>): void {
+    this.#publish({ db, key, client: clientOf(this.visit.sender), isWithheld: false, ...fields });
+  }
+}

@@ -1,0 +1,158 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { isClaimed } from '../keyspace/grant.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import type { Holder, Lease } from '../keyspace/lease.ts';
+import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
+import type { Lapse, Lapses } from './lapses.ts';
+import { looksRandom, ownersOf } from './owners.ts';
+import type { Recollection } from './recollection.ts';
+
+/** A command of a request. */
+export interface Call {
+  readonly db: number;
+  readonly args: readonly ByteString[];
+}
+
+/** What a doctor knows before a request. */
+export interface Knowledge {
+  readonly lapses: Lapses;
+  readonly recent: Recollection;
+  /** Returns whether a key matches `--guard-locks`. */
+  guards(key: ByteString): boolean;
+}
+
+/** The lapse of the client that may have caused a request. */
+export interface Suspicion {
+  readonly lapse: Lapse;
+  /** False if the request may as well come from the holder of the current lease. */
+  readonly isCertain: boolean;
+}
+
+/** One request of a client, and the rule that decides whether it comes from a late holder. */
+export class Visit {
+  readonly knowledge: Knowledge;
+  readonly keyspace: Keyspace;
+  readonly caller: Holder;
+  readonly calls: readonly Call[];
+  #sender: Sender | undefined = undefined;
+  #values: ReadonlySet<ByteString> | undefined = undefined;
+
+  constructor(knowledge: Knowledge, keyspace: Keyspace, caller: Holder, calls: readonly Call[]) {
+    this.knowledge = knowledge;
+    this.keyspace = keyspace;
+    this.caller = caller;
+    this.calls = calls;
+  }
+
+  get sender(): Sender {
+    this.#sender ??= senderOf(this.caller);
+    return this.#sender;
+  }
+
+  get hasScript(): boolean {
+    return this.calls.some(isScript);
+  }
+
+  /** Returns whether one of the owners is an argument of the request. */
+  names(owners: readonly ByteString[]): boolean {
+    if (this.#values === undefined) {
+      const values = new Set<ByteString>();
+      for (const call of this.calls) for (const value of valuesOf(call)) values.add(value);
+      this.#values = values;
+    }
+    for (const owner of owners) if (this.#values.has(owner)) return true;
+    return false;
+  }
+
+  /** Returns whether the client has just seen the lease with GET, so it can compare the owner. */
+  hasChecked({ key, token }: Lease): boolean {
+    return this.knowledge.recent.hasRead(this.caller, key, { token, atMs: this.keyspace.nowMs });
+  }
+
+  /** Returns the lapses of a key that requests without an owner may belong to. */
+  ownLapses({ db, key }: Pick<Lease, 'db' | 'key'>): readonly Lapse[] {
+    const lapses = this.knowledge.lapses.of(key, this.keyspace.nowMs);
+    if (lapses.length === 0) return lapses;
+    return lapses.filter(
+      ({ lease, isLock, holder }) => lease.db === db && isLock && isSameClient(holder, this.sender),
+    );
+  }
+
+  /** Returns whether the lease is known to be a lock, and not a cached value or a counter. */
+  isLock(lease: Lease): boolean {
+    return isClaimed(lease) || lease.type === 'holders' || this.knowledge.guards(lease.key);
+  }
+
+  /** Returns why a change of the current lease may come from a late holder; undefined if not. */
+  suspect(current: Lease): Suspicion | undefined {
+    const all = this.ownLapses(current);
+    if (all.length === 0) return undefined;
+    // A release that was withheld may be sent again.
+    const lapses = all.filter(
+      ({ lease, isReleased, meeting }) =>
+        lease.token !== current.token && (!isReleased || meeting?.token === current.token),
+    );
+    const owners = ownersOf(current);
+    if (lapses.length === 0 || !(this.isLock(current) || owners.some(looksRandom)))
+      return undefined;
+    const holder = findAcquirer(current);
+    const isOwn = isSameClient(this.sender, holder);
+    const named = lapses.find((lapse) => this.names(lapse.owners));
+    if (this.names(owners)) {
+      // An owner such as `1` proves nothing if other clients use it too.
+      const isConstant = named?.owners[0] === current.value && !looksRandom(current.value);
+      return named !== undefined && isConstant && !isOwn ? certain(named) : undefined;
+    }
+    if (named !== undefined) return certain(named);
+    if (!isOwn) return certain(this.likeliest(lapses));
+    if (holder === undefined || current.type !== 'string') return undefined;
+    if (this.hasChecked(current)) return undefined;
+    const owed = lapses.filter(({ isWaived }) => !isWaived);
+    return this.#suspectOwn(owed, holder);
+  }
+
+  /** Returns the oldest open lapse, preferably of the request's connection. */
+  likeliest(lapses: readonly Lapse[]): Lapse | undefined {
+    const open = lapses.filter(({ isReleased }) => !isReleased);
+    return open.find((lapse) => this.#isHere(lapse)) ?? open[0] ?? lapses[0];
+  }
+
+  /**
+   * The client has both the current lease and a lapse. Outside of pools, the connection shows which
+   * of them it means. Otherwise only the number of releases does: the first one is in doubt.
+   */
+  #suspectOwn(lapses: readonly Lapse[], holder: Sender): Suspicion | undefined {
+    const { recent } = this.knowledge;
+    const { address, name } = this.sender;
+    if (!recent.isPooled(address)) {
+      const here = lapses.find((lapse) => this.#isHere(lapse));
+      const isHolder = address === holder.address;
+      if (isHolder && here === undefined) return undefined;
+      if (!isHolder && here !== undefined && name === '') return certain(here);
+    }
+    const lapse = this.likeliest(
+      lapses.filter(
+        ({ isReleased, doubtUntilMs, holder, lease }) =>
+          !isReleased && doubtUntilMs >= this.keyspace.nowMs && !recent.hasLeft(holder, lease),
+      ),
+    );
+    return lapse && { lapse, isCertain: false };
+  }
+
+  #isHere({ holder }: Lapse): boolean {
+    return holder.address === this.caller.peerAddress;
+  }
+}
+
+/** Returns the arguments that may be owners. Some libraries pass the owner as a key of a script. */
+export function valuesOf(call: Call): readonly ByteString[] {
+  return call.args.slice(isScript(call) ? 4 : 2);
+}
+
+export function isScript({ args }: Call): boolean {
+  return /^eval/i.test(args[0] ?? '');
+}
+
+function certain(lapse: Lapse | undefined): Suspicion | undefined {
+  return lapse && { lapse, isCertain: true };
+}

@@ -1,0 +1,136 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { grantedAtMs } from '../keyspace/grant.ts';
+import { defaultUserName } from '../keyspace/lease.ts';
+import type { Client } from './client.ts';
+import type { Finding, FindingKind } from './finding.ts';
+import type { Lapse } from './lapses.ts';
+
+/** What a request did to a lock, or tried to do. */
+export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
+
+/** Why the requests of a Redlock library got no votes. */
+export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-members';
+
+const remedies: Readonly<Record<FindingKind, string>> = {
+  'lock-taken-away':
+    'Acquire with SET NX, and release or extend only if the value is still your own, in a script ' +
+    'or with IFEQ. Until the client does so, --guard-locks protects these keys.',
+  'late-holder':
+    'Give the lease more time than the work can take, or extend it while the work runs. To stop ' +
+    "a late holder's writes, check fencing tokens.",
+  'no-expiry':
+    'Set the expiry in the command that acquires the lock, as in SET key owner NX PX 30000. ' +
+    'Until the client does so, --max-ttl limits how long the lock stays.',
+  'redlock-without-quorum':
+    'Give the library one address, or see docs/clients.md#redlock-libraries for a list of nodes.',
+  'close-call': 'Give the lease more time, or extend it earlier.',
+};
+
+export function remedyOf({ kind }: Pick<Finding, 'kind'>): string {
+  return remedies[kind];
+}
+
+/** Returns the message of a finding: its key, and the sentences that aren't empty. */
+export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
+  const isLong = key.length > limits.keyPatternBytesMax;
+  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
+  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
+}
+
+const verbs: Readonly<Record<Action, string>> = {
+  release: 'released it',
+  extend: 'extended it',
+  shorten: 'changed its expiry',
+  replace: 'set it again',
+  check: 'checked its owner, to release or extend it,',
+};
+
+export function lateSentence(client: Client, action: Action, lapse: Lapse, atMs: number): string {
+  const { lease, ending, endedBy } = lapse;
+  const lengthMs = lease.expiresAtMs - grantedAtMs(lease);
+  const end =
+    ending === 'expired'
+      ? `its ${durationOf(lengthMs)} lease had expired`
+      : `${nameOf(endedBy)} had ${ending === 'forced' ? 'forced its release' : 'taken it away'}`;
+  return `${nameOf(client)} ${verbs[action]} ${durationOf(atMs - lease.expiresAtMs)} after ${end}.`;
+}
+
+/** A lease that began after a lapse. */
+export interface Successor {
+  readonly holder: Client | undefined;
+  readonly isCurrent: boolean;
+}
+
+export function successorSentence(next: Successor | undefined, isOverlap: boolean): string {
+  if (next === undefined) return 'No other lease began meanwhile.';
+  const held = next.isCurrent ? 'has held it since' : 'held it meanwhile';
+  return `${nameOf(next.holder)} ${held}${isOverlap ? ', so both were working' : ''}.`;
+}
+
+export function takenSentence(action: Action, holder: Client | undefined): string {
+  const verb = action === 'release' || action === 'replace' ? 'ended' : 'changed';
+  return `That ${verb} the lease of ${nameOf(holder)}, so both were working.`;
+}
+
+export const guardedSentence = 'The guard withheld the change.';
+
+export function overwriteSentence(
+  client: Client,
+  holder: Client | undefined,
+  isGuarded: boolean,
+): string {
+  const verb = isGuarded ? 'tried to overwrite' : 'overwrote';
+  return `${nameOf(client)} ${verb} it without NX while ${nameOf(holder)} held it.`;
+}
+
+export function noExpirySentence(holder: Client, refused: Client): string {
+  return (
+    `${nameOf(holder)} acquired it without an expiry, and ${nameOf(refused)} was refused. ` +
+    'If the holder crashes, the lock stays forever.'
+  );
+}
+
+export function closeCallSentence(
+  client: Client,
+  action: Action,
+  { leftMs, lengthMs }: { readonly leftMs: number; readonly lengthMs: number },
+): string {
+  const left = `${durationOf(leftMs)} of its ${durationOf(lengthMs)} lease left`;
+  return `${nameOf(client)} ${verbs[action]} with ${left}.`;
+}
+
+const atSeveralNodes =
+  'clients requested a lock through several nodes with the same owner. If they use a Redlock ' +
+  'library, it gets no lock or may lose it, so';
+
+const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
+  'no-setting': `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys`,
+  'short-owner':
+    `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
+    `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,
+  'old-members':
+    `${atSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
+    'effect until then',
+  'same-node':
+    'clients requested a lock several times through one node with the same owner, and only one ' +
+    'request can succeed. If they use a Redlock library, list each node only once, and see ' +
+    'whether it needs --unique-owners',
+};
+
+export function redlockSentence(problem: RedlockProblem): string {
+  return `${redlockWarnings[problem]} (docs/clients.md#redlock-libraries)`;
+}
+
+function nameOf(client: Client | undefined): ByteString {
+  if (client === undefined) return 'another client';
+  const { host, user, name } = client;
+  const place = user === defaultUserName ? host : `${user}@${host}`;
+  return name === '' ? place : `${name} (${place})`;
+}
+
+function durationOf(ms: number): string {
+  if (ms < 1_000) return `${Math.max(0, Math.round(ms))} ms`;
+  const [unit, unitMs] = ms < 120_000 ? ['s', 1e3] : ms < 7_200_000 ? ['min', 6e4] : ['h', 3.6e6];
+  return `${Number((ms / unitMs).toFixed(1))} ${unit}`;
+}

@@ -1,0 +1,123 @@
+import { expect, test } from 'vitest';
+import { Clinic, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
+
+/** Each step is a pause in ms, or a command of `a`, its second connection `a2`, or `b`. */
+const programs: Record<string, readonly (string | number)[]> = {
+  'a throttle': ['a SET k 1 NX PX 1000', 'b SET k 1 NX PX 1000', 1_500, 'b SET k 1 NX PX 1000'],
+  'a throttle that is read and reset': [
+    ...['a SET k 1 NX PX 1000', 1_500, 'b SET k 1 NX PX 1000', 'a GET k', 'a PTTL k', 1_500],
+    'a DEL k',
+  ],
+  'a throttle that renews its expiry after each attempt': [
+    ...['a SET k 1 NX PX 1000', 1_500, 'b SET k 1 NX PX 1000'],
+    ...['a SET k 1 NX PX 1000', 'a PEXPIRE k 1000'],
+  ],
+  'a rate limit': [
+    ...['a SET k 0 NX PX 1000', 'a INCR k', 'b INCR k', 1_500, 'b SET k 0 NX PX 1000'],
+    ...['b INCR k', 'a SET k 0 NX PX 1000', 'a INCR k', 950, 'a PEXPIRE k 1000'],
+  ],
+  'a counter': ['a SETNX k 0', 'b SETNX k 0', 'a INCR k', 'b SETNX k 0'],
+  'a cache': [
+    ...[`a SET k ${RANDOM_A} PX 1000`, 1_500, `b SET k ${RANDOM_B} PX 1000`, 'a GET k'],
+    ...[`a SET k ${RANDOM_A} XX PX 1000`, 950, `a SET k ${RANDOM_A} PX 1000`, 'b DEL k', 'a DEL k'],
+  ],
+  'a cache that is filled with NX': [
+    ...['a GET k', 'a SET k {"n":1} NX PX 1000', 1_500, 'b GET k', 'b SET k {"n":2} NX PX 1000'],
+    ...['a GET k', 'a DEL k'],
+  ],
+  'a placeholder that another client replaces': [
+    ...['a SET k pending NX PX 1000', 'b SET k done PX 1000', 'a GET k', 'a DEL k'],
+  ],
+  'a compare-and-set that fails': [
+    ...[`a SET k ${RANDOM_A} NX PX 1000`, 1_500, `a SET k ${RANDOM_B} IFEQ ${RANDOM_A} PX 1000`],
+  ],
+  'a pool that has once let a lease expire': [
+    ...['a SET k x NX PX 1000', 1_500, 'a2 SET k y NX PX 1000', 'a DEL k'],
+    ...['a SET k z NX PX 1000', 'a2 DEL k'],
+  ],
+  'a lock that one client acquires and another releases': [
+    ...['a SET k x NX PX 1000', 'b DEL k', 'b SET k y NX PX 1000', 'a DEL k'],
+  ],
+  'a fixed owner that acquires again after an expiry': [
+    ...[
+      'a SET k me NX PX 1000',
+      1_500,
+      'a SET k me NX PX 1000',
+      'a release k me',
+      'a release k me',
+    ],
+  ],
+  'the clean-up after a refused attempt': [
+    ...['a SET k me NX PX 1000', 1_500, 'b SET k you NX PX 1000'],
+    ...['a SET k me NX PX 1000', 'a release k me'],
+  ],
+  'the clean-up after a lost reply': [
+    ...[`a SET k ${RANDOM_A} NX PX 1000`, `a2 SET k ${RANDOM_A} NX PX 1000`, 1_500],
+    ...['b SET k you NX PX 1000', `a2 release k ${RANDOM_A}`],
+  ],
+  'a release that is sent twice': [
+    ...['a SET k x NX PX 1000', 'a release k x', 'b SET k y NX PX 1000', 'a2 release k x'],
+  ],
+  'a holder whose lock an operator has released': [
+    ...['a SET k x NX PX 1000', 'b KFORCE k', 'b SET k y NX PX 1000', 'a release k x'],
+  ],
+  'the same key in another database': [
+    ...['a SET k x NX PX 1000', 1_500, 'b SELECT 1', 'b SET k y NX PX 1000', 'a SELECT 1'],
+    ...['a release k x', 'a DEL k'],
+  ],
+};
+
+test.each(Object.entries(programs))('%s causes no finding', (_, steps) => {
+  const clinic = new Clinic({ nodeCount: 3 });
+  const clients = { a: clinic.billing, a2: clinic.open('billing', '10.0.0.7'), b: clinic.mailer };
+  for (const step of steps) {
+    if (typeof step === 'number') {
+      clinic.wait(step);
+      continue;
+    }
+    const [name = '', command, ...rest] = step.split(' ');
+    const client = Reflect.get(clients, name);
+    const line = rest.join(' ');
+    const reply =
+      command === 'release' ? client.eval(RELEASE, line) : client.say(`${command} ${line}`);
+    expect(String(reply)).not.toMatch(/^ERR/);
+  }
+  expect(clinic.summary()).toEqual([]);
+});
+
+test('a script that only asks whether its owner holds the lock causes no finding', () => {
+  const clinic = new Clinic().handOver();
+  clinic.billing.eval("return redis.call('get',KEYS[1])==ARGV[1]", 'k a');
+  expect(clinic.summary()).toEqual([]);
+});
+
+test('a script that is refused with a fixed owner causes no finding', () => {
+  const script =
+    "local held = redis.call('get',KEYS[1]) if held == ARGV[1] or not held then " +
+    "return redis.call('set',KEYS[1],ARGV[1],'PX',1000) end";
+  const clinic = new Clinic();
+  clinic.billing.eval(script, `k ${RANDOM_A}`);
+  clinic.wait(1_500).mailer.eval(script, `k ${RANDOM_B}`);
+  expect(clinic.billing.eval(script, `k ${RANDOM_A}`)).toBeNull();
+  expect(clinic.summary()).toEqual([]);
+});
+
+test.each([
+  ['the leader', 1],
+  ['a follower', 2],
+])('a release that the failure of %s may have delayed causes no finding', (_, nodeId) => {
+  const clinic = new Clinic({ nodeCount: 3 });
+  clinic.open('billing', '10.0.0.7', nodeId).say('SET k a NX PX 1000');
+  clinic.cluster.kill(nodeId);
+  clinic.cluster.lead(nodeId === 1 ? 2 : 1);
+  expect(clinic.wait(5_000).mailer.say('SET k b NX PX 9000')).toBe('OK');
+  clinic.billing.eval(RELEASE, 'k a');
+  expect(clinic.summary()).toEqual([]);
+});
+
+test('a holder that was already late before a failover is reported', () => {
+  const clinic = new Clinic({ nodeCount: 3 }).handOver().wait(200);
+  clinic.cluster.lead(2);
+  clinic.billing.eval(RELEASE, 'k a');
+  expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+});

@@ -1,0 +1,233 @@
+import { describe, expect, test } from 'vitest';
+import { Clinic, EXTEND, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
+
+type Send = (patient: Patient) => unknown;
+
+const HASH_ACQUIRE =
+  "if redis.call('exists',KEYS[1])==0 or redis.call('hexists',KEYS[1],ARGV[2])==1 then " +
+  "redis.call('hincrby',KEYS[1],ARGV[2],1) redis.call('pexpire',KEYS[1],ARGV[1]) return nil end " +
+  "return redis.call('pttl',KEYS[1])";
+
+const HASH_RELEASE =
+  "if redis.call('hexists',KEYS[1],ARGV[1])==0 then return end return redis.call('del',KEYS[1])";
+
+describe('a late holder', () => {
+  const requests: Record<string, Send> = {
+    'a release script': (late) => late.eval(RELEASE, 'k a'),
+    'an extension script': (late) => late.eval(EXTEND, 'k a 5000'),
+    'DELEX IFEQ': (late) => late.say('DELEX k IFEQ a'),
+    DELIFEQ: (late) => late.say('DELIFEQ k a'),
+    'SET IFEQ': (late) => late.say('SET k a IFEQ a PX 5000'),
+    KUNLOCK: (late) => late.say('KUNLOCK k a'),
+    KEXTEND: (late) => late.say('KEXTEND k a 5000'),
+    KMUNLOCK: (late) => late.say('KMUNLOCK 1 k a'),
+    'a transaction': (late) => late.exec('INCR other', 'DELEX k IFEQ a'),
+    'WATCH and GET': (late) => [late.say('WATCH k'), late.say('GET k'), late.say('UNWATCH')],
+  };
+
+  describe.each([1, 3])('on %i nodes', (nodeCount) => {
+    test.each(Object.entries(requests))('is found by %s, once', (_, send) => {
+      const clinic = new Clinic({ nodeCount }).handOver();
+      send(clinic.billing);
+      send(clinic.billing);
+      expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+      expect(clinic.mailer.say('GET k')).toBe('b');
+    });
+  });
+
+  test('is described with both clients and the times', () => {
+    const clinic = new Clinic();
+    clinic.billing.say('SET report a NX PX 30000');
+    clinic.wait(31_000).mailer.say('SET report b NX PX 30000');
+    clinic.wait(3_200).billing.eval(RELEASE, 'report a');
+    expect(clinic.messages).toEqual([
+      'report: billing (10.0.0.7) released it 4.2 s after its 30 s lease had expired. ' +
+        'mailer (10.0.0.9) has held it since, so both were working.',
+    ]);
+  });
+
+  test('is not serious if no other lease began', () => {
+    const clinic = new Clinic();
+    clinic.billing.say('SET k a NX PX 1000');
+    expect(clinic.wait(1_500).billing.say('SET k a XX PX 1000')).toBeNull();
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
+    expect(clinic.messages[0]).toMatch(/No other lease began meanwhile\.$/);
+  });
+
+  test.each<[string, Send]>([
+    ['a script', (late) => late.eval(RELEASE, 'k a')],
+    ['DEL', (late) => late.say('DEL k')],
+  ])('overlaps with a lease that is already released, and sends %s', (_, send) => {
+    const clinic = new Clinic().handOver();
+    clinic.mailer.say('DEL k');
+    send(clinic.billing);
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+    expect(clinic.messages[0]).toMatch(/mailer \(10\.0\.0\.9\) held it meanwhile, so both/);
+  });
+
+  test('is found if the lock is a hash, whose acquisitions name the owner too', () => {
+    const clinic = new Clinic();
+    const { billing, mailer } = clinic;
+    billing.eval(HASH_ACQUIRE, `k 1000 ${RANDOM_A}:1`);
+    clinic.wait(1_500);
+    mailer.eval(HASH_ACQUIRE, `k 1000 ${RANDOM_B}:1`);
+    billing.eval(HASH_RELEASE, `k ${RANDOM_A}:1`);
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+    clinic.wait(1_500);
+    billing.eval(HASH_ACQUIRE, `k 9000 ${RANDOM_A}:1`);
+    expect(mailer.eval(HASH_ACQUIRE, `k 1000 ${RANDOM_B}:1`)).toBe(9_000);
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+  });
+
+  test('of a semaphore overlaps with no other permit', () => {
+    const clinic = new Clinic();
+    clinic.billing.say('KLOCK k a 1000 LIMIT 2');
+    clinic.mailer.say('KLOCK k b 9000 LIMIT 2');
+    expect(clinic.wait(1_500).billing.say('KUNLOCK k a')).toBe(0);
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
+  });
+
+  test('is found by its GET, once it is known to compare owners itself', () => {
+    const clinic = new Clinic();
+    for (const line of [`SET job:1 ${RANDOM_A} NX PX 1000`, 'GET job:1', 'DEL job:1']) {
+      clinic.billing.say(line);
+    }
+    clinic.handOver('job:2', [RANDOM_A, RANDOM_B]).billing.say('GET job:2');
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+  });
+
+  test('leaves no trace of the rehearsal of its request', () => {
+    const clinic = new Clinic().handOver();
+    const { node } = clinic.billing.client;
+    const script = `redis.call('incr','runs') redis.call('publish','c','m') ${RELEASE}`;
+    clinic.mailer.say('WATCH k');
+    const { hitCount } = node.partition(1).keyspace.counts;
+    clinic.billing.eval(script, 'k a');
+    expect(node.partition(1).keyspace.counts.hitCount).toBe(hitCount + 1);
+    expect(node.heard).toHaveLength(1);
+    expect(clinic.mailer.exec('GET runs', 'GET k')).toEqual(['1', 'b']);
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+  });
+});
+
+describe('a lock is taken away', () => {
+  test.each<[string, Send]>([
+    ['DEL', (late) => late.say('DEL k')],
+    ['UNLINK', (late) => late.say('UNLINK x k')],
+    ['GETDEL', (late) => late.say('GETDEL k')],
+    ['PEXPIRE', (late) => [late.say('PEXPIRE k 50'), late.say('PEXPIRE k 60')]],
+    ['a longer expiry', (late) => late.say('EXPIRE k 60')],
+    ['PERSIST', (late) => late.say('PERSIST k')],
+    ['SET', (late) => late.say('SET k new PX 1000')],
+    ['a script', (late) => late.eval("return redis.call('del',KEYS[1])", 'k')],
+    ['a transaction', (late) => late.exec('DEL k', 'DEL k')],
+  ])('by %s from a late holder', (_, send) => {
+    const clinic = new Clinic({ nodeCount: 3 }).handOver();
+    send(clinic.billing);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test('by SET XX, which also names the late holder', () => {
+    const clinic = new Clinic().handOver();
+    clinic.billing.say('SET k a XX PX 1000');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !', 'late-holder billing 1 !']);
+  });
+
+  test('by a script, if all clients use the same owner', () => {
+    const clinic = new Clinic().handOver('k', ['1', '1']);
+    expect(clinic.billing.eval(RELEASE, 'k 1')).toBe(1);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !', 'late-holder billing 1 !']);
+  });
+
+  test('by each victim in turn', () => {
+    const clinic = new Clinic().handOver();
+    clinic.billing.say('DEL k');
+    clinic.cron.say('SET k c NX PX 30000');
+    clinic.wait(100).mailer.say('DEL k');
+    expect(clinic.messages).toEqual([
+      'k: billing (10.0.0.7) released it 500 ms after its 1 s lease had expired. ' +
+        'That ended the lease of mailer (10.0.0.9), so both were working.',
+      'k: mailer (10.0.0.9) released it 100 ms after billing (10.0.0.7) had taken it away. ' +
+        'That ended the lease of cron (10.0.0.5), so both were working.',
+    ]);
+  });
+
+  test('without blame for a victim whose lease was shortened', () => {
+    const clinic = new Clinic().handOver();
+    clinic.billing.say('PEXPIRE k 50');
+    clinic.wait(500).mailer.eval(RELEASE, 'k b');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test('through another connection of a pool', () => {
+    const clinic = new Clinic().handOver();
+    clinic.open('billing', '10.0.0.7').say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test('between programs on one host that have no names', () => {
+    const clinic = new Clinic();
+    const [first, second] = [clinic.open(), clinic.open()];
+    first.say('SET k 1 NX PX 1000');
+    clinic.wait(1_500);
+    second.say('SET k 1 NX PX 1000');
+    first.say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
+  });
+
+  test('by a client that overwrites a random owner with its own', () => {
+    const clinic = new Clinic();
+    clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
+    clinic.billing.say(`SET k ${RANDOM_A} PX 9000`);
+    clinic.mailer.eval(RELEASE, `k ${RANDOM_B}`);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test('by any overwrite, once the victim shows that it was a lock', () => {
+    const clinic = new Clinic();
+    clinic.mailer.say('SET k b NX PX 9000');
+    clinic.billing.say('SET k a PX 9000');
+    expect(clinic.summary()).toEqual([]);
+    clinic.mailer.say('DELEX k IFEQ b');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+});
+
+describe('a lock without an expiry', () => {
+  test.each(['SETNX k a', 'SET k a NX'])('is reported once, when a rival meets %s', (line) => {
+    const clinic = new Clinic({ nodeCount: 3 });
+    clinic.billing.say(line);
+    expect(clinic.summary()).toEqual([]);
+    for (let count = 0; count < 3; count += 1) clinic.mailer.say('SET k b NX PX 1000');
+    expect(clinic.summary()).toEqual(['no-expiry billing 1']);
+  });
+});
+
+describe('a close call', () => {
+  test.each<[string, Send]>([
+    ['DEL', (holder) => holder.say('DEL k')],
+    ['a release script', (holder) => holder.eval(RELEASE, 'k a')],
+    ['an extension', (holder) => holder.say('KEXTEND k a 10000')],
+  ])('is %s with under a tenth of the time left', (_, send) => {
+    for (const [waitMs, expected] of [
+      [8_900, []],
+      [9_100, ['close-call billing 1']],
+    ] as const) {
+      const clinic = new Clinic();
+      clinic.billing.say('SET k a NX PX 10000');
+      send(clinic.wait(waitMs).billing);
+      expect(clinic.summary()).toEqual(expected);
+    }
+  });
+
+  test('is measured against the last extension', () => {
+    const clinic = new Clinic();
+    clinic.billing.say('KLOCK k a 1000');
+    for (let count = 0; count < 40; count += 1) clinic.wait(500).billing.say('KEXTEND k a 1000');
+    expect(clinic.summary()).toEqual([]);
+    clinic.wait(950).billing.say('KUNLOCK k a');
+    expect(clinic.messages).toEqual([
+      'k: billing (10.0.0.7) released it with 50 ms of its 1 s lease left.',
+    ]);
+  });
+});

@@ -1,0 +1,80 @@
+import { expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { patternOf } from '../../src/doctor/finding.ts';
+import { decodeNote, noteChannel } from '../../src/doctor/note.ts';
+import { Clinic, RELEASE } from './clinic.ts';
+
+test.each([
+  ['report', 'report'],
+  ['order:42:lock', 'order:*:lock'],
+  ['job-17', 'job-*'],
+  ['lock:{user_7}', 'lock:{user_*}'],
+  ['lock:deadbeef-cafe-4c89-bafb-ff5af830be8a', 'lock:*'],
+  ['mail/ann@example.com', 'mail/*'],
+  ['x'.repeat(300), `${'x'.repeat(limits.keyPatternBytesMax)}*`],
+])('the pattern of %s is %s', (key, pattern) => {
+  expect(patternOf(key)).toBe(pattern);
+});
+
+/** Makes `billing` late on each key, by 500 ms more than on the one before. */
+function beLate(clinic: Clinic, keys: readonly string[]): void {
+  for (const key of keys) clinic.billing.say(`SET ${key} a NX PX 1000`);
+  clinic.wait(1_000);
+  for (const key of keys) clinic.wait(500).billing.eval(RELEASE, `${key} a`);
+}
+
+test('every node returns the groups of all partitions, also after the leader has died', () => {
+  const clinic = new Clinic({ nodeCount: 3, partitionCount: 4 });
+  clinic.cluster.leadOne(2, 2);
+  beLate(clinic, ['job:1', 'job:2', 'job:3', 'job:4', 'job:5']);
+  const expected = [{ pattern: 'job:*', count: 5, key: 'job:5', 'worst-ms': 2_500, overlaps: 0 }];
+  for (const id of [1, 2, 3])
+    expect(clinic.groups(clinic.open('', 'h', id))).toMatchObject(expected);
+  expect(clinic.cluster.nodes.flatMap(({ log }) => log.doctorEvents)).toHaveLength(5);
+  clinic.cluster.kill(1);
+  clinic.cluster.lead(3);
+  expect(clinic.groups()).toMatchObject(expected);
+});
+
+test('a user sees only the findings of keys that it may read', () => {
+  const clinic = new Clinic();
+  beLate(clinic, ['job:1', 'job:2', 'secret']);
+  clinic.cron.say('ACL SETUSER ann on >pw ~job:1 %W~secret +@all');
+  clinic.cron.say('AUTH ann pw');
+  expect(clinic.groups(clinic.cron)).toMatchObject([{ count: 1, key: 'job:1', 'worst-ms': 500 }]);
+});
+
+test('many groups displace no serious one', () => {
+  const clinic = new Clinic().handOver();
+  clinic.billing.say('DEL k');
+  const count = limits.findingGroupCountMax + 10;
+  for (let at = 0; at < count; at += 1) {
+    clinic.open(`worker-${at}`).say(`SETNX lock:${at} a`);
+    clinic.mailer.say(`SETNX lock:${at} b`);
+  }
+  expect(clinic.cron.say('KDOCTOR')).toMatchObject({ omitted: 11 });
+  expect(clinic.summary()[0]).toBe('lock-taken-away billing 1 !');
+});
+
+test('a flood of throttles displaces the lapse of no other key', () => {
+  const clinic = new Clinic({ partitionCount: 32 }).handOver('{k}');
+  const script = "for at = 1, 1000 do redis.call('set', KEYS[1] .. at, 1, 'NX', 'PX', 10) end";
+  for (let round = 0; round < 5; round += 1) {
+    clinic.cron.eval(script, `{k}:throttle:${round}:`);
+    clinic.wait(100);
+  }
+  const remembered = (key: string): number =>
+    clinic.cluster.node(1).partitions.flatMap(({ doctor }) => doctor.lapses.of(key, 0)).length;
+  expect([remembered('{k}:throttle:0:1'), remembered('{k}:throttle:4:1000')]).toEqual([0, 1]);
+  clinic.billing.say('DEL {k}');
+  expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+});
+
+test('clients can neither forge notes nor receive them', () => {
+  const clinic = new Clinic().handOver();
+  expect(clinic.cron.say(`SPUBLISH ${noteChannel} {}`)).toMatch(/^ERR .* is reserved/);
+  expect(clinic.cron.say('KDOCTOR 10.0.0.7:1')).toMatch(/^ERR wrong number of arguments/);
+  clinic.billing.say('DEL k');
+  expect(clinic.cluster.node(1).heard).toEqual([]);
+  for (const message of ['', 'null', '{"db":0}']) expect(decodeNote(message)).toBeUndefined();
+});
