@@ -39,6 +39,11 @@ export function isSameClient(one: Client, other: Client | undefined): boolean {
   return one.host === other?.host && one.name === other.name && one.user === other.user;
 }
 
+/** StackExchange.Redis names all programs of a machine alike, unless they choose a name. */
+export function hasOwnName({ name }: Pick<Client, 'name'>): boolean {
+  return name !== '' && !name.includes('(SE.Redis-v');
+}
+
 export function idOfClient({ host, user, name }: Client): ByteString {
   return `${host} ${user} ${name}`;
 }

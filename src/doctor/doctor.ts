@@ -5,7 +5,12 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import type { Change, LockWatcher, Observation, SetCondition } from '../keyspace/lock-watcher.ts';
-import { type Examiner, examineObservation, examineOwners } from './examination.ts';
+import {
+  type Examiner,
+  examineObservation,
+  examineOwners,
+  isRoutineRelease,
+} from './examination.ts';
 import type { DoctorEvent } from './finding.ts';
 import { Groups } from './groups.ts';
 import { guardChange, guardSet, type Withheld } from './guard.ts';
@@ -23,6 +28,13 @@ export interface DoctorHost {
   readonly observer: { doctorEvent(event: DoctorEvent): void };
   wallMicros(): number;
 }
+
+type ClientWork = { readonly caller: Holder } & (
+  | ({ readonly kind: 'command' } & Call)
+  | { readonly kind: 'transaction'; readonly queue: readonly Call[] }
+);
+
+export type RedlockReport = readonly [Lease, RedlockProblem];
 
 const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMicros: () => 0 };
 
@@ -42,11 +54,11 @@ export class Doctor implements LockWatcher, Knowledge {
   sinceMs = 0;
   #host = NO_HOST;
   readonly #wallMs = (): number => this.#host.wallMicros() / 1_000;
-  readonly #publish = (note: Note): void => this.#publishNote(note);
+  #keyspace: Keyspace | undefined = undefined;
   /** The running request; undefined if it isn't a client's. */
+  #work: ClientWork | undefined = undefined;
   #visit: Visit | undefined = undefined;
   #observations: (Observation | Withheld)[] = [];
-  #isExamining = false;
 
   /** @param partitionCount the partitions of a node share the limits */
   constructor(partitionCount = 1) {
@@ -71,31 +83,38 @@ export class Doctor implements LockWatcher, Knowledge {
   }
 
   /** Starts to watch a request. Call `end` or `cancel` after it has run. */
-  begin(keyspace: Keyspace, caller: Holder, calls: readonly Call[]): void {
-    this.#visit = caller.peerAddress === '' ? undefined : new Visit(this, keyspace, caller, calls);
-    if (this.#observations.length > 0) this.#observations = [];
+  begin(keyspace: Keyspace, work: ClientWork): void {
+    this.#keyspace = keyspace;
+    this.#work = work.caller.peerAddress === '' ? undefined : work;
   }
 
-  /** Examines the request, and adds the notes about it to the effects of the turn. */
-  end(examiner: Examiner, redlock?: readonly [Lease, RedlockProblem]): void {
-    const visit = this.#visit;
+  /**
+   * Examines the request, and adds the notes about it to the effects of the turn.
+   *
+   * @param keys its keys, unless it is a transaction
+   */
+  end(examiner: Examiner, keys?: readonly ByteString[], redlock?: RedlockReport): void {
     const observations = this.#observations;
-    const isPlain = observations.length === 0 && this.lapses.isEmpty && redlock === undefined;
-    if (visit !== undefined && !isPlain) {
-      this.#isExamining = true;
-      const report = new Reporter(visit, observations, this.#wallMs, this.#publish);
-      if (redlock !== undefined) report.redlock(...redlock);
-      for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
-      if (!this.lapses.isEmpty)
-        for (const call of visit.calls) examineOwners(report, call, examiner);
-      this.#isExamining = false;
-    }
-    this.#visit = undefined;
+    const mayBeLate = keys === undefined ? !this.lapses.isEmpty : this.lapses.hasAny(keys);
+    const isRoutine = observations.length === 0 && !mayBeLate && redlock === undefined;
+    const visit = isRoutine ? undefined : this.#findVisit();
+    // The rehearsals of the examination are neither observed nor guarded.
+    this.cancel();
+    if (visit === undefined) return;
+    const report = new Reporter(visit, observations, this.#wallMs, (note) => {
+      visit.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+      this.#applyNote(note);
+    });
+    if (redlock !== undefined) report.redlock(...redlock);
+    for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
+    if (mayBeLate) for (const call of visit.calls) examineOwners(report, call, examiner);
   }
 
   /** Forgets a request that has been rolled back. */
   cancel(): void {
+    this.#work = undefined;
     this.#visit = undefined;
+    if (this.#observations.length > 0) this.#observations = [];
   }
 
   /** Applies a committed note. */
@@ -133,43 +152,52 @@ export class Doctor implements LockWatcher, Knowledge {
     });
   }
 
-  observe(observation: Observation | Withheld): void {
-    if (this.#visit !== undefined && !this.#isExamining) this.#observations.push(observation);
+  observe(seen: Observation | Withheld): void {
+    if (this.#work === undefined || this.#keyspace === undefined) return;
+    const isRoutine =
+      seen.kind === 'change' &&
+      seen.change === 'release' &&
+      isRoutineRelease(this, this.#work.caller, seen.lease, this.#keyspace.nowMs);
+    if (!isRoutine) this.#observations.push(seen);
   }
 
   isCacheFill(key: ByteString, value: ByteString): boolean {
-    const visit = this.#visit;
-    if (visit === undefined) return false;
-    const miss = { token: 0, atMs: visit.keyspace.nowMs };
-    return this.recent.hasRead(visit.caller, key, miss) && !looksRandom(value);
+    if (this.#work === undefined || this.#keyspace === undefined) return false;
+    const isMissed = this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs);
+    return isMissed && !looksRandom(value);
   }
 
   get isGuarding(): boolean {
-    return this.#host.guardedLocks !== undefined && !this.#isExamining;
+    return this.#host.guardedLocks !== undefined && this.#work !== undefined;
   }
 
   withholds(lease: Lease, change: Change): boolean {
-    return this.#isWithheld(this.#visit && guardChange(this.#visit, lease, change));
+    const visit = this.lapses.has(lease.key) ? this.#findVisit() : undefined;
+    return this.#isWithheld(visit && guardChange(visit, lease, change));
   }
 
   refusesSet(lease: Lease, value: ByteString, condition: SetCondition): boolean {
-    return this.#isWithheld(this.#visit && guardSet(this.#visit, lease, value, condition));
+    const visit = this.#findVisit();
+    return this.#isWithheld(visit && guardSet(visit, lease, value, condition));
   }
 
   mayWithhold(key: ByteString): boolean {
-    const nowMs = this.#visit?.keyspace.nowMs ?? 0;
-    const isConstant = ({ owners }: { owners: readonly ByteString[] }) => !owners.some(looksRandom);
-    return this.lapses.of(key, nowMs).some(isConstant) && this.guards(key);
+    const lapses = this.lapses.of(key, this.#keyspace?.nowMs ?? 0);
+    return lapses.some(({ owners }) => !owners.some(looksRandom)) && this.guards(key);
+  }
+
+  /** Most requests need no visit, so it is created on demand. */
+  #findVisit(): Visit | undefined {
+    const work = this.#work;
+    if (work === undefined || this.#keyspace === undefined) return undefined;
+    const calls = work.kind === 'command' ? [work] : work.queue;
+    this.#visit ??= new Visit(this, this.#keyspace, work.caller, calls);
+    return this.#visit;
   }
 
   #isWithheld(withheld: Withheld | undefined): boolean {
     if (withheld !== undefined) this.observe(withheld);
     return withheld !== undefined;
-  }
-
-  #publishNote(note: Note): void {
-    this.#visit?.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
-    this.#applyNote(note);
   }
 
   #applyNote({ db, key, client, finding, update, victim }: Note): void {

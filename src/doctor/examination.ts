@@ -2,18 +2,17 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { grantedAtMs, isClaimed, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
-import { type Lease, NEVER } from '../keyspace/lease.ts';
+import { type Holder, type Lease, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
 import { findAcquirer, isSameClient } from './client.ts';
 import type { Withheld } from './guard.ts';
 import type { Lapse } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
 import type { Reporter } from './reporter.ts';
-import { type Call, isScript, type Visit, valuesOf } from './visit.ts';
+import { type Call, isScript, type Knowledge, type Visit, valuesOf } from './visit.ts';
 
 /*
  * Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules.
- * They run for every request, so each one starts with its cheapest test.
  */
 
 /** The functions of the examination that need the commands themselves. */
@@ -25,6 +24,25 @@ export interface Examiner {
 }
 
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
+
+/** Returns whether a release is one that no rule concerns, as nearly all are. */
+export function isRoutineRelease(
+  { lapses, recent }: Knowledge,
+  caller: Holder,
+  lease: Lease,
+  nowMs: number,
+): boolean {
+  const { key, token } = lease;
+  if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
+  const isKnown = isGrantTo(lease, caller) || recent.isPooled(caller.peerAddress);
+  return isKnown && !recent.hasRead(caller, key, token, nowMs);
+}
+
+/** No time to live is longer than the whole lease. */
+function mayBeClose(lease: Lease, nowMs: number): boolean {
+  const { expiresAtMs } = lease;
+  return expiresAtMs !== NEVER && 10 * (expiresAtMs - nowMs) < expiresAtMs - grantedAtMs(lease);
+}
 
 /** Examines one thing that the request did to a key. */
 export function examineObservation(report: Reporter, seen: Observation | Withheld): void {
@@ -138,17 +156,18 @@ function examineHandover(visit: Visit, lease: Lease): void {
 
 function examineOverwrite(report: Reporter, lease: Lease): void {
   const { visit } = report;
-  if (!isClaimed(lease) || lease.expiresAtMs === NEVER) return;
+  if (lease.expiresAtMs === NEVER || !(visit.isLock(lease) || looksRandom(lease.value))) return;
   const after = visit.keyspace.peek(lease.db, lease.key);
   if (after === undefined || after.token === lease.token) return;
   const isOwn = visit.knowledge.recent.isSameProgram(visit.sender, findAcquirer(lease));
   if (isOwn || visit.names(ownersOf(lease))) {
     if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(visit, after);
-  } else if (looksRandom(lease.value) && looksRandom(after.value) && after.expiresAtMs !== NEVER) {
-    report.overwritten(lease);
-  } else {
-    report.victim(lease, 'overwritten');
+    return;
   }
+  // Either is too little alone: caches are filled with NX, or hold random values.
+  const areOwners = after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
+  if (areOwners && isClaimed(lease)) report.overwritten(lease);
+  else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
 }
 
 /** A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`. */
@@ -160,9 +179,8 @@ function examineCloseCall(report: Reporter, lease: Lease, change: Change): void 
   const { visit } = report;
   const { recent } = visit.knowledge;
   const { nowMs } = visit.keyspace;
+  if (!mayBeClose(lease, nowMs)) return;
   const leftMs = lease.expiresAtMs - nowMs;
-  // No time to live is longer than the whole lease.
-  if (10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease)) return;
   const lengthMs = recent.findTtlMs(lease);
   if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
   if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;

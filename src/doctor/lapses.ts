@@ -73,6 +73,15 @@ export class Lapses {
     return this.#byKey.size === 0;
   }
 
+  has(key: ByteString): boolean {
+    return this.#byKey.size > 0 && this.#byKey.has(key);
+  }
+
+  hasAny(keys: readonly ByteString[]): boolean {
+    for (const key of keys) if (this.has(key)) return true;
+    return false;
+  }
+
   /** Returns the lapses of a key in all databases, oldest first. */
   of(key: ByteString, nowMs: number): readonly Lapse[] {
     const lapses = this.#byKey.get(key)?.lapses ?? NONE;

@@ -3,7 +3,7 @@ import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { type Client, idOfClient, isSameClient, type Sender } from './client.ts';
+import { type Client, hasOwnName, idOfClient, isSameClient, type Sender } from './client.ts';
 import { patternOf } from './finding.ts';
 
 /** The result of a GET: the token of the lease that it found, or 0. */
@@ -63,10 +63,10 @@ export class Recollection {
     this.#readings.set(idOfReading(reader, key), reading, 1);
   }
 
-  /** Returns whether the client's last GET, a moment ago, had this result. */
-  hasRead(reader: Holder, key: ByteString, { token, atMs }: Reading): boolean {
+  /** Returns whether the client's last GET, a moment ago, found this token. */
+  hasRead(reader: Holder, key: ByteString, token: number, nowMs: number): boolean {
     const reading = this.#hasReadings ? this.#readings.find(idOfReading(reader, key)) : undefined;
-    return reading?.token === token && atMs - reading.atMs <= limits.doubtMsMin;
+    return reading?.token === token && nowMs - reading.atMs <= limits.doubtMsMin;
   }
 
   /** Records that the client compares the owner after GET, before it changes such a lock. */
@@ -90,7 +90,7 @@ export class Recollection {
   /** Without names, the programs on a host are one client, so their connections must be related. */
   isSameProgram(one: Sender, other: Sender | undefined): boolean {
     if (other === undefined || !isSameClient(one, other)) return false;
-    if (one.name !== '' || one.address === other.address) return true;
+    if (hasOwnName(one) || one.address === other.address) return true;
     return this.isPooled(one.address) && this.isPooled(other.address);
   }
 
@@ -159,6 +159,7 @@ export class Recollection {
   }
 }
 
-function idOfReading({ peerAddress, name }: Holder, key: ByteString): ByteString {
-  return `${name === '' ? peerAddress : name.slice(0, limits.forwardedNameBytesMax)} ${key}`;
+function idOfReading(reader: Holder, key: ByteString): ByteString {
+  const name = reader.name.slice(0, limits.forwardedNameBytesMax);
+  return `${hasOwnName(reader) ? name : reader.peerAddress} ${key}`;
 }

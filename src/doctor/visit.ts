@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { isClaimed } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
+import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from './client.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
 import type { Recollection } from './recollection.ts';
@@ -66,7 +66,7 @@ export class Visit {
 
   /** Returns whether the client has just seen the lease with GET, so it can compare the owner. */
   hasChecked({ key, token }: Lease): boolean {
-    return this.knowledge.recent.hasRead(this.caller, key, { token, atMs: this.keyspace.nowMs });
+    return this.knowledge.recent.hasRead(this.caller, key, token, this.keyspace.nowMs);
   }
 
   /** Returns the lapses of a key that requests without an owner may belong to. */
@@ -123,12 +123,12 @@ export class Visit {
    */
   #suspectOwn(lapses: readonly Lapse[], holder: Sender): Suspicion | undefined {
     const { recent } = this.knowledge;
-    const { address, name } = this.sender;
+    const { address } = this.sender;
     if (!recent.isPooled(address)) {
       const here = lapses.find((lapse) => this.#isHere(lapse));
       const isHolder = address === holder.address;
       if (isHolder && here === undefined) return undefined;
-      if (!isHolder && here !== undefined && name === '') return certain(here);
+      if (!isHolder && here !== undefined && !hasOwnName(holder)) return certain(here);
     }
     const lapse = this.likeliest(
       lapses.filter(

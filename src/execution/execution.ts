@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { TrialOver } from '../base/meter.ts';
-import type { CommandTable } from '../commands/command.ts';
+import { type CommandTable, keysOf } from '../commands/command.ts';
 import {
   type Caller,
   isRefused,
@@ -53,6 +53,8 @@ export interface ExecutionOptions {
   /** Starts the node's turn if none is open, and updates the time in every partition. */
   readonly beginTurn: () => void;
 }
+
+const NO_KEYS: readonly ByteString[] = [];
 
 const TOO_LARGE = error(
   `ERR the transaction would write more than ${limits.transactionEffectBytesMax} bytes; ` +
@@ -179,12 +181,13 @@ export class Execution {
         if (command === undefined) return unknownHere(work.args);
         const { effectCount } = context.keyspace;
         this.#enter(context, request, work, false);
-        context.doctor.begin(context.keyspace, work.caller, [work]);
+        context.doctor.begin(context.keyspace, work);
         const reply = this.#execute(context, request, command, work.args);
         if (reply === undefined) return undefined;
         const ran = { commandName: command.name, args: work.args, reply, effectCount };
         const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
-        context.doctor.end(this.#rehearsalOf(context), redlock);
+        const keys = context.doctor.lapses.isEmpty ? NO_KEYS : keysOf(command, work.args);
+        context.doctor.end(this.#rehearsalOf(context), keys, redlock);
         return reply;
       }
       case 'transaction': {
@@ -348,7 +351,7 @@ export class Execution {
   ): Reply | undefined {
     const keyspaces = [context.keyspace, this.#meta.keyspace];
     const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
-    context.doctor.begin(context.keyspace, work.caller, work.queue);
+    context.doctor.begin(context.keyspace, work);
     this.#begin(request);
     let reply: Reply | undefined;
     try {

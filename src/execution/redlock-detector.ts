@@ -3,6 +3,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
+import type { RedlockReport } from '../doctor/doctor.ts';
 import type { RedlockProblem } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { grantedAtMs, holderOf } from '../keyspace/grant.ts';
@@ -42,10 +43,7 @@ export class RedlockDetector {
   readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
 
   /** Called after each command. Returns the lock and the problem, if there is one. */
-  check(
-    context: PartitionContext,
-    command: LockCommand,
-  ): readonly [Lease, RedlockProblem] | undefined {
+  check(context: PartitionContext, command: LockCommand): RedlockReport | undefined {
     const { keyspace, caller, db, nodeId, server } = context;
     const { commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);

@@ -65,6 +65,19 @@ describe('a late holder', () => {
     expect(clinic.messages[0]).toMatch(/mailer \(10\.0\.0\.9\) held it meanwhile, so both/);
   });
 
+  test('among the threads of one client is found by the release that is left over', () => {
+    const clinic = new Clinic();
+    const { billing } = clinic;
+    billing.say('SET k a NX PX 1000');
+    clinic.wait(1_500);
+    for (const line of ['SET k b NX PX 9000', 'DEL k', 'SET k c NX PX 9000', 'DEL k']) {
+      billing.say(line);
+    }
+    expect(clinic.summary()).toEqual([]);
+    billing.say('DEL k');
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+  });
+
   test('is found if the lock is a hash, whose acquisitions name the owner too', () => {
     const clinic = new Clinic();
     const { billing, mailer } = clinic;
@@ -165,14 +178,14 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
-  test('between programs on one host that have no names', () => {
+  test.each(['', 'web1(SE.Redis-v2.8.0)'])('between programs on one host named "%s"', (name) => {
     const clinic = new Clinic();
-    const [first, second] = [clinic.open(), clinic.open()];
+    const [first, second] = [clinic.open(name), clinic.open(name)];
     first.say('SET k 1 NX PX 1000');
     clinic.wait(1_500);
     second.say('SET k 1 NX PX 1000');
     first.say('DEL k');
-    expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
+    expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
   });
 
   test('by a client that overwrites a random owner with its own', () => {
@@ -183,12 +196,15 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
-  test('by any overwrite, once the victim shows that it was a lock', () => {
+  test.each([
+    ['b NX', 'a'],
+    [RANDOM_B, RANDOM_A],
+  ])('from SET %s, once the victim shows that it was a lock', (held, written) => {
     const clinic = new Clinic();
-    clinic.mailer.say('SET k b NX PX 9000');
-    clinic.billing.say('SET k a PX 9000');
+    clinic.mailer.say(`SET k ${held} PX 9000`);
+    clinic.billing.say(`SET k ${written} PX 9000`);
     expect(clinic.summary()).toEqual([]);
-    clinic.mailer.say('DELEX k IFEQ b');
+    clinic.mailer.say(`DELEX k IFEQ ${held.split(' ')[0]}`);
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 });

@@ -248,6 +248,16 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         `${bytes(limits.lockHistoryBytesMax)} for all locks of a node`,
       'the oldest are forgotten',
     ],
+    [
+      'groups of findings in `KDOCTOR`',
+      count(limits.findingGroupCountMax),
+      'the oldest of the least serious are forgotten',
+    ],
+    [
+      'expired leases that the doctor and the guard remember',
+      `${count(limits.lapsesPerKeyMax)} per lock, ${bytes(limits.lapseBytesMax)} per node`,
+      'the oldest of the most frequent key patterns are forgotten',
+    ],
     ['clients that use `MONITOR`', count(limits.monitorCountMax), refused],
     ['command in a line of `MONITOR`', bytes(limits.monitorLineBytesMax), 'it is shortened'],
   ],
