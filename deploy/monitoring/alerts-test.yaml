@@ -22,6 +22,8 @@ tests:
       - { series: 'fencepost_audit_events_lost_total{job="fencepost"}', values: 7x240 }
       - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
       - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
+      - { series: 'fencepost_doctor_serious_findings_total{job="fencepost"}', values: 0x20 4x220 }
+      - { series: 'fencepost_doctor_findings_total{job="fencepost", kind="close-call"}', values: 0+9x240 }
       - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="a"}', values: 0x240 }
       - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 0x240 }
       - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="b"}', values: 8000x240 }
@@ -38,6 +40,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostSlowDisk }
       - { eval_time: 1h, alertname: FencepostEventLoopBlocked }
       - { eval_time: 1h, alertname: FencepostLocksExpire }
+      - { eval_time: 1h, alertname: FencepostTwoHolders }
       - { eval_time: 1h, alertname: FencepostMissingCommand }
       - { eval_time: 1h, alertname: FencepostRollbacks }
       - { eval_time: 1h, alertname: FencepostAuditEventsLost }
@@ -133,6 +136,8 @@ tests:
       - { series: 'fencepost_missing_commands_total{command="xadd"}', values: _x200 1x40 }
       - { series: 'fencepost_missing_commands_total{command="sort"}', values: 1+1x240 }
       - { series: 'fencepost_rollbacks_total{limit="time"}', values: 0x200 1x40 }
+      - { series: 'fencepost_doctor_serious_findings_total{instance="a"}', values: 0x200 1x40 }
+      - { series: 'fencepost_doctor_serious_findings_total{instance="b"}', values: 0x210 1x30 }
       - { series: fencepost_audit_events_lost_total, values: 0x200 7x40 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -151,6 +156,7 @@ tests:
           - { labels: '{alertname="FencepostCertificateExpired"}', value: 1 }
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
+          - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }
           - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }
           - { labels: '{alertname="FencepostRollbacks"}', value: 1 }
           - { labels: '{alertname="FencepostAuditEventsLost"}', value: 1 }

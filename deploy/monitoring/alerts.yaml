@@ -170,6 +170,16 @@ groups:
             Their holders crash, hang, or work longer than their time to live. KHISTORY shows who they are. If
             your clients let locks expire on purpose, remove this rule.
 
+      - alert: FencepostTwoHolders
+        expr: sum by (job) (increase(fencepost_doctor_serious_findings_total[15m])) > 0
+        labels:
+          severity: page
+        annotations:
+          summary: 'two clients worked under one lock at once, or a client took away the lock of another'
+          runbook: >-
+            "fencepost doctor --since 1h" names the client, the lock and the remedy: docs/doctor.md. Check the
+            data that the lock protects.
+
       # A command's series starts with its first call, which `increase` doesn't see.
       - alert: FencepostMissingCommand
         expr: >-

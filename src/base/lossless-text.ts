@@ -57,11 +57,15 @@ export function displayText(text: string): string {
 
 /** Returns the text in double quotes, with escapes that redis-cli accepts. */
 export function quoteText(text: string): string {
-  const escaped = text.replace(/["\\]/g, '\\$&').replace(everyInvisible, (found) => {
+  return `"${escapeInvisible(text.replace(/["\\]/g, '\\$&'))}"`;
+}
+
+/** Escapes the invisible characters of a sentence that contains names. */
+export function escapeInvisible(text: string): string {
+  return text.replace(everyInvisible, (found) => {
     const bytes = Array.from(encodeText(found), (byte) => byte.toString(16).padStart(2, '0'));
     return shortEscapes.get(found) ?? `\\x${bytes.join('\\x')}`;
   });
-  return `"${escaped}"`;
 }
 
 const invisible = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|(?! )\p{Zs}/u;

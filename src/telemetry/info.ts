@@ -7,6 +7,7 @@ import { type ClusterView, redundancyOf } from '../commands/server/cluster-view.
 import { raftLine } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
+import { type DoctorEvent, type Finding, isSerious } from '../doctor/finding.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
 import type { ErrorReply } from '../resp/reply.ts';
@@ -267,6 +268,9 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     leases: sum(({ leaseCount }) => leaseCount),
     locks_granted: lockCounts.events.granted,
     locks_refused: lockCounts.refusalCount,
+    doctor_findings: [...statistics.findings.values()].reduce((all, count) => all + count, 0),
+    doctor_serious_findings: statistics.seriousFindingCount,
+    guard_withheld: statistics.withheldCount,
     lock_waiters: waiting.count,
     longest_wait_ms: waiting.longestMs,
     replies_waiting: sum(({ waitingCount }) => waitingCount),
@@ -362,6 +366,11 @@ export class Statistics {
   readonly missingCommands = new Map<ByteString, number>();
   /** Scripts and transactions that were rolled back, since the start. */
   readonly rollbacks = new Map<Rollback['limit'], number>();
+  /** The doctor's findings in the requests that this node ran, since the start. */
+  readonly findings = new Map<Finding['kind'], number>();
+  seriousFindingCount = 0;
+  /** Changes that the guard withheld or refused, since the start. */
+  withheldCount = 0;
   /** The keyspaces' counters at the last reset. The keyspaces themselves never reset them. */
   #keyCountsBefore: KeyCountStatus = { hitCount: 0, missCount: 0, expiredCount: 0 };
   #samples: Sample[] = [];
@@ -416,6 +425,13 @@ export class Statistics {
 
   countRollback(limit: Rollback['limit']): void {
     this.rollbacks.set(limit, (this.rollbacks.get(limit) ?? 0) + 1);
+  }
+
+  countDoctorEvent({ finding, withheld }: DoctorEvent): void {
+    if (withheld !== undefined) this.withheldCount += 1;
+    if (finding === undefined) return;
+    this.findings.set(finding.kind, (this.findings.get(finding.kind) ?? 0) + 1);
+    if (isSerious(finding)) this.seriousFindingCount += 1;
   }
 
   countError(errorText: ByteString): void {

@@ -1,6 +1,7 @@
 import { type Logger, pino } from 'pino';
+import type { ByteString } from '../base/byte-string.ts';
 import { jsonText } from '../base/json-text.ts';
-import { displayText, quoteText } from '../base/lossless-text.ts';
+import { decodeText, displayText, quoteText } from '../base/lossless-text.ts';
 
 interface LogOptions {
   /** `debug`, `info`, `warn`, `error` or `silent`. */
@@ -28,6 +29,15 @@ export function createLogger({ level, format, write }: LogOptions): Logger {
 export function levelOfRedis(level: number): 'debug' | 'info' | 'warn' {
   if (level >= 3) return 'warn';
   return level === 2 ? 'info' : 'debug';
+}
+
+/** The log truncates commands and keys to this length. */
+export const shownBytesMax = 256;
+
+/** Returns a command or a key as lossless text, truncated for the log. */
+export function shortened(bytes: ByteString): string {
+  const start = decodeText(bytes.slice(0, shownBytesMax));
+  return bytes.length > shownBytesMax ? `${start}...` : start;
 }
 
 /** Fields that `formatText` shows without a name. */

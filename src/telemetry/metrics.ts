@@ -2,6 +2,7 @@ import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Histogram as Buckets } from '../base/histogram.ts';
 import { rollbackLimits } from '../commands/context.ts';
 import { redundancyOf } from '../commands/server/cluster-view.ts';
+import { findingKinds } from '../doctor/finding.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { NodeStatus, PartitionStatus } from '../node/status.ts';
 import type { InfoSources } from './info.ts';
@@ -156,6 +157,23 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     type: 'histogram',
     help: 'How long locks were held, from the grant to the end.',
     read: ({ status }) => status.lockCounts.holdMs,
+  },
+  fencepost_doctor_findings_total: {
+    type: 'counter',
+    help: `Locking bugs of clients that the doctor has found: ${findingKinds.join(', ')}.`,
+    label: 'kind',
+    read: ({ statistics }) =>
+      findingKinds.map((kind) => [kind, statistics.findings.get(kind) ?? 0]),
+  },
+  fencepost_doctor_serious_findings_total: {
+    type: 'counter',
+    help: 'Findings in which two holders overlapped, or a lock was taken away.',
+    read: ({ statistics }) => statistics.seriousFindingCount,
+  },
+  fencepost_guard_withheld_total: {
+    type: 'counter',
+    help: 'Changes to locks that the guard (--guard-locks) withheld or refused.',
+    read: ({ statistics }) => statistics.withheldCount,
   },
   fencepost_audit_events_lost_total: {
     type: 'counter',

@@ -11,7 +11,9 @@ import { probes } from '../commands/redis-names.ts';
 import type { ConnectionObserver } from '../connection/connection.ts';
 import type { DoctorEvent } from '../doctor/finding.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
+import { DoctorLog } from './doctor-log.ts';
 import { type Statistics, sampleMs } from './info.ts';
+import { shortened, shownBytesMax } from './logging.ts';
 import type { Slowlog } from './slowlog.ts';
 
 /** Records events in the statistics, the slow log and the server log. */
@@ -28,7 +30,7 @@ export class ProcessObserver implements SessionObserver {
   readonly #administrationLimiter: LineLimiter;
   /** A separate limiter, so that scripts can't suppress other log lines. */
   readonly #scriptLimiter: LineLimiter;
-  readonly #redlockLimiter: LineLimiter;
+  readonly #doctorLog: DoctorLog;
   readonly #missingLimiter: LineLimiter;
   readonly #rollbackLimiter: LineLimiter;
   #sampledAtMs = Number.POSITIVE_INFINITY;
@@ -51,7 +53,7 @@ export class ProcessObserver implements SessionObserver {
     this.#limiter = new LineLimiter(monotonicMs);
     this.#administrationLimiter = new LineLimiter(monotonicMs);
     this.#scriptLimiter = new LineLimiter(monotonicMs);
-    this.#redlockLimiter = new LineLimiter(monotonicMs, hourMs);
+    this.#doctorLog = new DoctorLog(options.log, monotonicMs);
     this.#missingLimiter = new LineLimiter(monotonicMs);
     this.#rollbackLimiter = new LineLimiter(monotonicMs);
   }
@@ -142,11 +144,9 @@ export class ProcessObserver implements SessionObserver {
     this.#statistics.countRejected(command?.name, text);
   }
 
-  doctorEvent({ finding }: DoctorEvent): void {
-    if (finding === undefined) return;
-    // One warning per hour is enough, whichever locks are affected.
-    if (this.#redlockLimiter.admit('', finding.kind) === undefined) return;
-    this.#log.warn({ key: decodeText(finding.key) }, decodeText(finding.message));
+  doctorEvent(event: DoctorEvent): void {
+    this.#statistics.countDoctorEvent(event);
+    this.#doctorLog.write(event);
   }
 
   commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void {
@@ -241,8 +241,6 @@ const suspicious = new Set<CloseReason>([
   'the holder of a lock with HEARTBEAT has sent nothing for its time to live',
 ]);
 
-const hourMs = 3_600_000;
-
 /** Commands that affect all clients or the cluster. The log records which client ran them. */
 const administrative = new Set([
   'acl|deluser',
@@ -260,9 +258,6 @@ const administrative = new Set([
   'shutdown',
 ]);
 
-/** The log truncates commands to this length. */
-const shownCommandLength = 256;
-
 const refusals = {
   maxclients: 'maxclients is reached; raise it to accept more clients',
   'open files': "the limit of open files allows no more clients; raise 'ulimit -n' or LimitNOFILE",
@@ -279,18 +274,13 @@ function shownCommand(args: readonly ByteString[]): string {
   const shown = (isAcl ? args.slice(0, 3) : args).map((arg, at) =>
     /^requirepass$/i.test(args[at - 1] ?? '') ? '***' : arg,
   );
-  return shortened(shown.slice(0, shownCommandLength).map(asWord).join(' '));
+  return shortened(shown.slice(0, shownBytesMax).map(asWord).join(' '));
 }
 
 /** Quotes an argument whose ends wouldn't be clear. The logger escapes the other bytes. */
 function asWord(arg: ByteString): ByteString {
-  const start = arg.slice(0, shownCommandLength + 1);
+  const start = arg.slice(0, shownBytesMax + 1);
   return /^$|^"| /.test(start) ? `"${start.replace(/["\\]/g, '\\$&')}"` : start;
-}
-
-function shortened(bytes: ByteString): string {
-  const start = decodeText(bytes.slice(0, shownCommandLength));
-  return bytes.length > shownCommandLength ? `${start}...` : start;
 }
 
 /** @param suppressed how many such lines about the client were omitted */

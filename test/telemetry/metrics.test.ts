@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
 import { metrics } from '../../src/telemetry/metrics.ts';
+import { CarelessClients } from '../harness/locking-bugs.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
@@ -127,6 +128,25 @@ test('shows the clients that wait, and how long they waited', async () => {
   });
   expect(changes['wait_duration_seconds_bucket{le="0.01"}']).toBeUndefined();
   await waiter?.askOne('DEL', 'f');
+});
+
+test('findings and withheld changes are counted from 0, also in INFO', async () => {
+  const counts = async () =>
+    Object.fromEntries([...(await scrape())].filter(([name]) => /_(doctor|guard)_/.test(name)));
+  expect(Object.values(await counts())).toEqual([0, 0, 0, 0, 0, 0, 0]);
+  const clients = await CarelessClients.open(server.addresses[0]?.port ?? 0);
+  await clients.mailer.send('CONFIG', 'SET', 'guard-locks', 'guarded:*');
+  await clients.releaseLate('mail');
+  await clients.deleteLate('report', 'guarded:1');
+  const info = await clients.mailer.send('INFO');
+  clients.close();
+  expect(await counts()).toMatchObject({
+    'fencepost_doctor_findings_total{kind="late-holder"}': 2,
+    'fencepost_doctor_findings_total{kind="lock-taken-away"}': 1,
+    fencepost_doctor_serious_findings_total: 2,
+    fencepost_guard_withheld_total: 1,
+  });
+  expect(info).toContain('doctor_findings:3\r\ndoctor_serious_findings:2\r\nguard_withheld:1\r\n');
 });
 
 test('the start time is the same in every scrape', async () => {

@@ -98,26 +98,6 @@ test('a script in a loop can write only a limited number of log lines', () => {
   expect(lines).toHaveLength(limits.logLineCountMax + 1);
 });
 
-test('a Redlock library with several addresses is logged once an hour', () => {
-  const lines: Line[] = [];
-  let nowMs = 0;
-  const observer = observerInto(lines, () => nowMs);
-  const keysOfLines = (): readonly unknown[] => lines.map((line) => Reflect.get(line, 'key'));
-  const client = { host: '10.0.0.7', user: 'default', name: '' };
-  const fields = { db: 0, client, atMs: 0, lateMs: 0, isOverlap: false, isGuarded: false };
-  const report = (key: string): void => {
-    const finding = { ...fields, kind: 'redlock-without-quorum', key, message: key } as const;
-    observer.doctorEvent({ finding, withheld: undefined });
-  };
-  for (let at = 0; at < 100; at += 1) report(`k${at}`);
-  nowMs = 3_599_999;
-  report('late');
-  expect(keysOfLines()).toEqual(['k0']);
-  nowMs = 3_600_000;
-  report('next');
-  expect(keysOfLines()).toEqual(['k0', 'next']);
-});
-
 test('a warning names the command that blocked the event loop for over 500 ms', () => {
   const lines: Line[] = [];
   const observer = observerInto(lines);

@@ -1,0 +1,73 @@
+import type { Logger } from 'pino';
+import type { ByteString } from '../base/byte-string.ts';
+import { LineLimiter } from '../base/line-limiter.ts';
+import { decodeText, escapeInvisible } from '../base/lossless-text.ts';
+import { type DoctorEvent, type Finding, isSerious, patternOf } from '../doctor/finding.ts';
+import { messageOf } from '../doctor/wording.ts';
+import { shortened } from './logging.ts';
+
+type Subject = Pick<Finding, 'db' | 'key' | 'client'>;
+
+const hourMs = 3_600_000;
+
+const withheldMessage =
+  "the guard withheld a change to a lock, which may have been another client's";
+
+/** Writes a warning for the doctor's findings, and for the changes that the guard withholds. */
+export class DoctorLog {
+  readonly #log: Logger;
+  readonly #monotonicMs: () => number;
+  /** One for each kind and seriousness, so that a flood of one can't suppress another. */
+  readonly #limiters = new Map<string, LineLimiter>();
+  readonly #redlockLimiter: LineLimiter;
+
+  constructor(log: Logger, monotonicMs: () => number) {
+    this.#log = log;
+    this.#monotonicMs = monotonicMs;
+    this.#redlockLimiter = new LineLimiter(monotonicMs, hourMs);
+  }
+
+  write({ finding, withheld }: DoctorEvent): void {
+    if (!this.#log.isLevelEnabled('warn')) return;
+    if (finding !== undefined) this.#writeFinding(finding);
+    // The sentence of a finding already says what the guard has done.
+    if (withheld === undefined || finding?.isGuarded) return;
+    const suppressed = this.#admit('guard', withheld);
+    if (suppressed !== undefined) this.#warn(withheldMessage, withheld, { suppressed });
+  }
+
+  #writeFinding(finding: Finding): void {
+    const { kind, key, message } = finding;
+    // One warning about Redlock per hour is enough, whichever locks are affected.
+    const suppressed =
+      kind === 'redlock-without-quorum'
+        ? this.#redlockLimiter.admit('', message.slice(messageOf(key, []).length))
+        : this.#admit(`${kind} ${isSerious(finding)} ${finding.isGuarded}`, finding);
+    if (suppressed !== undefined) this.#warn(message, finding, { kind, suppressed });
+  }
+
+  /** Returns what `LineLimiter.admit` returns for the client and the key's pattern. */
+  #admit(category: string, { key, client }: Subject): number | undefined {
+    const limiter = this.#limiters.get(category) ?? new LineLimiter(this.#monotonicMs);
+    this.#limiters.set(category, limiter);
+    return limiter.admit(`${client.user}@${client.host} ${client.name}`, patternOf(key));
+  }
+
+  #warn(
+    sentence: ByteString,
+    { db, key, client }: Subject,
+    { kind, suppressed }: { readonly kind?: string; readonly suppressed: number },
+  ): void {
+    const fields = {
+      kind,
+      key: shortened(key),
+      db,
+      client: client.host,
+      user: decodeText(client.user),
+      ...(client.name !== '' && { name: decodeText(client.name) }),
+      ...(suppressed > 0 && { suppressed }),
+    };
+    // The sentence contains names, whose line breaks the logger would keep.
+    this.#log.warn(fields, `${escapeInvisible(decodeText(sentence))} (docs/doctor.md)`);
+  }
+}
