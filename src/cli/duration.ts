@@ -34,6 +34,13 @@ export function parseTtl(text: string): number {
   throw new InvalidArgumentError('A lock needs a longer time to live.');
 }
 
+/** Like `parseDuration`, but rejects 0, which could mean no time or no limit. */
+export function parsePeriod(text: string): number {
+  const periodMs = parseDuration(text);
+  if (periodMs > 0) return periodMs;
+  throw new InvalidArgumentError('It must be longer than 0.');
+}
+
 /** Formats a duration in the largest unit of which it has at least two, such as `90s` or `3h`. */
 export function formatDuration(durationMs: number): string {
   const [name, ms] = Object.entries(unitMs).find(([, ms]) => durationMs >= 2 * ms) ?? ['ms', 1];

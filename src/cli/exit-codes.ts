@@ -20,6 +20,7 @@ export const exitCodes = {
   degraded: 3,
   blocked: 4,
   unchecked: 5,
+  unsafe: 6,
   usage: 64,
   unavailable: 69,
   internalError: 70,
@@ -48,6 +49,7 @@ Exit codes:
   3   cluster status: degraded, a voter or link is sick, or a node has no data yet
   4   check: Redis runs commands that Fencepost lacks
   5   check: the statistics of Redis are unavailable or empty
+  6   doctor: two holders overlapped, or a lock was taken away
   64  an argument or a setting is invalid, including those for TLS
   69  no reply from the server
   70  serve: internal error

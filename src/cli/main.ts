@@ -14,6 +14,7 @@ import {
   withClientOptions,
   withConnectionOptions,
 } from './connection-options.ts';
+import { parsePeriod } from './duration.ts';
 import {
   exitCodes,
   exitCodesHelp,
@@ -99,6 +100,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
   addCall(program, args, exit);
   addCluster(program, exit);
   addCheck(program, exit);
+  addDoctor(program, exit);
   program
     .command('demo')
     .description('Show in a few seconds why a lock needs a token.')
@@ -249,6 +251,19 @@ function addCheck(program: Command, exit: (code: number) => void): void {
     .action(async (url: string | undefined, flags: ClientFlags) => {
       const { check } = await import('./operate/check.ts');
       exit(await check(url, flags, new Output(process.stdout, flags.json === true)));
+    });
+}
+
+function addDoctor(program: Command, exit: (code: number) => void): void {
+  const command = program
+    .command('doctor')
+    .description('Show the locking bugs of clients. Exit code 6: a finding is serious.')
+    .option('--since <duration>', 'hide groups that were last seen earlier', parsePeriod);
+  withConnectionOptions(command, { timeout: '10000' })
+    .option('--json', 'print JSON')
+    .action(async (flags: ClientFlags & { since?: number }) => {
+      const { doctor } = await import('./operate/doctor.ts');
+      exit(await doctor(flags, serverOptions(flags)));
     });
 }
 
