@@ -6,6 +6,7 @@ import { Admission, type KeepConnections } from './admission.ts';
 import { refuseOtherHosts, refuseOtherSites } from './browser-guard.ts';
 import type { Connection } from './connection.ts';
 import { addDashboardRoutes } from './dashboard.ts';
+import { addDoctorRoute } from './doctor.ts';
 import { addEventRoute } from './events.ts';
 import { addClusterRoutes, addInspectionRoutes } from './inspection.ts';
 import { addKahunaRoutes } from './kahuna.ts';
@@ -69,6 +70,7 @@ export function createApp(options: AppOptions): App {
   addLockRoutes(app);
   addInspectionRoutes(app);
   addClusterRoutes(app);
+  addDoctorRoute(app);
   addEventRoute(app, backend, admission);
   addKahunaRoutes(app);
   addDocument(app, version);
