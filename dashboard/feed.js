@@ -29,6 +29,9 @@ export function isForbidden(error) {
   return error instanceof ResponseError && error.status === 403;
 }
 
+/** The database that the page shows. */
+export const shownDb = Number(new URLSearchParams(location.search).get('db'));
+
 /**
  * Returns the URL of a resource. `?db=1` in the address of the page selects a database.
  *

@@ -1,4 +1,4 @@
-import { Feed, ResponseError, request } from './feed.js';
+import { Feed, ResponseError, request, shownDb } from './feed.js';
 import { clientText, count, ownerText, plural, wholeSeconds } from './format.js';
 import { html } from './html.js';
 import { base64Of, displayText, lockPath } from './names.js';
@@ -71,7 +71,7 @@ export class LockPage extends Component {
     const { data, error } = this.#feed;
     return html`
       <main>
-        <p><a href="#/">← All locks</a></p>
+        <p><a href="#/">← All locks${shownDb > 0 && ` of database ${shownDb}`}</a></p>
         <h1 class="name" tabindex="-1" ref=${this.#heading}>${displayText(name)}</h1>
         <${Problem} error=${error} />
         ${data && this.#sections(data)}

@@ -1,5 +1,6 @@
 import { healthOf, Nodes } from './cluster.js';
 import { Feed, isForbidden, request } from './feed.js';
+import { Findings } from './findings.js';
 import { html } from './html.js';
 import { LockList } from './lock-list.js';
 import { LockPage } from './lock-page.js';
@@ -57,6 +58,7 @@ class Page extends Component {
               <main>
                 <h1 class="hidden">Overview</h1>
                 <${Numbers} samples=${this.#samples} />
+                <${Findings} />
                 <${LockList} />
                 ${cluster && html`<${Nodes} cluster=${cluster} lags=${lags} />`}
               </main>

@@ -26,10 +26,19 @@ export function withExactFields(_name, value) {
  */
 export function displayText(text) {
   if (!/^$|^[" ]| $/.test(text) && text.search(invisible) === -1) return text;
-  const escaped = text
-    .replace(/["\\]/g, '\\$&')
-    .replace(invisible, (found) => shortEscapes.get(found) ?? hexOf(found, '\\x').toLowerCase());
-  return `"${escaped}"`;
+  return `"${escapeInvisible(text.replace(/["\\]/g, '\\$&'))}"`;
+}
+
+/**
+ * Escapes the invisible characters of a sentence that contains names.
+ *
+ * @param {string} text
+ */
+export function escapeInvisible(text) {
+  return text.replace(
+    invisible,
+    (found) => shortEscapes.get(found) ?? hexOf(found, '\\x').toLowerCase(),
+  );
 }
 
 const invisible = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;

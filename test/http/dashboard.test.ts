@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
+import { CarelessClients } from '../harness/locking-bugs.ts';
 import { HttpServer } from './http-client.ts';
 
 const [executablePath = ''] = spawnSync('which', ['chromium', 'google-chrome'], {
@@ -11,6 +12,11 @@ const [executablePath = ''] = spawnSync('which', ['chromium', 'google-chrome'], 
   .stdout.trim()
   .split('\n');
 if (executablePath === '') console.warn('skipped: the dashboard needs chromium');
+
+const inDatabase5 = [
+  ['AUTH', 'secret'],
+  ['SELECT', '5'],
+];
 
 let http: HttpServer;
 
@@ -83,6 +89,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
   test('a new server shows how to take a lock', async () => {
     await see('The service is working');
     await see('curl -X PUT');
+    await see('No findings');
   });
 
   test('the rate of grants leaves out the time when a leader changes', async () => {
@@ -192,6 +199,59 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await own.locator('::-p-text(app:1)').wait();
     expect(await own.$$eval('table.locks a', (links) => links.length)).toBe(1);
     await own.close();
+  });
+
+  const pageWidth = () => page.evaluate('document.documentElement.scrollWidth');
+
+  test('the page of a lock with a long owner and client name fits a phone', async () => {
+    await page.setViewport({ width: 390, height: 844 });
+    await client.send('CLIENT', 'SETNAME', 'c'.repeat(200));
+    await client.send('KLOCK', 'phone', 'worker:5f81e935-8e3c-4e01-8bf6-38bebecb505d', '600000');
+    await page.goto(`${http.url}/#/locks/phone`);
+    await page.locator('.grant button').hover();
+    expect(await pageWidth()).toBe(390);
+  });
+
+  test.each([
+    ['<img src=x onerror=alert(1)>"\'#?%', '<img src=x onerror=alert(1)>"\'#?%'],
+    ['id:\xff\xe2\x80\xae\n', '"id:\\xff\\xe2\\x80\\xae\\n"'],
+    ['w'.repeat(200), 'w'.repeat(200)],
+  ])('the finding for %j fits a phone, and leads to its timeline', async (name, shown) => {
+    const careless = await CarelessClients.open(http.process.port, ...inDatabase5);
+    await careless.deleteLate(name);
+    careless.close();
+    await page.goto('about:blank');
+    await page.goto(http.url);
+    await page.locator('.finding').wait();
+    await page.evaluate(`document.querySelector('.doctor button')?.click()`);
+    const link = await page.waitForFunction(
+      `[...document.querySelectorAll('.finding a')].find((link) =>
+        link.textContent === ${JSON.stringify(shown)})`,
+    );
+    const text = await page.$eval('.doctor', (panel) => panel.textContent);
+    expect(text).toContain('Lock taken away serious');
+    expect(text).not.toMatch(/[\p{Cf}\p{Cs}]/u);
+    expect(await page.$('.doctor img')).toBeNull();
+    expect(await pageWidth()).toBe(390);
+    await Promise.all([page.waitForNavigation(), link.evaluate((each) => Object(each).click())]);
+    await page.locator('.grant.expired').wait();
+    await see('All locks of database 5');
+    expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
+  });
+
+  test('many groups of findings are shown on request, also from another database', async () => {
+    const letterOf = (at: number) => String.fromCharCode(103 + (at % 20));
+    const names = Array.from({ length: 40 }, (_, at) => `job${letterOf(at / 20)}${letterOf(at)}`);
+    const careless = await CarelessClients.open(http.process.port, ['AUTH', 'secret']);
+    await careless.deleteLate(...names);
+    careless.close();
+    await page.goto(`${http.url}/?db=5`);
+    await see('Show all');
+    expect(await page.$$('.finding')).toHaveLength(3);
+    await page.locator('::-p-text(Show all)').click();
+    await page.locator('.finding a[href$="/jobhz"]').click();
+    await page.locator('.grant.expired').wait();
+    expect(page.url()).toBe(`${http.url}/?db=0#/locks/jobhz`);
   });
 
   test('a lost connection is shown', async () => {
