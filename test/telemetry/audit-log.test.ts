@@ -62,7 +62,8 @@ test('each line names the event, the lock, its owner and the client', async () =
   run((keyspace) => keyspace.put(0, 'report', 'worker-2', 200));
   run((keyspace) => {
     keyspace.enter(callerWith({ ...client, account: { name: 'default' } }), '');
-    keyspace.force('stuck');
+    const lease = keyspace.find(0, 'report');
+    if (lease !== undefined) keyspace.force(lease, 'stuck');
     keyspace.delete(0, 'report');
   });
   run((keyspace) => keyspace.put(0, 'report', 'worker-3', 200));
