@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
-import { grantedAtMs, isClaimed, isGrantTo } from '../keyspace/grant.ts';
+import { grantedAtMs, isClaimed, isGrantTo, peerAddressOf } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
@@ -34,7 +34,8 @@ export function isRoutineRelease(
 ): boolean {
   const { key, token } = lease;
   if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
-  const isKnown = isGrantTo(lease, caller) || recent.isPooled(caller.peerAddress);
+  const isKnown =
+    isGrantTo(lease, caller) || recent.areRelated(peerAddressOf(lease), caller.peerAddress);
   return isKnown && !recent.hasRead(caller, key, token, nowMs);
 }
 
@@ -142,15 +143,14 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
 /** Learns from a release through another connection than that of the grant. */
 function examineHandover(visit: Visit, lease: Lease): void {
   const { knowledge, keyspace, caller } = visit;
-  const lapses = knowledge.lapses.of(lease.key, keyspace.nowMs);
-  if (lapses.length === 0 && knowledge.recent.isPooled(caller.peerAddress)) return;
   const holder = findAcquirer(lease);
   if (holder !== undefined && isSameClient(holder, visit.sender)) {
-    knowledge.recent.notePooled(holder.address);
-    knowledge.recent.notePooled(caller.peerAddress);
+    knowledge.recent.notePool(holder.address, caller.peerAddress);
   } else if (!knowledge.guards(lease.key) && !visit.names(ownersOf(lease))) {
     // Clients delete this key for each other, so a DEL doesn't show whose lease it means.
-    for (const lapse of lapses) lapse.isReleased ||= lapse.lease.db === lease.db;
+    for (const lapse of knowledge.lapses.of(lease.key, keyspace.nowMs)) {
+      lapse.isReleased ||= lapse.lease.db === lease.db;
+    }
   }
 }
 

@@ -24,6 +24,10 @@ export interface Failover {
   readonly untilMs: number;
 }
 
+interface Pool {
+  mergedInto?: Pool;
+}
+
 interface Extension {
   readonly atMs: number;
   readonly expiresAtMs: number;
@@ -36,7 +40,7 @@ interface Extension {
 export class Recollection {
   readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
-  readonly #pooled: RecentMap<string, true>;
+  readonly #pools: RecentMap<string, Pool>;
   /** The log time at which each connection closed. */
   readonly #closed: RecentMap<string, number>;
   readonly #checkers: RecentMap<ByteString, true>;
@@ -51,7 +55,7 @@ export class Recollection {
   constructor(countMax: number) {
     this.#countMax = countMax;
     this.#readings = new RecentMap(countMax);
-    this.#pooled = new RecentMap(countMax);
+    this.#pools = new RecentMap(countMax);
     this.#closed = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
@@ -78,20 +82,30 @@ export class Recollection {
     return this.#checkers.find(`${patternOf(key)} ${idOfClient(client)}`) !== undefined;
   }
 
-  /** Records that a lease passed from or to this connection, within one client. */
-  notePooled(address: string): void {
-    this.#pooled.set(address, true, 1);
+  /** Records that a lease has passed from one connection of a client to another. */
+  notePool(one: string, other: string): void {
+    const pool = this.#findPool(one) ?? {};
+    const otherPool = this.#findPool(other);
+    if (otherPool !== undefined && otherPool !== pool) otherPool.mergedInto = pool;
+    this.#pools.set(one, pool, 1);
+    this.#pools.set(other, pool, 1);
   }
 
   isPooled(address: string): boolean {
-    return this.#pooled.find(address) !== undefined;
+    return this.#pools.find(address) !== undefined;
+  }
+
+  /** Returns whether the addresses are those of one connection, or of one pool. */
+  areRelated(one: string, other: string): boolean {
+    if (one === other) return true;
+    const pool = this.#findPool(one);
+    return pool !== undefined && pool === this.#findPool(other);
   }
 
   /** Without names, the programs on a host are one client, so their connections must be related. */
   isSameProgram(one: Sender, other: Sender | undefined): boolean {
     if (other === undefined || !isSameClient(one, other)) return false;
-    if (hasOwnName(one) || one.address === other.address) return true;
-    return this.isPooled(one.address) && this.isPooled(other.address);
+    return hasOwnName(one) || this.areRelated(one.address, other.address);
   }
 
   noteClosed(address: string, atMs: number): void {
@@ -156,6 +170,14 @@ export class Recollection {
         nowMs - untilMs <= limits.retryMsMax &&
         (lease === undefined || (grantedAtMs(lease) <= untilMs && fromMs < lease.expiresAtMs)),
     );
+  }
+
+  #findPool(address: string): Pool | undefined {
+    const known = this.#pools.find(address);
+    let pool = known;
+    while (pool?.mergedInto !== undefined) pool = pool.mergedInto;
+    if (pool !== undefined && pool !== known) this.#pools.set(address, pool, 1);
+    return pool;
   }
 }
 

@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { isClaimed } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from './client.ts';
+import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
 import type { Recollection } from './recollection.ts';
@@ -111,25 +111,24 @@ export class Visit {
     return this.#suspectOwn(owed, holder);
   }
 
-  /** Returns the oldest open lapse, preferably of the request's connection. */
+  /** Returns the oldest open lapse, preferably of the request's connection or pool. */
   likeliest(lapses: readonly Lapse[]): Lapse | undefined {
     const open = lapses.filter(({ isReleased }) => !isReleased);
     return open.find((lapse) => this.#isHere(lapse)) ?? open[0] ?? lapses[0];
   }
 
   /**
-   * The client has both the current lease and a lapse. Outside of pools, the connection shows which
-   * of them it means. Otherwise only the number of releases does: the first one is in doubt.
+   * The client has both the current lease and a lapse. The connection may show which of them it
+   * means. Otherwise, only the number of releases does: the first one is in doubt.
    */
   #suspectOwn(lapses: readonly Lapse[], holder: Sender): Suspicion | undefined {
     const { recent } = this.knowledge;
     const { address } = this.sender;
-    if (!recent.isPooled(address)) {
-      const here = lapses.find((lapse) => this.#isHere(lapse));
-      const isHolder = address === holder.address;
-      if (isHolder && here === undefined) return undefined;
-      if (!isHolder && here !== undefined && !hasOwnName(holder)) return certain(here);
+    const here = lapses.find((lapse) => this.#isHere(lapse));
+    if (here === undefined && address === holder.address && !recent.isPooled(address)) {
+      return undefined;
     }
+    if (here !== undefined && !recent.isSameProgram(this.sender, holder)) return certain(here);
     const lapse = this.likeliest(
       lapses.filter(
         ({ isReleased, doubtUntilMs, holder, lease }) =>
@@ -140,7 +139,7 @@ export class Visit {
   }
 
   #isHere({ holder }: Lapse): boolean {
-    return holder.address === this.caller.peerAddress;
+    return this.knowledge.recent.areRelated(holder.address, this.caller.peerAddress);
   }
 }
 

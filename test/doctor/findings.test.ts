@@ -188,6 +188,23 @@ describe('a lock is taken away', () => {
     expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
   });
 
+  test('between programs on one host that have pools and no names', () => {
+    const clinic = new Clinic();
+    const [a1, a2, b1, b2] = [clinic.open(), clinic.open(), clinic.open(), clinic.open()] as const;
+    for (const [acquirer, releaser] of [
+      [a1, a2],
+      [b1, b2],
+    ] as const) {
+      acquirer.say('SET k 1 NX PX 1000');
+      releaser.say('DEL k');
+    }
+    a1.say('SET k 1 NX PX 1000');
+    clinic.wait(1_500);
+    b1.say('SET k 1 NX PX 1000');
+    a2.say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
+  });
+
   test('by a client that overwrites a random owner with its own', () => {
     const clinic = new Clinic();
     clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
