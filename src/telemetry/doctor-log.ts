@@ -60,11 +60,11 @@ export class DoctorLog {
   ): void {
     const fields = {
       kind,
-      key: shortened(key),
-      db,
       client: client.host,
       user: decodeText(client.user),
       ...(client.name !== '' && { name: decodeText(client.name) }),
+      db,
+      key: shortened(key),
       ...(suppressed > 0 && { suppressed }),
     };
     // The sentence contains names, whose line breaks the logger would keep.

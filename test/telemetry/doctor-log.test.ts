@@ -38,8 +38,8 @@ test('a kind, client and key pattern has one line per interval, with a count', (
   report('report:4');
   expect(keys()).toEqual(['report:0', 'mail:1', 'report:2', 'report:3', 'report:4']);
   expect(lines.at(-1)).toBe(
-    'warn  report:4: late. (docs/doctor.md) kind="late-holder" key="report:4" db=0 ' +
-      'client="10.0.0.7" user="default" name="billing" suppressed=999\n',
+    'warn  report:4: late. (docs/doctor.md) kind="late-holder" client="10.0.0.7" ' +
+      'user="default" name="billing" db=0 key="report:4" suppressed=999\n',
   );
 });
 
