@@ -1,5 +1,6 @@
 import { classes } from './classes.ts';
 import { connectionMutants } from './connection-mutants.ts';
+import { doctorMutants } from './doctor-mutants.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
 import { healthMutants } from './health-mutants.ts';
@@ -24,6 +25,7 @@ export const mutants: readonly Mutant[] = [
   ...heartbeatMutants,
   ...rollbackMutants,
   ...healthMutants,
+  ...doctorMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

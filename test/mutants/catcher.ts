@@ -20,6 +20,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
   const options = {
     nodeCount: nodes,
     isRedlock: catcher === 'redlock',
+    isCareless: catcher === 'careless',
     isPartial: catcher === 'partial',
   };
   return async (seed) => {

@@ -10,11 +10,11 @@ export interface Edit {
 }
 
 /**
- * The program that searches for the bug: the simulator, also with mostly Redlock clients or with
- * one sick part at a time, or random tests of the Raft core alone, or of routing on nodes whose
- * disks never fail.
+ * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
+ * careless clients or one sick part at a time, or random tests of the Raft core alone, or of
+ * routing on nodes whose disks never fail.
  */
-export type Catcher = 'simulator' | 'redlock' | 'partial' | 'core' | 'routing';
+export type Catcher = 'simulator' | 'redlock' | 'careless' | 'partial' | 'core' | 'routing';
 
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {

@@ -22,7 +22,7 @@ export const usage = `usage: npm run mutants -- [options]
   --seed N       begin with this seed
   --seeds N      try this many seeds for each mutant
   --seconds S    processor time for each mutant (150 without --seeds)
-  --catcher C    simulator, redlock, partial, core or routing, instead of the one in the table
+  --catcher C    simulator, redlock, careless, partial, core or routing, instead of its own
   --jobs N       processes at a time (2)
   --write        write the table into test/README.md
 `;
@@ -55,11 +55,11 @@ export function parseOptions(args: readonly string[]): MutantOptions {
 }
 
 function catcherOf(name: string | undefined): Catcher | undefined {
-  const catcher = (['simulator', 'redlock', 'partial', 'core', 'routing'] as const).find(
-    (each) => each === name,
-  );
+  const catcher = (
+    ['simulator', 'redlock', 'careless', 'partial', 'core', 'routing'] as const
+  ).find((each) => each === name);
   if (name === undefined || catcher !== undefined) return catcher;
-  throw new RangeError('--catcher must be simulator, redlock, partial, core or routing');
+  throw new RangeError('--catcher must be simulator, redlock, careless, partial, core or routing');
 }
 
 function numberOf(text: string, name: string): number {

@@ -12,6 +12,8 @@ export interface ConnectionOptions {
   readonly prng: Prng;
   readonly scheduler: Scheduler;
   readonly port: ClientPort;
+  /** The client's machine. By default, each connection comes from a random one. */
+  readonly host?: string;
 }
 
 /** The time after which a client abandons a request. */
@@ -59,12 +61,18 @@ export class ClientConnection {
     return this.#options.id * connectionsPerClientMax + this.#count;
   }
 
+  /** The address of the current connection, if the client has a `host`. */
+  get address(): string | undefined {
+    const { host, id } = this.#options;
+    return host && `${host}:${id}${String(this.#count).padStart(5, '0')}`;
+  }
+
   /** Returns false if no node accepts connections. By default, the node is a random one. */
   connect(nodeId?: number): boolean {
     const { id, prng, port } = this.#options;
     this.#nodeId ??= nodeId ?? port.pickNode(prng);
     if (this.#nodeId === undefined) return false;
-    this.#socket ??= port.open({ id, prng }, this.#nodeId, {
+    this.#socket ??= port.open({ id, prng, address: this.address }, this.#nodeId, {
       ...this.#events,
       ended: (isOrderly) => this.#lose(isOrderly),
     });

@@ -197,7 +197,7 @@ export class CollectionClient {
 
   #newName(key: string): string {
     this.#nameCount += 1;
-    return `${key}.${this.#options.id}.${this.#nameCount}`;
+    return `${key}.randomname${this.#options.id}n${this.#nameCount}`;
   }
 }
 

@@ -6,6 +6,8 @@ import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import { holdersOf, isLock as isLockType } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
+import { isCacheKey } from './cache-client.ts';
+import { isCarelessKey } from './guard-checker.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
@@ -17,6 +19,7 @@ export interface Version {
   /** The log time of the entry. */
   readonly timeMs: number;
   readonly index: number;
+  readonly term: number;
   /** Increases with every effect, also within one entry. */
   readonly order: number;
   /** Whether the key is free because its lease expired. */
@@ -54,6 +57,7 @@ const free: Version = {
   lease: undefined,
   timeMs: 0,
   index: 0,
+  term: 0,
   order: 0,
   isExpiry: false,
   appendedAtMicros: 0,
@@ -101,6 +105,7 @@ export class LeaseBook {
       this.#apply(group, effect, {
         timeMs: entry.timeMs,
         index: entry.index,
+        term: entry.term,
         order: this.#order,
         isExpiry: effect.kind === 'expire',
         appendedAtMicros,
@@ -118,6 +123,11 @@ export class LeaseBook {
     // A request sent at the moment of a commit may still see the state before it.
     while (first > 0 && (versions[first]?.committedAtMicros ?? 0) >= fromMicros) first -= 1;
     return versions.slice(first, last + 1);
+  }
+
+  /** Returns all states of a key, oldest first. */
+  versionsOf({ db, key }: KeyName): readonly Version[] {
+    return this.#keys.get(nameOf(db, key)) ?? [free];
   }
 
   /** Returns the lease that a key had after the entry at `index` in its partition's log. */
@@ -189,7 +199,9 @@ export class LeaseBook {
     const joins = holder !== undefined && (isJoinedBy(holder, lease) || isChangeOf(holder, lease));
     // Hidden databases contain data, not locks. So do the strings that pipelines overwrite.
     const isData = lease.key === pipelineKeys.trail || lease.key === pipelineKeys.count;
-    const isLock = lease.db < limits.databaseCount && !isData;
+    // `GuardChecker` decides which leases careless clients may replace.
+    const isReplaceable = isCacheKey(lease.key) || isCarelessKey(lease.key);
+    const isLock = lease.db < limits.databaseCount && !isData && !isReplaceable;
     check(
       holder === undefined || !group.keepsLocks || joins || !isLock,
       'a lock never has two holders by log time',

@@ -39,7 +39,7 @@ export interface Request {
 }
 
 /** Compare-and-delete and compare-and-pexpire, as used by lock libraries. */
-const releaseScript =
+export const releaseScript =
   "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) " +
   'else return 0 end';
 const extendScript =

@@ -9,6 +9,8 @@ export interface SimOptions {
   readonly nodes: number | undefined;
   /** See `ProfileOptions.isRedlock`. */
   readonly redlock: boolean;
+  /** See `ProfileOptions.isCareless`. */
+  readonly careless: boolean;
   /** See `ProfileOptions.isPartial`. */
   readonly partial: boolean;
   /** The number of threads that run seeds. */
@@ -27,6 +29,7 @@ export const usage = `usage: npm run sim -- [options]
   --seconds S   start no further seed after this time (60 without --seed or --seeds)
   --nodes N     the number of nodes: 1, 3 or 5 (by default each seed draws it)
   --redlock     almost all requests come from Redlock clients
+  --careless    almost all requests come from careless lock clients, caches and throttles
   --partial     one disk or link at a time is sick, and no holder may lose its lock
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
@@ -50,6 +53,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       seconds: { type: 'string' },
       nodes: { type: 'string' },
       redlock: { type: 'boolean', default: false },
+      careless: { type: 'boolean', default: false },
       partial: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
@@ -73,6 +77,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     seconds: seconds ?? (seed === undefined && seeds === undefined ? 60 : unlimited),
     nodes: numberOf(values.nodes, 'nodes'),
     redlock: values.redlock,
+    careless: values.careless,
     partial: values.partial,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],

@@ -25,6 +25,7 @@ export async function runSeeds(options: SimOptions, schedule: Schedule): Promise
       seed,
       nodeCount: options.nodes,
       isRedlock: options.redlock,
+      isCareless: options.careless,
       isPartial: options.partial,
       trace,
     });
@@ -40,6 +41,7 @@ async function runLane(options: SimOptions, schedule: Schedule): Promise<void> {
         seed,
         nodeCount: options.nodes,
         isRedlock: options.redlock,
+        isCareless: options.careless,
         isPartial: options.partial,
       };
       worker.postMessage(request);

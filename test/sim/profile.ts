@@ -61,6 +61,12 @@ export interface Profile {
   readonly batchClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
+  /** The number of clients that release locks with a plain DEL. Two cache clients join them. */
+  readonly workerClientCount?: number;
+  /** Whether two of the workers have the same host and name. */
+  readonly hasTwins?: boolean;
+  /** Whether `guard-locks` covers the locks of these workers, and those of the correct clients. */
+  readonly isGuarded?: boolean;
   /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
   readonly upgradeAtMs: number;
   readonly keyCount: number;
@@ -129,6 +135,8 @@ export interface ProfileOptions {
   readonly nodeCount: number | undefined;
   /** Whether almost all requests come from Redlock clients, which then hardly pause. */
   readonly isRedlock?: boolean;
+  /** Whether almost all requests come from careless workers, caches and throttles. */
+  readonly isCareless?: boolean;
   /** Whether the only faults are those of `SickParts`. */
   readonly isPartial?: boolean;
 }
@@ -180,6 +188,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   };
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   if (options.isPartial) return withSickParts(drawn);
+  if (options.isCareless) return withWorkers({ ...drawn, faults: [...faults, ...changes] }, prng);
   if (options.isRedlock) {
     const knobs = { ...drawn.knobs, votesMsMin: 1_000 };
     const clients = { clientCount: 1, redlockClientCount: 3, thinkMs: 400, ttlMsMax: 300 };
@@ -205,8 +214,16 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
     batchClientCount: prng.pick([0, 1]),
     hasOverload: drawn.keyCount % 4 === 2,
+    workerClientCount: [3, 6, 8].includes(drawn.keyCount) ? 3 : 0,
+    isGuarded: drawn.keyCount > 5,
     connectionLimits: prng.pick([{}, smallBuffers]),
   };
+}
+
+function withWorkers(drawn: Profile, prng: Prng): Profile {
+  const clients = { clientCount: 1, workerClientCount: 4, thinkMs: 400, safetyMs: 150_000 };
+  const knobs = { ...drawn.knobs, stepsPerClockRead: 10_000 };
+  return { ...drawn, ...clients, knobs, isGuarded: prng.oneIn(2), hasTwins: prng.oneIn(3) };
 }
 
 /** Apart from the sick part, everything is healthy, and the timers are those of production. */

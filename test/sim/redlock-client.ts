@@ -104,7 +104,7 @@ export class RedlockClient {
     const hasOneAddress = key !== setKey && prng.oneIn(3);
     const job: Job = {
       key,
-      owner: `unique-owner.${id}.${this.#ownerCount}`,
+      owner: `uniqueowner${id}job${this.#ownerCount}`,
       list,
       cleansUp: !prng.oneIn(4),
       sleeperTtlMs: key !== setKey && prng.oneIn(5) ? prng.pick([150, 400]) : undefined,

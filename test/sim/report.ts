@@ -33,6 +33,7 @@ export async function reportFailure(
       seed,
       nodeCount: options.nodes,
       isRedlock: options.redlock,
+      isCareless: options.careless,
       isPartial: options.partial,
       trace,
     });
@@ -42,7 +43,9 @@ export async function reportFailure(
   for (const line of lines.slice(-tracedLines)) print(line);
   print(`\nseed ${seed} fails: ${violation?.message ?? 'nothing'}`);
   const nodes = options.nodes === undefined ? '' : ` --nodes ${options.nodes}`;
-  const kind = (options.redlock ? ' --redlock' : '') + (options.partial ? ' --partial' : '');
+  const kind = (['redlock', 'careless', 'partial'] as const)
+    .map((name) => (options[name] ? ` --${name}` : ''))
+    .join('');
   print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind} --trace`);
 }
 

@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import { Prng } from '../../src/base/prng.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
+import { drawProfile } from './profile.ts';
 import { gapsOf, type RunCounts, runSeed } from './run.ts';
 
 /** Short runs with fixed seeds. For long ones, use `npm run sim`. */
@@ -44,6 +46,22 @@ test('one sick disk or link at a time costs no lock', async () => {
   expect(result.counts.faults).toBeGreaterThan(5);
 });
 
+test(
+  'careless clients cause findings, and a seed with scripts repeats within one process',
+  async () => {
+    const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
+    const drawn = drawProfile(new Prng(seed), options);
+    const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };
+    const profile = { ...drawn, knobs, isGuarded: true };
+    const first = await runSeed({ ...options, profile });
+    expect(first.violation).toBeUndefined();
+    expect(first.counts.findings).toBeGreaterThan(0);
+    expect(first.counts.withheld).toBeGreaterThan(0);
+    expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
+  },
+  minuteMs,
+);
+
 test('the simulator starts with a random seed, unless one is given', () => {
   const seeds = Array.from({ length: 10 }, () => parseOptions(['--seconds', '1']).seed);
   expect(new Set(seeds).size).toBeGreaterThan(1);
@@ -85,6 +103,12 @@ describe('gapsOf', () => {
     pipelined: 0,
     batches: 0,
     quorums: 0,
+    findings: 0,
+    delayedByNetwork: 0,
+    delayedInCluster: 0,
+    withheld: 0,
+    taken: 0,
+    unguarded: 0,
   };
 
   test('returns nothing if all kinds of events occurred', () => {

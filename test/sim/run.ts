@@ -1,3 +1,4 @@
+import { forgetCompiledScripts } from '../../src/commands/scripting/script-sources.ts';
 import { probe } from './liveness.ts';
 import type { Profile } from './profile.ts';
 import { replaceTransport } from './sim-transport.ts';
@@ -51,6 +52,14 @@ export interface RunCounts {
   readonly batches: number;
   /** Acquisitions and extensions that a majority of a Redlock list has confirmed. */
   readonly quorums: number;
+  /** Findings of the doctor, and late holders that were delayed; see `FindingChecker`. */
+  readonly findings: number;
+  readonly delayedByNetwork: number;
+  readonly delayedInCluster: number;
+  /** Requests that the guard withheld, and changes of another's lease; see `GuardChecker`. */
+  readonly withheld: number;
+  readonly taken: number;
+  readonly unguarded: number;
 }
 
 /** The violated invariant and the details. */
@@ -73,6 +82,7 @@ export interface RunResult {
 /** Runs one seed: first a safety phase with faults, then a liveness phase without faults. */
 export async function runSeed(options: WorldOptions): Promise<RunResult> {
   replaceTransport();
+  forgetCompiledScripts();
   const world = new World(options);
   const rejections: unknown[] = [];
   const rejected = (reason: unknown): void => void rejections.push(reason);
@@ -164,6 +174,12 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     batches: clientCounts.batches,
     quorums: world.votes.quorumCount,
     left: queues.leftCount,
+    findings: world.findings.findingCount,
+    delayedByNetwork: world.findings.delayedByNetworkCount,
+    delayedInCluster: world.findings.delayedInClusterCount,
+    withheld: world.guard.withheldCount,
+    taken: world.guard.takenCount,
+    unguarded: world.guard.unguardedCount,
   };
   const faultsByKind = nemesis.counts;
   const gaps = gapsOf(counts, groups.length);

@@ -24,7 +24,7 @@ export interface ClientPort {
   /** Returns a node that accepts connections, if any. */
   pickNode(prng: Prng): number | undefined;
   open(
-    client: { readonly id: number; readonly prng: Prng },
+    client: { readonly id: number; readonly prng: Prng; readonly address?: string | undefined },
     nodeId: number,
     events: SocketEvents,
   ): SimSocket;

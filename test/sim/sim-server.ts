@@ -87,6 +87,8 @@ export class SimServer {
       subscriptions: this.subscriptions,
       users: { isCurrent: true, default: UNLIMITED },
       uniqueOwners: (key: string) => redlockKeys.some((each) => each === key),
+      guardedLocks: options.profile.isGuarded ? isGuardedKey : undefined,
+      wallMicros: () => 1_000 * options.wallMs(),
       sessions: this.#registry,
       get administer() {
         return administer();
@@ -127,13 +129,21 @@ export class SimServer {
 
   accept(socket: SimSocket): Connection {
     if (this.#services === undefined) throw new RangeError('the process is not ready to serve');
-    const peerAddress = `198.51.100.${this.#options.prng.between(1, 3)}:40000`;
+    const { prng } = this.#options;
+    const draw = (): string => `198.51.100.${prng.between(1, 3)}:${prng.between(32_768, 60_999)}`;
+    const peerAddress = socket.address ?? draw();
     const connection = new Connection(socket, { peerAddress }, this.#services);
     // As after HELLO 3, whose reply needs the parts of the server that aren't simulated.
     connection.session.protocol = 3;
     this.#sockets.set(connection.session, socket);
     return connection;
   }
+}
+
+/** The guard also covers locks of correct clients, which must never notice it. */
+function isGuardedKey(key: string): boolean {
+  const isRedlock = redlockKeys.some((each) => each === key);
+  return isRedlock || /^(careless:|lock:|fast:|reentrant:|shared|permits)/.test(key);
 }
 
 /** Commands take no virtual time, so trials end at random. No command exceeds the time limit. */

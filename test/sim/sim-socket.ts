@@ -31,6 +31,9 @@ export interface SimSocketOptions {
   readonly delayMicrosMax: number;
   /** Returns the process that listens on the port, if it serves clients. */
   readonly findProcess: () => SimProcess | undefined;
+  /** The client's end. By default, the server draws one. */
+  readonly address?: string | undefined;
+  readonly onSent?: (request: SentRequest) => void;
   /** Called when the node writes a reply. */
   readonly onWritten?: (args: readonly string[], reply: Reply, span: Span) => void;
   readonly events: SocketEvents;
@@ -40,11 +43,13 @@ export interface SentRequest {
   readonly args: readonly string[];
   readonly onReply: OnReply;
   readonly onRead: OnRead | undefined;
+  readonly sentAtMicros: number;
   /** When the node took the request from its parser. A paused one does that when it resumes. */
   readAtMicros: number;
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
   isAnswered: boolean;
+  answeredAtMicros: number;
 }
 
 /** A reply in flight to the client. */
@@ -97,9 +102,11 @@ export class SimSocket implements Socket {
    */
 
   send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
-    const { prng } = this.#options;
+    const { prng, scheduler, onSent } = this.#options;
+    const times = { sentAtMicros: scheduler.nowMicros, answeredAtMicros: Number.POSITIVE_INFINITY };
     const unread = { readAtMicros: 0, findCircumstances: undefined, isAnswered: false };
-    const request = { args, onReply, onRead, ...unread };
+    const request = { args, onReply, onRead, ...times, ...unread };
+    onSent?.(request);
     this.#unanswered.push(request);
     const text = requestOf(args);
     const cut = prng.oneIn(splitOneIn) ? prng.below(text.length) : 0;
@@ -149,6 +156,10 @@ export class SimSocket implements Socket {
   /*
    * The node's end.
    */
+
+  get address(): string | undefined {
+    return this.#options.address;
+  }
 
   get unsentBytes(): number {
     return Math.max(0, this.#outputBytes - this.#windowBytes);
@@ -271,6 +282,7 @@ export class SimSocket implements Socket {
     const seen = circumstancesOf(request);
     request.findCircumstances = () => seen;
     request.isAnswered = true;
+    request.answeredAtMicros = scheduler.nowMicros;
     checkCertainty(request.args, reply, seen);
     const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
     onWritten?.(request.args, reply, span);

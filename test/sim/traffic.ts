@@ -1,5 +1,6 @@
 import { Prng } from '../../src/base/prng.ts';
 import { BatchClient } from './batch-client.ts';
+import { CacheClient } from './cache-client.ts';
 import { ChannelClient } from './channel-client.ts';
 import type { ConnectionOptions } from './client-connection.ts';
 import type { CollectionChecker } from './collection-checker.ts';
@@ -7,6 +8,7 @@ import { CollectionClient } from './collection-client.ts';
 import type { EphemeralChecker } from './ephemeral-checker.ts';
 import { EphemeralClient } from './ephemeral-client.ts';
 import { FlushClient } from './flush-client.ts';
+import type { GuardChecker } from './guard-checker.ts';
 import { HeartbeatClient } from './heartbeat-client.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { MessageChecker } from './message-checker.ts';
@@ -22,10 +24,12 @@ import type { TransactionChecker } from './transaction-checker.ts';
 import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
 import type { VoteChecker } from './vote-checker.ts';
+import { WorkerClient } from './worker-client.ts';
 
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
- * locks or Redlock, sends heartbeats, flushes a database, or overloads a node.
+ * locks, Redlock or caches, locks carelessly, sends heartbeats, flushes a database, or overloads a
+ * node.
  */
 export interface OtherClient {
   start(): void;
@@ -44,6 +48,7 @@ export interface TrafficOptions {
   readonly ephemeral: EphemeralChecker;
   readonly pipelines: PipelineChecker;
   readonly votes: VoteChecker;
+  readonly guard: GuardChecker;
   readonly strikeNow: () => void;
   readonly overload: OverloadClientOptions['overload'];
   readonly replies: ReplyChecker;
@@ -116,6 +121,13 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   if (profile.hasOverload && flushClientCount <= 1) {
     const own = { overload: options.overload, profile };
     clients.push(new OverloadClient({ ...connection(clients.length), ...own }));
+  }
+  const { workerClientCount = 0, hasTwins = false } = profile;
+  for (let at = 0; at < workerClientCount; at += 1) {
+    const { guard: checker, strikeNow } = options;
+    const own = { checker, strikeNow, isTwin: hasTwins && at < 2 };
+    clients.push(new WorkerClient({ ...connection(clients.length), ...own }));
+    if (at < 2) clients.push(new CacheClient(connection(clients.length)));
   }
   return clients;
 }

@@ -6,6 +6,7 @@ export interface WorkerRequest {
   readonly seed: number;
   readonly nodeCount: number | undefined;
   readonly isRedlock: boolean;
+  readonly isCareless: boolean;
   readonly isPartial: boolean;
 }
 

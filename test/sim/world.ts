@@ -1,15 +1,18 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
-import { replicaOf } from '../../src/raft/types.ts';
+import { type Entry, replicaOf } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { stringsOf } from './collection-request.ts';
 import { EphemeralChecker } from './ephemeral-checker.ts';
+import { FindingChecker, findingsIn } from './finding-checker.ts';
 import { GroupChecker, type OnCommitted } from './group-checker.ts';
+import { GuardChecker } from './guard-checker.ts';
 import { LeaseBook } from './lease-book.ts';
 import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
@@ -87,6 +90,8 @@ export class World {
   readonly ephemeral: EphemeralChecker;
   readonly pipelines = new PipelineChecker();
   readonly votes: VoteChecker;
+  readonly guard: GuardChecker;
+  readonly findings: FindingChecker;
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -136,6 +141,17 @@ export class World {
     this.messages = new MessageChecker(() => scheduler.nowMicros);
     this.queues = new QueueChecker(this.book);
     this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
+    const trace = (line: string): void => this.#trace?.tell(line);
+    const { book } = this;
+    this.guard = new GuardChecker({
+      scheduler,
+      book,
+      isGuarded: profile.isGuarded === true,
+      abortsRehearsals: profile.knobs.stepsPerClockRead < 10_000,
+      wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
+    });
+    const countsVotes = profile.upgradeAtMs === 0;
+    this.findings = new FindingChecker({ book, guard: this.guard, countsVotes, trace });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -150,7 +166,6 @@ export class World {
       return new SimNode({ nodeId: at + 1, seed, profile, scheduler, network, observer });
     });
     this.roster = new Roster(this.nodes, profile.nodeCount);
-    const trace = (line: string): void => this.#trace?.tell(line);
     const died = (nodeId: number): void => this.nodeDied(nodeId);
     const nemesisPrng = new Prng(prng.u32());
     this.#clients = this.#makeClients(new Prng(prng.u32()));
@@ -262,9 +277,20 @@ export class World {
           } else if (each.kind === 'publish') messages.committed(each);
         }
         this.#trace?.committed(partition, entry, effects);
+        this.#checkDoctor(partition, entry, effects);
       };
       return new GroupChecker({ partition, founders, book, onCommitted });
     });
+  }
+
+  #checkDoctor(partition: number, entry: Entry, effects: readonly AppliedEffect[]): void {
+    const group = this.groups[partition];
+    if (group === undefined) return;
+    const findings = findingsIn(effects);
+    for (const [finding] of findings) this.guard.found(finding);
+    this.guard.committed(entry, effects, group.baseIndexOfLeader(entry.term));
+    const place = { entry, appendedAtMicros: group.appendedAtMicros(entry) };
+    for (const [finding, { update }] of findings) this.findings.check(finding, update, place);
   }
 
   #makeOthers(prng: Prng): readonly OtherClient[] {
@@ -279,6 +305,7 @@ export class World {
       ephemeral,
       pipelines: this.pipelines,
       votes: this.votes,
+      guard: this.guard,
       strikeNow: () => this.nemesis.strikeNow(),
       overload: (nodeId, ms) => this.#node(nodeId).process?.overload(ms),
       replies,
@@ -318,12 +345,14 @@ export class World {
         const up = this.nodes.filter(({ status }) => status === 'up');
         return up.length === 0 || this.#clientsStopped ? undefined : prng.pick(up).nodeId;
       },
-      open: ({ id, prng }, nodeId, events) =>
+      open: ({ id, prng, address }, nodeId, events) =>
         new SimSocket({
           scheduler: this.scheduler,
           prng,
           delayMicrosMax: clientDelayMicrosMax,
           events,
+          address,
+          onSent: this.findings.watch(address),
           findProcess: () => {
             const { process } = this.#node(nodeId);
             return process?.router === undefined || this.#clientsStopped ? undefined : process;

@@ -23,7 +23,7 @@ const sha1Digits = 40;
  * Caches of this process. They only save time: the meta keyspace determines which scripts EVALSHA
  * can run.
  */
-const readyBySha1 = new RecentMap<ByteString, ReadyScript>(limits.compiledScriptBytesMax);
+let readyBySha1 = new RecentMap<ByteString, ReadyScript>(limits.compiledScriptBytesMax);
 
 const sha1BySource = new RecentMap<ByteString, ByteString>(limits.compiledScriptBytesMax);
 
@@ -68,6 +68,11 @@ export function sha1OfScript(server: Pick<ServerPort, 'sha1Hex'>, source: ByteSt
 export function isScriptCached(meta: Keyspace, sha1: ByteString): boolean {
   if (sha1.length !== sha1Digits) return false;
   return meta.findScript(sha1) !== undefined || meta.findScript(asciiLower(sha1)) !== undefined;
+}
+
+/** Compiling counts as steps of a command, so each run of the simulator starts without scripts. */
+export function forgetCompiledScripts(): void {
+  readyBySha1 = new RecentMap(limits.compiledScriptBytesMax);
 }
 
 function compile(

@@ -1,0 +1,226 @@
+import { splitAddress } from '../../src/base/address.ts';
+import { assertNever } from '../../src/base/errors.ts';
+import type { Finding } from '../../src/doctor/finding.ts';
+import { decodeNote, type LapseUpdate, type Note, noteChannel } from '../../src/doctor/note.ts';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import type { OwnedHold } from '../../src/keyspace/hold.ts';
+import { holdersOf } from '../../src/keyspace/holders.ts';
+import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
+import type { Entry } from '../../src/raft/types.ts';
+import { isCacheKey } from './cache-client.ts';
+import { stringsOf } from './collection-request.ts';
+import { type GuardChecker, isCarelessKey } from './guard-checker.ts';
+import type { LeaseBook, Version } from './lease-book.ts';
+import type { SentRequest } from './sim-socket.ts';
+import { check } from './violation.ts';
+
+export interface FindingCheckerOptions {
+  readonly book: LeaseBook;
+  readonly guard: Pick<GuardChecker, 'hasIntruded'>;
+  /** Whether the nodes count the votes of Redlock lists from the start. */
+  readonly countsVotes: boolean;
+  readonly trace: (line: string) => void;
+}
+
+/** A committed entry, and when its leader appended it. */
+export interface Place {
+  readonly entry: Entry;
+  readonly appendedAtMicros: number;
+}
+
+/** Identifies the lease of a late holder. */
+type LapseId = Pick<LapseUpdate, 'token' | 'grant'>;
+
+type Request = Pick<SentRequest, 'args' | 'sentAtMicros' | 'readAtMicros' | 'answeredAtMicros'>;
+
+/** A command that a client has sent. In a transaction, `request` is its EXEC. */
+interface Command {
+  readonly args: readonly string[];
+  readonly request: Request;
+  readonly host: string | undefined;
+  readonly connection: symbol;
+}
+
+/** The commands that can act on a lease without naming its owner. */
+const blindCommands = new Set(['DEL', 'UNLINK', 'PEXPIRE', 'GET']);
+
+/** Returns the doctor's notes in an entry that contain a finding. */
+export function findingsIn(effects: readonly AppliedEffect[]): readonly [Finding, Note][] {
+  return effects.flatMap((effect): [Finding, Note][] => {
+    const isNote = effect.kind === 'spublish' && effect.channel === noteChannel;
+    const note = isNote ? decodeNote(effect.message) : undefined;
+    return note?.finding === undefined ? [] : [[note.finding, note]];
+  });
+}
+
+/** Checks each finding of the doctor against the committed leases and the requests of clients. */
+export class FindingChecker {
+  findingCount = 0;
+  /** Late holders whose request was sent in time, but reached its node after the deadline. */
+  delayedByNetworkCount = 0;
+  /** Late holders whose request reached its node in time, but the leader after the expiry. */
+  delayedInClusterCount = 0;
+  readonly #options: FindingCheckerOptions;
+  readonly #commands = new Map<string, Command[]>();
+
+  constructor(options: FindingCheckerOptions) {
+    this.#options = options;
+  }
+
+  /** Returns a function that records the requests of one connection. */
+  watch(address: string | undefined): (request: Request) => void {
+    const host = address && splitAddress(address).host;
+    const connection = Symbol();
+    let queue: (readonly string[])[] | undefined;
+    return (request) => {
+      const [name] = request.args;
+      if (name === 'MULTI' || name === 'DISCARD') queue = name === 'MULTI' ? [] : undefined;
+      else if (queue !== undefined && name !== 'EXEC') queue.push(request.args);
+      else {
+        for (const args of queue ?? [request.args]) this.#add({ args, request, host, connection });
+        queue = undefined;
+      }
+    };
+  }
+
+  /** Call this after the lease book has the entry. */
+  check(finding: Finding, lapse: LapseId | undefined, place: Place): void {
+    const { book, countsVotes, trace } = this.#options;
+    const describe = (): string => `${finding.message} (entry ${place.entry.index})`;
+    trace(`finding: ${finding.kind}: ${describe()}`);
+    this.findingCount += 1;
+    check(!isCacheKey(finding.key), 'caches and throttles cause no finding', describe);
+    const all = book.versionsOf(finding);
+    // The last state before the entry, and the states in it.
+    const recent = all.slice(all.findLastIndex(({ index }) => index < place.entry.index));
+    switch (finding.kind) {
+      case 'late-holder':
+        return this.#checkLateHolder(finding, lapse, place, describe);
+      case 'lock-taken-away':
+        return check(this.#wasTaken(finding, recent, place), 'a taken lock was taken', describe);
+      case 'close-call':
+        return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
+      case 'no-expiry': {
+        const isEndless = recent.some(({ lease }) => lease?.expiresAtMs === NEVER);
+        return check(isEndless, 'a lock without an expiry has none', describe);
+      }
+      case 'redlock-without-quorum': {
+        const isTrue = finding.message.includes('through one node')
+          ? this.#wasRepeated(finding, recent)
+          : !countsVotes;
+        return check(isTrue, 'Redlock lists that get votes cause no finding', describe);
+      }
+      default:
+        return assertNever(finding.kind);
+    }
+  }
+
+  #add(command: Command): void {
+    const { args } = command;
+    const key = args[args[0]?.startsWith('EVAL') ? 3 : 1];
+    if (key === undefined) return;
+    const known = this.#commands.get(key);
+    if (known === undefined) this.#commands.set(key, [command]);
+    else known.push(command);
+  }
+
+  #wasTaken(finding: Finding, recent: readonly Version[], { entry }: Place): boolean {
+    const { key, isGuarded } = finding;
+    if (!recent.some(({ lease }) => lease !== undefined)) return false;
+    // `FlushClient` deletes the keys of others. All remaining clients name their owner.
+    if (!isCarelessKey(key)) return key.startsWith('scratch:') && recent.length > 1;
+    return isGuarded || this.#options.guard.hasIntruded(finding, entry);
+  }
+
+  /** A further attempt with the same owner looks like a list that names a node twice. */
+  #wasRepeated({ key }: Finding, recent: readonly Version[]): boolean {
+    const owners = recent.flatMap(({ lease }) => (lease === undefined ? [] : stringsOf(lease)));
+    const connections = (this.#commands.get(key) ?? [])
+      .filter(({ args }) => args.some((arg) => owners.includes(arg)))
+      .map(({ connection }) => connection);
+    return new Set(connections).size < connections.length;
+  }
+
+  #checkLateHolder(
+    finding: Finding,
+    lapse: LapseId | undefined,
+    { entry, appendedAtMicros }: Place,
+    describe: () => string,
+  ): void {
+    const { book, trace } = this.#options;
+    const versions = book.versionsOf(finding);
+    const isLapsed = ({ token, grant }: OwnedHold): boolean =>
+      token === lapse?.token && grant === lapse.grant;
+    const at = versions.findLastIndex(({ lease }) => holdsOf(lease).some(isLapsed));
+    const [last, end] = versions.slice(at);
+    const hold = holdsOf(last?.lease).find(isLapsed);
+    const invariant = 'a late holder has lost its lease';
+    check(
+      last?.lease !== undefined && hold !== undefined && end !== undefined,
+      invariant,
+      describe,
+    );
+    const isExpired = hold.expiresAtMs !== NEVER && end.timeMs >= hold.expiresAtMs;
+    check(isExpired || finding.isGuarded, invariant, describe);
+
+    const owners = last.lease.type === 'holders' ? [hold.owner] : stringsOf(last.lease);
+    const isOther = ({ lease }: Version): boolean =>
+      lease !== undefined && stringsOf(lease).some((each) => !owners.includes(each));
+    const hasSuccessor = versions.slice(at + 1).some(isOther);
+    check(hasSuccessor || !finding.isOverlap, 'an overlap had a second holder', describe);
+
+    const requests = this.#findRequests(finding, owners, appendedAtMicros);
+    check(requests.length > 0, 'a late holder has sent a request', describe);
+    if (!isExpired) return;
+    const { timeMs, term, appendedAtMicros: fromMicros } = findStart(versions, hold) ?? last;
+    const deadlineMicros = fromMicros + (1_000 * (hold.expiresAtMs - timeMs)) / book.rateMax;
+    if (requests.some(({ sentAtMicros }) => sentAtMicros >= deadlineMicros)) return;
+    // The client was on time. No node can know that if the request arrived late.
+    const earlyMicros = deadlineMicros - Math.max(...requests.map((each) => each.readAtMicros));
+    trace(`delayed: a node read the request ${earlyMicros / 1_000} ms before the deadline`);
+    if (earlyMicros <= 0) {
+      this.delayedByNetworkCount += 1;
+      return;
+    }
+    check(entry.term === term, 'a request that a failover has delayed is no finding', describe);
+    this.delayedInClusterCount += 1;
+  }
+
+  /** Returns the requests that may have caused a finding: nodes had read them, but not answered. */
+  #findRequests(
+    { key, client }: Finding,
+    owners: readonly string[],
+    atMicros: number,
+  ): readonly Request[] {
+    const isCause = ({ args, request, host = client.host }: Command): boolean => {
+      if (request.readAtMicros === 0 || request.answeredAtMicros < atMicros) return false;
+      if (args[0] === 'KLOCK' || args.includes('NX')) return false;
+      const isBlind = blindCommands.has(args[0] ?? '') && host === client.host;
+      return isBlind || args.slice(2).some((arg) => owners.includes(arg));
+    };
+    return (this.#commands.get(key) ?? []).filter(isCause).map(({ request }) => request);
+  }
+}
+
+/** Returns whether the entry changes a lease that had less than a tenth of its time left. */
+function hasCloseCall(versions: readonly Version[], { index, timeMs }: Entry): boolean {
+  return versions.some((version, at) => {
+    if (version.index !== index || version.isExpiry) return false;
+    return holdsOf(versions[at - 1]?.lease).some((hold) => {
+      const set = findStart(versions, hold);
+      return 10 * (hold.expiresAtMs - timeMs) < hold.expiresAtMs - (set?.timeMs ?? timeMs) + 10;
+    });
+  });
+}
+
+/** Returns the state in which the hold got its expiry. */
+function findStart(versions: readonly Version[], hold: OwnedHold): Version | undefined {
+  const isSame = ({ token, expiresAtMs }: OwnedHold): boolean =>
+    token === hold.token && expiresAtMs === hold.expiresAtMs;
+  return versions.find(({ lease }) => holdsOf(lease).some(isSame));
+}
+
+function holdsOf(lease: Lease | undefined): readonly OwnedHold[] {
+  if (lease === undefined) return [];
+  return lease.type === 'holders' ? holdersOf(lease) : [{ ...lease, owner: lease.value }];
+}
