@@ -16,7 +16,7 @@ import { Groups } from './groups.ts';
 import { guardChange, guardSet, type Withheld } from './guard.ts';
 import { Lapses } from './lapses.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
-import { isExclusive, looksRandom, ownersOf } from './owners.ts';
+import { isExclusive, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import { Recollection } from './recollection.ts';
 import { Reporter } from './reporter.ts';
 import { type Call, type Knowledge, Visit } from './visit.ts';
@@ -82,6 +82,11 @@ export class Doctor implements LockWatcher, Knowledge {
     return this.#host.guardedLocks?.(key) === true;
   }
 
+  isLock(lease: Lease): boolean {
+    const isAcquired = isClaimed(lease) && !looksLikeData(lease.value);
+    return isAcquired || lease.type === 'holders' || this.guards(lease.key);
+  }
+
   /** Starts to watch a request. Call `end` or `cancel` after it has run. */
   begin(keyspace: Keyspace, work: ClientWork): void {
     this.#keyspace = keyspace;
@@ -135,10 +140,9 @@ export class Doctor implements LockWatcher, Knowledge {
   }
 
   leaseExpired(lease: Lease, isShared = false): void {
-    const { type, key } = lease;
-    const isLock = isShared || (type === 'string' && (isClaimed(lease) || this.guards(key)));
+    const isLock = this.isLock(lease);
     const owners = ownersOf(lease);
-    if (!isLock && !owners.some(looksRandom)) return;
+    if (!isLock && !isClaimed(lease) && !owners.some(looksRandom)) return;
     const mark = this.recent.findMark(lease);
     this.lapses.add({
       lease,
@@ -161,10 +165,9 @@ export class Doctor implements LockWatcher, Knowledge {
     if (!isRoutine) this.#observations.push(seen);
   }
 
-  isCacheFill(key: ByteString, value: ByteString): boolean {
+  isCacheFill(key: ByteString): boolean {
     if (this.#work === undefined || this.#keyspace === undefined) return false;
-    const isMissed = this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs);
-    return isMissed && !looksRandom(value);
+    return this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs);
   }
 
   get isGuarding(): boolean {
@@ -232,8 +235,8 @@ function withoutRepeats<Seen extends Observation | Withheld>(
   const known = new Set<ByteString>();
   return all.filter((seen) => {
     const { db, key } = seen.kind === 'miss' || seen.kind === 'read' ? seen : seen.lease;
-    // The deletion of KFORCE, and a second deletion, are no changes of their own.
-    const kind = seen.kind === 'force' || seen.kind === 'miss' ? 'change' : seen.kind;
+    // These precede or follow a change, which then needs no examination.
+    const kind = ['force', 'count', 'miss'].includes(seen.kind) ? 'change' : seen.kind;
     const id = `${kind} ${db} ${key}`;
     return !known.has(id) && known.add(id);
   });

@@ -7,7 +7,7 @@ import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-
 import { findAcquirer, isSameClient } from './client.ts';
 import type { Withheld } from './guard.ts';
 import type { Lapse } from './lapses.ts';
-import { looksRandom, ownersOf } from './owners.ts';
+import { looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { Reporter } from './reporter.ts';
 import { type Call, isScript, type Knowledge, type Visit, valuesOf } from './visit.ts';
 
@@ -51,8 +51,10 @@ export function examineObservation(report: Reporter, seen: Observation | Withhel
     case 'change':
       return examineChange(report, seen);
     case 'force':
-      if (report.visit.isLock(seen.lease)) report.victim(seen.lease, 'forced');
+      if (report.visit.knowledge.isLock(seen.lease)) report.victim(seen.lease, 'forced');
       return;
+    case 'count':
+      return disregard(report.visit, seen.lease);
     case 'refusal':
       return examineRefusal(report, seen.lease);
     case 'miss':
@@ -93,7 +95,8 @@ function isNamedBy(visit: Visit, call: Call, lapse: Lapse): boolean {
   const { isRetried, isReleased, isLock, owners, holder } = lapse;
   if (isRetried || isReleased || !visit.names(owners)) return false;
   // A plain command with a random value may as well update a cache.
-  if (!isLock && lapse.ending === 'expired' && !isScript(call)) return false;
+  const isKnown = isLock || isClaimed(lapse.lease) || lapse.ending !== 'expired';
+  if (!isKnown && !isScript(call)) return false;
   if (visit.calls.length > 1 && !valuesOf(call).some((each) => owners.includes(each))) return false;
   return isSameClient(holder, visit.sender) || owners.some(looksRandom);
 }
@@ -126,7 +129,7 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
   if (change === 'shorten') return waive(visit, lease);
   if (lease.expiresAtMs === NEVER) return;
   examineCloseCall(report, lease, change);
-  if (!visit.isLock(lease)) return;
+  if (!visit.knowledge.isLock(lease)) return;
   if (visit.hasChecked(lease) && looksRandom(lease.value)) {
     recent.noteChecker(visit.sender, lease.key);
   }
@@ -142,21 +145,28 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
 
 /** Learns from a release through another connection than that of the grant. */
 function examineHandover(visit: Visit, lease: Lease): void {
-  const { knowledge, keyspace, caller } = visit;
+  const { knowledge, caller } = visit;
   const holder = findAcquirer(lease);
   if (holder !== undefined && isSameClient(holder, visit.sender)) {
     knowledge.recent.notePool(holder.address, caller.peerAddress);
-  } else if (!knowledge.guards(lease.key) && !visit.names(ownersOf(lease))) {
+  } else if (!visit.names(ownersOf(lease))) {
     // Clients delete this key for each other, so a DEL doesn't show whose lease it means.
-    for (const lapse of knowledge.lapses.of(lease.key, keyspace.nowMs)) {
-      lapse.isReleased ||= lapse.lease.db === lease.db;
-    }
+    disregard(visit, lease);
+  }
+}
+
+/** Closes the lapses of a key that isn't used as a lock after all, unless it is guarded. */
+function disregard({ knowledge, keyspace }: Visit, { db, key }: Lease): void {
+  if (knowledge.guards(key)) return;
+  for (const lapse of knowledge.lapses.of(key, keyspace.nowMs)) {
+    lapse.isReleased ||= lapse.lease.db === db;
   }
 }
 
 function examineOverwrite(report: Reporter, lease: Lease): void {
   const { visit } = report;
-  if (lease.expiresAtMs === NEVER || !(visit.isLock(lease) || looksRandom(lease.value))) return;
+  if (lease.expiresAtMs === NEVER || !(visit.knowledge.isLock(lease) || looksRandom(lease.value)))
+    return;
   const after = visit.keyspace.peek(lease.db, lease.key);
   if (after === undefined || after.token === lease.token) return;
   const isOwn = visit.knowledge.recent.isSameProgram(visit.sender, findAcquirer(lease));
@@ -186,7 +196,7 @@ function examineCloseCall(report: Reporter, lease: Lease, change: Change): void 
   if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
   const owners = ownersOf(lease);
   const isNamed = visit.names(owners);
-  const isHolder = visit.isLock(lease)
+  const isHolder = visit.knowledge.isLock(lease)
     ? isNamed || isSameClient(visit.sender, findAcquirer(lease))
     : isNamed && visit.hasScript && owners.some(looksRandom);
   if (!isHolder || report.wasRefused(lease) || findNetChange(visit, lease) === undefined) return;
@@ -204,7 +214,8 @@ function examineRefusal(report: Reporter, lease: Lease): void {
   if (lease.type !== 'string') return;
   if (lease.expiresAtMs === NEVER) {
     // Counters are created with SETNX key 0.
-    const isContended = isClaimed(lease) && value !== '0' && !isGrantTo(lease, visit.caller);
+    const isLock = isClaimed(lease) && value !== '0' && !looksLikeData(value);
+    const isContended = isLock && !isGrantTo(lease, visit.caller);
     if (isContended && recent.findMark(lease) !== 'reported') report.noExpiry(lease);
   } else if (visit.calls.some(({ args }) => args.includes(value, 2))) {
     if (recent.findMark(lease) !== undefined) return;
@@ -213,14 +224,14 @@ function examineRefusal(report: Reporter, lease: Lease): void {
   }
 }
 
-/** Examines a DEL of a free key. It may reset a throttle, whose leases are never released. */
+/** Examines a DEL of a free key. It may reset a throttle, which has no owner and no release. */
 function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
   const { visit } = report;
   const { recent } = visit.knowledge;
   const lapse = visit.likeliest(visit.ownLapses(at));
   if (lapse === undefined || lapse.isReleased) return;
   const isEvident =
-    lapse.next?.isReleased === true &&
+    (lapse.next?.isReleased === true || lapse.owners.some(looksRandom)) &&
     lapse.ending === 'expired' &&
     recent.isSameProgram(visit.sender, lapse.holder) &&
     !recent.mayBeRetry(visit.keyspace.nowMs);

@@ -62,15 +62,18 @@ export class Groups {
   list(mayRead: (key: ByteString) => boolean): readonly Group[] {
     return [...this.#groups.values()].flatMap(({ total, byKey }) => {
       const readable = [...byKey.values()].filter(({ worst }) => mayRead(worst.key));
-      if (readable.length === byKey.size && mayRead(total.worst.key)) return [total];
+      const { key } = total.worst;
+      if (readable.length === byKey.size && mayRead(key) && mayRead(patternOf(key))) return [total];
       return readable.length === 0 ? [] : [readable.reduce(sumOf)];
     });
   }
 
-  /** Evicts the oldest of the least serious groups. */
+  /** Evicts the oldest of the least serious groups, if possible one that hasn't recurred. */
   #evict(): void {
+    const weightOf = ({ total }: StoredGroup): number =>
+      2 * rankOf(total.worst) + Number(total.count > 1);
     const [id, { total }] = [...this.#groups].reduce((least, entry) =>
-      rankOf(entry[1].total.worst) < rankOf(least[1].total.worst) ? entry : least,
+      weightOf(entry[1]) < weightOf(least[1]) ? entry : least,
     );
     this.#groups.delete(id);
     this.omittedCount += total.count;

@@ -1,8 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import type { Change, SetCondition } from '../keyspace/lock-watcher.ts';
-import { findAcquirer } from './client.ts';
-import { ownersOf } from './owners.ts';
+import { findAcquirer, isSameClient } from './client.ts';
+import { looksRandom, ownersOf } from './owners.ts';
 import type { Suspicion, Visit } from './visit.ts';
 
 /*
@@ -37,11 +37,7 @@ export function guardSet(
 ): Withheld | undefined {
   if (condition === 'value' || !isGuarded(visit, lease)) return undefined;
   const suspicion = visit.suspect(lease);
-  const isSameOwner = lease.type === 'string' && lease.value === value;
-  const isAllowed =
-    suspicion === undefined
-      ? isSameOwner || isFromHolder(visit, lease, condition)
-      : isSameOwner && !suspicion.isCertain;
+  const isAllowed = suspicion === undefined && isFromHolder(visit, lease, value, condition);
   return isAllowed ? undefined : { kind: 'withheld', lease, change: 'replace', suspicion };
 }
 
@@ -49,9 +45,19 @@ function isGuarded({ knowledge }: Visit, { key, expiresAtMs }: Lease): boolean {
   return expiresAtMs !== NEVER && knowledge.guards(key);
 }
 
-/** A holder may change its own value. ShedLock does so with SET XX, to keep a lock for a while. */
-function isFromHolder(visit: Visit, lease: Lease, condition: SetCondition): boolean {
+function isFromHolder(
+  visit: Visit,
+  lease: Lease,
+  value: ByteString,
+  condition: SetCondition,
+): boolean {
+  const holder = findAcquirer(lease);
+  const isOwnClient = isSameClient(visit.sender, holder);
   if (visit.hasScript && visit.names(ownersOf(lease))) return true;
+  // Several clients may use a constant such as `1` for their own leases.
+  if (lease.value === value) return isOwnClient || looksRandom(value) || visit.hasScript;
   if (condition !== 'exists' && !visit.hasChecked(lease)) return false;
-  return visit.knowledge.recent.isSameProgram(visit.sender, findAcquirer(lease));
+  // Older versions of ShedLock write a new value to extend a lock, through a pool without a name.
+  if (isOwnClient && [lease.value, value].every((each) => each.startsWith('ADDED:'))) return true;
+  return visit.knowledge.recent.isSameProgram(visit.sender, holder);
 }

@@ -57,7 +57,7 @@ export interface Victim {
   readonly ending: (typeof endings)[number];
 }
 
-const results = ['withheld', 'doubted', 'changed', 'shortened'] as const;
+const results = ['refused', 'withheld', 'doubted', 'changed', 'shortened'] as const;
 const endings = ['taken', 'overwritten', 'forced'] as const;
 
 export function encodeNote(note: Note): ByteString {

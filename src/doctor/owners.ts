@@ -21,6 +21,16 @@ export function looksRandom(value: ByteString): boolean {
   return /[0-9]/.test(word) && /[a-z]/i.test(word);
 }
 
+/** JSON, XML, and the objects that PHP, Python, Ruby and Java serialize, or gzip compresses. */
+const dataStarts = ['{', '[', '<', 'a:', 'O:', '\x80', '\x04\b', '\xac\xed\0\x05s', '\x1f\x8b'];
+
+/** Returns whether a value looks like that of a cache, even if it was stored with NX. */
+export function looksLikeData(value: ByteString): boolean {
+  if (value.length > limits.randomOwnerBytesMax) return true;
+  const start = dataStarts.find((each) => value.startsWith(each));
+  return start !== undefined && (!start.endsWith(':') || /^.:\d+:["{]/.test(value));
+}
+
 /**
  * Returns the possible owners of a lease: its value, or the random names in a small collection, as
  * Redisson and Symfony keep them.

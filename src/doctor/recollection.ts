@@ -112,9 +112,10 @@ export class Recollection {
     this.#closed.set(address, atMs, 1);
   }
 
-  /** Returns whether the connection that acquired the lease has closed. */
-  hasLeft({ address }: Sender, lease: Lease): boolean {
-    return (this.#closed.find(address) ?? -1) >= grantedAtMs(lease);
+  /** Returns whether the connection that acquired the lease closed before a later one began. */
+  hasLeft({ address }: Sender, lease: Lease, later: Lease): boolean {
+    const closedAtMs = this.#closed.find(address) ?? -1;
+    return closedAtMs >= grantedAtMs(lease) && closedAtMs <= grantedAtMs(later);
   }
 
   mark({ token }: Lease, mark: LeaseMark): void {

@@ -71,16 +71,18 @@ export class Reporter {
     const { keyspace, knowledge } = this.visit;
     const { lease, ending, endedBy } = lapse;
     const isExcused = lapse.isRetried || knowledge.recent.mayBeRetry(keyspace.nowMs, lease);
+    const current = keyspace.peek(lease.db, lease.key);
     let finding: Finding | undefined;
     if (lapse.isReported) {
       finding = undefined;
     } else if (ending === 'overwritten' && endedBy !== undefined) {
       finding = this.#overwriteFinding(lease, endedBy, false);
     } else if (ending === 'expired' && !isExcused) {
-      finding = this.#lateFinding(lapse, action, keyspace.peek(lease.db, lease.key));
+      finding = this.#lateFinding(lapse, action, current);
     }
     const isReleased = action === 'release';
-    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased });
+    const meeting = current && this.#meeting(current, 'refused');
+    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased, meeting });
   }
 
   /** The holder of a lapse has released it, but that is no evidence of a fault. */
@@ -100,7 +102,8 @@ export class Reporter {
       takenSentence(change, findAcquirer(current)),
     ];
     const details = { lateMs: keyspace.nowMs - lapse.lease.expiresAtMs, isOverlap: true };
-    const isRepeated = !isEnded && lapse.meeting?.token === current.token;
+    const { meeting } = lapse;
+    const isRepeated = !isEnded && meeting?.token === current.token && meeting.result !== 'refused';
     this.#update(lapse, {
       finding: isRepeated
         ? undefined
@@ -231,7 +234,10 @@ export class Reporter {
 
   #update(
     lapse: Lapse,
-    fields: Partial<Note> & { readonly isReleased?: boolean; readonly meeting?: Meeting },
+    fields: Partial<Note> & {
+      readonly isReleased?: boolean;
+      readonly meeting?: Meeting | undefined;
+    },
   ): void {
     const { isReleased = false, meeting, ...rest } = fields;
     const { key, token, grant } = lapse.lease;

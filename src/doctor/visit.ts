@@ -1,5 +1,4 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { isClaimed } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
 import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
@@ -19,6 +18,8 @@ export interface Knowledge {
   readonly recent: Recollection;
   /** Returns whether a key matches `--guard-locks`. */
   guards(key: ByteString): boolean;
+  /** Returns whether the lease is known to be a lock, and not a cached value or a counter. */
+  isLock(lease: Lease): boolean;
 }
 
 /** The lapse of the client that may have caused a request. */
@@ -78,11 +79,6 @@ export class Visit {
     );
   }
 
-  /** Returns whether the lease is known to be a lock, and not a cached value or a counter. */
-  isLock(lease: Lease): boolean {
-    return isClaimed(lease) || lease.type === 'holders' || this.knowledge.guards(lease.key);
-  }
-
   /** Returns why a change of the current lease may come from a late holder; undefined if not. */
   suspect(current: Lease): Suspicion | undefined {
     const all = this.ownLapses(current);
@@ -93,22 +89,23 @@ export class Visit {
         lease.token !== current.token && (!isReleased || meeting?.token === current.token),
     );
     const owners = ownersOf(current);
-    if (lapses.length === 0 || !(this.isLock(current) || owners.some(looksRandom)))
-      return undefined;
+    // A script may have removed its owner from a collection before it deletes the rest.
+    if (lapses.length === 0 || (current.type !== 'string' && this.hasScript)) return undefined;
+    if (!this.knowledge.isLock(current) && !owners.some(looksRandom)) return undefined;
+    const named = lapses.filter((lapse) => this.names(lapse.owners));
+    const namesHolder = this.names(owners);
+    // An owner such as `1` proves nothing if the late holder had it too.
+    const isShared = !looksRandom(current.value) && named[0]?.owners[0] === current.value;
+    if (namesHolder && !isShared) return undefined;
+    if (!namesHolder && named.length > 0) return certain(named[0]);
     const holder = findAcquirer(current);
-    const isOwn = isSameClient(this.sender, holder);
-    const named = lapses.find((lapse) => this.names(lapse.owners));
-    if (this.names(owners)) {
-      // An owner such as `1` proves nothing if other clients use it too.
-      const isConstant = named?.owners[0] === current.value && !looksRandom(current.value);
-      return named !== undefined && isConstant && !isOwn ? certain(named) : undefined;
+    if (holder === undefined || !isSameClient(this.sender, holder)) {
+      return certain(this.likeliest(lapses));
     }
-    if (named !== undefined) return certain(named);
-    if (!isOwn) return certain(this.likeliest(lapses));
-    if (holder === undefined || current.type !== 'string') return undefined;
-    if (this.hasChecked(current)) return undefined;
+    if (current.type !== 'string' || this.hasChecked(current)) return undefined;
     const owed = lapses.filter(({ isWaived }) => !isWaived);
-    return this.#suspectOwn(owed, holder);
+    const suspicion = this.#suspectOwn(owed, current, holder);
+    return namesHolder && suspicion?.isCertain !== true ? undefined : suspicion;
   }
 
   /** Returns the oldest open lapse, preferably of the request's connection or pool. */
@@ -121,7 +118,7 @@ export class Visit {
    * The client has both the current lease and a lapse. The connection may show which of them it
    * means. Otherwise, only the number of releases does: the first one is in doubt.
    */
-  #suspectOwn(lapses: readonly Lapse[], holder: Sender): Suspicion | undefined {
+  #suspectOwn(lapses: readonly Lapse[], current: Lease, holder: Sender): Suspicion | undefined {
     const { recent } = this.knowledge;
     const { address } = this.sender;
     const here = lapses.find((lapse) => this.#isHere(lapse));
@@ -132,7 +129,9 @@ export class Visit {
     const lapse = this.likeliest(
       lapses.filter(
         ({ isReleased, doubtUntilMs, holder, lease }) =>
-          !isReleased && doubtUntilMs >= this.keyspace.nowMs && !recent.hasLeft(holder, lease),
+          !isReleased &&
+          doubtUntilMs >= this.keyspace.nowMs &&
+          !recent.hasLeft(holder, lease, current),
       ),
     );
     return lapse && { lapse, isCertain: false };

@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { defaultUserName } from '../keyspace/lease.ts';
-import type { Client } from './client.ts';
+import { type Client, hasOwnName, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
 
@@ -122,9 +122,11 @@ export function redlockSentence(problem: RedlockProblem): string {
   return `${redlockWarnings[problem]} (docs/clients.md#redlock-libraries)`;
 }
 
-function nameOf(client: Client | undefined): ByteString {
+/** The port distinguishes the programs of a host that have no names. */
+function nameOf(client: (Client & Partial<Sender>) | undefined): ByteString {
   if (client === undefined) return 'another client';
-  const { host, user, name } = client;
+  const { user, name } = client;
+  const host = hasOwnName(client) ? client.host : (client.address ?? client.host);
   const place = user === defaultUserName ? host : `${user}@${host}`;
   return name === '' ? place : `${name} (${place})`;
 }

@@ -63,6 +63,8 @@ export abstract class EffectRecorder {
   protected readonly watches = new Watches();
   /** `lastToken` at the last savepoint, which precedes each command, script and transaction. */
   protected savedToken = 0;
+  /** The keys that the scripts of the current request have found free. */
+  protected readonly missedKeys: ByteString[] = [];
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
   #pending: PendingEntry[] = [];
@@ -95,6 +97,7 @@ export abstract class EffectRecorder {
   leave(): void {
     this.#caller = undefined;
     this.#requestId = '';
+    if (this.missedKeys.length > 0) this.missedKeys.length = 0;
   }
 
   /** The client of the current command; undefined outside commands. */

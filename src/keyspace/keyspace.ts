@@ -16,6 +16,7 @@ import {
   grantAfterUse,
   grantedAtMs,
   hasImpliedExpiry,
+  isClaimed,
   isGrantOf,
   isGrantTo,
   markImpliedExpiry,
@@ -266,12 +267,18 @@ export class Keyspace extends EffectRecorder {
   put(db: number, key: ByteString, value: ByteString, expiresAtMs: number): Lease {
     // `max-ttl` is for forgotten locks. The tokens of KFENCE must not expire.
     const isHidden = expiresAtMs === NEVER && this.committed.isHidden(db);
-    return this.#put(db, key, value, isHidden ? WITHOUT_EXPIRY : this.#expiryAt(expiresAtMs));
+    const expiry = isHidden ? WITHOUT_EXPIRY : this.#expiryAt(expiresAtMs);
+    return this.#put(db, key, value, expiry, this.missedKeys.includes(key) ? claimId : '');
+  }
+
+  /** Records that a script has found the key free. If it then sets the key, that is a `claim`. */
+  noteMiss(key: ByteString): void {
+    if (this.missedKeys.length < limits.lockGroupCountMax) this.missedKeys.push(key);
   }
 
   /** Like `put`, for a request that acquires a lock only if it is free. */
   claim(db: number, key: ByteString, owner: ByteString, expiresAtMs: number): Lease {
-    const isFill = this.watcher?.isCacheFill(key, owner) === true;
+    const isFill = this.watcher?.isCacheFill(key) === true;
     return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), isFill ? '' : claimId);
   }
 
@@ -287,7 +294,11 @@ export class Keyspace extends EffectRecorder {
    * @param isCounter see `ExpiryRules.keep`
    */
   putKeepingExpiry(db: number, key: ByteString, value: ByteString, isCounter = false): Lease {
-    return this.#put(db, key, value, this.#expiry.keep(this.find(db, key), this.#nowMs, isCounter));
+    const lease = this.find(db, key);
+    if (isCounter && lease !== undefined && isClaimed(lease)) {
+      this.watcher?.observe({ kind: 'count', lease });
+    }
+    return this.#put(db, key, value, this.#expiry.keep(lease, this.#nowMs, isCounter));
   }
 
   /**

@@ -19,11 +19,13 @@ export type Observation =
     }
   /** KFORCE is about to release the lease. */
   | { readonly kind: 'force'; readonly lease: Lease }
+  /** The value of a lease that was acquired as a lock is about to be incremented. */
+  | { readonly kind: 'count'; readonly lease: Lease }
   /** An acquisition has met this lease. */
   | { readonly kind: 'refusal'; readonly lease: Lease }
   /** A deletion has found the key free. */
   | { readonly kind: 'miss'; readonly db: number; readonly key: ByteString }
-  /** GET has returned the lease. */
+  /** GET or MGET has returned the lease. */
   | {
       readonly kind: 'read';
       readonly db: number;
@@ -39,7 +41,7 @@ export interface LockWatcher {
   leaseExpired(lease: Lease): void;
   observe(observation: Observation): void;
   /** Returns whether a SET NX stores cached data, and acquires no lock. */
-  isCacheFill(key: ByteString, value: ByteString): boolean;
+  isCacheFill(key: ByteString): boolean;
   /** If it is false, the following functions needn't be called. */
   readonly isGuarding: boolean;
   withholds(lease: Lease, change: Change): boolean;

@@ -116,9 +116,11 @@ const acquireAll: NativeScript = (keyspace, db, keys, argv, calls) => {
   for (const key of keys) {
     calls.commandReplaced('exists');
     const lease = keyspace.read(db, key);
-    if (lease === undefined) continue;
-    keyspace.countRefusal(lease);
-    return ZERO;
+    if (lease !== undefined) {
+      keyspace.countRefusal(lease);
+      return ZERO;
+    }
+    keyspace.noteMiss(key);
   }
   return putAll(keyspace, db, keys, grant, calls);
 };

@@ -16,13 +16,24 @@ const programs: Record<string, readonly (string | number)[]> = {
     ...['a SET k 0 NX PX 1000', 'a INCR k', 'b INCR k', 1_500, 'b SET k 0 NX PX 1000'],
     ...['b INCR k', 'a SET k 0 NX PX 1000', 'a INCR k', 950, 'a PEXPIRE k 1000'],
   ],
+  'a rate limit that counts from its first request': [
+    ...['a SET k 1 NX PX 1000', 1_500, 'b SET k 1 NX PX 1000', 'a SET k 1 NX PX 1000', 'a INCR k'],
+    ...[1_500, 'b SET k 1 NX PX 1000', 'a DEL k'],
+  ],
+  'a cache that adds objects with NX': [
+    ...['a SET k {"n":1} NX PX 1000', 1_500, 'b SET k a:1:{} NX PX 1000', 'a SET k [] PX 1000'],
+    ...[1_500, 'b SET k {"n":3} NX PX 1000', 'a DEL k'],
+  ],
+  'a cache of IDs that is filled after MGET': [
+    ...['a MGET k x', `a SET k ${RANDOM_A} NX PX 1000`, `b SET k ${RANDOM_B} PX 1000`, 'a DEL k'],
+  ],
   'a counter': ['a SETNX k 0', 'b SETNX k 0', 'a INCR k', 'b SETNX k 0'],
   'a cache': [
     ...[`a SET k ${RANDOM_A} PX 1000`, 1_500, `b SET k ${RANDOM_B} PX 1000`, 'a GET k'],
     ...[`a SET k ${RANDOM_A} XX PX 1000`, 950, `a SET k ${RANDOM_A} PX 1000`, 'b DEL k', 'a DEL k'],
   ],
   'a cache that is filled with NX': [
-    ...['a GET k', 'a SET k {"n":1} NX PX 1000', 1_500, 'b GET k', 'b SET k {"n":2} NX PX 1000'],
+    ...['a GET k', 'a SET k one NX PX 1000', 1_500, 'b GET k', 'b SET k two NX PX 1000'],
     ...['a GET k', 'a DEL k'],
   ],
   'a placeholder that another client replaces': [

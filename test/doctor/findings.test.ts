@@ -46,6 +46,13 @@ describe('a late holder', () => {
     ]);
   });
 
+  test('with a random owner is found by a DEL of the free key', () => {
+    const clinic = new Clinic();
+    clinic.billing.say(`SET k ${RANDOM_A} NX PX 1000`);
+    clinic.wait(1_500).billing.say('DEL k');
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
+  });
+
   test('is not serious if no other lease began', () => {
     const clinic = new Clinic();
     clinic.billing.say('SET k a NX PX 1000');
@@ -137,6 +144,16 @@ describe('a lock is taken away', () => {
   ])('by %s from a late holder', (_, send) => {
     const clinic = new Clinic({ nodeCount: 3 }).handOver();
     send(clinic.billing);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test('from a lock that a script acquires after EXISTS', () => {
+    const script =
+      "return redis.call('exists',KEYS[1])==0 and redis.call('set',KEYS[1],ARGV[1],'PX',1000)";
+    const clinic = new Clinic();
+    clinic.billing.eval(script, 'k a');
+    clinic.wait(1_500).mailer.eval(script, 'k b');
+    clinic.billing.say('DEL k');
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 

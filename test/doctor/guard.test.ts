@@ -20,6 +20,8 @@ describe('the request of a late holder', () => {
     ['DELEX k', 0],
     ['DELEX k IFNE a', 0],
     ['GETDEL k', null],
+    ['RENAME k other', 'ERR no such key'],
+    ['APPEND k x', LOCKED],
     ['PEXPIRE k 50', 0],
     ['PEXPIRE k 0', 0],
     ['EXPIRE k 100', 0],
@@ -51,6 +53,18 @@ describe('the request of a late holder', () => {
     const clinic = guarded().handOver('k', ['1', '1']);
     expect(clinic.billing.eval(script, 'k 1')).toBe(0);
     expect(clinic.mailer.eval(script, 'k 1')).toBe(1);
+  });
+
+  test('changes nothing after its script has been refused', () => {
+    const clinic = guarded().handOver();
+    expect([clinic.billing.eval(RELEASE, 'k a'), clinic.billing.say('DEL k')]).toEqual([0, 0]);
+  });
+
+  test('changes nothing if the lock is a hash', () => {
+    const clinic = guarded();
+    clinic.billing.exec('HSET k a 1', 'PEXPIRE k 1000');
+    clinic.wait(1_500).mailer.exec('HSET k b 1', 'PEXPIRE k 1000');
+    expect([clinic.billing.say('DEL k'), clinic.mailer.say('DEL k')]).toEqual([0, 1]);
   });
 
   test('changes nothing before the expiry is committed', () => {
@@ -108,6 +122,7 @@ describe('a SET', () => {
     'SETEX k 1 x',
     'PSETEX k 1000 x',
     'GETSET k x',
+    'SET k b PX 100',
     'MSET other 1 k x',
     'MSETEX 2 other 1 k x PX 1000',
   ])('such as %s is refused as a whole if another owner holds the lock', (line) => {
@@ -185,10 +200,35 @@ describe('if the late holder and the holder are one client', () => {
   test('a program that has crashed and restarted releases its locks', () => {
     const clinic = guarded(3);
     const restart = (): Patient => clinic.open('billing', '10.0.0.7');
-    lapse(clinic, clinic.billing, restart());
+    clinic.billing.say('SET k a NX PX 1000');
     clinic.billing.client.close();
-    clinic.wait(50);
+    clinic.wait(1_500);
+    restart().say('SET k b NX PX 1000');
     expect(restart().say('DEL k')).toBe(1);
+  });
+
+  test('a late holder that reconnects during the next lease changes nothing', () => {
+    const clinic = guarded();
+    const late = clinic.open();
+    lapse(clinic, late, clinic.open());
+    clinic.wait(50);
+    late.client.close();
+    expect(clinic.open().say('DEL k')).toBe(0);
+  });
+
+  test('a constant owner is no proof of the holder', () => {
+    const clinic = guarded();
+    const [late, holder] = [clinic.open(), clinic.open()];
+    late.say('SET k 1 NX PX 1000');
+    clinic.wait(1_500);
+    holder.say('SET k 1 NX PX 9000');
+    expect([late.say('SET k 1 XX PX 1'), holder.say('SET k 1 XX PX 1')]).toEqual([LOCKED, 'OK']);
+  });
+
+  test("ShedLock's new value is accepted from any connection", () => {
+    const clinic = guarded();
+    clinic.open().say('SET k ADDED:1@host NX PX 9000');
+    expect(clinic.open().say('SET k ADDED:2@host XX PX 1000')).toBe('OK');
   });
 
   test('a holder that keeps its lock for a minimum time releases the next one', () => {

@@ -44,6 +44,16 @@ test('a user sees only the findings of keys that it may read', () => {
   expect(clinic.groups(clinic.cron)).toMatchObject([{ count: 1, key: 'job:1', 'worst-ms': 500 }]);
 });
 
+test('the count of a large group includes no key that the user may not read', () => {
+  const clinic = new Clinic();
+  const keys = Array.from({ length: 40 }, (_, at) => `job:1${at}`);
+  beLate(clinic, [...keys.slice(1), 'job:2', 'job:10']);
+  clinic.cron.say('ACL SETUSER ann on >pw ~job:1* +@all');
+  clinic.cron.say('AUTH ann pw');
+  expect(clinic.groups(clinic.cron)[0]?.count).toBeLessThanOrEqual(keys.length);
+  expect(clinic.groups()).toMatchObject([{ count: 41 }]);
+});
+
 test('many groups displace no serious one', () => {
   const clinic = new Clinic().handOver();
   clinic.billing.say('DEL k');

@@ -64,6 +64,11 @@ const del: Command = {
   },
 };
 
+export const LOCKED = error(
+  'LOCKED another owner holds this lock, and --guard-locks forbids overwriting it; ' +
+    'acquire it with SET NX, or release it with KFORCE',
+);
+
 /** Deletes a key, unless the guard withholds that. Returns whether it has deleted one. */
 export function deleteKey(keyspace: Keyspace, db: number, key: ByteString): boolean {
   return !keyspace.isWithheld(db, key) && keyspace.delete(db, key);
@@ -114,14 +119,16 @@ const touch: Command = {
 
 /** Counts the keys that exist. As in Redis, a key that is given twice counts twice. */
 function countKeys(
-  { keyspace, db, meter }: KeyContext,
+  { keyspace, db, meter, within }: KeyContext,
   args: readonly ByteString[],
   lookup: 'touch' | 'inspect',
 ): Reply {
   let count = 0;
   for (let at = 1; at < args.length; at += 1) {
     meter.step(stepsPerKey);
-    if (keyspace[lookup](db, args[at] ?? '') !== undefined) count += 1;
+    const key = args[at] ?? '';
+    if (keyspace[lookup](db, key) !== undefined) count += 1;
+    else if (within === 'script') keyspace.noteMiss(key);
   }
   return integer(count);
 }
@@ -163,7 +170,10 @@ const rename: Command = {
     if (lease === undefined) return NO_SUCH_KEY;
     // The tokens of its holders may be smaller than one that the new key has already had.
     if (lease.type === 'holders') return WRONG_TYPE;
-    if (newKey !== key) keyspace.rename(lease, newKey);
+    if (newKey === key) return OK;
+    if (keyspace.refusesSet(db, newKey, lease.value, 'none')) return LOCKED;
+    if (keyspace.isWithheld(db, key)) return NO_SUCH_KEY;
+    keyspace.rename(lease, newKey);
     return OK;
   },
 };
@@ -187,6 +197,7 @@ const renamenx: Command = {
     // The tokens of its holders may be smaller than one that the new key has already had.
     if (lease.type === 'holders') return WRONG_TYPE;
     if (keyspace.find(db, newKey) !== undefined) return ZERO;
+    if (keyspace.isWithheld(db, key)) return NO_SUCH_KEY;
     keyspace.rename(lease, newKey);
     return ONE;
   },

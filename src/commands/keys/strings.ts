@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { isCollection, NEVER } from '../../keyspace/lease.ts';
+import { isCollection, type Lease, NEVER } from '../../keyspace/lease.ts';
 import type { SetCondition } from '../../keyspace/lock-watcher.ts';
 import {
   array,
@@ -36,7 +36,7 @@ import type { KeyContext } from '../context.ts';
 import { countingVotes } from '../locks/ballot.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
-import { deleteKey } from './keys.ts';
+import { deleteKey, LOCKED } from './keys.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {
   COMPARISONS,
@@ -131,11 +131,6 @@ function store(
   else if (condition === 'NX') keyspace.claim(db, key, value, expiresAtMs);
   else keyspace.put(db, key, value, expiresAtMs);
 }
-
-const LOCKED = error(
-  'LOCKED another owner holds this lock, and --guard-locks forbids overwriting it; ' +
-    'acquire it with SET NX, or release it with KFORCE',
-);
 
 /** Returns whether the guard refuses one of the keys and values in this range of `args`. */
 function refusesAny(
@@ -235,13 +230,20 @@ export const get: Command = {
   complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',
-  execute({ keyspace, db, within }, [, key = '']) {
-    const lease = keyspace.read(db, key);
+  execute(context, [, key = '']) {
+    const lease = readValue(context, key);
     if (isCollection(lease)) return WRONG_TYPE;
-    if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
     return lease === undefined ? NULL : bulk(lease.value);
   },
 };
+
+/** Reads a key. The doctor judges the client's next write by what it has read. */
+function readValue({ keyspace, db, within }: KeyContext, key: ByteString): Lease | undefined {
+  const lease = keyspace.read(db, key);
+  if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
+  else if (within === 'script' && lease === undefined) keyspace.noteMiss(key);
+  return lease;
+}
 
 /** redis.io/commands/getex */
 const getex: Command = {
@@ -334,11 +336,11 @@ export const mget: Command = {
   complexity: 'O(N), where N is the number of keys',
   arguments: [KEYS],
   runs: 'keys',
-  execute({ keyspace, db, meter }, args) {
+  execute(context, args) {
     const replies: Reply[] = [];
     for (let at = 1; at < args.length; at += 1) {
-      meter.step(stepsPerKey);
-      const lease = keyspace.read(db, args[at] ?? '');
+      context.meter.step(stepsPerKey);
+      const lease = readValue(context, args[at] ?? '');
       replies.push(isCollection(lease) ? NULL : bulkOrNull(lease?.value));
     }
     return array(replies);
@@ -496,6 +498,7 @@ const append: Command = {
     const previous = lease?.value ?? '';
     const length = previous.length + added.length;
     if (length > limits.valueBytesMax) return VALUE_TOO_LONG;
+    if (keyspace.refusesSet(db, key, previous + added, 'exists')) return LOCKED;
     keyspace.putKeepingExpiry(db, key, previous + added);
     return integer(length);
   },
