@@ -488,8 +488,11 @@ export const limits = {
   /** A node remembers up to twice so many requests of each kind (`doctor/recollection.ts`). */
   recalledRequestCountMax: 16_384,
   /** Maximum number of keys and run time of a rehearsal (`execution/rehearsal.ts`). */
-  rehearsedKeyCountMax: 1_000,
+  rehearsedKeyCountMax: 256,
   rehearsalMicros: 2_000,
+  /** The doctor examines so many uses of keys in one request, and rehearses so many commands. */
+  observationCountMax: 512,
+  rehearsalCountMax: 16,
   /** Maximum number of groups of findings, and memory of each for the findings of single keys. */
   findingGroupCountMax: 256,
   findingKeyBytesMax: 16 * 1024,

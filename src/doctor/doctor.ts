@@ -63,7 +63,7 @@ export class Doctor implements LockWatcher, Knowledge {
   /** @param partitionCount the partitions of a node share the limits */
   constructor(partitionCount = 1) {
     const shareOf = (limit: number): number => limit / Math.min(partitionCount, 32);
-    this.lapses = new Lapses(shareOf(limits.lapseBytesMax));
+    this.lapses = new Lapses(shareOf(limits.lapseBytesMax), (key) => this.guards(key));
     this.recent = new Recollection(shareOf(limits.recalledRequestCountMax));
     this.groups = new Groups(Math.max(32, shareOf(limits.findingGroupCountMax)));
   }
@@ -112,7 +112,8 @@ export class Doctor implements LockWatcher, Knowledge {
     });
     if (redlock !== undefined) report.redlock(...redlock);
     for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
-    if (mayBeLate) for (const call of visit.calls) examineOwners(report, call, examiner);
+    if (!mayBeLate || observations.length === limits.observationCountMax) return;
+    for (const call of visit.calls) examineOwners(report, call, examiner);
   }
 
   /** Forgets a request that has been rolled back. */
@@ -162,7 +163,8 @@ export class Doctor implements LockWatcher, Knowledge {
       seen.kind === 'change' &&
       seen.change === 'release' &&
       isRoutineRelease(this, this.#work.caller, seen.lease, this.#keyspace.nowMs);
-    if (!isRoutine) this.#observations.push(seen);
+    const hasRoom = this.#observations.length < limits.observationCountMax;
+    if (!isRoutine && hasRoom) this.#observations.push(seen);
   }
 
   isCacheFill(key: ByteString): boolean {

@@ -34,8 +34,9 @@ export function isRoutineRelease(
 ): boolean {
   const { key, token } = lease;
   if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
-  const isKnown =
-    isGrantTo(lease, caller) || recent.areRelated(peerAddressOf(lease), caller.peerAddress);
+  const isKnown = isGrantTo(lease, caller)
+    ? recent.hasReleased(caller.peerAddress)
+    : recent.areRelated(peerAddressOf(lease), caller.peerAddress);
   return isKnown && !recent.hasRead(caller, key, token, nowMs);
 }
 
@@ -78,7 +79,7 @@ export function examineOwners(report: Reporter, call: Call, examiner: Examiner):
       if (isNamedBy(visit, call, lapse) && !report.hasJudged(lapse)) named.push(lapse);
     }
   }
-  if (named.length === 0) return;
+  if (named.length === 0 || !report.mayRehearse()) return;
   const leases = named.map(({ lease }) => lease);
   const intents = examiner.rehearse(call, leases);
   for (const [at, lapse] of named.entries()) {
@@ -127,6 +128,8 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
   const { recent } = visit.knowledge;
   if (change === 'replace') return examineOverwrite(report, lease);
   if (change === 'shorten') return waive(visit, lease);
+  const isOwnRelease = change === 'release' && isGrantTo(lease, visit.caller);
+  if (isOwnRelease) recent.noteSelfContained(visit.caller.peerAddress);
   if (lease.expiresAtMs === NEVER) return;
   examineCloseCall(report, lease, change);
   if (!visit.knowledge.isLock(lease)) return;
@@ -140,7 +143,7 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
     const isSecond = isReleased && meeting?.result === 'doubted' && meeting.token === lease.token;
     if (isSecond) report.confirmed(lapse, lease);
   }
-  if (!isGrantTo(lease, visit.caller)) examineHandover(visit, lease);
+  if (!isOwnRelease) examineHandover(visit, lease);
 }
 
 /** Learns from a release through another connection than that of the grant. */
@@ -174,7 +177,7 @@ function examineOverwrite(report: Reporter, lease: Lease): void {
     if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(visit, after);
     return;
   }
-  // Either is too little alone: caches are filled with NX, or hold random values.
+  // A cache may use NX, or hold random values. Only both together show a lock at once.
   const areOwners = after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
   if (areOwners && isClaimed(lease)) report.overwritten(lease);
   else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
@@ -217,7 +220,7 @@ function examineRefusal(report: Reporter, lease: Lease): void {
     const isLock = isClaimed(lease) && value !== '0' && !looksLikeData(value);
     const isContended = isLock && !isGrantTo(lease, visit.caller);
     if (isContended && recent.findMark(lease) !== 'reported') report.noExpiry(lease);
-  } else if (visit.calls.some(({ args }) => args.includes(value, 2))) {
+  } else if (visit.names([value])) {
     if (recent.findMark(lease) !== undefined) return;
     const isOwn = looksRandom(value) || recent.isSameProgram(visit.sender, findAcquirer(lease));
     if (isOwn) recent.mark(lease, 'unaware');
@@ -235,6 +238,9 @@ function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
     lapse.ending === 'expired' &&
     recent.isSameProgram(visit.sender, lapse.holder) &&
     !recent.mayBeRetry(visit.keyspace.nowMs);
+  // Threads with one constant owner seem to retry, but then no release would be left over.
+  const isLeftOver = lapse.next?.isReleased === true && lapse.doubtUntilMs >= visit.keyspace.nowMs;
+  if (isEvident && isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
   if (isEvident) report.late(lapse, 'release');
   else report.settled(lapse);
 }

@@ -29,7 +29,7 @@ export interface Lapse {
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
   isRetried: boolean;
-  /** Whether its client has been refused the lock since. */
+  /** Whether its client has been refused the lock since. Only the leader learns of refusals. */
   wasRefused: boolean;
   meeting: Meeting | undefined;
   /** The latest lease that has begun and ended since. */
@@ -42,11 +42,14 @@ export type NewLapse = Pick<
 >;
 
 interface KeyLapses {
-  readonly pattern: ByteString;
+  /** The keys of a group share a part of the memory. */
+  readonly group: ByteString;
   /** Oldest first, of all databases. */
   readonly lapses: readonly Lapse[];
   readonly bytes: number;
 }
+
+const GUARDED = 'guarded';
 
 const NONE: readonly Lapse[] = [];
 
@@ -61,11 +64,13 @@ const lapseBytes = 800;
  */
 export class Lapses {
   readonly #bytesMax: number;
+  readonly #guards: (key: ByteString) => boolean;
   /** The key with the oldest last lapse comes first. */
   readonly #byKey = new Map<ByteString, KeyLapses>();
   #bytes = 0;
 
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, guards: (key: ByteString) => boolean) {
+    this.#guards = guards;
     this.#bytesMax = bytesMax;
   }
 
@@ -168,28 +173,39 @@ export class Lapses {
       (sum, { lease }) => sum + lapseBytes + key.length + 2 * lease.value.length,
       0,
     );
-    this.#byKey.set(key, { pattern: known?.pattern ?? patternOf(key), lapses, bytes });
+    this.#byKey.set(key, { group: known?.group ?? this.#groupOf(key), lapses, bytes });
     this.#bytes += bytes;
   }
 
   /**
-   * Frees at least a quarter of the memory. No pattern keeps more than a quarter, so a flood of
-   * throttles doesn't displace the lapses of other keys.
+   * Frees at least a quarter of the memory. Guarded keys may keep half of it, and no other group of
+   * keys more than a quarter, so a flood of throttles doesn't displace the lapses of locks.
    */
   #evict(nowMs: number): void {
     const quarter = this.#bytesMax / 4;
-    const byPattern = new Map<ByteString, number>();
+    const newestFirst = [...this.#byKey].reverse();
+    const guarded = newestFirst.filter(([, { group }]) => group === GUARDED);
+    const others = newestFirst.filter(([, { group }]) => group !== GUARDED);
+    const byGroup = new Map<ByteString, number>();
     this.#bytes = 0;
-    for (const [key, { pattern, lapses, bytes }] of [...this.#byKey].reverse()) {
-      const used = byPattern.get(pattern) ?? 0;
+    for (const [key, { group, lapses, bytes }] of [...guarded, ...others]) {
+      const used = byGroup.get(group) ?? 0;
+      const hasRoom = used < (group === GUARDED ? 2 : 1) * quarter;
       const isOpen = lapses.some(({ untilMs }) => untilMs >= nowMs);
-      if (isOpen && used < quarter && this.#bytes + bytes <= 3 * quarter) {
-        byPattern.set(pattern, used + bytes);
+      if (isOpen && hasRoom && this.#bytes + bytes <= 3 * quarter) {
+        byGroup.set(group, used + bytes);
         this.#bytes += bytes;
       } else {
         this.#byKey.delete(key);
       }
     }
+  }
+
+  /** Returns the pattern of the key without its last part, which may be an ID without digits. */
+  #groupOf(key: ByteString): ByteString {
+    if (this.#guards(key)) return GUARDED;
+    const pattern = patternOf(key);
+    return `:${pattern.slice(0, pattern.lastIndexOf(':') + 1) || pattern}`;
   }
 }
 
@@ -198,7 +214,7 @@ function isOf({ lease }: Lapse, { token, grant }: Pick<LapseUpdate, 'token' | 'g
   return lease.token === token && lease.grant === grant;
 }
 
-/** A lapse that has been released matters only while the lease lasts that its release has met. */
+/** A released lapse only protects the lease that was current at the time from a repetition. */
 function isObsolete({ isReleased, meeting }: Lapse, endedToken: number): boolean {
   return isReleased && (meeting?.token ?? 0) <= endedToken;
 }

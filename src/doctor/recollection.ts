@@ -40,6 +40,7 @@ interface Extension {
 export class Recollection {
   readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
+  readonly #selfContained: RecentMap<string, true>;
   readonly #pools: RecentMap<string, Pool>;
   /** The log time at which each connection closed. */
   readonly #closed: RecentMap<string, number>;
@@ -55,6 +56,7 @@ export class Recollection {
   constructor(countMax: number) {
     this.#countMax = countMax;
     this.#readings = new RecentMap(countMax);
+    this.#selfContained = new RecentMap(countMax);
     this.#pools = new RecentMap(countMax);
     this.#closed = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
@@ -89,6 +91,16 @@ export class Recollection {
     if (otherPool !== undefined && otherPool !== pool) otherPool.mergedInto = pool;
     this.#pools.set(one, pool, 1);
     this.#pools.set(other, pool, 1);
+  }
+
+  /** Records that a connection has released a lease that it had acquired. */
+  noteSelfContained(address: string): void {
+    if (this.#selfContained.find(address) === undefined) this.#selfContained.set(address, true, 1);
+  }
+
+  /** Returns whether the connection has had a release, which would have shown its pool. */
+  hasReleased(address: string): boolean {
+    return this.isPooled(address) || this.#selfContained.find(address) !== undefined;
   }
 
   isPooled(address: string): boolean {

@@ -34,6 +34,7 @@ export class Reporter {
   readonly #observations: readonly (Observation | Withheld)[];
   readonly #wallMs: () => number;
   readonly #publish: (note: Note) => void;
+  #rehearsalCount = 0;
   #judged: Set<Lapse | ByteString> | undefined = undefined;
 
   constructor(
@@ -51,6 +52,12 @@ export class Reporter {
   /** Returns whether the request has already been attributed to the lapse, or to one of its key. */
   hasJudged(lapse: Lapse, scope?: 'key'): boolean {
     return this.#judged?.has(scope === undefined ? lapse : lapse.lease.key) === true;
+  }
+
+  /** Counts a rehearsal. They run outside the time limit, so a transaction gets only a few. */
+  mayRehearse(): boolean {
+    this.#rehearsalCount += 1;
+    return this.#rehearsalCount <= limits.rehearsalCountMax;
   }
 
   /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */

@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
+import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from './client.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
 import type { Recollection } from './recollection.ts';
@@ -35,6 +35,7 @@ export class Visit {
   readonly keyspace: Keyspace;
   readonly caller: Holder;
   readonly calls: readonly Call[];
+  #hasScript: boolean | undefined = undefined;
   #sender: Sender | undefined = undefined;
   #values: ReadonlySet<ByteString> | undefined = undefined;
 
@@ -51,7 +52,8 @@ export class Visit {
   }
 
   get hasScript(): boolean {
-    return this.calls.some(isScript);
+    this.#hasScript ??= this.calls.some(isScript);
+    return this.#hasScript;
   }
 
   /** Returns whether one of the owners is an argument of the request. */
@@ -103,15 +105,15 @@ export class Visit {
       return certain(this.likeliest(lapses));
     }
     if (current.type !== 'string' || this.hasChecked(current)) return undefined;
-    const owed = lapses.filter(({ isWaived }) => !isWaived);
+    const owed = lapses.filter(({ isWaived, isReleased }) => !isWaived && !isReleased);
     const suspicion = this.#suspectOwn(owed, current, holder);
     return namesHolder && suspicion?.isCertain !== true ? undefined : suspicion;
   }
 
-  /** Returns the oldest open lapse, preferably of the request's connection or pool. */
+  /** Returns the latest open lapse, preferably of the request's connection or pool. */
   likeliest(lapses: readonly Lapse[]): Lapse | undefined {
     const open = lapses.filter(({ isReleased }) => !isReleased);
-    return open.find((lapse) => this.#isHere(lapse)) ?? open[0] ?? lapses[0];
+    return open.findLast((lapse) => this.#isHere(lapse)) ?? open.at(-1) ?? lapses.at(-1);
   }
 
   /**
@@ -121,17 +123,19 @@ export class Visit {
   #suspectOwn(lapses: readonly Lapse[], current: Lease, holder: Sender): Suspicion | undefined {
     const { recent } = this.knowledge;
     const { address } = this.sender;
-    const here = lapses.find((lapse) => this.#isHere(lapse));
+    const here = lapses.findLast((lapse) => this.#isHere(lapse));
     if (here === undefined && address === holder.address && !recent.isPooled(address)) {
       return undefined;
     }
-    if (here !== undefined && !recent.isSameProgram(this.sender, holder)) return certain(here);
+    // Several processes may share a name, but their connections then stay unrelated.
+    const isSeparate =
+      !recent.areRelated(address, holder.address) &&
+      (!hasOwnName(holder) || [address, holder.address].every((each) => recent.hasReleased(each)));
+    if (here !== undefined && isSeparate) return certain(here);
     const lapse = this.likeliest(
       lapses.filter(
-        ({ isReleased, doubtUntilMs, holder, lease }) =>
-          !isReleased &&
-          doubtUntilMs >= this.keyspace.nowMs &&
-          !recent.hasLeft(holder, lease, current),
+        ({ doubtUntilMs, holder, lease }) =>
+          doubtUntilMs >= this.keyspace.nowMs && !recent.hasLeft(holder, lease, current),
       ),
     );
     return lapse && { lapse, isCertain: false };
@@ -142,7 +146,7 @@ export class Visit {
   }
 }
 
-/** Returns the arguments that may be owners. Some libraries pass the owner as a key of a script. */
+/** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
 export function valuesOf(call: Call): readonly ByteString[] {
   return call.args.slice(isScript(call) ? 4 : 2);
 }

@@ -72,13 +72,14 @@ describe('a late holder', () => {
     expect(clinic.messages[0]).toMatch(/mailer \(10\.0\.0\.9\) held it meanwhile, so both/);
   });
 
-  test('among the threads of one client is found by the release that is left over', () => {
+  test.each(['abc', '111'])('among threads with the owners %s has a release left', (owners) => {
     const clinic = new Clinic();
     const { billing } = clinic;
-    billing.say('SET k a NX PX 1000');
+    billing.say(`SET k ${owners[0]} NX PX 1000`);
     clinic.wait(1_500);
-    for (const line of ['SET k b NX PX 9000', 'DEL k', 'SET k c NX PX 9000', 'DEL k']) {
-      billing.say(line);
+    for (const owner of owners.slice(1)) {
+      billing.say(`SET k ${owner} NX PX 9000`);
+      billing.say('DEL k');
     }
     expect(clinic.summary()).toEqual([]);
     billing.say('DEL k');
@@ -203,6 +204,17 @@ describe('a lock is taken away', () => {
     second.say('SET k 1 NX PX 1000');
     first.say('DEL k');
     expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
+  });
+
+  test('between processes with one name, once each has released a lock', () => {
+    const clinic = new Clinic();
+    const [first, second] = [clinic.open('app'), clinic.open('app')];
+    for (const each of [first, second]) each.exec('SET k 1 NX PX 1000', 'DEL k');
+    first.say('SET k 1 NX PX 1000');
+    clinic.wait(1_500);
+    second.say('SET k 1 NX PX 1000');
+    first.say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away app 1 !']);
   });
 
   test('between programs on one host that have pools and no names', () => {

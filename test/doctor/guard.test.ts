@@ -216,6 +216,13 @@ describe('if the late holder and the holder are one client', () => {
     expect(clinic.open().say('DEL k')).toBe(0);
   });
 
+  test('the second DEL releases also on the connection of the late holder', () => {
+    const clinic = guarded();
+    const first = clinic.open();
+    lapse(clinic, first, clinic.open());
+    expect([first.say('DEL k'), first.say('DEL k')]).toEqual([0, 1]);
+  });
+
   test('a constant owner is no proof of the holder', () => {
     const clinic = guarded();
     const [late, holder] = [clinic.open(), clinic.open()];

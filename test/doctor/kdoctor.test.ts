@@ -80,6 +80,27 @@ test('a flood of throttles displaces the lapse of no other key', () => {
   expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
 });
 
+test('throttles with any names displace the lapse of no guarded key', () => {
+  const clinic = new Clinic({ partitionCount: 32, guard: '{k}' }).handOver('{k}');
+  const script =
+    "for at = 1, 1000 do local name = string.gsub(at, '.', function(digit) " +
+    "return string.char(97 + digit) end) redis.call('set', KEYS[1] .. name, 1, 'NX', 'PX', 10) end";
+  for (const prefix of 'abc') {
+    expect(clinic.cron.eval(script, `{k}${prefix}`)).toBeNull();
+    clinic.wait(100);
+  }
+  expect(clinic.billing.say('DEL {k}')).toBe(0);
+});
+
+test('a request with many keys is examined in part, and guarded as a whole', () => {
+  const clinic = new Clinic({ guard: '*' });
+  const keys = Array.from({ length: 2 * limits.observationCountMax }, (_, at) => `k:${at}`);
+  clinic.billing.exec(...keys.map((key) => `SET ${key} a NX PX 1000`));
+  clinic.wait(1_500).mailer.exec(...keys.map((key) => `SET ${key} b NX PX 1000`));
+  expect(clinic.billing.say(`DEL ${keys.join(' ')}`)).toBe(0);
+  expect(clinic.groups()).toMatchObject([{ count: limits.observationCountMax }]);
+});
+
 test('clients can neither forge notes nor receive them', () => {
   const clinic = new Clinic().handOver();
   expect(clinic.cron.say(`SPUBLISH ${noteChannel} {}`)).toMatch(/^ERR .* is reserved/);

@@ -40,6 +40,9 @@ export async function doctor({ json, since }: DoctorFlags, options: CallOptions)
 
 /** Adds the next step to an error reply. */
 function explained(error: string): string {
+  if (/^ERR unknown command .kdoctor. on the leader/i.test(error)) {
+    return 'a node of an older release leads a partition; upgrade all nodes, and try again';
+  }
   if (/^ERR unknown command .kdoctor/i.test(error)) {
     return "the server has no doctor: it isn't Fencepost, or is an older release without KDOCTOR";
   }
