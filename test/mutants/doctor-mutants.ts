@@ -45,8 +45,8 @@ export const doctorMutants: readonly Mutant[] = [
   }),
   mutant('guard-allows-set', 'the guard lets a late SET XX replace a lease', {
     file: guard,
-    from: 'isSameOwner && !suspicion.isCertain',
-    to: 'true',
+    from: 'suspicion === undefined && isFromHolder(',
+    to: 'suspicion !== undefined || isFromHolder(',
   }),
   mutant('taking-unreported', 'a lock that a late holder takes away is not reported', {
     file: examination,
@@ -65,7 +65,7 @@ export const doctorMutants: readonly Mutant[] = [
   }),
   mutant('cache-fill-reported', 'a cache that is filled with SET NX counts as a lock', {
     file: doctor,
-    from: 'isMissed && !looksRandom(value)',
+    from: 'this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs)',
     to: 'false',
   }),
   mutant('overlap-without-successor', 'every late holder counts as an overlap', {

@@ -91,8 +91,9 @@ class History {
     this.findings.watch('a:1')({
       args: ['DEL', key],
       sentAtMicros: times.sentMs * 1_000,
+      arrivesAtMicros: times.readMs * 1_000,
       readAtMicros: times.readMs * 1_000,
-      answeredAtMicros: Number.POSITIVE_INFINITY,
+      settledAtMicros: Number.POSITIVE_INFINITY,
     });
   }
 
@@ -196,10 +197,11 @@ describe('FindingChecker', () => {
 
   test('rejects a late holder whose request has waited for a new leader', () => {
     const history = new History();
-    const { lease } = history.lapse();
+    const { lease } = history.acquire('a');
     history.sendRelease({ sentMs: 500, readMs: 501 });
+    history.wait(ttlMs);
     history.term += 1;
-    history.commit([]);
+    history.commit([{ kind: 'expire', db: 0, key, token: lease.token }]);
     expect(() => history.report(late, lease)).toThrow('a failover has delayed');
   });
 

@@ -31,7 +31,10 @@ export interface Place {
 /** Identifies the lease of a late holder. */
 type LapseId = Pick<LapseUpdate, 'token' | 'grant'>;
 
-type Request = Pick<SentRequest, 'args' | 'sentAtMicros' | 'readAtMicros' | 'answeredAtMicros'>;
+type Request = Pick<
+  SentRequest,
+  'args' | 'sentAtMicros' | 'arrivesAtMicros' | 'readAtMicros' | 'settledAtMicros'
+>;
 
 /** A command that a client has sent. In a transaction, `request` is its EXEC. */
 interface Command {
@@ -144,7 +147,7 @@ export class FindingChecker {
   #checkLateHolder(
     finding: Finding,
     lapse: LapseId | undefined,
-    { entry, appendedAtMicros }: Place,
+    { appendedAtMicros }: Place,
     describe: () => string,
   ): void {
     const { book, trace } = this.#options;
@@ -176,24 +179,26 @@ export class FindingChecker {
     const deadlineMicros = fromMicros + (1_000 * (hold.expiresAtMs - timeMs)) / book.rateMax;
     if (requests.some(({ sentAtMicros }) => sentAtMicros >= deadlineMicros)) return;
     // The client was on time. No node can know that if the request arrived late.
-    const earlyMicros = deadlineMicros - Math.max(...requests.map((each) => each.readAtMicros));
-    trace(`delayed: a node read the request ${earlyMicros / 1_000} ms before the deadline`);
-    if (earlyMicros <= 0) {
+    const isByNetwork = requests.some(({ arrivesAtMicros }) => arrivesAtMicros >= deadlineMicros);
+    trace(`delayed: the request was late because of the ${isByNetwork ? 'network' : 'cluster'}`);
+    if (isByNetwork) {
       this.delayedByNetworkCount += 1;
       return;
     }
-    check(entry.term === term, 'a request that a failover has delayed is no finding', describe);
+    const wasRead = requests.every(({ readAtMicros }) => readAtMicros < deadlineMicros);
+    const isRetry = wasRead && end.term !== term;
+    check(!isRetry, 'a request that a failover has delayed is no finding', describe);
     this.delayedInClusterCount += 1;
   }
 
-  /** Returns the requests that may have caused a finding: nodes had read them, but not answered. */
+  /** Returns the requests that may have caused a finding, because they could still run. */
   #findRequests(
     { key, client }: Finding,
     owners: readonly string[],
     atMicros: number,
   ): readonly Request[] {
     const isCause = ({ args, request, host = client.host }: Command): boolean => {
-      if (request.readAtMicros === 0 || request.answeredAtMicros < atMicros) return false;
+      if (request.readAtMicros === 0 || request.settledAtMicros < atMicros) return false;
       if (args[0] === 'KLOCK' || args.includes('NX')) return false;
       const isBlind = blindCommands.has(args[0] ?? '') && host === client.host;
       return isBlind || args.slice(2).some((arg) => owners.includes(arg));

@@ -44,12 +44,15 @@ export interface SentRequest {
   readonly onReply: OnReply;
   readonly onRead: OnRead | undefined;
   readonly sentAtMicros: number;
+  /** When its last byte reaches the node's machine. */
+  arrivesAtMicros: number;
   /** When the node took the request from its parser. A paused one does that when it resumes. */
   readAtMicros: number;
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
   isAnswered: boolean;
-  answeredAtMicros: number;
+  /** When the node wrote a reply after which the request can't run; infinite until then. */
+  settledAtMicros: number;
 }
 
 /** A reply in flight to the client. */
@@ -103,7 +106,11 @@ export class SimSocket implements Socket {
 
   send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
     const { prng, scheduler, onSent } = this.#options;
-    const times = { sentAtMicros: scheduler.nowMicros, answeredAtMicros: Number.POSITIVE_INFINITY };
+    const times = {
+      sentAtMicros: scheduler.nowMicros,
+      arrivesAtMicros: 0,
+      settledAtMicros: Number.POSITIVE_INFINITY,
+    };
     const unread = { readAtMicros: 0, findCircumstances: undefined, isAnswered: false };
     const request = { args, onReply, onRead, ...times, ...unread };
     onSent?.(request);
@@ -115,6 +122,7 @@ export class SimSocket implements Socket {
       this.#segment = undefined;
     }
     this.#transmit(text.slice(cut));
+    request.arrivesAtMicros = this.#segmentAtMicros;
     return request;
   }
 
@@ -282,7 +290,8 @@ export class SimSocket implements Socket {
     const seen = circumstancesOf(request);
     request.findCircumstances = () => seen;
     request.isAnswered = true;
-    request.answeredAtMicros = scheduler.nowMicros;
+    const isUncertain = reply.kind === 'error' && reply.text.startsWith('UNCERTAIN ');
+    if (!isUncertain) request.settledAtMicros = scheduler.nowMicros;
     checkCertainty(request.args, reply, seen);
     const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
     onWritten?.(request.args, reply, span);
