@@ -5,6 +5,7 @@ import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
 import { patternOf } from './finding.ts';
 import type { LapseUpdate, Meeting, Victim } from './note.ts';
+import { looksRandom } from './owners.ts';
 
 /** A lease that has ended without a release, so that its holder may still rely on it. */
 export interface Lapse {
@@ -144,7 +145,7 @@ export class Lapses {
       if (lapse.lease.db !== db || lapse.lease.token >= token) continue;
       if (isReleased || lapse.next?.isReleased !== true) lapse.next = next;
       if (lapse.isRetried || !lapse.owners.includes(value)) continue;
-      lapse.isRetried = isSameClient(lapse.holder, findAcquirer(lease));
+      lapse.isRetried = looksRandom(value) || isSameClient(lapse.holder, findAcquirer(lease));
     }
     // This replica expired the lease as a leader, but lost that change.
     const isVoid = (lapse: Lapse): boolean => lapse.ending === 'expired' && isOf(lapse, lease);

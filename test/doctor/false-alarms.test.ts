@@ -132,3 +132,13 @@ test('a holder that was already late before a failover is reported', () => {
   clinic.billing.eval(RELEASE, 'k a');
   expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
 });
+
+test('a random owner that acquires again from another address does not overlap with itself', () => {
+  const clinic = new Clinic();
+  for (const client of [clinic.billing, clinic.mailer]) {
+    client.say(`SET k ${RANDOM_A} NX PX 1000`);
+    clinic.wait(1_500);
+  }
+  clinic.billing.eval(RELEASE, `k ${RANDOM_A}`);
+  expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+});
