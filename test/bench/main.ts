@@ -11,6 +11,8 @@ import { findEtcdVersion } from './cluster-target.ts';
 import { measureCollections } from './collections.ts';
 import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
+import { measureDoctorMemory } from './doctor-memory.ts';
+import { measureLateHolders } from './late-holders.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
 import { type Machine, writePages } from './pages.ts';
@@ -38,6 +40,7 @@ async function run(options: BenchOptions): Promise<boolean> {
     await writePages(options.reportFiles);
     return true;
   }
+  if (options.parts === 'doctor') return await runDoctorPart(options);
   const machine = describeMachine(options.compared?.[1] ?? repositoryFolder());
   const redisVersion = findRedisVersion();
   if (redisVersion === undefined) progress('redis-server is not installed, so it is not measured');
@@ -91,6 +94,13 @@ async function run(options: BenchOptions): Promise<boolean> {
     client.close();
     await rm(folder, { recursive: true, force: true });
   }
+}
+
+async function runDoctorPart({ holds, leases, compared }: BenchOptions): Promise<boolean> {
+  if (holds > 0) print(`\n${table(await measureLateHolders(holds))}\n`);
+  const builds = compared ?? [repositoryFolder()];
+  if (leases > 0) print(`\n${table(await measureDoctorMemory(leases, builds))}\n`);
+  return true;
 }
 
 /** Compares a single server with Redis, and measures how long it takes to restart. */

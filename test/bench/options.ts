@@ -12,6 +12,8 @@ export interface BenchOptions {
   readonly rounds: number;
   /** Number of leases in the recovery measurement; 0 skips it. */
   readonly leases: number;
+  /** How often each worker of `--doctor` holds a lock; 0 skips the workers. */
+  readonly holds: number;
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
   /** If set, nothing is measured, and the results in these files go into the documentation. */
@@ -26,6 +28,7 @@ export interface BenchOptions {
     | 'waiting'
     | 'failover'
     | 'collections'
+    | 'doctor'
     | 'targets';
   /** The rows that `--targets` measures. */
   readonly rows: readonly RowName[];
@@ -59,6 +62,9 @@ export const usage = `npm run bench -- [options]
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --waiting            measure only clients that wait for a lock
   --collections        measure only the cost of changing collections of several sizes
+  --doctor             measure only workers that release late, with and without the guard,
+                       and the memory for --leases expired keys; with --compare, for both builds
+  --holds N            holds of each of these workers, 0 skips them (40)
   --failover           measure only errors and gaps between replies while leaders fail;
                        with --compare, for both builds
   --kills N            leaders killed in the failover measurement (30)
@@ -91,6 +97,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
       waiting: { type: 'boolean', default: false },
       failover: { type: 'boolean', default: false },
       collections: { type: 'boolean', default: false },
+      doctor: { type: 'boolean', default: false },
+      holds: { type: 'string' },
       forwarded: { type: 'boolean', default: false },
       kills: { type: 'string' },
       freezes: { type: 'string' },
@@ -116,6 +124,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     pipelined: { connections: 50, depth: 16 },
     rounds: numberOf('rounds', values.rounds, rounds, 1),
     leases: numberOf('leases', values.leases, fallback.leases, 0),
+    holds: numberOf('holds', values.holds, fallback.holds, 0),
     jsonFile: values.json,
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
@@ -136,6 +145,7 @@ function partsOf(
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.collections) return 'collections';
+  if (values.doctor) return 'doctor';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
@@ -162,6 +172,7 @@ const full = {
   connections: '1,50,200',
   rounds: 5,
   leases: 1_000_000,
+  holds: 40,
   kills: 30,
   idleSeconds: 20,
 };
@@ -171,6 +182,7 @@ const quick = {
   connections: '1,50',
   rounds: 1,
   leases: 10_000,
+  holds: 2,
   kills: 1,
   idleSeconds: 1,
 };
