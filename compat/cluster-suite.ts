@@ -12,10 +12,11 @@ import {
   type ContractContext,
   contractOf,
 } from './contract.ts';
+import { runWithDoctor } from './doctor-check.ts';
 import { survivesFault } from './failover-contract.ts';
 import { type Endpoint, type LockClient, type LockSession, pollMs } from './lock-client.ts';
 import { openObserver } from './lock-observer.ts';
-import { targetKind } from './target.ts';
+import { targetArgs, targetKind } from './target.ts';
 
 /*
  * Tests clients against a cluster of three nodes: with the shared contract, while leaders move, and
@@ -105,7 +106,11 @@ export function describeBrokenOnCluster(client: LockClient): void {
   const run = async (context: ClusterContext): Promise<void> => {
     await expect(survivesCrash(context)).rejects.toThrow('mutual exclusion');
   };
-  describeOnCluster(client, { contract: [], checks: [{ name: 'fails the crash check', run }] });
+  describeOnCluster(client, {
+    isBroken: true,
+    contract: [],
+    checks: [{ name: 'fails the crash check', run }],
+  });
 }
 
 /** The negative control for the failover contract, which must report this failure. */
@@ -116,7 +121,11 @@ export function describeBrokenInFailover(client: LockClient, failure: string): v
       actual: expect.arrayContaining([expect.stringContaining(failure)]),
     });
   };
-  describeOnCluster(client, { contract: [], checks: [{ name: `fails with "${failure}"`, run }] });
+  describeOnCluster(client, {
+    isBroken: true,
+    contract: [],
+    checks: [{ name: `fails with "${failure}"`, run }],
+  });
 }
 
 interface ClusterSuite {
@@ -128,6 +137,8 @@ interface ClusterSuite {
   /** Puts proxies between the nodes. */
   readonly isCuttable?: boolean;
   readonly contract?: readonly ContractCheck[];
+  /** Set for a negative control, which the doctor may rightly report. */
+  readonly isBroken?: boolean;
 }
 
 function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
@@ -136,7 +147,8 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
     let context: ClusterContext | undefined;
 
     beforeAll(async () => {
-      const { group, cuttable } = await startCluster({ partitionCount, args }, isCuttable);
+      const options = { partitionCount, args: [...targetArgs, ...args] };
+      const { group, cuttable } = await startCluster(options, isCuttable);
       const { host, port } = group.server(1);
       const others = isRedlock
         ? [2, 3].map((id) => ({ host, port: group.place(id).port, db: id }))
@@ -164,12 +176,14 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
       test(check.name, () =>
         started()
           .group.server(1)
-          .whileServing(() => check.run(started())),
+          .whileServing(() => runWithDoctor(check, started())),
       );
     }
 
-    for (const { name, run, msMax } of checks) {
-      test(name, () => run(started()), msMax);
+    for (const check of checks) {
+      const run = () =>
+        suite.isBroken === true ? check.run(started()) : runWithDoctor(check, started());
+      test(check.name, run, check.msMax);
     }
   });
   afterAll(stopCluster);

@@ -3,10 +3,11 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ServerProcess } from '../test/harness/server-process.ts';
 import { listCommands } from './command-listing.ts';
 import { type ContractContext, contractOf } from './contract.ts';
+import { runWithDoctor } from './doctor-check.ts';
 import type { LockClient } from './lock-client.ts';
 import { type LockObserver, openObserver } from './lock-observer.ts';
 import { startRecordingProxy } from './recording-proxy.ts';
-import { startTarget } from './target.ts';
+import { startTarget, targetKind } from './target.ts';
 
 /**
  * On a busy machine, a library with racing threads may connect twice. Its commands are then
@@ -76,9 +77,17 @@ export function describeLockClient(
 
     for (const check of contractOf(client)) {
       test(check.name, async () => {
-        await serving().whileServing(() => check.run(context()));
+        await serving().whileServing(() => runWithDoctor(check, context()));
       });
     }
+
+    // This test comes last, because the guard stays on.
+    test.skipIf(targetKind !== 'fencepost')('fulfils the contract with the guard', async () => {
+      expect(await observer?.call('CONFIG', 'SET', 'guard-locks', '*')).toBe('OK');
+      for (const check of contractOf(client)) {
+        await serving().whileServing(() => runWithDoctor(check, context()));
+      }
+    });
   });
 }
 

@@ -23,6 +23,8 @@ export interface ContractCheck {
   readonly extendedBy?: 'caller' | 'library';
   /** Excludes clients that can't extend a lock. */
   readonly requiresExtension?: boolean;
+  /** See `ExaminedCheck`. */
+  readonly hasLateHolder?: boolean;
   run(context: ContractContext): Promise<void>;
 }
 
@@ -71,6 +73,7 @@ export const lockContract: readonly ContractCheck[] = [
   {
     name: 'a former owner can neither extend nor release the next lease',
     extendedBy: 'caller',
+    hasLateHolder: true,
     run: ignoresFormerOwner,
   },
   { name: 'a waiter gets the lock when it is released', run: servesWaiter },

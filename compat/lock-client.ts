@@ -10,6 +10,8 @@ export interface Endpoint {
   readonly db?: number;
   /** How long a Redlock library waits for this server's reply, if it has such an option. */
   readonly timeoutMs?: number;
+  /** The name for `CLIENT SETNAME`. Only the clients that test the doctor's findings use it. */
+  readonly clientName?: string;
 }
 
 export interface LockClient {
@@ -21,6 +23,8 @@ export interface LockClient {
   readonly extendsAutomatically?: boolean;
   /** Set if the library can't extend a lock at all. */
   readonly lacksExtension?: boolean;
+  /** Set if an extension is the same request as an acquisition, so a late one equals a retry. */
+  readonly extendsByAcquiring?: boolean;
   /**
    * Set if the library reloads the slot map of a cluster only after a MOVED error, so that it can't
    * recover if the leader of all partitions crashes.

@@ -21,6 +21,7 @@ import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.
  * `db` is a database number. `others` lists additional servers, each with `host`, `port` and `db`,
  * for Redlock libraries that request a lock from each server. Both are absent by default, and
  * so is `timeoutMs`, the time for which such a library waits for a reply from that server.
+ * Some Java libraries also take a `clientName`.
  *
  * Drivers of libraries that can send any command support more calls:
  *
@@ -39,7 +40,7 @@ export function drivenClient({ command, ...client }: DrivenLibrary): LockClient 
   let driver: LockDriver | undefined;
   return {
     ...client,
-    open: async ({ host, port, db, timeoutMs }, ...others) => {
+    open: async ({ host, port, db, timeoutMs, clientName }, ...others) => {
       driver ??= new LockDriver(command);
       const session = readHandle(
         await driver.call({
@@ -48,6 +49,7 @@ export function drivenClient({ command, ...client }: DrivenLibrary): LockClient 
           port,
           ...(db !== undefined && { db }),
           ...(timeoutMs !== undefined && { timeoutMs }),
+          ...(clientName !== undefined && { clientName }),
           ...(others.length > 0 && { others }),
         }),
       );
@@ -73,6 +75,7 @@ interface DriverRequest {
   readonly port?: number;
   readonly db?: number;
   readonly timeoutMs?: number;
+  readonly clientName?: string;
   readonly others?: readonly Endpoint[];
   readonly session?: number;
   readonly lock?: number;

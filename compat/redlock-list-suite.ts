@@ -3,10 +3,11 @@ import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test
 import { NodeGroup } from '../test/harness/node-group.ts';
 import { runsAllFaults } from './cluster-suite.ts';
 import { contractOf } from './contract.ts';
+import { type ExaminedCheck, runWithDoctor } from './doctor-check.ts';
 import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.ts';
 import { type LockObserver, openObserver } from './lock-observer.ts';
 import { Rivals, rivalTtlMs } from './rivals.ts';
-import { targetKind } from './target.ts';
+import { targetArgs, targetKind } from './target.ts';
 
 /*
  * Tests a Redlock library that is given every node of one cluster, all with the same database. Its
@@ -29,9 +30,8 @@ export interface ListOptions {
   readonly checks?: readonly ListCheck[];
 }
 
-export interface ListCheck {
+export interface ListCheck extends ExaminedCheck<ListContext> {
   readonly name: string;
-  run(context: ListContext): Promise<void>;
 }
 
 export interface ListContext {
@@ -97,7 +97,11 @@ function describeList(
 
     beforeAll(async () => {
       const args = options.needsNoSetting === true ? [] : ['--unique-owners', '*compat:*'];
-      group = await NodeGroup.start({ nodeCount, partitionCount: 1, args });
+      group = await NodeGroup.start({
+        nodeCount,
+        partitionCount: 1,
+        args: [...targetArgs, ...args],
+      });
       const host = '127.0.0.1';
       const first = { host, port: group.place(1).port };
       const others = [...group.places.values()].slice(1).map(({ port }) => ({ host, port }));
@@ -112,8 +116,9 @@ function describeList(
       await group?.stop();
     });
 
-    for (const { name, run } of checks) {
-      test(name, () => context.group.server(1).whileServing(() => run(context)), checkMsMax);
+    for (const check of checks) {
+      const run = () => runWithDoctor(check, context);
+      test(check.name, () => context.group.server(1).whileServing(run), checkMsMax);
     }
   });
 }
@@ -136,10 +141,10 @@ const listChecks: readonly ListCheck[] = [
 
 const severalKeysCheck: ListCheck = { name: 'takes several keys, or none', run: takesSeveralKeys };
 
-function contractChecks(client: LockClient): readonly ListCheck[] {
-  return contractOf(client).map(({ name, run }) => ({
-    name,
-    run: ({ endpoints, observer, options }) =>
+function contractChecks(library: LockClient): readonly ListCheck[] {
+  return contractOf(library).map(({ run, ...check }) => ({
+    ...check,
+    run: ({ client, endpoints, observer, options }) =>
       run({
         client: { ...client, open: async () => settling(await client.open(...endpoints), options) },
         endpoint: endpoints[0],

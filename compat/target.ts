@@ -18,8 +18,12 @@ export const targetKind: ServerKind = readTargetKind();
 /** Redis has no fencing tokens. */
 export const targetHasTokens = targetKind === 'fencepost';
 
+/** `COMPAT_GUARD=1` guards all keys, which must make no difference to a correct library. */
+export const targetArgs =
+  targetKind === 'fencepost' && process.env.COMPAT_GUARD === '1' ? ['--guard-locks', '*'] : [];
+
 export async function startTarget(args: readonly string[] = []): Promise<ServerProcess> {
-  return await startServer({ kind: targetKind, args });
+  return await startServer({ kind: targetKind, args: [...targetArgs, ...args] });
 }
 
 /** For tests that run with Redis as their control every time, provided that it is installed. */

@@ -5,11 +5,13 @@ import { pollUntilHeld } from '../plain-recipe.ts';
 
 /* Lock clients with common mistakes, which the contract must detect. */
 
-interface Mistake {
+export interface Mistake {
   /** Acquires the lock even if it is held. */
   readonly overwrites?: boolean;
   /** Checks whether the lock is free and acquires it in separate commands. */
   readonly checksFirst?: boolean;
+  /** Runs between these two commands, so that a test can decide the race. */
+  readonly afterCheck?: () => Promise<unknown>;
   /** Sets no expiry. */
   readonly neverExpires?: boolean;
   /** Sets an expiry that is ten times too short. */
@@ -25,8 +27,8 @@ export function brokenClient(name: string, mistake: Mistake): LockClient {
     name,
     version: '0.0.0',
     protocol: 2,
-    open: async ({ host, port, db = 0 }) => {
-      const redis = new Redis({ host, port, db, lazyConnect: true });
+    open: async ({ host, port, db = 0, clientName = '' }) => {
+      const redis = new Redis({ host, port, db, connectionName: clientName, lazyConnect: true });
       await redis.connect();
       return openBroken(redis, mistake);
     },
@@ -89,7 +91,9 @@ async function take(redis: Redis, mistake: Mistake, attempt: Attempt): Promise<b
   const { name, owner } = attempt;
   const ttlMs = mistake.expiresEarly === true ? Math.ceil(attempt.ttlMs / 10) : attempt.ttlMs;
   if (mistake.checksFirst === true) {
-    return (await redis.get(name)) === null && (await redis.set(name, owner, 'PX', ttlMs)) === 'OK';
+    if ((await redis.get(name)) !== null) return false;
+    await mistake.afterCheck?.();
+    return (await redis.set(name, owner, 'PX', ttlMs)) === 'OK';
   }
   if (mistake.overwrites === true) {
     return (await redis.set(name, owner, 'PX', ttlMs)) === 'OK';

@@ -1,9 +1,17 @@
 import { execFile, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import {
+  describeCarelessClient,
+  guardings,
+  longTtlMs,
+  shortTtlMs,
+  useScenes,
+} from '../careless-suite.ts';
 import {
   describeClusterClient,
   describeFailover,
@@ -16,6 +24,7 @@ import {
   expectNoHiddenErrors,
   startTarget,
   targetAndControl,
+  targetArgs,
   targetKind,
   withServer,
 } from '../target.ts';
@@ -40,6 +49,11 @@ const classpathFile = `${folder}target/classpath`;
 /** The same packages, but with Redisson 3, whose watchdog stops after the first error. */
 const redisson3ClasspathFile = `${folder}target/classpath-redisson-3`;
 const junitMsMax = 300_000;
+const shedLock = {
+  artifact: 'shedlock-provider-redis-spring',
+  protocol: 3,
+  storedKey: (name: string) => `job-lock:default:${name}`,
+} as const;
 
 const skipped = build();
 test.skipIf(skipped !== undefined)('the Java project builds', () => {
@@ -47,6 +61,8 @@ test.skipIf(skipped !== undefined)('the Java project builds', () => {
 });
 if (skipped === undefined) {
   describeLibraries();
+  describeShedLockDefaults();
+  describeRedissonLeaseTime();
   describeRedissonFailover();
   describeRedisson();
   describeRedissonAtScale();
@@ -90,13 +106,7 @@ function describeLibraries(): void {
     { id: 'LETTUCE', ...lettuce },
     { id: 'SPRING_SPIN_LOCK', name: 'Spring (SPIN_LOCK)', ...spring },
     { id: 'SPRING_PUB_SUB_LOCK', name: 'Spring (PUB_SUB_LOCK)', ...spring },
-    {
-      id: 'SHEDLOCK',
-      name: 'ShedLock',
-      artifact: 'shedlock-provider-redis-spring',
-      protocol: 3,
-      storedKey: (name) => `job-lock:default:${name}`,
-    },
+    { id: 'SHEDLOCK', name: 'ShedLock', ...shedLock },
   ];
   for (const library of libraries) {
     const client = javaClient(library);
@@ -108,6 +118,71 @@ function describeLibraries(): void {
   }
   describeClusterClient(javaClient({ id: 'JEDIS_CLUSTER', ...jedis }));
   describeClusterClient(javaClient({ id: 'LETTUCE_CLUSTER', ...lettuce }));
+}
+
+function describeShedLockDefaults(): void {
+  describeCarelessClient(
+    javaClient({ id: 'SHEDLOCK_DEFAULTS', name: 'ShedLock with its defaults', ...shedLock }),
+  );
+
+  const client = javaClient({ id: 'SHEDLOCK_AT_LEAST', name: 'ShedLock', ...shedLock });
+  /** As in Library.java. */
+  const lockAtLeastForMs = 1_000;
+  describe.skipIf(targetKind !== 'fencepost')('ShedLock with lockAtLeastFor', () => {
+    const newScene = useScenes();
+
+    // After a quick job, ShedLock only shortens the lease. After a slow one, it deletes the key.
+    test.each(guardings)('causes no finding on a key that is %s', async (guarding) => {
+      const scene = newScene(guarding);
+      const [billing, mailer] = [
+        await scene.open(client, 'billing'),
+        await scene.open(client, 'mailer'),
+      ];
+      for (const session of [billing, mailer])
+        await (await scene.take(session, longTtlMs)).release();
+      for (const session of [billing, mailer]) {
+        const held = await scene.take(session, longTtlMs);
+        await delay(lockAtLeastForMs);
+        await held.release();
+        expect(await scene.observer.call('EXISTS', shedLock.storedKey(scene.lockName))).toBe(0);
+      }
+      expect(await scene.findings()).toEqual([]);
+    });
+  });
+}
+
+function describeRedissonLeaseTime(): void {
+  const library = {
+    id: 'REDISSON_LEASE_TIME',
+    name: 'Redisson',
+    artifact: 'redisson',
+    protocol: 2,
+  } as const;
+  const clients = [redisson3ClasspathFile, classpathFile].map((file) => javaClient(library, file));
+  describe.skipIf(targetKind !== 'fencepost').each(clients)(
+    'Redisson $version with a lease time',
+    (client) => {
+      const newScene = useScenes();
+
+      test.each([
+        { rival: 'another client', isThread: false },
+        { rival: 'another thread', isThread: true },
+      ])('is a late holder if it unlocks after $rival has locked', async ({ isThread }) => {
+        const scene = newScene();
+        const billing = await scene.open(client, 'billing');
+        const late = await scene.take(billing, shortTtlMs);
+        const next = await scene.take(
+          isThread ? billing : await scene.open(client, 'mailer'),
+          longTtlMs,
+        );
+        expect(await late.release()).toBe(false);
+        expect(await next.release()).toBe(true);
+        expect(await scene.findings()).toMatchObject([
+          { kind: 'late-holder', clientName: 'billing', count: 1, overlaps: 1 },
+        ]);
+      });
+    },
+  );
 }
 
 function describeRedissonFailover(): void {
@@ -216,7 +291,7 @@ async function onCluster(
   partitionCount: number,
   use: (ports: string, group: NodeGroup) => Promise<void>,
 ): Promise<void> {
-  const group = await NodeGroup.start({ partitionCount });
+  const group = await NodeGroup.start({ partitionCount, args: targetArgs });
   try {
     await use(group.running.map((id) => group.place(id).port).join(), group);
   } finally {

@@ -59,7 +59,8 @@ if (redisPy8 !== undefined) {
 // aioredlock installs hiredis, which would replace the parser of redis-py in the other tests.
 const withAioredlock = prepareEnvironment('aioredlock', { protocol: 2 });
 if (withAioredlock !== undefined) {
-  describeRedlockList(pythonClient(withAioredlock, 'aioredlock'), { lacksTimeout: true });
+  const aioredlock = { ...pythonClient(withAioredlock, 'aioredlock'), extendsByAcquiring: true };
+  describeRedlockList(aioredlock, { lacksTimeout: true });
 }
 
 /**

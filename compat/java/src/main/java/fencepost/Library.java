@@ -13,23 +13,23 @@ import redis.clients.jedis.RedisClusterClient;
 /** The libraries that the driver can open sessions with. */
 enum Library {
   JEDIS {
-    LockSession open(String host, int port) {
+    LockSession open(String host, int port, String clientName) {
       return new JedisSession(RedisClient.create(host, port));
     }
   },
   JEDIS_CLUSTER {
-    LockSession open(String host, int port) {
+    LockSession open(String host, int port, String clientName) {
       return new JedisSession(RedisClusterClient.create(new HostAndPort(host, port)));
     }
   },
   LETTUCE {
-    LockSession open(String host, int port) {
+    LockSession open(String host, int port, String clientName) {
       var client = io.lettuce.core.RedisClient.create(RedisURI.create(host, port));
       return new LettuceSession(client, client.connect().sync());
     }
   },
   LETTUCE_CLUSTER {
-    LockSession open(String host, int port) {
+    LockSession open(String host, int port, String clientName) {
       var uri = RedisURI.builder().withHost(host).withPort(port).withTimeout(TIMEOUT).build();
       var client = io.lettuce.core.cluster.RedisClusterClient.create(uri);
       // By default, Lettuce keeps its first slot map.
@@ -42,28 +42,43 @@ enum Library {
     }
   },
   SPRING_SPIN_LOCK {
-    LockSession open(String host, int port) {
-      return new SpringSession(connect(host, port), RedisLockType.SPIN_LOCK);
+    LockSession open(String host, int port, String clientName) {
+      return new SpringSession(connect(host, port, clientName), RedisLockType.SPIN_LOCK);
     }
   },
   SPRING_PUB_SUB_LOCK {
-    LockSession open(String host, int port) {
-      return new SpringSession(connect(host, port), RedisLockType.PUB_SUB_LOCK);
+    LockSession open(String host, int port, String clientName) {
+      return new SpringSession(connect(host, port, clientName), RedisLockType.PUB_SUB_LOCK);
     }
   },
   REDISSON_LOCK {
-    LockSession open(String host, int port) {
-      return new RedissonSession(host, port, false);
+    LockSession open(String host, int port, String clientName) {
+      return new RedissonSession(host, port, clientName, RedissonSession.Kind.WATCHDOG);
     }
   },
   REDISSON_SEMAPHORE {
-    LockSession open(String host, int port) {
-      return new RedissonSession(host, port, true);
+    LockSession open(String host, int port, String clientName) {
+      return new RedissonSession(host, port, clientName, RedissonSession.Kind.SEMAPHORE);
+    }
+  },
+  REDISSON_LEASE_TIME {
+    LockSession open(String host, int port, String clientName) {
+      return new RedissonSession(host, port, clientName, RedissonSession.Kind.LEASE_TIME);
     }
   },
   SHEDLOCK {
-    LockSession open(String host, int port) {
-      return new ShedLockSession(connect(host, port));
+    LockSession open(String host, int port, String clientName) {
+      return ShedLockSession.withSafeUpdate(connect(host, port, clientName));
+    }
+  },
+  SHEDLOCK_DEFAULTS {
+    LockSession open(String host, int port, String clientName) {
+      return ShedLockSession.withDefaults(connect(host, port, clientName), Duration.ZERO);
+    }
+  },
+  SHEDLOCK_AT_LEAST {
+    LockSession open(String host, int port, String clientName) {
+      return ShedLockSession.withDefaults(connect(host, port, clientName), Duration.ofSeconds(1));
     }
   };
 
@@ -71,10 +86,11 @@ enum Library {
   private static final Duration TIMEOUT = Duration.ofSeconds(5);
 
   /** Opens a connection or a pool, as an application would. */
-  abstract LockSession open(String host, int port);
+  abstract LockSession open(String host, int port, String clientName);
 
-  private static LettuceConnectionFactory connect(String host, int port) {
+  private static LettuceConnectionFactory connect(String host, int port, String clientName) {
     var connections = new LettuceConnectionFactory(host, port);
+    if (clientName != null) connections.setClientName(clientName);
     connections.afterPropertiesSet();
     connections.start();
     return connections;

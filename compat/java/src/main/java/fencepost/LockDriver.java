@@ -30,6 +30,7 @@ public final class LockDriver {
       String call,
       String host,
       int port,
+      String clientName,
       int session,
       int lock,
       String name,
@@ -65,7 +66,7 @@ public final class LockDriver {
   private static Object run(Library library, Request request) throws Exception {
     switch (request.call) {
       case "open":
-        return keep(SESSIONS, library.open(request.host, request.port));
+        return keep(SESSIONS, library.open(request.host, request.port, request.clientName));
       case "acquire":
         return acquire(request);
       case "extend": {

@@ -6,34 +6,40 @@ import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 
 /**
- * Redisson's RLock with its watchdog, or an RSemaphore with one permit. Neither takes a time to
- * live. Uses only methods that versions 3 and 4 have in common.
+ * Redisson's RLock with its watchdog or with a lease time, or an RSemaphore with one permit.
+ * Uses only methods that versions 3 and 4 have in common.
  */
 final class RedissonSession implements LockSession {
+  enum Kind { WATCHDOG, LEASE_TIME, SEMAPHORE }
+
   private static final long WATCHDOG_MS = 10_000;
 
   private final RedissonClient client;
-  private final boolean isSemaphore;
+  private final Kind kind;
 
-  RedissonSession(String host, int port, boolean isSemaphore) {
+  RedissonSession(String host, int port, String clientName, Kind kind) {
     var config = new Config().setLockWatchdogTimeout(WATCHDOG_MS).setThreads(2).setNettyThreads(2);
     config.useSingleServer()
         .setAddress("redis://" + host + ":" + port)
+        .setClientName(clientName)
         .setConnectionMinimumIdleSize(2);
     client = Redisson.create(config);
-    this.isSemaphore = isSemaphore;
+    this.kind = kind;
   }
 
   @Override
   public HeldLock acquire(String name, long ttlMs, long waitMs) throws InterruptedException {
-    if (isSemaphore) {
+    if (kind == Kind.SEMAPHORE) {
       var semaphore = client.getSemaphore(name);
       semaphore.trySetPermits(1);
       var isAcquired = semaphore.tryAcquire(waitMs, TimeUnit.MILLISECONDS);
       return isAcquired ? hold(semaphore::release) : null;
     }
     var lock = client.getLock(name);
-    return lock.tryLock(waitMs, TimeUnit.MILLISECONDS) ? hold(lock::unlock) : null;
+    var isAcquired = kind == Kind.LEASE_TIME
+        ? lock.tryLock(waitMs, ttlMs, TimeUnit.MILLISECONDS)
+        : lock.tryLock(waitMs, TimeUnit.MILLISECONDS);
+    return isAcquired ? hold(lock::unlock) : null;
   }
 
   private static HeldLock hold(Runnable release) {

@@ -16,25 +16,34 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactor
  * locks that it has lost.
  */
 final class ShedLockSession implements LockSession {
-  static {
+  private final LettuceConnectionFactory connections;
+  private final ExtensibleLockProvider provider;
+  private final Duration lockAtLeastFor;
+
+  static ShedLockSession withSafeUpdate(LettuceConnectionFactory connections) {
     // ShedLock derives the time to live from two readings of the clock. With a running clock, the
     // recorded value would vary by some milliseconds.
     ClockProvider.setClock(Clock.fixed(Instant.EPOCH, ZoneOffset.UTC));
+    var provider = new RedisLockProvider.Builder(connections).safeUpdate(true).build();
+    return new ShedLockSession(connections, provider, Duration.ZERO);
   }
 
-  private final LettuceConnectionFactory connections;
-  private final ExtensibleLockProvider provider;
+  static ShedLockSession withDefaults(LettuceConnectionFactory connections, Duration atLeastFor) {
+    return new ShedLockSession(connections, new RedisLockProvider(connections), atLeastFor);
+  }
 
-  ShedLockSession(LettuceConnectionFactory connections) {
+  private ShedLockSession(
+      LettuceConnectionFactory connections, ExtensibleLockProvider provider, Duration atLeastFor) {
     this.connections = connections;
-    provider = new RedisLockProvider.Builder(connections).safeUpdate(true).build();
+    this.provider = provider;
+    lockAtLeastFor = atLeastFor;
   }
 
   @Override
   public HeldLock acquire(String name, long ttlMs, long waitMs) throws InterruptedException {
     return LockSession.poll(waitMs, () -> {
       var ttl = Duration.ofMillis(ttlMs);
-      var configuration = new LockConfiguration(ClockProvider.now(), name, ttl, Duration.ZERO);
+      var configuration = new LockConfiguration(ClockProvider.now(), name, ttl, lockAtLeastFor);
       return provider.lock(configuration).map(Held::new).orElse(null);
     });
   }

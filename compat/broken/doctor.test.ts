@@ -1,0 +1,149 @@
+import { describe, expect, test } from 'vitest';
+import {
+  describeCarelessClient,
+  longTtlMs,
+  type Scene,
+  shortTtlMs,
+  useScenes,
+} from '../careless-suite.ts';
+import { runWithDoctor } from '../doctor-check.ts';
+import type { LockClient, LockSession } from '../lock-client.ts';
+import { targetKind } from '../target.ts';
+import { brokenClient, brokenRedlock, type Mistake } from './broken-client.ts';
+
+/* The doctor must name each broken client, and not its correct rival. */
+
+describeCarelessClient(brokenClient('a client that ignores the owner', { ignoresOwner: true }));
+
+describe.skipIf(targetKind !== 'fencepost')('the doctor', () => {
+  const newScene = useScenes();
+
+  test('names a client that overwrites the lease of a correct rival', async () => {
+    const scene = newScene();
+    await scene.take(await open(scene, 'correct', {}), longTtlMs);
+    await scene.take(await open(scene, 'broken', { overwrites: true }), longTtlMs);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'lock-taken-away', clientName: 'broken', key: scene.lockName, isSerious: true },
+    ]);
+  });
+
+  test('names a client that overwrites a guarded lease of its own kind', async () => {
+    const scene = newScene('guarded');
+    const held = await scene.take(await open(scene, 'first', { overwrites: true }), longTtlMs);
+    const second = await open(scene, 'second', { overwrites: true });
+    await expect(second.tryAcquire(scene.lockName, longTtlMs)).rejects.toThrow(/^LOCKED /);
+    expect(await held.release()).toBe(true);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'lock-taken-away', clientName: 'second', guarded: 1 },
+    ]);
+  });
+
+  test('names a client that checks first, if a correct rival gets in between', async () => {
+    const scene = newScene();
+    const rival = await open(scene, 'correct', {});
+    const afterCheck = () => scene.take(rival, longTtlMs);
+    await scene.take(await open(scene, 'broken', { checksFirst: true, afterCheck }), longTtlMs);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'lock-taken-away', clientName: 'broken', isSerious: true },
+    ]);
+  });
+
+  test('names a client that checks first, if its own kind gets to a guarded key', async () => {
+    const scene = newScene('guarded');
+    const first = await open(scene, 'first', { checksFirst: true });
+    const afterCheck = () => scene.take(first, longTtlMs);
+    const second = await open(scene, 'second', { checksFirst: true, afterCheck });
+    await expect(second.tryAcquire(scene.lockName, longTtlMs)).rejects.toThrow(/^LOCKED /);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'lock-taken-away', clientName: 'second', guarded: 1 },
+    ]);
+  });
+
+  // Without NX or the guard, these are the commands of a cache.
+  test.each([{ overwrites: true }, { checksFirst: true }])(
+    'does not name clients that all acquire with a plain SET: %o',
+    async (mistake) => {
+      const scene = newScene();
+      const first = await open(scene, 'first', mistake);
+      const afterCheck = () => scene.take(first, longTtlMs);
+      if ('overwrites' in mistake) await afterCheck();
+      await scene.take(await open(scene, 'second', { ...mistake, afterCheck }), longTtlMs);
+      expect(await scene.findings()).toEqual([]);
+    },
+  );
+
+  test('names a client that sets no expiry', async () => {
+    const scene = newScene();
+    const held = await scene.take(await open(scene, 'broken', { neverExpires: true }), longTtlMs);
+    const rival = await open(scene, 'correct', {});
+    expect(await rival.tryAcquire(scene.lockName, longTtlMs)).toBeUndefined();
+    await held.release();
+    await scene.take(rival, longTtlMs);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'no-expiry', clientName: 'broken', key: scene.lockName, isSerious: false },
+    ]);
+  });
+
+  test('names a client whose leases are too short, once it has released a lock', async () => {
+    const scene = newScene();
+    const broken = await open(scene, 'broken', { expiresEarly: true });
+    expect(await (await scene.take(broken, longTtlMs)).release()).toBe(true);
+    const late = await scene.take(broken, shortTtlMs);
+    await scene.take(await open(scene, 'correct', {}), longTtlMs);
+    expect(await late.release()).toBe(false);
+    expect(await scene.findings()).toMatchObject([
+      { kind: 'late-holder', clientName: 'broken', overlaps: 1, isSerious: true },
+    ]);
+  });
+
+  // A lease that is never released is a throttle.
+  test('does not name a client that does not release', async () => {
+    const scene = newScene();
+    const held = await scene.take(await open(scene, 'broken', { keepsLock: true }), shortTtlMs);
+    await held.release();
+    await (await scene.take(await open(scene, 'correct', {}), longTtlMs)).release();
+    expect(await scene.findings()).toEqual([]);
+  });
+
+  // Keys in different databases are different locks.
+  test('does not name a Redlock client that uses only one database', async () => {
+    const scene = newScene();
+    const client = brokenRedlock('a Redlock client that uses only one server');
+    const onDatabases: LockClient = {
+      ...client,
+      open: (first) => client.open(first, { ...first, db: 1 }, { ...first, db: 2 }),
+    };
+    const sessions = [await scene.open(onDatabases, 'one'), await scene.open(onDatabases, 'two')];
+    const holds = await Promise.all(sessions.map((session) => scene.take(session, longTtlMs)));
+    for (const held of holds) expect(await held.release()).toBe(true);
+    expect(await scene.findings()).toEqual([]);
+  });
+});
+
+describe.skipIf(targetKind !== 'fencepost')('the check for false alarms', () => {
+  const newScene = useScenes();
+
+  const correct = brokenClient('a correct client', {});
+
+  test('rejects a late holder that the timing of the calls does not explain', async () => {
+    const scene = newScene();
+    // The check times only the client that it passes to `run`.
+    const run = async (): Promise<void> => {
+      await scene.observer.call('KLOCK', scene.lockName, 'late-owner', String(shortTtlMs));
+      await scene.take(await scene.open(correct, 'rival'), longTtlMs);
+      await scene.observer.call('KUNLOCK', scene.lockName, 'late-owner');
+    };
+    const checked = runWithDoctor({ run }, { client: correct, observer: scene.observer });
+    await expect(checked).rejects.toThrow('false alarms');
+  });
+
+  test('rejects a late holder that the doctor has missed', async () => {
+    const { observer } = newScene();
+    const check = { hasLateHolder: true, run: async () => undefined };
+    await expect(runWithDoctor(check, { client: correct, observer })).rejects.toThrow('findings');
+  });
+});
+
+function open(scene: Scene, clientName: string, mistake: Mistake): Promise<LockSession> {
+  return scene.open(brokenClient(clientName, mistake), clientName);
+}
