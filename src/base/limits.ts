@@ -476,7 +476,10 @@ export const limits = {
   randomOwnerBytesMax: 128,
   /** Maximum memory of a node for the leases that ended without a release (`doctor/lapses.ts`). */
   lapseBytesMax: 32 * 1024 * 1024,
-  /** Maximum number of these lapses for one key. */
+  /** After a burst, a group of unguarded keys gets only so many new lapses per second. */
+  lapseBurstCount: 10_000,
+  lapsesPerSecondMax: 200,
+  /** Maximum number of lapses for one key. */
   lapsesPerKeyMax: 64,
   /** A lapse is remembered for three times the length of its lease, and at least for this long. */
   lapseMsMin: 600_000,

@@ -141,6 +141,7 @@ export class Doctor implements LockWatcher, Knowledge {
   }
 
   leaseExpired(lease: Lease, isShared = false): void {
+    if (!this.lapses.hasRoomFor(lease)) return;
     const isLock = this.isLock(lease);
     const owners = ownersOf(lease);
     if (!isLock && !isClaimed(lease) && !owners.some(looksRandom)) return;

@@ -3,7 +3,7 @@ import { limits } from '../base/limits.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
-import { patternOf } from './finding.ts';
+import { GroupRates, groupOf } from './key-groups.ts';
 import type { LapseUpdate, Meeting, Victim } from './note.ts';
 import { looksRandom } from './owners.ts';
 
@@ -44,13 +44,13 @@ export type NewLapse = Pick<
 
 interface KeyLapses {
   /** The keys of a group share a part of the memory. */
-  readonly group: ByteString;
+  readonly group: number;
   /** Oldest first, of all databases. */
   readonly lapses: readonly Lapse[];
   readonly bytes: number;
 }
 
-const GUARDED = 'guarded';
+const GUARDED = -1;
 
 const NONE: readonly Lapse[] = [];
 
@@ -68,6 +68,7 @@ export class Lapses {
   readonly #guards: (key: ByteString) => boolean;
   /** The key with the oldest last lapse comes first. */
   readonly #byKey = new Map<ByteString, KeyLapses>();
+  readonly #rates = new GroupRates();
   #bytes = 0;
 
   constructor(bytesMax: number, guards: (key: ByteString) => boolean) {
@@ -95,6 +96,11 @@ export class Lapses {
     const kept = lapses.filter(({ untilMs }) => untilMs >= nowMs);
     this.#store(key, kept);
     return kept;
+  }
+
+  /** Returns false if keys like this one expire too often for a further lapse. */
+  hasRoomFor({ key, expiresAtMs }: Lease): boolean {
+    return this.#rates.hasRoom(groupOf(key), expiresAtMs) || this.#guards(key);
   }
 
   add(added: NewLapse): void {
@@ -132,6 +138,7 @@ export class Lapses {
     };
     const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, token));
     this.#store(key, [...kept.slice(1 - limits.lapsesPerKeyMax), lapse]);
+    if (!this.#guards(key)) this.#rates.count(groupOf(key), endMs);
     if (this.#bytes > this.#bytesMax) this.#evict(endMs);
   }
 
@@ -187,7 +194,7 @@ export class Lapses {
     const newestFirst = [...this.#byKey].reverse();
     const guarded = newestFirst.filter(([, { group }]) => group === GUARDED);
     const others = newestFirst.filter(([, { group }]) => group !== GUARDED);
-    const byGroup = new Map<ByteString, number>();
+    const byGroup = new Map<number, number>();
     this.#bytes = 0;
     for (const [key, { group, lapses, bytes }] of [...guarded, ...others]) {
       const used = byGroup.get(group) ?? 0;
@@ -202,11 +209,8 @@ export class Lapses {
     }
   }
 
-  /** Returns the pattern of the key without its last part, which may be an ID without digits. */
-  #groupOf(key: ByteString): ByteString {
-    if (this.#guards(key)) return GUARDED;
-    const pattern = patternOf(key);
-    return `:${pattern.slice(0, pattern.lastIndexOf(':') + 1) || pattern}`;
+  #groupOf(key: ByteString): number {
+    return this.#guards(key) ? GUARDED : groupOf(key);
   }
 }
 

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { patternOf } from '../../src/doctor/finding.ts';
+import { GroupRates, groupOf } from '../../src/doctor/key-groups.ts';
 import { decodeNote, noteChannel } from '../../src/doctor/note.ts';
 import { Clinic, RELEASE } from './clinic.ts';
 
@@ -78,6 +79,19 @@ test('a flood of throttles displaces the lapse of no other key', () => {
   expect([remembered('{k}:throttle:0:1'), remembered('{k}:throttle:4:1000')]).toEqual([0, 1]);
   clinic.billing.say('DEL {k}');
   expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+});
+
+test('a flood of expiries leaves lapses only at a limited rate, and only in its own group', () => {
+  const rates = new GroupRates();
+  const admit = (key: string, nowMs: number): boolean => {
+    const hasRoom = rates.hasRoom(groupOf(key), nowMs);
+    if (hasRoom) rates.count(groupOf(key), nowMs);
+    return hasRoom;
+  };
+  const keys = Array.from({ length: 30_000 }, (_, at) => `app${at % 7}:throttle:${at}:ann`);
+  expect(keys.filter((key) => admit(key, 0))).toHaveLength(limits.lapseBurstCount);
+  expect(admit('app1:lock:7:ann', 0)).toBe(true);
+  expect(keys.filter((key) => admit(key, 1_000))).toHaveLength(limits.lapsesPerSecondMax);
 });
 
 test('throttles with any names displace the lapse of no guarded key', () => {

@@ -255,8 +255,10 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     [
       'expired leases that the doctor and the guard remember',
-      `${count(limits.lapsesPerKeyMax)} per lock, ${bytes(limits.lapseBytesMax)} per node`,
-      'the oldest of the most frequent key patterns are forgotten',
+      `${count(limits.lapsesPerKeyMax)} per lock, ${bytes(limits.lapseBytesMax)} per node; ` +
+        `for similar unguarded keys, ${count(limits.lapsesPerSecondMax)} per second after the first ` +
+        count(limits.lapseBurstCount),
+      'some leases of the most frequent keys are forgotten',
     ],
     ['clients that use `MONITOR`', count(limits.monitorCountMax), refused],
     ['command in a line of `MONITOR`', bytes(limits.monitorLineBytesMax), 'it is shortened'],
