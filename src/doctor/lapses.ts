@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
+import { hashKey } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
@@ -68,12 +69,15 @@ export class Lapses {
   readonly #guards: (key: ByteString) => boolean;
   /** The key with the oldest last lapse comes first. */
   readonly #byKey = new Map<ByteString, KeyLapses>();
+  /** 0 for the hashes of keys without lapses. A miss in a large `Map` would take much longer. */
+  readonly #filter: Uint8Array;
   readonly #rates = new GroupRates();
   #bytes = 0;
 
   constructor(bytesMax: number, guards: (key: ByteString) => boolean) {
     this.#guards = guards;
     this.#bytesMax = bytesMax;
+    this.#filter = new Uint8Array(2 ** Math.floor(Math.log2(bytesMax / 128)));
   }
 
   get isEmpty(): boolean {
@@ -81,7 +85,7 @@ export class Lapses {
   }
 
   has(key: ByteString): boolean {
-    return this.#byKey.size > 0 && this.#byKey.has(key);
+    return this.#find(key) !== undefined;
   }
 
   hasAny(keys: readonly ByteString[]): boolean {
@@ -91,7 +95,7 @@ export class Lapses {
 
   /** Returns the lapses of a key in all databases, oldest first. */
   of(key: ByteString, nowMs: number): readonly Lapse[] {
-    const lapses = this.#byKey.get(key)?.lapses ?? NONE;
+    const lapses = this.#find(key) ?? NONE;
     if (lapses.every(({ untilMs }) => untilMs >= nowMs)) return lapses;
     const kept = lapses.filter(({ untilMs }) => untilMs >= nowMs);
     this.#store(key, kept);
@@ -145,7 +149,7 @@ export class Lapses {
   /** Records the end of a lease, which concerns the earlier lapses of its key. */
   noteEnd(lease: Lease, isReleased: boolean): void {
     const { db, key, token, grant, value } = lease;
-    const lapses = this.#byKey.get(key)?.lapses;
+    const lapses = this.#find(key);
     if (lapses === undefined) return;
     const next = { grant, isReleased };
     for (const lapse of lapses) {
@@ -162,7 +166,7 @@ export class Lapses {
   }
 
   update(key: ByteString, update: LapseUpdate, isReported: boolean): void {
-    const lapse = this.#byKey.get(key)?.lapses.find((each) => isOf(each, update));
+    const lapse = this.#find(key)?.find((each) => isOf(each, update));
     if (lapse === undefined) return;
     lapse.isReported ||= isReported;
     lapse.isReleased ||= update.isReleased;
@@ -170,6 +174,15 @@ export class Lapses {
     if (meeting !== undefined && meeting.atMs >= (lapse.meeting?.atMs ?? 0)) {
       lapse.meeting = meeting;
     }
+  }
+
+  #find(key: ByteString): readonly Lapse[] | undefined {
+    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] !== 1) return undefined;
+    return this.#byKey.get(key)?.lapses;
+  }
+
+  #slotOf(key: ByteString): number {
+    return hashKey(key, 0) & (this.#filter.length - 1);
   }
 
   #store(key: ByteString, lapses: readonly Lapse[]): void {
@@ -182,6 +195,7 @@ export class Lapses {
       0,
     );
     this.#byKey.set(key, { group: known?.group ?? this.#groupOf(key), lapses, bytes });
+    this.#filter[this.#slotOf(key)] = 1;
     this.#bytes += bytes;
   }
 
@@ -196,12 +210,14 @@ export class Lapses {
     const others = newestFirst.filter(([, { group }]) => group !== GUARDED);
     const byGroup = new Map<number, number>();
     this.#bytes = 0;
+    this.#filter.fill(0);
     for (const [key, { group, lapses, bytes }] of [...guarded, ...others]) {
       const used = byGroup.get(group) ?? 0;
       const hasRoom = used < (group === GUARDED ? 2 : 1) * quarter;
-      const isOpen = lapses.some(({ untilMs }) => untilMs >= nowMs);
+      const isOpen = lapses.some(({ untilMs, isReleased }) => untilMs >= nowMs && !isReleased);
       if (isOpen && hasRoom && this.#bytes + bytes <= 3 * quarter) {
         byGroup.set(group, used + bytes);
+        this.#filter[this.#slotOf(key)] = 1;
         this.#bytes += bytes;
       } else {
         this.#byKey.delete(key);

@@ -52,7 +52,11 @@ export function hasOwner(lease: Lease | undefined, owner: ByteString): boolean {
   return collectionOf(lease).find(owner) !== undefined;
 }
 
-/** Returns whether the lock has one holder at a time. Redisson's is a hash with only its owner. */
+/**
+ * Returns whether the lock has one holder at a time. Redisson's is a hash with only its owner, and
+ * Symfony's a sorted set with a mark.
+ */
 export function isExclusive(lease: Lease): boolean {
+  if (lease.type === 'zset') return hasOwner(lease, '__write__');
   return lease.type === 'string' || (lease.type === 'hash' && collectionOf(lease).size === 1);
 }

@@ -256,7 +256,8 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'expired leases that the doctor and the guard remember',
       `${count(limits.lapsesPerKeyMax)} per lock, ${bytes(limits.lapseBytesMax)} per node; ` +
-        `for similar unguarded keys, ${count(limits.lapsesPerSecondMax)} per second after the first ` +
+        `for similar unguarded keys, ${count(limits.lapsesPerSecondMax)} per second ` +
+        'after the first ' +
         count(limits.lapseBurstCount),
       'some leases of the most frequent keys are forgotten',
     ],
