@@ -13,6 +13,9 @@ import { check } from './violation.ts';
 /** The locks of `WorkerClient`. Only the second one is sometimes acquired without an expiry. */
 export const carelessKeys = ['careless:0', 'careless:1'] as const;
 
+/** The name of the workers that the server can't tell apart. */
+export const twinName = 'twin';
+
 export function isCarelessKey(key: string): boolean {
   return key.startsWith('careless:');
 }
@@ -221,7 +224,8 @@ export class GuardChecker {
     const versions = book.versionsBetween(job.key, span.readAtMicros, span.answeredAtMicros);
     const leases = versions.flatMap(({ lease }) => lease ?? []);
     const isOwn = ({ value }: Lease): boolean => value === job.owner;
-    const wasLate = job.lapse?.isExpiry === true && !leases.some(isOwn);
+    // The DEL of a twin may have settled the lapse.
+    const wasLate = job.lapse?.isExpiry === true && !leases.some(isOwn) && job.name !== twinName;
     if (args[0] === 'EVAL' && wasLate && !abortsRehearsals)
       this.#expectFinding('late-holder', job, describe);
     if (leases.length < versions.length) return;

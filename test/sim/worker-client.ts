@@ -1,6 +1,6 @@
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import { carelessKeys, type GuardChecker, type Job } from './guard-checker.ts';
+import { carelessKeys, type GuardChecker, type Job, twinName } from './guard-checker.ts';
 import { releaseScript } from './operation.ts';
 import { answerOfError } from './reply-checker.ts';
 
@@ -58,7 +58,7 @@ export class WorkerClient {
 
   get #name(): string {
     const { isTwin, id } = this.#options;
-    return isTwin ? 'twin' : `worker-${id}.${this.#epoch}`;
+    return isTwin ? twinName : `worker-${id}.${this.#epoch}`;
   }
 
   #acquire(): void {
