@@ -1,6 +1,12 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
-import { grantedAtMs, isClaimed, isGrantTo, peerAddressOf } from '../keyspace/grant.ts';
+import {
+  grantedAtMs,
+  isClaimed,
+  isForSession,
+  isGrantTo,
+  peerAddressOf,
+} from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
@@ -192,7 +198,8 @@ function examineCloseCall(report: Reporter, lease: Lease, change: Change): void 
   const { visit } = report;
   const { recent } = visit.knowledge;
   const { nowMs } = visit.keyspace;
-  if (!mayBeClose(lease, nowMs)) return;
+  // A node renews the locks of its sessions, and the doctor doesn't see those extensions.
+  if (!mayBeClose(lease, nowMs) || isForSession(lease)) return;
   const leftMs = lease.expiresAtMs - nowMs;
   const lengthMs = recent.findTtlMs(lease);
   if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
