@@ -485,17 +485,19 @@ export const limits = {
   lapseMsMin: 600_000,
   /** The guard doubts the next release of the same client for twice that length, or this long. */
   doubtMsMin: 10_000,
+  /** A shorter lease is no lock, and causes no close call. Symfony tests the server with one. */
+  closeCallMsMin: 20,
   /** For this long after a failover, a late request may be a retry, and is no finding. */
   retryMsMax: 60_000,
   failoverCountMax: 16,
-  /** A node remembers up to twice so many requests of each kind (`doctor/recollection.ts`). */
+  /** A node remembers up to twice so many requests of each kind (`doctor/recent-requests.ts`). */
   recalledRequestCountMax: 16_384,
-  /** Maximum number of keys and run time of a rehearsal (`execution/rehearsal.ts`). */
-  rehearsedKeyCountMax: 256,
-  rehearsalMicros: 2_000,
-  /** The doctor examines so many uses of keys in one request, and rehearses so many commands. */
+  /** Maximum number of keys and run time of a dry run (`execution/dry-run.ts`). */
+  dryRunKeyCountMax: 256,
+  dryRunMicros: 2_000,
+  /** The doctor examines so many uses of keys in one request, and makes so many dry runs. */
   observationCountMax: 512,
-  rehearsalCountMax: 16,
+  dryRunCountMax: 16,
   /** Maximum number of groups of findings, and memory of each for the findings of single keys. */
   findingGroupCountMax: 256,
   findingKeyBytesMax: 16 * 1024,

@@ -35,7 +35,7 @@ export interface CommandContext {
   /** Counts the work of commands whose cost depends on the request or the data. */
   readonly meter: Meter;
   /** Whether the command runs alone (the default), or as part of something else. */
-  readonly within?: 'nothing' | 'script' | 'transaction' | 'rehearsal';
+  readonly within?: 'nothing' | 'script' | 'transaction' | 'dry-run';
 }
 
 /** The context of commands that use the client's connection. */

@@ -5,8 +5,9 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import type { Change, LockWatcher, Observation, SetCondition } from '../keyspace/lock-watcher.ts';
+import { type Call, ClientRequest, type DoctorState } from './client-request.ts';
 import {
-  type Examiner,
+  type CommandRunner,
   examineObservation,
   examineOwners,
   isRoutineRelease,
@@ -17,9 +18,8 @@ import { guardChange, guardSet, type Withheld } from './guard.ts';
 import { Lapses } from './lapses.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
 import { isExclusive, looksLikeData, looksRandom, ownersOf } from './owners.ts';
-import { Recollection } from './recollection.ts';
+import { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
-import { type Call, type Knowledge, Visit } from './visit.ts';
 import type { RedlockProblem } from './wording.ts';
 
 /** The parts of the server that a doctor uses. */
@@ -42,13 +42,13 @@ const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMi
  * Finds the locking faults of clients in one partition, and guards locks against them.
  *
  * Every replica follows the lock history, and remembers the leases that ended without a release
- * (`lapses.ts`). The leader compares each request with them (`visit.ts`): while it runs, to
- * withhold changes (`guard.ts`), and afterwards (`examination.ts`). Its conclusions reach all
+ * (`lapses.ts`). The leader compares each request with them (`client-request.ts`): while it runs,
+ * to withhold changes (`guard.ts`), and afterwards (`examination.ts`). Its conclusions reach all
  * replicas through the log (`note.ts`), and each of them counts the findings (`groups.ts`).
  */
-export class Doctor implements LockWatcher, Knowledge {
+export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
-  readonly recent: Recollection;
+  readonly recent: RecentRequests;
   readonly groups: Groups;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
@@ -57,24 +57,24 @@ export class Doctor implements LockWatcher, Knowledge {
   #keyspace: Keyspace | undefined = undefined;
   /** The running request; undefined if it isn't a client's. */
   #work: ClientWork | undefined = undefined;
-  #visit: Visit | undefined = undefined;
+  #request: ClientRequest | undefined = undefined;
   #observations: (Observation | Withheld)[] = [];
 
   /** @param partitionCount the partitions of a node share the limits */
   constructor(partitionCount = 1) {
     const shareOf = (limit: number): number => limit / Math.min(partitionCount, 32);
     this.lapses = new Lapses(shareOf(limits.lapseBytesMax), (key) => this.guards(key));
-    this.recent = new Recollection(shareOf(limits.recalledRequestCountMax));
+    this.recent = new RecentRequests(shareOf(limits.recalledRequestCountMax));
     this.groups = new Groups(Math.max(32, shareOf(limits.findingGroupCountMax)));
   }
 
   start(host: DoctorHost): void {
     this.#host = host;
-    this.restart();
+    this.resetSince();
   }
 
   /** Called if this replica has missed entries, and so perhaps findings. */
-  restart(): void {
+  resetSince(): void {
     this.sinceMs = Math.floor(this.#wallMs());
   }
 
@@ -98,28 +98,28 @@ export class Doctor implements LockWatcher, Knowledge {
    *
    * @param keys its keys, unless it is a transaction
    */
-  end(examiner: Examiner, keys?: readonly ByteString[], redlock?: RedlockReport): void {
+  end(runner: CommandRunner, keys?: readonly ByteString[], redlock?: RedlockReport): void {
     const observations = this.#observations;
     const mayBeLate = keys === undefined ? !this.lapses.isEmpty : this.lapses.hasAny(keys);
     const isRoutine = observations.length === 0 && !mayBeLate && redlock === undefined;
-    const visit = isRoutine ? undefined : this.#findVisit();
-    // The rehearsals of the examination are neither observed nor guarded.
+    const request = isRoutine ? undefined : this.#findRequest();
+    // The dry runs of the examination are neither observed nor guarded.
     this.cancel();
-    if (visit === undefined) return;
-    const report = new Reporter(visit, observations, this.#wallMs, (note) => {
-      visit.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+    if (request === undefined) return;
+    const report = new Reporter(request, observations, this.#wallMs, (note) => {
+      request.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
       this.#applyNote(note);
     });
     if (redlock !== undefined) report.redlock(...redlock);
     for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
     if (!mayBeLate || observations.length === limits.observationCountMax) return;
-    for (const call of visit.calls) examineOwners(report, call, examiner);
+    for (const call of request.calls) examineOwners(report, call, runner);
   }
 
   /** Forgets a request that has been rolled back. */
   cancel(): void {
     this.#work = undefined;
-    this.#visit = undefined;
+    this.#request = undefined;
     if (this.#observations.length > 0) this.#observations = [];
   }
 
@@ -178,13 +178,13 @@ export class Doctor implements LockWatcher, Knowledge {
   }
 
   withholds(lease: Lease, change: Change): boolean {
-    const visit = this.lapses.has(lease.key) ? this.#findVisit() : undefined;
-    return this.#isWithheld(visit && guardChange(visit, lease, change));
+    const request = this.lapses.has(lease.key) ? this.#findRequest() : undefined;
+    return this.#isWithheld(request && guardChange(request, lease, change));
   }
 
   refusesSet(lease: Lease, value: ByteString, condition: SetCondition): boolean {
-    const visit = this.#findVisit();
-    return this.#isWithheld(visit && guardSet(visit, lease, value, condition));
+    const request = this.#findRequest();
+    return this.#isWithheld(request && guardSet(request, lease, value, condition));
   }
 
   mayWithhold(key: ByteString): boolean {
@@ -192,13 +192,13 @@ export class Doctor implements LockWatcher, Knowledge {
     return lapses.some(({ owners }) => !owners.some(looksRandom)) && this.guards(key);
   }
 
-  /** Most requests need no visit, so it is created on demand. */
-  #findVisit(): Visit | undefined {
+  /** Most requests need no `ClientRequest`, so it is created on demand. */
+  #findRequest(): ClientRequest | undefined {
     const work = this.#work;
     if (work === undefined || this.#keyspace === undefined) return undefined;
     const calls = work.kind === 'command' ? [work] : work.queue;
-    this.#visit ??= new Visit(this, this.#keyspace, work.caller, calls);
-    return this.#visit;
+    this.#request ??= new ClientRequest(this, this.#keyspace, work.caller, calls);
+    return this.#request;
   }
 
   #isWithheld(withheld: Withheld | undefined): boolean {
@@ -241,6 +241,8 @@ function withoutRepeats<Seen extends Observation | Withheld>(
     // These precede or follow a change, which then needs no examination.
     const kind = ['force', 'count', 'miss'].includes(seen.kind) ? 'change' : seen.kind;
     const id = `${kind} ${db} ${key}`;
-    return !known.has(id) && known.add(id);
+    const isFirst = !known.has(id);
+    known.add(id);
+    return isFirst;
   });
 }

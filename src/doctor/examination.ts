@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import {
   grantedAtMs,
   isClaimed,
@@ -11,29 +12,35 @@ import { findHold } from '../keyspace/holders.ts';
 import { type Holder, type Lease, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
 import { findAcquirer, isSameClient } from './client.ts';
+import {
+  type Call,
+  type ClientRequest,
+  type DoctorState,
+  isScript,
+  valuesOf,
+} from './client-request.ts';
 import type { Withheld } from './guard.ts';
 import type { Lapse } from './lapses.ts';
 import { looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { Reporter } from './reporter.ts';
-import { type Call, isScript, type Knowledge, type Visit, valuesOf } from './visit.ts';
 
 /*
  * Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules.
  */
 
 /** The functions of the examination that need the commands themselves. */
-export interface Examiner {
+export interface CommandRunner {
   /** Returns the keys of a call; none if it can't change them. */
   keysOf(call: Call): readonly ByteString[];
-  /** Finds out what the call would have done to these leases; see `execution/rehearsal.ts`. */
-  rehearse(call: Call, leases: readonly Lease[]): readonly Intent[];
+  /** Finds out what the call would have done to these leases; see `execution/dry-run.ts`. */
+  runDry(call: Call, leases: readonly Lease[]): readonly Intent[];
 }
 
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 
 /** Returns whether a release is one that no rule concerns, as nearly all are. */
 export function isRoutineRelease(
-  { lapses, recent }: Knowledge,
+  { lapses, recent }: DoctorState,
   caller: Holder,
   lease: Lease,
   nowMs: number,
@@ -58,10 +65,10 @@ export function examineObservation(report: Reporter, seen: Observation | Withhel
     case 'change':
       return examineChange(report, seen);
     case 'force':
-      if (report.visit.knowledge.isLock(seen.lease)) report.victim(seen.lease, 'forced');
+      if (report.request.state.isLock(seen.lease)) report.victim(seen.lease, 'forced');
       return;
     case 'count':
-      return disregard(report.visit, seen.lease);
+      return disregard(report.request, seen.lease);
     case 'refusal':
       return examineRefusal(report, seen.lease);
     case 'miss':
@@ -76,53 +83,54 @@ export function examineObservation(report: Reporter, seen: Observation | Withhel
 }
 
 /** Finds late holders that name their owner, as correct libraries do, and so change nothing. */
-export function examineOwners(report: Reporter, call: Call, examiner: Examiner): void {
-  const { visit } = report;
-  const { keyspace, knowledge } = visit;
+export function examineOwners(report: Reporter, call: Call, runner: CommandRunner): void {
+  const { request } = report;
+  const { keyspace, state } = request;
   const named: Lapse[] = [];
-  for (const key of examiner.keysOf(call)) {
-    for (const lapse of knowledge.lapses.of(key, keyspace.nowMs)) {
-      if (isNamedBy(visit, call, lapse) && !report.hasJudged(lapse)) named.push(lapse);
+  for (const key of runner.keysOf(call)) {
+    for (const lapse of state.lapses.of(key, keyspace.nowMs)) {
+      if (isNamedBy(request, call, lapse) && !report.hasJudged(lapse)) named.push(lapse);
     }
   }
-  if (named.length === 0 || !report.mayRehearse()) return;
+  if (named.length === 0 || !report.mayRunDry()) return;
   const leases = named.map(({ lease }) => lease);
-  const intents = examiner.rehearse(call, leases);
+  const intents = runner.runDry(call, leases);
   for (const [at, lapse] of named.entries()) {
     const intent = intents[at] ?? 'nothing';
     if (intent === 'acquire' || (intent !== 'nothing' && report.hasUsedOwner(lapse))) {
       lapse.isRetried = true;
-    } else if (intent !== 'nothing' && !report.hasJudged(lapse, 'key')) {
+    } else if (intent !== 'nothing' && !report.hasJudged(lapse)) {
       report.late(lapse, intent);
     }
   }
 }
 
-function isNamedBy(visit: Visit, call: Call, lapse: Lapse): boolean {
+function isNamedBy(request: ClientRequest, call: Call, lapse: Lapse): boolean {
   const { isRetried, isReleased, isLock, owners, holder } = lapse;
-  if (isRetried || isReleased || !visit.names(owners)) return false;
+  if (isRetried || isReleased || !request.names(owners)) return false;
   // A plain command with a random value may as well update a cache.
   const isKnown = isLock || isClaimed(lapse.lease) || lapse.ending !== 'expired';
   if (!isKnown && !isScript(call)) return false;
-  if (visit.calls.length > 1 && !valuesOf(call).some((each) => owners.includes(each))) return false;
-  return isSameClient(holder, visit.sender) || owners.some(looksRandom);
+  if (request.calls.length > 1 && !valuesOf(call).some((each) => owners.includes(each)))
+    return false;
+  return isSameClient(holder, request.sender) || owners.some(looksRandom);
 }
 
 function examineChange(report: Reporter, seen: Extract<Observation, { kind: 'change' }>): void {
-  const { visit } = report;
-  const { keyspace, knowledge } = visit;
+  const { request } = report;
+  const { keyspace, state } = request;
   const { lease, expiresAtMs } = seen;
-  const suspicion = visit.suspect(lease);
+  const suspicion = request.suspect(lease);
   if (suspicion === undefined) examineOrdinary(report, lease, seen.change);
   else if (suspicion.isCertain) examineTaking(report, lease, suspicion.lapse);
   const isNew = grantedAtMs(lease) === keyspace.nowMs && lease.expiresAtMs === NEVER;
   if (expiresAtMs !== NEVER && !isNew) {
-    knowledge.recent.noteExtension(lease.key, { atMs: keyspace.nowMs, expiresAtMs });
+    state.recent.noteExtension(lease.key, { atMs: keyspace.nowMs, expiresAtMs });
   }
 }
 
 function examineTaking(report: Reporter, lease: Lease, lapse: Lapse): void {
-  const change = findNetChange(report.visit, lease);
+  const change = findNetChange(report.request, lease);
   // Throttles may set the expiry again after each attempt, whether or not it succeeded.
   if (change === undefined || (change === 'extend' && lapse.wasRefused)) return;
   report.taken(lapse, lease, change);
@@ -130,57 +138,57 @@ function examineTaking(report: Reporter, lease: Lease, lapse: Lapse): void {
 
 /** Examines a change that comes from no late holder. */
 function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
-  const { visit } = report;
-  const { recent } = visit.knowledge;
+  const { request } = report;
+  const { recent } = request.state;
   if (change === 'replace') return examineOverwrite(report, lease);
-  if (change === 'shorten') return waive(visit, lease);
-  const isOwnRelease = change === 'release' && isGrantTo(lease, visit.caller);
-  if (isOwnRelease) recent.noteSelfContained(visit.caller.peerAddress);
+  if (change === 'shorten') return waive(request, lease);
+  const isOwnRelease = change === 'release' && isGrantTo(lease, request.caller);
+  if (isOwnRelease) recent.noteSelfContained(request.caller.peerAddress);
   if (lease.expiresAtMs === NEVER) return;
   examineCloseCall(report, lease, change);
-  if (!visit.knowledge.isLock(lease)) return;
-  if (visit.hasChecked(lease) && looksRandom(lease.value)) {
-    recent.noteChecker(visit.sender, lease.key);
+  if (!request.state.isLock(lease)) return;
+  if (request.hasChecked(lease) && looksRandom(lease.value)) {
+    recent.noteChecker(request.sender, lease.key);
   }
   if (change !== 'release') return;
-  for (const lapse of visit.ownLapses(lease)) {
-    const { meeting, isReleased } = lapse;
+  for (const lapse of request.ownLapses(lease)) {
+    const { conflict, isReleased } = lapse;
     // The second release proves that the one in doubt came from a late holder.
-    const isSecond = isReleased && meeting?.result === 'doubted' && meeting.token === lease.token;
+    const isSecond = isReleased && conflict?.result === 'doubted' && conflict.token === lease.token;
     if (isSecond) report.confirmed(lapse, lease);
   }
-  if (!isOwnRelease) examineHandover(visit, lease);
+  if (!isOwnRelease) examineHandover(request, lease);
 }
 
 /** Learns from a release through another connection than that of the grant. */
-function examineHandover(visit: Visit, lease: Lease): void {
-  const { knowledge, caller } = visit;
+function examineHandover(request: ClientRequest, lease: Lease): void {
+  const { state, caller } = request;
   const holder = findAcquirer(lease);
-  if (holder !== undefined && isSameClient(holder, visit.sender)) {
-    knowledge.recent.notePool(holder.address, caller.peerAddress);
-  } else if (!visit.names(ownersOf(lease))) {
+  if (holder !== undefined && isSameClient(holder, request.sender)) {
+    state.recent.notePool(holder.address, caller.peerAddress);
+  } else if (!request.names(ownersOf(lease))) {
     // Clients delete this key for each other, so a DEL doesn't show whose lease it means.
-    disregard(visit, lease);
+    disregard(request, lease);
   }
 }
 
 /** Closes the lapses of a key that isn't used as a lock after all, unless it is guarded. */
-function disregard({ knowledge, keyspace }: Visit, { db, key }: Lease): void {
-  if (knowledge.guards(key)) return;
-  for (const lapse of knowledge.lapses.of(key, keyspace.nowMs)) {
+function disregard({ state, keyspace }: ClientRequest, { db, key }: Lease): void {
+  if (state.guards(key)) return;
+  for (const lapse of state.lapses.of(key, keyspace.nowMs)) {
     lapse.isReleased ||= lapse.lease.db === db;
   }
 }
 
 function examineOverwrite(report: Reporter, lease: Lease): void {
-  const { visit } = report;
-  if (lease.expiresAtMs === NEVER || !(visit.knowledge.isLock(lease) || looksRandom(lease.value)))
+  const { request } = report;
+  if (lease.expiresAtMs === NEVER || !(request.state.isLock(lease) || looksRandom(lease.value)))
     return;
-  const after = visit.keyspace.peek(lease.db, lease.key);
+  const after = request.keyspace.peek(lease.db, lease.key);
   if (after === undefined || after.token === lease.token) return;
-  const isOwn = visit.knowledge.recent.isSameProgram(visit.sender, findAcquirer(lease));
-  if (isOwn || visit.names(ownersOf(lease))) {
-    if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(visit, after);
+  const isOwn = request.state.recent.isSameProgram(request.sender, findAcquirer(lease));
+  if (isOwn || request.names(ownersOf(lease))) {
+    if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(request, after);
     return;
   }
   // A cache may use NX, or hold random values. Only both together show a lock at once.
@@ -190,63 +198,64 @@ function examineOverwrite(report: Reporter, lease: Lease): void {
 }
 
 /** A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`. */
-function waive({ knowledge }: Visit, lease: Lease): void {
-  knowledge.recent.mark(lease, 'waived');
+function waive({ state }: ClientRequest, lease: Lease): void {
+  state.recent.mark(lease, 'waived');
 }
 
 function examineCloseCall(report: Reporter, lease: Lease, change: Change): void {
-  const { visit } = report;
-  const { recent } = visit.knowledge;
-  const { nowMs } = visit.keyspace;
+  const { request } = report;
+  const { recent } = request.state;
+  const { nowMs } = request.keyspace;
   // A node renews the locks of its sessions, and the doctor doesn't see those extensions.
   if (!mayBeClose(lease, nowMs) || isForSession(lease)) return;
   const leftMs = lease.expiresAtMs - nowMs;
   const lengthMs = recent.findTtlMs(lease);
-  if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
+  if (lengthMs === undefined || lengthMs < limits.closeCallMsMin || 10 * leftMs >= lengthMs) return;
   if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
   const owners = ownersOf(lease);
-  const isNamed = visit.names(owners);
-  const isHolder = visit.knowledge.isLock(lease)
-    ? isNamed || isSameClient(visit.sender, findAcquirer(lease))
-    : isNamed && visit.hasScript && owners.some(looksRandom);
-  if (!isHolder || report.wasRefused(lease) || findNetChange(visit, lease) === undefined) return;
+  const isNamed = request.names(owners);
+  const isHolder = request.state.isLock(lease)
+    ? isNamed || isSameClient(request.sender, findAcquirer(lease))
+    : isNamed && request.hasScript && owners.some(looksRandom);
+  if (!isHolder || report.wasRefused(lease) || findNetChange(request, lease) === undefined) return;
   report.closeCall(lease, change, { leftMs, lengthMs });
 }
 
 function examineRefusal(report: Reporter, lease: Lease): void {
-  const { visit } = report;
-  const { recent } = visit.knowledge;
+  const { request } = report;
+  const { recent } = request.state;
   const { value } = lease;
-  for (const lapse of visit.ownLapses(lease)) {
+  for (const lapse of request.ownLapses(lease)) {
     lapse.wasRefused = true;
-    lapse.isRetried ||= visit.names(lapse.owners);
+    lapse.isRetried ||= request.names(lapse.owners);
   }
   if (lease.type !== 'string') return;
   if (lease.expiresAtMs === NEVER) {
     // Counters are created with SETNX key 0.
     const isLock = isClaimed(lease) && value !== '0' && !looksLikeData(value);
-    const isContended = isLock && !isGrantTo(lease, visit.caller);
+    const isContended = isLock && !isGrantTo(lease, request.caller);
     if (isContended && recent.findMark(lease) !== 'reported') report.noExpiry(lease);
-  } else if (visit.names([value])) {
+  } else if (request.names([value])) {
     if (recent.findMark(lease) !== undefined) return;
-    const isOwn = looksRandom(value) || recent.isSameProgram(visit.sender, findAcquirer(lease));
+    const isOwn = looksRandom(value) || recent.isSameProgram(request.sender, findAcquirer(lease));
     if (isOwn) recent.mark(lease, 'unaware');
   }
 }
 
 /** Examines a DEL of a free key. It may reset a throttle, which has no owner and no release. */
 function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
-  const { visit } = report;
-  const { recent } = visit.knowledge;
-  const lapse = visit.likeliest(visit.ownLapses(at));
+  const { request } = report;
+  const { recent } = request.state;
+  const lapse = request.likeliest(request.ownLapses(at));
   if (lapse === undefined || lapse.isReleased) return;
   const isEvident =
     (lapse.next?.isReleased === true || lapse.owners.some(looksRandom)) &&
     lapse.ending === 'expired' &&
-    recent.isSameProgram(visit.sender, lapse.holder) &&
-    !recent.mayBeRetry(visit.keyspace.nowMs);
+    recent.isSameProgram(request.sender, lapse.holder) &&
+    !recent.mayBeRetry(request.keyspace.nowMs);
   // Threads with one constant owner seem to retry, but then no release would be left over.
-  const isLeftOver = lapse.next?.isReleased === true && lapse.doubtUntilMs >= visit.keyspace.nowMs;
+  const isLeftOver =
+    lapse.next?.isReleased === true && lapse.doubtUntilMs >= request.keyspace.nowMs;
   if (isEvident && isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
   if (isEvident) report.late(lapse, 'release');
   else report.settled(lapse);
@@ -254,23 +263,23 @@ function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
 
 /** Some clients compare the owner themselves, so a GET is all that the server sees of a release. */
 function examineRead(report: Reporter, seen: Extract<Observation, { kind: 'read' }>): void {
-  const { visit } = report;
-  const { keyspace, knowledge, caller } = visit;
-  const { recent } = knowledge;
+  const { request } = report;
+  const { keyspace, state, caller } = request;
+  const { recent } = state;
   const { db, key, lease } = seen;
   recent.noteReading(caller, key, { token: lease?.token ?? 0, atMs: keyspace.nowMs });
-  const lapse = visit.ownLapses(seen).findLast(({ isReported, isReleased, holder }) => {
-    return !isReported && !isReleased && recent.isSameProgram(visit.sender, holder);
+  const lapse = request.ownLapses(seen).findLast(({ isReported, isReleased, holder }) => {
+    return !isReported && !isReleased && recent.isSameProgram(request.sender, holder);
   });
   if (lapse === undefined) return;
   // The client may be about to release a later lease of its own.
-  if (lease !== undefined && recent.isSameProgram(visit.sender, findAcquirer(lease))) return;
-  const isChecker = lapse.owners.some(looksRandom) && recent.isChecker(visit.sender, key);
+  if (lease !== undefined && recent.isSameProgram(request.sender, findAcquirer(lease))) return;
+  const isChecker = lapse.owners.some(looksRandom) && recent.isChecker(request.sender, key);
   if (isChecker || keyspace.isWatched(db, key)) report.late(lapse, 'check');
 }
 
 /** Returns how the lease has changed after all, because a request may be partly rolled back. */
-function findNetChange({ keyspace }: Visit, before: Lease): Change | undefined {
+function findNetChange({ keyspace }: ClientRequest, before: Lease): Change | undefined {
   const lease = keyspace.peek(before.db, before.key);
   const isHold = lease?.type === 'holders' && before.type === 'string';
   const after = isHold ? findHold(lease, before.value) : lease;

@@ -2,8 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import type { Change, SetCondition } from '../keyspace/lock-watcher.ts';
 import { findAcquirer, isSameClient } from './client.ts';
+import type { ClientRequest, Suspicion } from './client-request.ts';
 import { looksRandom, ownersOf } from './owners.ts';
-import type { Suspicion, Visit } from './visit.ts';
 
 /*
  * The rules of `--guard-locks`. They only ever withhold a change, and only from a lease that
@@ -20,9 +20,13 @@ export interface Withheld {
 }
 
 /** Decides on a deletion or a new expiry. Returns undefined if it is allowed. */
-export function guardChange(visit: Visit, lease: Lease, change: Change): Withheld | undefined {
-  if (!isGuarded(visit, lease)) return undefined;
-  const suspicion = visit.suspect(lease);
+export function guardChange(
+  request: ClientRequest,
+  lease: Lease,
+  change: Change,
+): Withheld | undefined {
+  if (!isGuarded(request, lease)) return undefined;
+  const suspicion = request.suspect(lease);
   // If the request comes from the holder after all, its lease must not end earlier than it expects.
   if (suspicion === undefined || (change === 'extend' && !suspicion.isCertain)) return undefined;
   return { kind: 'withheld', lease, change, suspicion };
@@ -30,34 +34,34 @@ export function guardChange(visit: Visit, lease: Lease, change: Change): Withhel
 
 /** Decides on a SET of a key that has a lease. Returns undefined if it is allowed. */
 export function guardSet(
-  visit: Visit,
+  request: ClientRequest,
   lease: Lease,
   value: ByteString,
   condition: SetCondition,
 ): Withheld | undefined {
-  if (condition === 'value' || !isGuarded(visit, lease)) return undefined;
-  const suspicion = visit.suspect(lease);
-  const isAllowed = suspicion === undefined && isFromHolder(visit, lease, value, condition);
+  if (condition === 'value' || !isGuarded(request, lease)) return undefined;
+  const suspicion = request.suspect(lease);
+  const isAllowed = suspicion === undefined && isFromHolder(request, lease, value, condition);
   return isAllowed ? undefined : { kind: 'withheld', lease, change: 'replace', suspicion };
 }
 
-function isGuarded({ knowledge }: Visit, { key, expiresAtMs }: Lease): boolean {
-  return expiresAtMs !== NEVER && knowledge.guards(key);
+function isGuarded({ state }: ClientRequest, { key, expiresAtMs }: Lease): boolean {
+  return expiresAtMs !== NEVER && state.guards(key);
 }
 
 function isFromHolder(
-  visit: Visit,
+  request: ClientRequest,
   lease: Lease,
   value: ByteString,
   condition: SetCondition,
 ): boolean {
   const holder = findAcquirer(lease);
-  const isOwnClient = isSameClient(visit.sender, holder);
-  if (visit.hasScript && visit.names(ownersOf(lease))) return true;
+  const isOwnClient = isSameClient(request.sender, holder);
+  if (request.hasScript && request.names(ownersOf(lease))) return true;
   // Several clients may use a constant such as `1` for their own leases.
-  if (lease.value === value) return isOwnClient || looksRandom(value) || visit.hasScript;
-  if (condition !== 'exists' && !visit.hasChecked(lease)) return false;
+  if (lease.value === value) return isOwnClient || looksRandom(value) || request.hasScript;
+  if (condition !== 'exists' && !request.hasChecked(lease)) return false;
   // Older versions of ShedLock write a new value to extend a lock, through a pool without a name.
   if (isOwnClient && [lease.value, value].every((each) => each.startsWith('ADDED:'))) return true;
-  return visit.knowledge.recent.isSameProgram(visit.sender, holder);
+  return request.state.recent.isSameProgram(request.sender, holder);
 }

@@ -5,7 +5,7 @@ import { hashKey } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
-import type { LapseUpdate, Meeting, Victim } from './note.ts';
+import type { Conflict, LapseUpdate, Victim } from './note.ts';
 import { looksRandom } from './owners.ts';
 
 /** A lease that has ended without a release, so that its holder may still rely on it. */
@@ -33,7 +33,7 @@ export interface Lapse {
   isRetried: boolean;
   /** Whether its client has been refused the lock since. Only the leader learns of refusals. */
   wasRefused: boolean;
-  meeting: Meeting | undefined;
+  conflict: Conflict | undefined;
   /** The latest lease that has begun and ended since. */
   next: (Pick<Lease, 'grant'> & { readonly isReleased: boolean }) | undefined;
 }
@@ -115,8 +115,8 @@ export class Lapses {
     const holder = findAcquirer({ grant });
     if (holder === undefined) return;
     const lengthMs = endMs - grantedAtMs(lease);
-    const cause = earlier.findLast(({ meeting }) => meeting?.token === token);
-    const result = cause?.meeting?.result;
+    const cause = earlier.findLast(({ conflict }) => conflict?.token === token);
+    const result = cause?.conflict?.result;
     const isShortened = ending === 'expired' && result === 'shortened';
     const lapse: Lapse = {
       lease: owners.length === 0 ? leaseOf({ ...lease, value: '' }) : lease,
@@ -137,7 +137,7 @@ export class Lapses {
       isReleased: false,
       isRetried,
       wasRefused: false,
-      meeting: undefined,
+      conflict: undefined,
       next: undefined,
     };
     const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, token));
@@ -170,9 +170,9 @@ export class Lapses {
     if (lapse === undefined) return;
     lapse.isReported ||= isReported;
     lapse.isReleased ||= update.isReleased;
-    const { meeting } = update;
-    if (meeting !== undefined && meeting.atMs >= (lapse.meeting?.atMs ?? 0)) {
-      lapse.meeting = meeting;
+    const { conflict } = update;
+    if (conflict !== undefined && conflict.atMs >= (lapse.conflict?.atMs ?? 0)) {
+      lapse.conflict = conflict;
     }
   }
 
@@ -236,6 +236,6 @@ function isOf({ lease }: Lapse, { token, grant }: Pick<LapseUpdate, 'token' | 'g
 }
 
 /** A released lapse only protects the lease that was current at the time from a repetition. */
-function isObsolete({ isReleased, meeting }: Lapse, endedToken: number): boolean {
-  return isReleased && (meeting?.token ?? 0) <= endedToken;
+function isObsolete({ isReleased, conflict }: Lapse, endedToken: number): boolean {
+  return isReleased && (conflict?.token ?? 0) <= endedToken;
 }

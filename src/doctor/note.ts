@@ -34,11 +34,11 @@ export interface LapseUpdate {
   readonly token: number;
   readonly grant: ByteString;
   readonly isReleased: boolean;
-  readonly meeting?: Meeting | undefined;
+  readonly conflict?: Conflict | undefined;
 }
 
 /** What a late request did to the current lease, which has this token. */
-export interface Meeting {
+export interface Conflict {
   readonly token: number;
   /** `doubted`: withheld, although the request may have come from the holder. */
   readonly result: (typeof results)[number];
@@ -115,7 +115,7 @@ const hasNoteShape = shape({
       token: number,
       grant: text,
       isReleased: flag,
-      meeting: optional(shape({ token: number, result: oneOf(results), atMs: number })),
+      conflict: optional(shape({ token: number, result: oneOf(results), atMs: number })),
     }),
   ),
   victim: optional(

@@ -3,12 +3,12 @@ import { limits } from '../base/limits.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { Change, Observation } from '../keyspace/lock-watcher.ts';
 import { type Client, clientOf, findAcquirer } from './client.ts';
+import type { ClientRequest } from './client-request.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Withheld } from './guard.ts';
 import type { Lapse } from './lapses.ts';
-import type { Meeting, Note, Victim } from './note.ts';
+import type { Conflict, Note, Victim } from './note.ts';
 import { hasOwner } from './owners.ts';
-import type { Visit } from './visit.ts';
 import {
   type Action,
   closeCallSentence,
@@ -30,34 +30,34 @@ type Details = Partial<Pick<Finding, 'client' | 'lateMs' | 'isOverlap' | 'isGuar
 
 /** Turns the conclusions about one request into notes. Each lease is reported once. */
 export class Reporter {
-  readonly visit: Visit;
+  readonly request: ClientRequest;
   readonly #observations: readonly (Observation | Withheld)[];
   readonly #wallMs: () => number;
   readonly #publish: (note: Note) => void;
-  #rehearsalCount = 0;
-  #judged: Set<Lapse | ByteString> | undefined = undefined;
+  #dryRunCount = 0;
+  readonly #judgedKeys: ByteString[] = [];
 
   constructor(
-    visit: Visit,
+    request: ClientRequest,
     observations: readonly (Observation | Withheld)[],
     wallMs: () => number,
     publish: (note: Note) => void,
   ) {
-    this.visit = visit;
+    this.request = request;
     this.#observations = observations;
     this.#wallMs = wallMs;
     this.#publish = publish;
   }
 
-  /** Returns whether the request has already been attributed to the lapse, or to one of its key. */
-  hasJudged(lapse: Lapse, scope?: 'key'): boolean {
-    return this.#judged?.has(scope === undefined ? lapse : lapse.lease.key) === true;
+  /** Returns whether the request has already been attributed to a lapse of the key. */
+  hasJudged({ lease }: Lapse): boolean {
+    return this.#judgedKeys.includes(lease.key);
   }
 
-  /** Counts a rehearsal. They run outside the time limit, so a transaction gets only a few. */
-  mayRehearse(): boolean {
-    this.#rehearsalCount += 1;
-    return this.#rehearsalCount <= limits.rehearsalCountMax;
+  /** Counts a dry run. They run outside the time limit, so a transaction gets only a few. */
+  mayRunDry(): boolean {
+    this.#dryRunCount += 1;
+    return this.#dryRunCount <= limits.dryRunCountMax;
   }
 
   /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */
@@ -65,7 +65,7 @@ export class Reporter {
     const changed = this.#observations.find(
       (seen) => seen.kind === 'change' && seen.lease.db === db && seen.lease.key === key,
     );
-    const lease = changed?.kind === 'change' ? changed.lease : this.visit.keyspace.peek(db, key);
+    const lease = changed?.kind === 'change' ? changed.lease : this.request.keyspace.peek(db, key);
     return owners.some((owner) => hasOwner(lease, owner));
   }
 
@@ -75,9 +75,9 @@ export class Reporter {
 
   /** The holder of a lapse has sent a request that changed nothing. */
   late(lapse: Lapse, action: Action): void {
-    const { keyspace, knowledge } = this.visit;
+    const { keyspace, state } = this.request;
     const { lease, ending, endedBy } = lapse;
-    const isExcused = lapse.isRetried || knowledge.recent.mayBeRetry(keyspace.nowMs, lease);
+    const isExcused = lapse.isRetried || state.recent.mayBeRetry(keyspace.nowMs, lease);
     const current = keyspace.peek(lease.db, lease.key);
     let finding: Finding | undefined;
     if (lapse.isReported) {
@@ -88,8 +88,8 @@ export class Reporter {
       finding = this.#lateFinding(lapse, action, current);
     }
     const isReleased = action === 'release';
-    const meeting = current && this.#meeting(current, 'refused');
-    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased, meeting });
+    const conflict = current && this.#conflict(current, 'refused');
+    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased, conflict });
   }
 
   /** The holder of a lapse has released it, but that is no evidence of a fault. */
@@ -99,9 +99,9 @@ export class Reporter {
 
   /** The holder of a lapse has changed the lease of the next holder. */
   taken(lapse: Lapse, current: Lease, change: Change): void {
-    const { sender, keyspace } = this.visit;
+    const { sender, keyspace } = this.request;
     const isEnded = change === 'release' || change === 'replace';
-    if (!lapse.isReported && lapse.ending === 'expired' && this.visit.names(lapse.owners)) {
+    if (!lapse.isReported && lapse.ending === 'expired' && this.request.names(lapse.owners)) {
       this.#update(lapse, { finding: this.#lateFinding(lapse, change, current) });
     }
     const sentences = [
@@ -109,44 +109,45 @@ export class Reporter {
       takenSentence(change, findAcquirer(current)),
     ];
     const details = { lateMs: keyspace.nowMs - lapse.lease.expiresAtMs, isOverlap: true };
-    const { meeting } = lapse;
-    const isRepeated = !isEnded && meeting?.token === current.token && meeting.result !== 'refused';
+    const { conflict } = lapse;
+    const isRepeated =
+      !isEnded && conflict?.token === current.token && conflict.result !== 'refused';
     this.#update(lapse, {
       finding: isRepeated
         ? undefined
         : this.#finding('lock-taken-away', current, sentences, details),
       isReleased: isEnded,
-      meeting: this.#meeting(current, change === 'shorten' ? 'shortened' : 'changed'),
+      conflict: this.#conflict(current, change === 'shorten' ? 'shortened' : 'changed'),
       victim: isEnded ? this.#victim(current, 'taken') : undefined,
     });
   }
 
   withheld({ lease, change, suspicion }: Withheld): void {
     if (suspicion === undefined) {
-      const finding = this.#overwriteFinding(lease, this.visit.sender, true);
+      const finding = this.#overwriteFinding(lease, this.request.sender, true);
       return this.#note(lease, { finding, isWithheld: true });
     }
     const { lapse, isCertain } = suspicion;
-    const isNew = isCertain && !(lapse.isReported && lapse.meeting?.token === lease.token);
+    const isNew = isCertain && !(lapse.isReported && lapse.conflict?.token === lease.token);
     this.#update(lapse, {
       finding: isNew ? this.#lateFinding(lapse, change, lease, true) : undefined,
       isWithheld: true,
       isReleased: change === 'release',
-      meeting: this.#meeting(lease, isCertain ? 'withheld' : 'doubted'),
+      conflict: this.#conflict(lease, isCertain ? 'withheld' : 'doubted'),
     });
   }
 
   /** The client has released `current` after the guard withheld a release in doubt. */
   confirmed(lapse: Lapse, current: Lease): void {
-    const { keyspace, knowledge } = this.visit;
-    if (lapse.isReported || knowledge.recent.mayBeRetry(keyspace.nowMs)) return;
-    const finding = this.#lateFinding(lapse, 'release', current, true, lapse.meeting?.atMs);
+    const { keyspace, state } = this.request;
+    if (lapse.isReported || state.recent.mayBeRetry(keyspace.nowMs)) return;
+    const finding = this.#lateFinding(lapse, 'release', current, true, lapse.conflict?.atMs);
     this.#update(lapse, { finding });
   }
 
   /** The request has replaced the lease of another client with its own. */
   overwritten(lease: Lease): void {
-    const finding = this.#overwriteFinding(lease, this.visit.sender, false);
+    const finding = this.#overwriteFinding(lease, this.request.sender, false);
     this.#note(lease, { finding, victim: this.#victim(lease, 'taken') });
   }
 
@@ -156,7 +157,7 @@ export class Reporter {
   }
 
   closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
-    const sentence = closeCallSentence(this.visit.sender, change, times);
+    const sentence = closeCallSentence(this.request.sender, change, times);
     const finding = this.#finding('close-call', lease, [sentence], { lateMs: -times.leftMs });
     this.#note(lease, { finding });
   }
@@ -164,13 +165,13 @@ export class Reporter {
   noExpiry(lease: Lease): void {
     const client = findAcquirer(lease);
     if (client === undefined) return;
-    this.visit.knowledge.recent.mark(lease, 'reported');
-    const sentence = noExpirySentence(client, this.visit.sender);
+    this.request.state.recent.mark(lease, 'reported');
+    const sentence = noExpirySentence(client, this.request.sender);
     this.#note(lease, { finding: this.#finding('no-expiry', lease, [sentence], { client }) });
   }
 
   redlock(lease: Lease, problem: RedlockProblem): void {
-    const { recent } = this.visit.knowledge;
+    const { recent } = this.request.state;
     if (recent.findMark(lease) === 'reported') return;
     recent.mark(lease, 'reported');
     const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
@@ -183,7 +184,7 @@ export class Reporter {
     action: Action,
     current: Lease | undefined,
     isGuarded = false,
-    atMs = this.visit.keyspace.nowMs,
+    atMs = this.request.keyspace.nowMs,
   ): Finding {
     const last = current ?? lapse.next;
     const next: Successor | undefined = last && {
@@ -193,7 +194,7 @@ export class Reporter {
     const isExclusive = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
     const isOverlap = next !== undefined && isExclusive;
     const sentences = [
-      lateSentence(this.visit.sender, action, lapse, atMs),
+      lateSentence(this.request.sender, action, lapse, atMs),
       successorSentence(next, isOverlap),
       isGuarded ? guardedSentence : '',
     ];
@@ -214,7 +215,7 @@ export class Reporter {
     kind: FindingKind,
     { db, key }: Subject,
     sentences: readonly ByteString[],
-    { client = this.visit.sender, lateMs = 0, isOverlap = false, isGuarded = false }: Details,
+    { client = this.request.sender, lateMs = 0, isOverlap = false, isGuarded = false }: Details,
   ): Finding {
     return {
       kind,
@@ -229,31 +230,30 @@ export class Reporter {
     };
   }
 
-  #meeting({ token }: Lease, result: Meeting['result']): Meeting {
-    return { token, result, atMs: this.visit.keyspace.nowMs };
+  #conflict({ token }: Lease, result: Conflict['result']): Conflict {
+    return { token, result, atMs: this.request.keyspace.nowMs };
   }
 
   #victim({ type, token, grant, value }: Lease, ending: Victim['ending']): Victim | undefined {
     if (type !== 'string') return undefined;
     const owner = value.length > limits.lockBytesMax ? '' : value;
-    return { token, grant, owner, atMs: this.visit.keyspace.nowMs, ending };
+    return { token, grant, owner, atMs: this.request.keyspace.nowMs, ending };
   }
 
   #update(
     lapse: Lapse,
     fields: Partial<Note> & {
       readonly isReleased?: boolean;
-      readonly meeting?: Meeting | undefined;
+      readonly conflict?: Conflict | undefined;
     },
   ): void {
-    const { isReleased = false, meeting, ...rest } = fields;
+    const { isReleased = false, conflict, ...rest } = fields;
     const { key, token, grant } = lapse.lease;
-    this.#judged ??= new Set();
-    this.#judged.add(lapse).add(key);
-    this.#note(lapse.lease, { ...rest, update: { token, grant, isReleased, meeting } });
+    this.#judgedKeys.push(key);
+    this.#note(lapse.lease, { ...rest, update: { token, grant, isReleased, conflict } });
   }
 
   #note({ db, key }: Subject, fields: Partial<Note>): void {
-    this.#publish({ db, key, client: clientOf(this.visit.sender), isWithheld: false, ...fields });
+    this.#publish({ db, key, client: clientOf(this.request.sender), isWithheld: false, ...fields });
   }
 }

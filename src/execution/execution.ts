@@ -30,6 +30,7 @@ import {
   replyBytes,
 } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
+import { DryRun } from './dry-run.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,
@@ -37,7 +38,6 @@ import {
   type PartitionMap,
 } from './partition-map.ts';
 import { RedlockDetector } from './redlock-detector.ts';
-import { Rehearsal } from './rehearsal.ts';
 import type { Request } from './request.ts';
 import type { WaitingRequest } from './wait-queue.ts';
 import { Waiting } from './waiting.ts';
@@ -107,7 +107,7 @@ export class Execution {
   readonly #server: ServerPort;
   readonly #meta: PartitionContext;
   readonly #watches: readonly WatchRegistry[];
-  readonly #rehearsals: readonly Rehearsal[];
+  readonly #dryRuns: readonly DryRun[];
   readonly #redlockDetector = new RedlockDetector();
   #isRunning = false;
   /** Whether the reply to the running request may be large. */
@@ -120,7 +120,7 @@ export class Execution {
     this.#watches = options.partitions.all.map(
       ({ partition }) => new WatchRegistry(partition, options.nodeId),
     );
-    this.#rehearsals = options.partitions.all.map((context) => new Rehearsal(context));
+    this.#dryRuns = options.partitions.all.map((context) => new DryRun(context));
     this.waiting = new Waiting({
       ...options,
       enter: (context, request) => this.#enter(context, request, request.work, true),
@@ -187,7 +187,7 @@ export class Execution {
         const ran = { commandName: command.name, args: work.args, reply, effectCount };
         const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
         const keys = context.doctor.lapses.isEmpty ? NO_KEYS : keysOf(command, work.args);
-        context.doctor.end(this.#rehearsalOf(context), keys, redlock);
+        context.doctor.end(this.#dryRunOf(context), keys, redlock);
         return reply;
       }
       case 'transaction': {
@@ -217,10 +217,10 @@ export class Execution {
     }
   }
 
-  #rehearsalOf({ partition }: PartitionContext): Rehearsal {
-    const rehearsal = this.#rehearsals[partition.id];
-    assert(rehearsal !== undefined, 'every partition has rehearsals');
-    return rehearsal;
+  #dryRunOf({ partition }: PartitionContext): DryRun {
+    const dryRun = this.#dryRuns[partition.id];
+    assert(dryRun !== undefined, 'every partition has dry runs');
+    return dryRun;
   }
 
   /** Runs a parked request whose keys have changed. */
@@ -363,7 +363,7 @@ export class Execution {
     this.#meta.leave();
     const counted = this.#counts(request, reply) ? reply : undefined;
     if (counted?.kind === 'array') {
-      context.doctor.end(this.#rehearsalOf(context));
+      context.doctor.end(this.#dryRunOf(context));
       return counted;
     }
     context.doctor.cancel();

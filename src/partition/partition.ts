@@ -422,7 +422,7 @@ export class Partition {
     // A snapshot doesn't show which entries it contains.
     this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
-    this.doctor.restart();
+    this.doctor.resetSince();
     this.#keyspace = this.#keyspace.withCommitted(committed);
     this.#appliedIndex = place.index;
     this.#scriptsIndex = place.index;

@@ -96,6 +96,14 @@ test.each(Object.entries(programs))('%s causes no finding', (_, steps) => {
   expect(clinic.summary()).toEqual([]);
 });
 
+test('a probe that expires at once is no close call, even on a guarded key', () => {
+  const clinic = new Clinic({ guard: '*' });
+  clinic.billing.say('SET probe 1 PX 1');
+  clinic.cluster.timeMs += 1;
+  expect(clinic.billing.say('SET probe 1 PX 1')).toBe('OK');
+  expect(clinic.summary()).toEqual([]);
+});
+
 test('a script that only asks whether its owner holds the lock causes no finding', () => {
   const clinic = new Clinic().handOver();
   clinic.billing.eval("return redis.call('get',KEYS[1])==ARGV[1]", 'k a');

@@ -117,7 +117,7 @@ describe('a late holder', () => {
     expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
   });
 
-  test('leaves no trace of the rehearsal of its request', () => {
+  test('leaves no trace of the dry run of its request', () => {
     const clinic = new Clinic().handOver();
     const { node } = clinic.billing.client;
     const script = `redis.call('incr','runs') redis.call('publish','c','m') ${RELEASE}`;

@@ -77,7 +77,7 @@ export const doctorMutants: readonly Mutant[] = [
     'failover-reported',
     'a request that a failover has delayed is reported',
     {
-      file: 'src/doctor/recollection.ts',
+      file: 'src/doctor/recent-requests.ts',
       from: 'nowMs - untilMs <= limits.retryMsMax',
       to: 'false',
     },

@@ -51,7 +51,7 @@ export class CacheClient {
     this.#ask(['GET', key], ({ kind }) => {
       if (kind !== 'null') return prng.oneIn(2) ? this.start() : this.#ask(['EXPIRE', key, '1']);
       const condition = key === 'filled:0' ? ['NX'] : [];
-      this.#ask(['SET', key, `{"price":${prng.below(100)}}`, ...condition, ...expiry]);
+      this.#ask(['SET', key, `price-${prng.below(100)}`, ...condition, ...expiry]);
     });
   }
 

@@ -25,7 +25,7 @@ class History {
 
   constructor(isGuarded = true) {
     const { scheduler, book } = this;
-    const calm = { abortsRehearsals: false, wasFlawlessSince: () => true };
+    const calm = { abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
     this.findings = new FindingChecker({ book, guard, countsVotes: true, trace: () => undefined });

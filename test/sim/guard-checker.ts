@@ -47,8 +47,8 @@ export interface GuardCheckerOptions {
   readonly scheduler: Scheduler;
   readonly book: LeaseBook;
   readonly isGuarded: boolean;
-  /** Whether a rehearsal may run out of time, so that the doctor can't judge a script. */
-  readonly abortsRehearsals: boolean;
+  /** Whether a dry run may run out of time, so that the doctor can't judge a script. */
+  readonly abortsDryRuns: boolean;
   readonly wasFlawlessSince: (sinceMicros: number) => boolean;
 }
 
@@ -145,7 +145,7 @@ export class GuardChecker {
     if (args[0] === 'KFORCE' || args.includes('NX')) return;
     const isDone = reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
     if (!isDone) this.#checkRefusal(job, args, span);
-    const isUnderstood = args[0] !== 'EVAL' || !this.#options.abortsRehearsals;
+    const isUnderstood = args[0] !== 'EVAL' || !this.#options.abortsDryRuns;
     if (isRelease(args) && isUnderstood) job.releasedAtMicros = span.answeredAtMicros;
   }
 
@@ -219,14 +219,14 @@ export class GuardChecker {
 
   /** Checks a release or extension that has changed nothing. */
   #checkRefusal(job: Job, args: readonly string[], span: Span): void {
-    const { book, isGuarded, abortsRehearsals } = this.#options;
+    const { book, isGuarded, abortsDryRuns } = this.#options;
     const describe = (): string => `${args.join(' ')} of ${job.owner} from ${job.name}`;
     const versions = book.versionsBetween(job.key, span.readAtMicros, span.answeredAtMicros);
     const leases = versions.flatMap(({ lease }) => lease ?? []);
     const isOwn = ({ value }: Lease): boolean => value === job.owner;
     // The DEL of a twin may have settled the lapse.
     const wasLate = job.lapse?.isExpiry === true && !leases.some(isOwn) && job.name !== twinName;
-    if (args[0] === 'EVAL' && wasLate && !abortsRehearsals)
+    if (args[0] === 'EVAL' && wasLate && !abortsDryRuns)
       this.#expectFinding('late-holder', job, describe);
     if (leases.length < versions.length) return;
     if (args[0] === 'EVAL') {

@@ -147,7 +147,7 @@ export class World {
       scheduler,
       book,
       isGuarded: profile.isGuarded === true,
-      abortsRehearsals: profile.knobs.stepsPerClockRead < 10_000,
+      abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
     const countsVotes = profile.upgradeAtMs === 0;

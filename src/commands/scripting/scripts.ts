@@ -243,7 +243,7 @@ export function runOverKeyspace(
  */
 function mustInterpret(context: KeyContext, { readOnly, keys }: ScriptCall): boolean {
   const { watcher } = context.keyspace;
-  if (readOnly || context.within === 'rehearsal') return true;
+  if (readOnly || context.within === 'dry-run') return true;
   if (context.server.observer.monitors.isActive || !allowsKnownScripts(context)) return true;
   return watcher?.isGuarding === true && keys.some((key) => watcher.mayWithhold(key));
 }

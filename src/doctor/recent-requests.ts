@@ -37,7 +37,7 @@ interface Extension {
  * The leader's memory of recent requests. It decides the cases that the lapses leave open. It is
  * bounded and not replicated, so each answer has to be harmless if the request has been forgotten.
  */
-export class Recollection {
+export class RecentRequests {
   readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
   readonly #selfContained: RecentMap<string, true>;

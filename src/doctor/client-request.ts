@@ -4,7 +4,7 @@ import type { Holder, Lease } from '../keyspace/lease.ts';
 import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from './client.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
-import type { Recollection } from './recollection.ts';
+import type { RecentRequests } from './recent-requests.ts';
 
 /** A command of a request. */
 export interface Call {
@@ -13,9 +13,9 @@ export interface Call {
 }
 
 /** What a doctor knows before a request. */
-export interface Knowledge {
+export interface DoctorState {
   readonly lapses: Lapses;
-  readonly recent: Recollection;
+  readonly recent: RecentRequests;
   /** Returns whether a key matches `--guard-locks`. */
   guards(key: ByteString): boolean;
   /** Returns whether the lease is known to be a lock, and not a cached value or a counter. */
@@ -30,8 +30,8 @@ export interface Suspicion {
 }
 
 /** One request of a client, and the rule that decides whether it comes from a late holder. */
-export class Visit {
-  readonly knowledge: Knowledge;
+export class ClientRequest {
+  readonly state: DoctorState;
   readonly keyspace: Keyspace;
   readonly caller: Holder;
   readonly calls: readonly Call[];
@@ -39,8 +39,8 @@ export class Visit {
   #sender: Sender | undefined = undefined;
   #values: ReadonlySet<ByteString> | undefined = undefined;
 
-  constructor(knowledge: Knowledge, keyspace: Keyspace, caller: Holder, calls: readonly Call[]) {
-    this.knowledge = knowledge;
+  constructor(state: DoctorState, keyspace: Keyspace, caller: Holder, calls: readonly Call[]) {
+    this.state = state;
     this.keyspace = keyspace;
     this.caller = caller;
     this.calls = calls;
@@ -69,12 +69,12 @@ export class Visit {
 
   /** Returns whether the client has just seen the lease with GET, so it can compare the owner. */
   hasChecked({ key, token }: Lease): boolean {
-    return this.knowledge.recent.hasRead(this.caller, key, token, this.keyspace.nowMs);
+    return this.state.recent.hasRead(this.caller, key, token, this.keyspace.nowMs);
   }
 
   /** Returns the lapses of a key that requests without an owner may belong to. */
   ownLapses({ db, key }: Pick<Lease, 'db' | 'key'>): readonly Lapse[] {
-    const lapses = this.knowledge.lapses.of(key, this.keyspace.nowMs);
+    const lapses = this.state.lapses.of(key, this.keyspace.nowMs);
     if (lapses.length === 0) return lapses;
     return lapses.filter(
       ({ lease, isLock, holder }) => lease.db === db && isLock && isSameClient(holder, this.sender),
@@ -87,13 +87,13 @@ export class Visit {
     if (all.length === 0) return undefined;
     // A release that was withheld may be sent again.
     const lapses = all.filter(
-      ({ lease, isReleased, meeting }) =>
-        lease.token !== current.token && (!isReleased || meeting?.token === current.token),
+      ({ lease, isReleased, conflict }) =>
+        lease.token !== current.token && (!isReleased || conflict?.token === current.token),
     );
     const owners = ownersOf(current);
     // A script may have removed its owner from a collection before it deletes the rest.
     if (lapses.length === 0 || (current.type !== 'string' && this.hasScript)) return undefined;
-    if (!this.knowledge.isLock(current) && !owners.some(looksRandom)) return undefined;
+    if (!this.state.isLock(current) && !owners.some(looksRandom)) return undefined;
     const named = lapses.filter((lapse) => this.names(lapse.owners));
     const namesHolder = this.names(owners);
     // An owner such as `1` proves nothing if the late holder had it too.
@@ -121,7 +121,7 @@ export class Visit {
    * means. Otherwise, only the number of releases does: the first one is in doubt.
    */
   #suspectOwn(lapses: readonly Lapse[], current: Lease, holder: Sender): Suspicion | undefined {
-    const { recent } = this.knowledge;
+    const { recent } = this.state;
     const { address } = this.sender;
     const here = lapses.findLast((lapse) => this.#isHere(lapse));
     if (here === undefined && address === holder.address && !recent.isPooled(address)) {
@@ -142,7 +142,7 @@ export class Visit {
   }
 
   #isHere({ holder }: Lapse): boolean {
-    return this.knowledge.recent.areRelated(holder.address, this.caller.peerAddress);
+    return this.state.recent.areRelated(holder.address, this.caller.peerAddress);
   }
 }
 

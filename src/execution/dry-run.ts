@@ -2,9 +2,9 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
 import { keysOf } from '../commands/command.ts';
-import type { Examiner, Intent } from '../doctor/examination.ts';
+import type { Call } from '../doctor/client-request.ts';
+import type { CommandRunner, Intent } from '../doctor/examination.ts';
 import { hasOwner, ownersOf } from '../doctor/owners.ts';
-import type { Call } from '../doctor/visit.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import type { PartitionContext } from './partition-map.ts';
 
@@ -13,7 +13,7 @@ import type { PartitionContext } from './partition-map.ts';
  * scripts, and a refused acquisition changes as little as a refused release. So the request runs
  * again, as a trial that is rolled back: with its keys free, and then with the lease restored.
  */
-export class Rehearsal implements Examiner {
+export class DryRun implements CommandRunner {
   readonly #context: PartitionContext;
 
   constructor(context: PartitionContext) {
@@ -26,10 +26,10 @@ export class Rehearsal implements Examiner {
     return keysOf(command, args) ?? [];
   }
 
-  rehearse(call: Call, leases: readonly Lease[]): readonly Intent[] {
+  runDry(call: Call, leases: readonly Lease[]): readonly Intent[] {
     const { keyspace } = this.#context;
     const keys = this.keysOf(call);
-    if (keys.length > limits.rehearsedKeyCountMax) return [];
+    if (keys.length > limits.dryRunKeyCountMax) return [];
     const free = (): void => {
       for (const key of keys) keyspace.stage(call.db, key, undefined);
       for (const { db, key } of leases) keyspace.stage(db, key, undefined);
@@ -63,11 +63,11 @@ export class Rehearsal implements Examiner {
     const { counts, history } = keyspace;
     const { hitCount, missCount } = counts;
     const { refusalCount } = history.counts;
-    server.timeLimit.begin(limits.rehearsalMicros);
+    server.timeLimit.begin(limits.dryRunMicros);
     try {
       prepare();
       // Node 0 has no votes.
-      command.execute(context.enter(context.caller, db, 'rehearsal', '', 0, false), args);
+      command.execute(context.enter(context.caller, db, 'dry-run', '', 0, false), args);
       return leases.map((lease) => keyspace.peek(lease.db, lease.key));
     } catch (thrown) {
       if (thrown instanceof TrialOver || thrown instanceof TimeLimitExceeded) return undefined;
