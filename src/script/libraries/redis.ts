@@ -9,12 +9,8 @@ import { errorTable, fromReply, replaceLineEnds } from './reply-conversion.ts';
 
 /** The `redis` library of Redis 7.0 (redis.io/docs/interact/programmability/lua-api). */
 const redisFunctions: LibraryFunctions = {
-  call: (machine, args) => {
-    const called = callCommand(machine, args);
-    if (called.isError) throw new LuaError(called.value);
-    return [called.value];
-  },
-  pcall: (machine, args) => [callCommand(machine, args).value],
+  call: (machine, args) => [callCommand(machine, args, true)],
+  pcall: (machine, args) => [callCommand(machine, args, false)],
   acl_check_cmd: (machine, args) => {
     machine.step(slowSteps);
     const words = commandWords(machine, args);
@@ -114,16 +110,18 @@ export function redisTable(version: ByteString): LuaTable {
 const tables = new Map<ByteString, LuaTable>();
 const versionCountMax = 16;
 
-/** Runs a command and converts its reply. */
-function callCommand(
-  machine: Machine,
-  args: LuaValue[],
-): { readonly isError: boolean; readonly value: LuaValue } {
+/** Runs a command and converts its reply. @param raises whether to raise an error, or return it */
+function callCommand(machine: Machine, args: LuaValue[], raises: boolean): LuaValue {
   const words = commandWords(machine, args);
-  if (words instanceof LuaTable) return { isError: true, value: words };
+  if (words instanceof LuaTable) return failWith(words, raises);
   const reply = machine.host.call(words);
-  if (reply.kind === 'error') return { isError: true, value: errorTable(machine, reply.text) };
-  return { isError: false, value: fromReply(machine, reply) };
+  if (reply.kind === 'error') return failWith(errorTable(machine, reply.text), raises);
+  return fromReply(machine, reply);
+}
+
+function failWith(error: LuaTable, raises: boolean): LuaTable {
+  if (raises) throw new LuaError(error);
+  return error;
 }
 
 /** Returns the arguments as strings, or an error table if one of them is invalid. */
@@ -132,15 +130,18 @@ function commandWords(machine: Machine, args: LuaValue[]): ByteString[] | LuaTab
     return plainError(machine, 'ERR Please specify at least one argument for this redis lib call');
   }
   machine.step(args.length);
-  const words: ByteString[] = [];
-  for (const value of args) {
-    if (typeof value === 'string') words.push(value);
-    else if (typeof value === 'number') words.push(numberWord(machine, value));
-    else {
-      return plainError(machine, 'ERR Lua redis lib command arguments must be strings or integers');
-    }
+  // A native function owns its arguments.
+  for (let at = 0; at < args.length; at += 1) {
+    const value = args[at];
+    if (typeof value === 'number') args[at] = numberWord(machine, value);
+    else if (typeof value !== 'string') break;
   }
-  return words;
+  if (args.every(isString)) return args;
+  return plainError(machine, 'ERR Lua redis lib command arguments must be strings or integers');
+}
+
+function isString(value: LuaValue): value is ByteString {
+  return typeof value === 'string';
 }
 
 function numberWord(machine: Machine, value: number): ByteString {

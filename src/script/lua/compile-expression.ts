@@ -131,15 +131,15 @@ export function compileExpressionList(
   const last = expressions.at(-1);
   if (last === undefined) return () => [];
   if (hasManyValues(last)) return compileOpenList(context, expressions.slice(0, -1), last);
-  const [first, second, third, ...others] = expressions.map((part) =>
+  const [first, second, third, fourth, ...others] = expressions.map((part) =>
     compileExpression(context, part),
   );
   if (first === undefined) return () => [];
   if (second === undefined) return (frame) => [first(frame)];
   if (third === undefined) return (frame) => [first(frame), second(frame)];
-  if (others.length === 0) return (frame) => [first(frame), second(frame), third(frame)];
+  if (fourth === undefined) return (frame) => [first(frame), second(frame), third(frame)];
   return (frame) => {
-    const values = [first(frame), second(frame), third(frame)];
+    const values = [first(frame), second(frame), third(frame), fourth(frame)];
     for (const other of others) values.push(other(frame));
     return values;
   };

@@ -323,7 +323,7 @@ export class Machine {
     const { parameterCount } = code;
     const varargs = code.isVararg ? args.slice(parameterCount) : NO_VALUES;
     if (args.length > freeArgumentCount) this.step(args.length >>> 2);
-    args.length = parameterCount;
+    if (args.length !== parameterCount) args.length = parameterCount;
     const frame = new Frame(this, code.start, args, varargs, callee.upvalues);
     if (code.argSlot !== undefined) frame.locals[code.argSlot] = this.#argTable(varargs);
     if (code.capturedParameters.length > 0) captureParameters(frame, code.capturedParameters);
