@@ -421,6 +421,11 @@ export const limits = {
   listedHolderCountMax: 1_000,
   /** Maximum memory for decoded copies of the large packed collections of earlier releases. */
   unpackedBytesMax: 8 * 1024 * 1024,
+  /**
+   * Up to this size of a partition's uncommitted effects, each edit keeps its version of the
+   * collection, of about 2 KiB. The commit applies later edits again.
+   */
+  keptEditBytesMax: 128 * 1024,
   /** Maximum number of locks that a client acquires at once (`KMLOCK`). */
   lockGroupCountMax: 100,
   /**

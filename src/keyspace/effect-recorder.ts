@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
-import { bytesOfEdits } from './collections/edit.ts';
+import { limits } from '../base/limits.ts';
+import { bytesOfEdits, OwnEdit } from './collections/edit.ts';
 import type { UpdateEffects } from './collections/update.ts';
 import type { CommittedState } from './committed-state.ts';
 import {
@@ -286,6 +287,8 @@ export abstract class EffectRecorder {
     this.#noteChange(db, key);
     this.push(edit, key.length + bytesOfEdits(edit.edits));
     this.#grownBytes += grownBytes;
+    const uncommittedBytes = this.#pendingBytes + this.#effectBytes;
+    if (uncommittedBytes <= limits.keptEditBytesMax) edit.keepResolved(resolved);
     this.overlay.setEdit(edit, resolved, held);
   }
 
@@ -326,7 +329,9 @@ export abstract class EffectRecorder {
     const { committed, history } = this;
     const effect =
       logged.kind === 'edit'
-        ? (this.overlay.findResolved(logged) ?? committed.resolve(logged))
+        ? (OwnEdit.takeResolved(logged) ??
+          this.overlay.findResolved(logged) ??
+          committed.resolve(logged))
         : logged;
     history.isReplaying = timeMs < this.#reportedUntilMs;
     const previous = history.follow(effect, committed, timeMs, isOwn, this.watcher);

@@ -112,12 +112,9 @@ export const onlyTheTableLoadsFamilies: Rule = (file) => {
 export const pureFoldersImportNothingImpure: Rule = (file) => {
   if (!isPure(file)) return [];
   return importsOf(file)
-    .filter(({ specifier }) => !specifier.startsWith('.') && !purePackages.test(specifier))
+    .filter(({ specifier }) => !specifier.startsWith('.'))
     .map(({ node, specifier }) => findingAt(file, node, `a pure folder imports ${specifier}`));
 };
-
-/** Packages that only compute. */
-const purePackages = /^sorted-btree\//;
 
 const impureNames = new Set([
   'Date',

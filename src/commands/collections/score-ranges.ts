@@ -14,6 +14,8 @@ import { zsetListpackCountMax } from './collections.ts';
  * surrounding spaces, or numbers that are too large or too small for a double.
  */
 export function parseScore(text: ByteString): number | undefined {
+  const whole = parseInteger(text);
+  if (typeof whole === 'number') return whole;
   if (/[\0\t-\r ]/.test(text)) return undefined;
   const score = parseNumber(text);
   if (score === undefined || Number.isNaN(score)) return undefined;

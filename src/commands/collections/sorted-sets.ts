@@ -37,7 +37,7 @@ const zadd: Command = {
     },
   ],
   runs: 'keys',
-  execute: (context, args) => addMembers(context, args, new Set()),
+  execute: (context, args) => addMembers(context, args, false),
 };
 
 /** redis.io/commands/zincrby */
@@ -52,36 +52,29 @@ const zincrby: Command = {
   complexity: 'O(log(N)), where N is the size of the sorted set',
   arguments: [KEY, { name: 'increment', type: 'integer' }, MEMBER],
   runs: 'keys',
-  execute: (context, args) => addMembers(context, args, new Set(['INCR'])),
+  execute: (context, args) => addMembers(context, args, true),
 };
 
-const addOptions = ['NX', 'XX', 'GT', 'LT', 'CH', 'INCR'] as const;
+type AddOptions = Record<'NX' | 'XX' | 'GT' | 'LT' | 'CH' | 'INCR', boolean>;
 
-type AddOption = (typeof addOptions)[number];
+const addOptions: readonly (keyof AddOptions)[] = ['NX', 'XX', 'GT', 'LT', 'CH', 'INCR'];
 
-/**
- * Runs ZADD or ZINCRBY.
- *
- * @param options the options that the command implies; those among the arguments are added
- */
-function addMembers(
-  context: KeyContext,
-  args: readonly ByteString[],
-  options: Set<AddOption>,
-): Reply {
+/** Runs ZADD or ZINCRBY. */
+function addMembers(context: KeyContext, args: readonly ByteString[], isIncrement: boolean): Reply {
+  const options = { NX: false, XX: false, GT: false, LT: false, CH: false, INCR: isIncrement };
   let at = 2;
-  for (; at < args.length; at += 1) {
+  // Most commands start with a score, and converting its case would only take time.
+  for (; at < args.length && (args[at] ?? '').charCodeAt(0) >= firstLetterCode; at += 1) {
     const name = asciiUpper(args[at] ?? '');
     const option = addOptions.find((each) => each === name);
     if (option === undefined) break;
-    options.add(option);
+    options[option] = true;
   }
   const pairCount = (args.length - at) / 2;
   if (pairCount === 0 || !Number.isInteger(pairCount)) return SYNTAX_ERROR;
-  if (options.has('NX') && options.has('XX')) return NX_AND_XX;
-  const exclusive = (['GT', 'LT', 'NX'] as const).filter((option) => options.has(option));
-  if (exclusive.length > 1) return GT_LT_AND_NX;
-  if (options.has('INCR') && pairCount > 1) return SEVERAL_INCREMENTS;
+  if (options.NX && options.XX) return NX_AND_XX;
+  if (Number(options.GT) + Number(options.LT) + Number(options.NX) > 1) return GT_LT_AND_NX;
+  if (options.INCR && pairCount > 1) return SEVERAL_INCREMENTS;
   const added: [ByteString, number][] = [];
   for (; at < args.length; at += 2) {
     context.meter.step();
@@ -90,9 +83,11 @@ function addMembers(
     added.push([args[at + 1] ?? '', score]);
   }
   return changeCollection(context, args[1] ?? '', 'zset', (set) =>
-    options.has('INCR') ? incrementScore(set, added, options) : setScores(set, added, options),
+    options.INCR ? incrementScore(set, added, options) : setScores(set, added, options),
   );
 }
+
+const firstLetterCode = 'A'.charCodeAt(0);
 
 const NX_AND_XX = error('ERR XX and NX options at the same time are not compatible');
 
@@ -105,7 +100,7 @@ const NOT_A_FLOAT = error('ERR value is not a valid float');
 function setScores(
   set: Draft,
   added: readonly (readonly [ByteString, number])[],
-  options: ReadonlySet<AddOption>,
+  options: Readonly<AddOptions>,
 ): Reply {
   const sizeBefore = set.size;
   let updatedCount = 0;
@@ -116,13 +111,13 @@ function setScores(
     set.setScore(member, storedScore(score));
   }
   const addedCount = set.size - sizeBefore;
-  return integer(options.has('CH') ? addedCount + updatedCount : addedCount);
+  return integer(options.CH ? addedCount + updatedCount : addedCount);
 }
 
 function incrementScore(
   set: Draft,
   [[member, increment] = ['', 0]]: readonly (readonly [ByteString, number])[],
-  options: ReadonlySet<AddOption>,
+  options: Readonly<AddOptions>,
 ): Reply {
   set.isCounter = true;
   const current = set.find(member)?.score;
@@ -139,12 +134,12 @@ const NOT_A_NUMBER = error('ERR resulting score is not a number (NaN)');
 function isAllowed(
   current: number | undefined,
   score: number,
-  options: ReadonlySet<AddOption>,
+  options: Readonly<AddOptions>,
 ): boolean {
-  if (current === undefined) return !options.has('XX');
-  if (options.has('NX')) return false;
-  if (options.has('GT') && score <= current) return false;
-  return !(options.has('LT') && score >= current);
+  if (current === undefined) return !options.XX;
+  if (options.NX) return false;
+  if (options.GT && score <= current) return false;
+  return !(options.LT && score >= current);
 }
 
 /** redis.io/commands/zrem */

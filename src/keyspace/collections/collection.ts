@@ -31,11 +31,11 @@ export type Edit =
   | { readonly kind: 'delete-range'; readonly start: number; readonly end: number };
 
 interface Content {
-  byScore: RankedTree<Element>;
-  /** Undefined in lists. */
-  byName: RankedTree<Element> | undefined;
-  /** Only for holders, whose values start with a request id. */
-  byValue: RankedTree<Element> | undefined;
+  byScore: RankedTree;
+  /** Undefined in lists, and as long as `byScore` is a single array, which lookups read instead. */
+  byName: RankedTree | undefined;
+  /** Like `byName`, but only for holders, whose values start with a request id. */
+  byValue: RankedTree | undefined;
   nextId: number;
   textBytes: number;
   /** The memory of all elements that were replaced or removed, in this and earlier versions. */
@@ -60,7 +60,7 @@ export class Collection {
   readonly id: number;
   protected readonly content: Content;
 
-  constructor(type: ElementType, id = 0, content: Content = emptyContent(type)) {
+  constructor(type: ElementType, id = 0, content: Content = emptyContent()) {
     this.type = type;
     this.id = id;
     this.content = content;
@@ -102,7 +102,10 @@ export class Collection {
   find(name: ByteString): Element | undefined {
     const { content } = this;
     if (content.foundName !== name) {
-      content.found = content.byName?.find(elementOf(name, '', 0, 0));
+      content.found =
+        content.byName === undefined
+          ? this.#findInArray(name)
+          : content.byName.find(elementOf(name, '', 0, 0), compareNames);
       content.foundName = name;
     }
     return content.found;
@@ -110,7 +113,9 @@ export class Collection {
 
   /** Returns a function like `find` that is the fastest one for so many calls. */
   finderFor(count: number, meter: Meter | undefined): (probe: Element) => Element | undefined {
-    if (!isMany(count, this.size)) return (probe) => this.content.byName?.find(probe);
+    const { byName } = this.content;
+    if (byName === undefined) return ({ name }) => this.#findInArray(name);
+    if (!isMany(count, this.size)) return (probe) => byName.find(probe, compareNames);
     const table = new NameTable<Element>(this.size, meter);
     meter?.step(this.size);
     for (const element of this.slice()) table.add(element);
@@ -119,8 +124,9 @@ export class Collection {
 
   /** Returns the first holder whose value starts with `prefix`. */
   findByValue(prefix: ByteString): Element | undefined {
-    const { byValue } = this.content;
-    const found = byValue?.at(byValue.countWhile(({ value }) => value < prefix));
+    if (this.type !== 'holders') return undefined;
+    const byValue = this.content.byValue ?? RankedTree.ofSorted(this.slice().sort(compareValues));
+    const found = byValue.at(byValue.countWhile(({ value }) => value < prefix));
     return found?.value.startsWith(prefix) === true ? found : undefined;
   }
 
@@ -151,8 +157,8 @@ export class Collection {
    * cursor is the hash of a name, so it stays valid after any change, and on every replica.
    */
   scan(cursor: number, count: number): { readonly cursor: number; readonly elements: Element[] } {
-    const { byName } = this.content;
-    assert(byName !== undefined, 'lists have no cursors');
+    assert(this.type !== 'list', 'lists have no cursors');
+    const byName = this.content.byName ?? RankedTree.ofSorted(this.slice().sort(compareNames));
     const start = byName.countWhile(({ nameHash }) => nameHash < cursor);
     const last = byName.at(start + count - 1);
     const end = last ? byName.countWhile(({ nameHash }) => nameHash <= last.nameHash) : byName.size;
@@ -165,15 +171,15 @@ export class Collection {
    * twice.
    */
   changesUntil(later: Collection): readonly [before: Element[], after: Element[]] {
-    return this.content.byScore.differences(later.content.byScore);
+    return this.content.byScore.differences(later.content.byScore, compareScores);
   }
 
   draft(meter?: Meter): Draft {
     const { byScore, byName, byValue, nextId, textBytes, digest, foundName, found } = this.content;
     const content = {
-      byScore: byScore.copy(),
-      byName: byName?.copy(),
-      byValue: byValue?.copy(),
+      byScore,
+      byName,
+      byValue,
       nextId,
       textBytes,
       discardedBytes: this.content.discardedBytes,
@@ -182,6 +188,14 @@ export class Collection {
       found,
     };
     return new Draft(this.type, this.id, content, meter);
+  }
+
+  #findInArray(name: ByteString): Element | undefined {
+    if (this.type === 'list') return undefined;
+    for (const element of this.content.byScore.findArray() ?? []) {
+      if (element.name === name) return element;
+    }
+    return undefined;
   }
 }
 
@@ -357,7 +371,7 @@ export class Draft extends Collection {
   /** Fills an empty draft in bulk. Does nothing and returns false unless each edit adds a name. */
   #load(edits: readonly Edit[]): boolean {
     const { content } = this;
-    if (content.byName === undefined || content.byValue !== undefined) return false;
+    if (this.type === 'list' || this.type === 'holders') return false;
     const elements: Element[] = [];
     for (const edit of edits) {
       this.#meter?.step();
@@ -371,8 +385,8 @@ export class Draft extends Collection {
     for (const element of elements) this.#count(element, 1);
     for (const edit of edits) this.edits.push(edit);
     content.nextId += elements.length;
-    content.byName = RankedTree.ofSorted(byName, compareNames);
-    content.byScore = RankedTree.ofSorted(elements.sort(compareScores), compareScores);
+    content.byName = RankedTree.ofSorted(byName);
+    content.byScore = RankedTree.ofSorted(elements.sort(compareScores));
     this.#addsOwner = true;
     return true;
   }
@@ -389,24 +403,33 @@ export class Draft extends Collection {
 
   #put(previous: Element | undefined, element: Element): void {
     const { content } = this;
-    if (previous !== undefined && previous.value.length > retainedBytesMax) {
-      this.#remove(previous);
-    } else if (previous !== undefined) {
-      if (previous.score !== element.score) content.byScore.delete(previous);
-      content.byValue?.delete(previous);
+    if (previous !== undefined) {
+      if (previous.score !== element.score) {
+        content.byScore = content.byScore.without(previous, compareScores);
+      }
+      content.byValue = content.byValue?.without(previous, compareValues);
       this.#count(previous, -1);
     }
-    content.byScore.put(element);
-    content.byName?.put(element);
-    content.byValue?.put(element);
+    content.byScore = content.byScore.with(element, compareScores);
+    content.byName = content.byName?.with(element, compareNames);
+    content.byValue = content.byValue?.with(element, compareValues);
     this.#count(element, 1);
+    if (content.byName === undefined && this.type !== 'list') this.#indexIfLarge();
+  }
+
+  #indexIfLarge(): void {
+    const { content } = this;
+    if (content.byScore.findArray() !== undefined) return;
+    content.byName = RankedTree.ofSorted(this.slice().sort(compareNames));
+    if (this.type !== 'holders') return;
+    content.byValue = RankedTree.ofSorted(this.slice().sort(compareValues));
   }
 
   #remove(element: Element): void {
-    const { byScore, byName, byValue } = this.content;
-    byScore.delete(element);
-    byName?.delete(element);
-    byValue?.delete(element);
+    const { content } = this;
+    content.byScore = content.byScore.without(element, compareScores);
+    content.byName = content.byName?.without(element, compareNames);
+    content.byValue = content.byValue?.without(element, compareValues);
     this.#count(element, -1);
   }
 
@@ -466,19 +489,18 @@ const elementOverheadBytes = 200;
 
 const stepsPerEdit = 2;
 
-/** Longer values are removed before they are replaced, so that no tree keeps them in memory. */
-const retainedBytesMax = 256;
-
 /** Whether one pass over all elements is faster than so many lookups. */
 function isMany(count: number, size: number): boolean {
   return count > 64 + size / 16;
 }
 
-function emptyContent(type: ElementType): Content {
+const NO_ELEMENTS = RankedTree.ofSorted([]);
+
+function emptyContent(): Content {
   return {
-    byScore: RankedTree.empty(compareScores),
-    byName: type === 'list' ? undefined : RankedTree.empty(compareNames),
-    byValue: type === 'holders' ? RankedTree.empty(compareValues) : undefined,
+    byScore: NO_ELEMENTS,
+    byName: undefined,
+    byValue: undefined,
     nextId: 0,
     textBytes: 0,
     discardedBytes: 0,

@@ -2,7 +2,7 @@ import type { ByteReader, ByteWriter } from '../../base/byte-codec.ts';
 import type { ByteString } from '../../base/byte-string.ts';
 import { assert, assertNever, FencepostError } from '../../base/errors.ts';
 import type { PackedGrant } from '../grant.ts';
-import { type Lease, leaseOf } from '../lease.ts';
+import { type Lease, leaseOf, type Token, type ValueType } from '../lease.ts';
 import { type Collection, Draft, type Edit } from './collection.ts';
 import { headerOf, scoreText, unpack } from './packed.ts';
 
@@ -22,6 +22,60 @@ export interface EditEffect extends Omit<Lease, 'value' | 'elements' | 'grant'> 
   readonly grant: PackedGrant | undefined;
   /** If there are any, a packed value becomes a `Collection`. */
   readonly edits: readonly Edit[];
+}
+
+/** An edit that this replica has run. It can keep its result for the commit. */
+export class OwnEdit implements EditEffect {
+  readonly kind = 'edit';
+  readonly isExtension: boolean;
+  readonly minted: boolean;
+  readonly db: number;
+  readonly key: ByteString;
+  readonly type: ValueType;
+  readonly token: Token;
+  readonly expiresAtMs: number;
+  readonly serverExpiresAtMs: number;
+  readonly source: ByteString | undefined;
+  readonly grant: PackedGrant | undefined;
+  readonly edits: readonly Edit[];
+  #resolved: LeaseEffect | undefined;
+
+  constructor({ lease, source, minted, isExtension }: Update, edits: readonly Edit[]) {
+    this.isExtension = isExtension;
+    this.minted = minted;
+    this.db = lease.db;
+    this.key = lease.key;
+    this.type = lease.type;
+    this.token = lease.token;
+    this.expiresAtMs = lease.expiresAtMs;
+    this.serverExpiresAtMs = lease.serverExpiresAtMs;
+    this.source = source?.key;
+    this.grant = lease.grant === source?.grant ? undefined : lease.grant;
+    this.edits = edits;
+  }
+
+  keepResolved(resolved: LeaseEffect): void {
+    this.#resolved = resolved;
+  }
+
+  /** Returns the effect that an edit has kept, if any, and lets go of it. */
+  static takeResolved(edit: EditEffect): LeaseEffect | undefined {
+    if (!(#resolved in edit)) return undefined;
+    const resolved = edit.#resolved;
+    edit.#resolved = undefined;
+    return resolved;
+  }
+}
+
+/** A change that gives a key a lease. */
+export interface Update {
+  readonly lease: Lease;
+  /** The lease that it derives from, if any. */
+  readonly source: Lease | undefined;
+  /** Whether the token is new. */
+  readonly minted: boolean;
+  /** Whether only an expiry changes. */
+  readonly isExtension: boolean;
 }
 
 /** An effect that contains the whole lease. */

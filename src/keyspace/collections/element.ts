@@ -2,8 +2,11 @@ import type { ByteString } from '../../base/byte-string.ts';
 import type { Meter } from '../../base/meter.ts';
 import { hashBytes, mix } from '../digest.ts';
 
-/** A field of a hash, an item of a list, a member of a set, or a holder (`holders.ts`). */
-export interface Element {
+/**
+ * A field of a hash, an item of a list, a member of a set, or a holder (`holders.ts`). It is a
+ * class because V8 changes the shape of an object literal when a score first isn't a small integer.
+ */
+export class Element {
   /** Unique in its collection, except in a list, where it is empty. */
   readonly name: ByteString;
   readonly value: ByteString;
@@ -13,16 +16,27 @@ export interface Element {
   readonly id: number;
   /** Orders the elements for lookups and scans. */
   readonly nameHash: number;
+
+  constructor(name: ByteString, value: ByteString, score: number, id: number) {
+    if (name !== hashedName) {
+      hashedName = name;
+      lastHash = hashName(name);
+    }
+    this.name = name;
+    this.value = value;
+    this.score = score;
+    this.id = id;
+    this.nameHash = lastHash;
+  }
 }
 
-/** Creates an element. All get the same fields in the same order, so that V8 can optimize them. */
 export function elementOf(name: ByteString, value: ByteString, score: number, id: number): Element {
-  if (name !== hashed.name) hashed = { name, hash: hashName(name) };
-  return { name, value, score, id, nameHash: hashed.hash };
+  return new Element(name, value, score, id);
 }
 
 /** A command looks up a name before it sets it. */
-let hashed = { name: '', hash: hashName('') };
+let hashedName = '';
+let lastHash = hashName('');
 
 function hashName(name: ByteString): number {
   return mix(hashBytes(name, 0), 0, 0) >>> 2;

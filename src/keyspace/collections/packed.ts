@@ -64,14 +64,14 @@ export function pack(collection: Collection): ByteString {
   const { type } = collection;
   const elements = collection.slice();
   if (type === 'holders') elements.sort((one, other) => one.id - other.id);
-  const strings: ByteString[] = [];
+  let value = '';
   for (const element of elements) {
-    if (type === 'holders') strings.push(...stringsOfHold(element));
-    else if (type !== 'list') strings.push(element.name);
-    if (type === 'hash' || type === 'list') strings.push(element.value);
-    else if (type === 'zset') strings.push(scoreText(element.score));
+    if (type === 'holders') value += packStrings(stringsOfHold(element));
+    else if (type !== 'list') value += packString(element.name);
+    if (type === 'hash' || type === 'list') value += packString(element.value);
+    else if (type === 'zset') value += packString(scoreText(element.score));
   }
-  return packStrings(strings);
+  return value;
 }
 
 function stringsOfHold(element: Element): readonly ByteString[] {
@@ -146,6 +146,10 @@ export function unpackStrings(value: ByteString): readonly ByteString[] {
   }
   assert(at === value.length, 'a collection ends with a complete string');
   return strings;
+}
+
+function packString(text: ByteString): ByteString {
+  return packLength(text.length) + text;
 }
 
 /** Encodes a length with seven bits per byte and the lowest bits first, like `ByteWriter`. */

@@ -1,26 +1,15 @@
 import { limits } from '../../base/limits.ts';
 import { type Lease, leaseOf, valueBytesOf } from '../lease.ts';
 import type { Draft, Edit } from './collection.ts';
-import { type EditEffect, type LeaseEffect, resolve } from './edit.ts';
+import { type LeaseEffect, OwnEdit, resolve, type Update } from './edit.ts';
 import { isPackable, pack, rememberUnpacked } from './packed.ts';
 
 /* Decides how the log describes a changed lease: whole, or by its difference from the last one. */
 
-/** A change that gives a key a lease. */
-export interface Update {
-  readonly lease: Lease;
-  /** The lease that it derives from, if any. */
-  readonly source: Lease | undefined;
-  /** Whether the token is new. */
-  readonly minted: boolean;
-  /** Whether only an expiry changes. */
-  readonly isExtension: boolean;
-}
-
 export interface UpdateEffects {
   readonly resolved: LeaseEffect;
   /** Stands for `resolved` in the log, unless it is undefined. */
-  readonly edit: EditEffect | undefined;
+  readonly edit: OwnEdit | undefined;
   /** The memory that an edit needs. */
   readonly grownBytes: number;
 }
@@ -41,7 +30,9 @@ export function effectsOfDraft(draft: Draft, update: Update): UpdateEffects {
   if (source?.elements !== undefined || !(isFirstHolder || isPackable(draft))) {
     return asEdit(update, draft);
   }
-  const packed = leaseOf({ ...lease, value: lease.value + pack(draft) });
+  const { db, key, type, token, expiresAtMs, serverExpiresAtMs, grant } = lease;
+  const value = lease.value + pack(draft);
+  const packed = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
   rememberUnpacked(packed, draft.finish(0));
   return asWhole(update, packed);
 }
@@ -54,21 +45,8 @@ function asWhole({ minted, isExtension }: Update, lease: Lease): UpdateEffects {
 }
 
 function asEdit(update: Update, draft: Draft | undefined): UpdateEffects {
-  const { lease, source, minted, isExtension } = update;
-  const edit: EditEffect = {
-    kind: 'edit',
-    isExtension,
-    minted,
-    db: lease.db,
-    key: lease.key,
-    type: lease.type,
-    token: lease.token,
-    expiresAtMs: lease.expiresAtMs,
-    serverExpiresAtMs: lease.serverExpiresAtMs,
-    source: source?.key,
-    grant: lease.grant === source?.grant ? undefined : lease.grant,
-    edits: draft?.edits ?? NO_EDITS,
-  };
+  const { source } = update;
+  const edit = new OwnEdit(update, draft?.edits ?? NO_EDITS);
   const resolved = resolve(edit, source, draft);
   const bytesBefore = source === undefined ? 0 : valueBytesOf(source);
   return { resolved, edit, grownBytes: Math.max(0, valueBytesOf(resolved.lease) - bytesBefore) };

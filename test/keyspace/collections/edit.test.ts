@@ -259,3 +259,21 @@ test('a large collection that an earlier release has packed can be edited', () =
   expect(follower.committed.find(0, 's')?.elements?.size).toBe(10_001);
   expect(follower.committed.stateDigest).toBe(leader.committed.stateDigest);
 });
+
+test.each([
+  [20, true],
+  [5_000, false],
+])('after %i uncommitted edits, the leader commits the version it made: %s', (count, isKept) => {
+  const replicas = new Replicas();
+  for (let at = 0; at < count; at += 1) {
+    replicas.change('hash0', 'hash', (hash) => hash.set(`field ${at}`, '1'));
+  }
+  replicas.seal();
+  const made = replicas.leader.find(0, 'hash0')?.elements;
+  replicas.change('hash0', 'hash', (hash) => hash.set('later', '1'));
+  replicas.seal();
+  replicas.commit(1);
+  const committed = replicas.leader.committed.find(0, 'hash0')?.elements;
+  expect([committed === made, committed?.size]).toEqual([isKept, count]);
+  expect(committed?.digest).toBe(replicas.follower.committed.find(0, 'hash0')?.elements?.digest);
+});
