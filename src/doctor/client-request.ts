@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from './client.ts';
+import { findAcquirer, isSameClient, type Sender, senderOf } from './client.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import { looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
@@ -127,11 +127,7 @@ export class ClientRequest {
     if (here === undefined && address === holder.address && !recent.isPooled(address)) {
       return undefined;
     }
-    // Several processes may share a name, but their connections then stay unrelated.
-    const isSeparate =
-      !recent.areRelated(address, holder.address) &&
-      (!hasOwnName(holder) || [address, holder.address].every((each) => recent.hasReleased(each)));
-    if (here !== undefined && isSeparate) return certain(here);
+    if (here !== undefined && !recent.isSameProgram(this.sender, holder)) return certain(here);
     const lapse = this.likeliest(
       lapses.filter(
         ({ doubtUntilMs, holder, lease }) =>

@@ -47,9 +47,8 @@ export function isRoutineRelease(
 ): boolean {
   const { key, token } = lease;
   if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
-  const isKnown = isGrantTo(lease, caller)
-    ? recent.hasReleased(caller.peerAddress)
-    : recent.areRelated(peerAddressOf(lease), caller.peerAddress);
+  const isKnown =
+    isGrantTo(lease, caller) || recent.areRelated(peerAddressOf(lease), caller.peerAddress);
   return isKnown && !recent.hasRead(caller, key, token, nowMs);
 }
 
@@ -142,8 +141,6 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
   const { recent } = request.state;
   if (change === 'replace') return examineOverwrite(report, lease);
   if (change === 'shorten') return waive(request, lease);
-  const isOwnRelease = change === 'release' && isGrantTo(lease, request.caller);
-  if (isOwnRelease) recent.noteSelfContained(request.caller.peerAddress);
   if (lease.expiresAtMs === NEVER) return;
   examineCloseCall(report, lease, change);
   if (!request.state.isLock(lease)) return;
@@ -157,7 +154,7 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
     const isSecond = isReleased && conflict?.result === 'doubted' && conflict.token === lease.token;
     if (isSecond) report.confirmed(lapse, lease);
   }
-  if (!isOwnRelease) examineHandover(request, lease);
+  if (!isGrantTo(lease, request.caller)) examineHandover(request, lease);
 }
 
 /** Learns from a release through another connection than that of the grant. */

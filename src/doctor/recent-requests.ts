@@ -40,7 +40,6 @@ interface Extension {
 export class RecentRequests {
   readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
-  readonly #selfContained: RecentMap<string, true>;
   readonly #pools: RecentMap<string, Pool>;
   /** The log time at which each connection closed. */
   readonly #closed: RecentMap<string, number>;
@@ -56,7 +55,6 @@ export class RecentRequests {
   constructor(countMax: number) {
     this.#countMax = countMax;
     this.#readings = new RecentMap(countMax);
-    this.#selfContained = new RecentMap(countMax);
     this.#pools = new RecentMap(countMax);
     this.#closed = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
@@ -91,16 +89,6 @@ export class RecentRequests {
     if (otherPool !== undefined && otherPool !== pool) otherPool.mergedInto = pool;
     this.#pools.set(one, pool, 1);
     this.#pools.set(other, pool, 1);
-  }
-
-  /** Records that a connection has released a lease that it had acquired. */
-  noteSelfContained(address: string): void {
-    if (this.#selfContained.find(address) === undefined) this.#selfContained.set(address, true, 1);
-  }
-
-  /** Returns whether the connection has had a release, which would have shown its pool. */
-  hasReleased(address: string): boolean {
-    return this.isPooled(address) || this.#selfContained.find(address) !== undefined;
   }
 
   isPooled(address: string): boolean {

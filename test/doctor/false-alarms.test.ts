@@ -43,6 +43,7 @@ const programs: Record<string, readonly (string | number)[]> = {
     ...[`a SET k ${RANDOM_A} NX PX 1000`, 1_500, `a SET k ${RANDOM_B} IFEQ ${RANDOM_A} PX 1000`],
   ],
   'a pool that has once let a lease expire': [
+    ...['a SET k v NX PX 1000', 'a DEL k', 'a2 SET k w NX PX 1000', 'a2 DEL k'],
     ...['a SET k x NX PX 1000', 1_500, 'a2 SET k y NX PX 1000', 'a DEL k'],
     ...['a SET k z NX PX 1000', 'a2 DEL k'],
   ],

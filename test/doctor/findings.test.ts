@@ -206,17 +206,6 @@ describe('a lock is taken away', () => {
     expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
   });
 
-  test('between processes with one name, once each has released a lock', () => {
-    const clinic = new Clinic();
-    const [first, second] = [clinic.open('app'), clinic.open('app')];
-    for (const each of [first, second]) each.exec('SET k 1 NX PX 1000', 'DEL k');
-    first.say('SET k 1 NX PX 1000');
-    clinic.wait(1_500);
-    second.say('SET k 1 NX PX 1000');
-    first.say('DEL k');
-    expect(clinic.summary()).toEqual(['lock-taken-away app 1 !']);
-  });
-
   test('between programs on one host that have pools and no names', () => {
     const clinic = new Clinic();
     const [a1, a2, b1, b2] = [clinic.open(), clinic.open(), clinic.open(), clinic.open()] as const;
