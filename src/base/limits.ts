@@ -24,6 +24,11 @@ export const limits = {
    * heap, which has no reserve.
    */
   lockBytesMax: 448,
+  /** The short leases of a node that may be objects, and those of a database; see `LeaseRows`. */
+  leaseObjectCountMax: 262_144,
+  leaseObjectCountMin: 256,
+  /** A lease is packed if it hasn't been used for this many ticks, or at most twice as many. */
+  packingTicks: 30,
   /** Maximum time to live of a lock that may use the memory reserve. */
   lockMsMax: 3_600_000,
   /** Maximum number of arguments in a request. Redis allows 1,048,576. */

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { Collection } from './collections/collection.ts';
+import { KeyTable } from './key-table.ts';
 import { type Lease, NEVER } from './lease.ts';
 import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 
@@ -26,7 +27,8 @@ export class Changes {
   /** The changes of the last checkpoint, until it has read them. */
   #earlier: Changes | undefined;
   /** The deleted keys that the last checkpoint contains. */
-  readonly #deleted = new Set<ByteString>();
+  #deleted: KeyTable<ByteString>;
+  readonly #hashOf: (key: ByteString) => number;
   /** The elements that have rows in the last checkpoint, for keys that have changed. */
   readonly #stored = new Map<ByteString, Collection>();
   /** Leases that changed again after `freeze`, as they were before. */
@@ -35,7 +37,9 @@ export class Changes {
   #lastingCount = 0;
   #retainedBytes = 0;
 
-  constructor(rows: LeaseRows, earlier?: Changes) {
+  constructor(rows: LeaseRows, hashOf: (key: ByteString) => number, earlier?: Changes) {
+    this.#hashOf = hashOf;
+    this.#deleted = new KeyTable(hashOf);
     this.#rows = rows;
     this.#earlier = earlier;
     this.#shift = earlier === undefined ? 0 : 4 - earlier.#shift;
@@ -87,7 +91,7 @@ export class Changes {
     if (marks & LASTING) this.#lastingCount -= 1;
     if (marks & NEW) this.#count -= 1;
     else {
-      this.#deleted.add(lease.key);
+      this.#deleted.set(lease.key, lease.key);
       this.#retainedBytes += lease.key.length;
     }
     this.#rows.setMarks(row, 0);
@@ -103,15 +107,15 @@ export class Changes {
     if (earlier !== undefined)
       for (const lease of earlier.#takeMarked()) earlier.#preserved.push(lease);
     this.#earlier = undefined;
-    return new Changes(this.#rows, this);
+    return new Changes(this.#rows, this.#hashOf, this);
   }
 
   /** Iterates over the frozen changes, each of which can be read only once. */
   *read(): Iterable<FrozenLease> {
-    for (const key of this.#deleted) yield* this.#readOne(key, undefined);
+    for (const key of this.#deleted.values()) yield* this.#readOne(key, undefined);
     for (const lease of this.#takeMarked()) yield* this.#readOne(lease.key, lease);
     for (const lease of this.#preserved) yield* this.#readOne(lease.key, lease);
-    this.#deleted.clear();
+    this.#deleted = new KeyTable(this.#hashOf);
     this.#preserved.length = 0;
     this.#retainedBytes = 0;
   }
@@ -126,7 +130,7 @@ export class Changes {
 
   /** Returns the marks of a new row. */
   #add(key: ByteString): number {
-    if (this.#deleted.size > 0 && this.#deleted.delete(key)) {
+    if (this.#deleted.delete(key)) {
       this.#retainedBytes -= key.length;
       return CHANGED;
     }

@@ -16,6 +16,7 @@ import {
   databaseCountWithHidden,
   type StoredTokens,
 } from './committed-state.ts';
+import type { PendingDigest } from './digest.ts';
 import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import { type Lease, type Token, tokenOf } from './lease.ts';
 
@@ -28,6 +29,7 @@ import { type Lease, type Token, tokenOf } from './lease.ts';
  * at the time of the checkpoint; see `Changes.freeze`.
  */
 interface StateCheckpoint {
+  /** Reading it before the rows takes long, because they complete the digest in steps. */
   readonly meta: Buffer;
   readonly changes: Iterable<readonly [Buffer, Buffer | undefined]>;
   /**
@@ -52,9 +54,17 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
     hasFlushedRows,
   } = committed.takeChanges();
   const scripts = [...changedScripts].map((sha1) => [sha1, committed.scripts.get(sha1)] as const);
+  const { lastToken, tokenCeiling, hasElementRows } = committed;
+  const digest = committed.takeDigest();
   return {
-    meta: encodeMeta(committed, flushedTokens),
-    changes: rowsOf(leases, scripts),
+    get meta() {
+      return encodeMeta(
+        { lastToken, tokenCeiling, flushedTokens },
+        digest.finish(),
+        hasElementRows,
+      );
+    },
+    changes: rowsOf(leases, scripts, digest),
     isObsolete: hasFlushedRows ? (row) => isFlushed(row, flushedTokens) : undefined,
   };
 }
@@ -114,15 +124,15 @@ const tokenCeilingVersion = 3;
 /** Adds no field, but makes older builds report a newer format instead of damaged rows. */
 const elementRowsVersion = 4;
 
-function encodeMeta(committed: CommittedState, flushedTokens: readonly Token[]): Buffer {
+function encodeMeta(tokens: StoredTokens, digest: string, hasElementRows: boolean): Buffer {
   const writer = new ByteWriter(64);
-  const { tokenCeiling } = committed;
+  const { lastToken, tokenCeiling, flushedTokens } = tokens;
   const oldest = tokenCeiling === 0 ? flushedTokensVersion : tokenCeilingVersion;
-  const version = committed.hasElementRows ? elementRowsVersion : oldest;
+  const version = hasElementRows ? elementRowsVersion : oldest;
   writer.u8(version);
   if (version >= tokenCeilingVersion) writer.varint(tokenCeiling);
-  writer.varint(committed.lastToken);
-  writer.string(committed.stateDigest);
+  writer.varint(lastToken);
+  writer.string(digest);
   for (const token of flushedTokens) writer.varint(token);
   return writer.take();
 }
@@ -154,12 +164,17 @@ function leaseOfRow([rowKey, value]: Row, findElements?: ElementSource): Lease {
   return decodeLease(rowKey[1] ?? 0, rowKey.toString('latin1', 2), value, findElements);
 }
 
+/** Most leases that the digest lacks have changed, so it is complete long before the last row. */
+const digestedPerRow = 8;
+
 function* rowsOf(
   databases: readonly (Changes | undefined)[],
   scripts: readonly (readonly [ByteString, ByteString | undefined])[],
+  digest: PendingDigest,
 ): Iterable<readonly [Buffer, Buffer | undefined]> {
   for (const [db, changes] of databases.entries()) {
     for (const { key, lease, stored } of changes?.read() ?? []) {
+      digest.advance(digestedPerRow);
       yield [leaseRowKey(db, key), lease === undefined ? undefined : encodeLease(lease)];
       if (stored !== lease?.elements) yield* elementRowsOf(db, stored, lease?.elements);
     }

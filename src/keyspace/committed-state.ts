@@ -1,10 +1,11 @@
-import { IntegerList } from '../base/byte-slots.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { Changes } from './changes.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './collections/edit.ts';
-import { digestOf, StateHash } from './digest.ts';
+import { PendingDigest } from './digest.ts';
 import type { Effect } from './effect.ts';
+import { ExpiryQueue } from './expiry-queue.ts';
 import { hasExpired } from './holders.ts';
 import { hashKey, KeyIndex } from './key-index.ts';
 import { type Lease, NEVER, type Token, tokenOf } from './lease.ts';
@@ -60,6 +61,9 @@ export class CommittedState {
   /** Whether checkpoints may contain rows of elements, which older builds can't read. */
   hasElementRows = false;
 
+  /** The number of short leases that may be objects. The databases share it by their size. */
+  objectCountMax = 0;
+
   /** The number of databases for SELECT. */
   readonly databaseCount: number;
 
@@ -86,6 +90,14 @@ export class CommittedState {
     return db >= this.databaseCount;
   }
 
+  readonly hashOf = (key: ByteString): number => {
+    if (key !== this.#hashedKey) {
+      this.#keyHash = hashKey(key, this.#hashSeed);
+      this.#hashedKey = key;
+    }
+    return this.#keyHash;
+  };
+
   /** The token of the last grant. */
   get lastToken(): Token {
     return this.#lastToken;
@@ -100,7 +112,14 @@ export class CommittedState {
   }
 
   get stateDigest(): string {
-    return digestOf(this.#databases.map(({ hash }) => hash));
+    return this.takeDigest().finish();
+  }
+
+  /** Returns the digest of the current state, most of whose work can be done later. */
+  takeDigest(): PendingDigest {
+    const digest = new PendingDigest();
+    for (const database of this.#databases) database.addTo(digest);
+    return digest;
   }
 
   /** Scripts by SHA-1. */
@@ -121,13 +140,13 @@ export class CommittedState {
 
   /** @param useSeconds see `Database.find` */
   find(db: number, key: ByteString, useSeconds = 0): Lease | undefined {
-    return this.#database(db).find(key, this.#hashOf(key), useSeconds);
+    return this.#database(db).find(key, this.hashOf(key), useSeconds);
   }
 
   /** Returns the log time, in seconds, of a key's last use, or 0 if unknown. */
   usedAtSeconds(db: number, key: ByteString): number {
     const database = this.#database(db);
-    const row = database.rowOf(key, this.#hashOf(key));
+    const row = database.rowOf(key, this.hashOf(key));
     return row === NO_ROW ? 0 : database.usedAtSeconds(row);
   }
 
@@ -175,7 +194,7 @@ export class CommittedState {
   }
 
   /**
-   * Removes the lease that expires next from the expiry heap and returns it, if it is due. The
+   * Removes the lease that expires next from the expiry queue and returns it, if it is due. The
    * caller must expire it, unless an uncommitted effect replaces it. If that effect is dropped,
    * `scheduleExpiry` adds the lease again.
    *
@@ -185,11 +204,18 @@ export class CommittedState {
     return this.#firstDatabase(isSkipped).takeDue(timeMs);
   }
 
-  /** Adds the key's lease, if any, back to the expiry heap. */
+  /** Adds the key's lease, if any, back to the expiry queue. */
   scheduleExpiry(db: number, key: ByteString): void {
     const database = this.#database(db);
-    const row = database.rowOf(key, this.#hashOf(key));
+    const row = database.rowOf(key, this.hashOf(key));
     if (row !== NO_ROW) database.scheduleExpiry(row);
+  }
+
+  /** Called every tick; see `LeaseRows`. */
+  packUnused(): void {
+    const used = this.#databases.filter((database) => database !== EMPTY);
+    const total = used.reduce((sum, { size }) => sum + size, 1);
+    for (const database of used) database.packUnused((this.objectCountMax * database.size) / total);
   }
 
   /** Returns the effect that an edit stands for, if it is the next one to be applied. */
@@ -264,10 +290,10 @@ export class CommittedState {
   restoreLease(lease: Lease): void {
     const { db, key } = lease;
     if (this.skipsRow(db, lease.token)) return;
-    const hash = this.#hashOf(key);
+    const hash = this.hashOf(key);
     const database = this.#databaseForLease(db);
     assert(database.rowOf(key, hash) === NO_ROW, 'a checkpoint contains each key once');
-    database.insert(lease, hash, 0);
+    database.insert(lease, hash);
   }
 
   /** Returns whether a flush deleted the stored lease or collection with this token. */
@@ -297,7 +323,7 @@ export class CommittedState {
 
   #applyPut(lease: Lease, minted: boolean, timeMs: number): Lease | undefined {
     const { db, key } = lease;
-    const hash = this.#hashOf(key);
+    const hash = this.hashOf(key);
     const database = this.#databaseForLease(db);
     const row = database.rowOf(key, hash);
     const previous = row === NO_ROW ? undefined : database.leaseAt(row, key);
@@ -353,20 +379,12 @@ export class CommittedState {
 
   #remove(database: Database, row: number, lease: Lease): Lease {
     database.changes.remove(row, lease);
-    database.remove(row, lease, this.#hashOf(lease.key));
+    database.remove(row, lease, this.hashOf(lease.key));
     return lease;
   }
 
-  #hashOf(key: ByteString): number {
-    if (key !== this.#hashedKey) {
-      this.#keyHash = hashKey(key, this.#hashSeed);
-      this.#hashedKey = key;
-    }
-    return this.#keyHash;
-  }
-
   #getRow(database: Database, key: ByteString): number {
-    const row = database.rowOf(key, this.#hashOf(key));
+    const row = database.rowOf(key, this.hashOf(key));
     assert(row !== NO_ROW, 'the key has a lease');
     return row;
   }
@@ -393,7 +411,7 @@ export class CommittedState {
   #databaseForLease(db: number): Database {
     const database = this.#database(db);
     if (database !== EMPTY) return database;
-    const created = new Database(db);
+    const created = new Database(db, this.hashOf);
     this.#databases[db] = created;
     return created;
   }
@@ -419,19 +437,18 @@ export class Database {
   readonly db: number;
   readonly #rows: LeaseRows;
   readonly #index: KeyIndex;
-  readonly #expiry: ExpiryHeap;
+  readonly #expiry: ExpiryQueue;
   readonly list: LeaseList;
-  readonly hash = new StateHash();
   #expiringCount = 0;
   #changes: Changes;
 
-  constructor(db: number) {
+  constructor(db: number, hashOf: (key: ByteString) => number) {
     this.db = db;
     this.#rows = new LeaseRows(db);
     this.#index = new KeyIndex(this.#rows);
-    this.#expiry = new ExpiryHeap(this.#rows);
+    this.#expiry = new ExpiryQueue(this.#rows);
     this.list = new LeaseList(this.#rows);
-    this.#changes = new Changes(this.#rows);
+    this.#changes = new Changes(this.#rows, hashOf);
   }
 
   /**
@@ -471,6 +488,15 @@ export class Database {
     return row === NO_ROW ? NEVER : this.#rows.serverExpiresAtMs(row);
   }
 
+  addTo(digest: PendingDigest): void {
+    this.#rows.addTo(digest);
+  }
+
+  packUnused(objectCountMax: number): void {
+    this.#rows.objectCountMax = Math.max(limits.leaseObjectCountMin, objectCountMax);
+    this.#rows.packUnused();
+  }
+
   /** See `CommittedState.takeDue`. */
   takeDue(timeMs: number): Lease | undefined {
     const row = this.#expiry.peek();
@@ -504,23 +530,26 @@ export class Database {
     return this.#rows.leaseAt(row, key);
   }
 
-  /** Adds a row to the expiry heap unless it is already there or its lease never expires. */
+  /** Adds a row to the expiry queue unless it is already there or its lease never expires. */
   scheduleExpiry(row: number): void {
     if (this.#rows.serverExpiresAtMs(row) !== NEVER && !this.#expiry.has(row))
       this.#expiry.add(row);
   }
 
-  /** Adds a lease for a new key, and returns its row. */
-  insert(lease: Lease, hash: number, useSeconds: number): number {
-    const row = this.#rows.add(lease);
-    this.#rows.markUsed(row, useSeconds);
+  /**
+   * Adds a lease for a new key, and returns its row.
+   *
+   * @param useSeconds undefined for a restored lease, which is packed at once
+   */
+  insert(lease: Lease, hash: number, useSeconds?: number): number {
+    const row = this.#rows.add(lease, useSeconds === undefined);
+    this.#rows.markUsed(row, useSeconds ?? 0);
     this.#index.add(row, hash);
     this.list.add(row);
     if (lease.serverExpiresAtMs !== NEVER) {
       this.#expiry.add(row);
       this.#expiringCount += 1;
     }
-    this.hash.add(lease);
     return row;
   }
 
@@ -528,15 +557,10 @@ export class Database {
   replace(row: number, previous: Lease, lease: Lease, useSeconds: number): void {
     this.#rows.markUsed(row, useSeconds);
     this.#expiringCount += countExpiring(lease) - countExpiring(previous);
+    const isMoved = lease.serverExpiresAtMs !== previous.serverExpiresAtMs;
+    if (isMoved && this.#expiry.has(row)) this.#expiry.remove(row);
     this.#rows.update(row, previous, lease);
-    if (!this.#expiry.has(row)) {
-      if (lease.serverExpiresAtMs !== NEVER) this.#expiry.add(row);
-    } else if (lease.serverExpiresAtMs === NEVER) {
-      this.#expiry.remove(row);
-    } else {
-      this.#expiry.reorder(row);
-    }
-    this.hash.replace(previous, lease);
+    this.scheduleExpiry(row);
   }
 
   remove(row: number, lease: Lease, hash: number): void {
@@ -544,8 +568,7 @@ export class Database {
     this.list.remove(row);
     this.#expiringCount -= countExpiring(lease);
     if (this.#expiry.has(row)) this.#expiry.remove(row);
-    this.#rows.free(row);
-    this.hash.remove(lease);
+    this.#rows.free(row, lease);
   }
 }
 
@@ -554,100 +577,7 @@ function countExpiring(lease: Lease): number {
 }
 
 /**
- * A binary heap of the rows whose leases expire, ordered by expiry. Each row stores its position,
- * so it can be moved or removed in O(log n). Leases are extended constantly; a heap that kept stale
- * entries would grow with the number of extensions.
- */
-export class ExpiryHeap {
-  readonly #rows: LeaseRows;
-  readonly #heap = new IntegerList();
-
-  constructor(rows: LeaseRows) {
-    this.#rows = rows;
-  }
-
-  get size(): number {
-    return this.#heap.length;
-  }
-
-  /** Returns the row that expires next without removing it, or `NO_ROW`. */
-  peek(): number {
-    return this.#heap.length === 0 ? NO_ROW : this.#heap.at(0);
-  }
-
-  has(row: number): boolean {
-    return this.#rows.heapPosition(row) !== -1;
-  }
-
-  add(row: number): void {
-    assert(!this.has(row), 'a row is in the heap at most once');
-    this.#heap.push(row);
-    this.#siftUp(row, this.#heap.length - 1);
-  }
-
-  remove(row: number): void {
-    const position = this.#rows.heapPosition(row);
-    assert(this.#heap.at(position) === row, 'a row stores its position in the heap');
-    this.#rows.setHeapPosition(row, -1);
-    const last = this.#heap.pop();
-    if (last !== row) this.#place(last, position);
-  }
-
-  /** Moves a row to its new position after its expiry has changed. */
-  reorder(row: number): void {
-    const position = this.#rows.heapPosition(row);
-    assert(this.#heap.at(position) === row, 'a row stores its position in the heap');
-    this.#place(row, position);
-  }
-
-  #place(row: number, position: number): void {
-    this.#siftUp(row, position);
-    if (this.#rows.heapPosition(row) === position) this.#siftDown(row, position);
-  }
-
-  #siftUp(row: number, start: number): void {
-    const serverExpiresAtMs = this.#rows.serverExpiresAtMs(row);
-    let position = start;
-    while (position > 0) {
-      const parentPosition = (position - 1) >> 1;
-      const parent = this.#heap.at(parentPosition);
-      if (this.#rows.serverExpiresAtMs(parent) <= serverExpiresAtMs) break;
-      this.#set(parent, position);
-      position = parentPosition;
-    }
-    this.#set(row, position);
-  }
-
-  #siftDown(row: number, start: number): void {
-    const serverExpiresAtMs = this.#rows.serverExpiresAtMs(row);
-    const size = this.#heap.length;
-    let position = start;
-    for (;;) {
-      let childPosition = 2 * position + 1;
-      if (childPosition >= size) break;
-      let child = this.#heap.at(childPosition);
-      if (childPosition + 1 < size) {
-        const right = this.#heap.at(childPosition + 1);
-        if (this.#rows.serverExpiresAtMs(right) < this.#rows.serverExpiresAtMs(child)) {
-          child = right;
-          childPosition += 1;
-        }
-      }
-      if (this.#rows.serverExpiresAtMs(child) >= serverExpiresAtMs) break;
-      this.#set(child, position);
-      position = childPosition;
-    }
-    this.#set(row, position);
-  }
-
-  #set(row: number, position: number): void {
-    this.#heap.set(position, row);
-    this.#rows.setHeapPosition(row, position);
-  }
-}
-
-/**
  * Shared by all unused and flushed databases, and never modified. A process has thousands of
  * databases, most of which are never used.
  */
-const EMPTY = new Database(-1);
+const EMPTY = new Database(-1, () => 0);

@@ -9,49 +9,71 @@ import { type Lease, valueTypes } from './lease.ts';
 export class StateHash {
   #high = 0;
   #low = 0;
-  /** The lease that was added last, which is often the next to change, and its `hashText`. */
+  /** The lease that was hashed last, whose next version often has the same long value. */
   #latest: Lease | undefined;
   #latestText = 0;
 
-  add(lease: Lease, text = hashText(lease)): void {
+  add(lease: Lease): void {
+    this.#count(lease, 1);
+  }
+
+  remove(lease: Lease): void {
+    this.#count(lease, -1);
+  }
+
+  addHash(other: StateHash): void {
+    this.#high = (this.#high + other.#high) | 0;
+    this.#low = (this.#low + other.#low) | 0;
+  }
+
+  /** 16 hexadecimal digits, all 0 if there are no leases. */
+  get digest(): string {
+    return hex32(this.#high) + hex32(this.#low);
+  }
+
+  #count(lease: Lease, sign: 1 | -1): void {
+    if (!hasSameText(lease, this.#latest)) this.#latestText = hashText(lease);
     this.#latest = lease;
-    this.#latestText = text;
-    this.#low = (this.#low + mix(text, lease.token, lease.expiresAtMs)) | 0;
-    this.#high = (this.#high + mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
-  }
-
-  /** Replaces a lease with another one for the same key. Hashes unchanged strings only once. */
-  replace(previous: Lease, lease: Lease): void {
-    const text = this.#textOf(previous);
-    this.remove(previous, text);
-    const { type, value, elements } = previous;
-    const isSame = value === lease.value && type === lease.type && elements === lease.elements;
-    this.add(lease, isSame ? text : hashText(lease));
-  }
-
-  remove(lease: Lease, text = this.#textOf(lease)): void {
-    this.#low = (this.#low - mix(text, lease.token, lease.expiresAtMs)) | 0;
-    this.#high = (this.#high - mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
-  }
-
-  get high(): number {
-    return this.#high;
-  }
-
-  get low(): number {
-    return this.#low;
-  }
-
-  #textOf(lease: Lease): number {
-    return lease === this.#latest ? this.#latestText : hashText(lease);
+    const text = this.#latestText;
+    this.#low = (this.#low + sign * mix(text, lease.token, lease.expiresAtMs)) | 0;
+    this.#high = (this.#high + sign * mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
   }
 }
 
-/** Returns the hash of all databases as 16 hexadecimal digits, all 0 if there are no leases. */
-export function digestOf(hashes: readonly StateHash[]): string {
-  const high = hashes.reduce((sum, hash) => (sum + hash.high) | 0, 0);
-  const low = hashes.reduce((sum, hash) => (sum + hash.low) | 0, 0);
-  return hex32(high) + hex32(low);
+/** The hash of a state at one time. Leases are immutable, so they can be hashed later, in steps. */
+export class PendingDigest {
+  readonly #hash = new StateHash();
+  readonly #leases: Lease[] = [];
+
+  addHash(hash: StateHash): void {
+    this.#hash.addHash(hash);
+  }
+
+  addLease(lease: Lease): void {
+    this.#leases.push(lease);
+  }
+
+  advance(count: number): void {
+    for (let left = count; left > 0; left -= 1) {
+      const lease = this.#leases.pop();
+      if (lease === undefined) return;
+      this.#hash.add(lease);
+    }
+  }
+
+  finish(): string {
+    this.advance(this.#leases.length);
+    return this.#hash.digest;
+  }
+}
+
+function hasSameText({ key, type, value, elements }: Lease, other: Lease | undefined): boolean {
+  return (
+    key === other?.key &&
+    type === other.type &&
+    elements === other.elements &&
+    value === other.value
+  );
 }
 
 /** Returns the 32-bit FNV-1a hash of the key, type and value, with the hash of the elements. */

@@ -54,8 +54,31 @@ export function encodeGrant(grant: Grant): PackedGrant {
   }
 }
 
-/** Like `encodeGrant`, but needs no object, because it runs for every acquisition. */
-export function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
+/** Encodes the grants of commands. Those of one pipeline are equal, and so share one string. */
+export class GrantCache {
+  #id: ByteString = '';
+  #sinceMs = -1;
+  #peerAddress = '';
+  #name: ByteString = '';
+  #user: ByteString = '';
+  #grant: PackedGrant = '';
+
+  encode(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
+    const { peerAddress, name, account } = holder;
+    const isSame =
+      sinceMs === this.#sinceMs && peerAddress === this.#peerAddress && id === this.#id;
+    if (isSame && name === this.#name && account.name === this.#user) return this.#grant;
+    this.#id = id;
+    this.#sinceMs = sinceMs;
+    this.#peerAddress = peerAddress;
+    this.#name = name;
+    this.#user = account.name;
+    this.#grant = encodeClientGrant(id, sinceMs, holder);
+    return this.#grant;
+  }
+}
+
+function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
   const name = holder.name.slice(0, limits.forwardedNameBytesMax);
   return packedGrantOf(`${id} ${sinceMs} ${addressWithUser(holder)} ${name}`);
 }

@@ -11,8 +11,8 @@ import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-r
 import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
   claimId,
-  encodeClientGrant,
   encodeGrant,
+  GrantCache,
   grantAfterUse,
   grantedAtMs,
   hasImpliedExpiry,
@@ -42,6 +42,7 @@ import {
   type Lease,
   leaseOf,
   leaseOfHold,
+  leaseWithTerms,
   NEVER,
   type Token,
   tokenOf,
@@ -85,6 +86,7 @@ export class Keyspace extends EffectRecorder {
   readonly #isFlushed = (db: number): boolean => this.overlay.isFlushed(db);
   readonly #options: KeyspaceOptions;
   readonly #expiry: ExpiryRules;
+  readonly #grants = new GrantCache();
   #nowMs = 0;
   #horizonMs = 0;
   /** Log time, in seconds, at which this replica first ran commands. */
@@ -329,7 +331,7 @@ export class Keyspace extends EffectRecorder {
    * used the lease, so cancelling the request that acquired it no longer releases it.
    */
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
-    const moved = leaseOf({ ...lease, ...this.#moveExpiry(lease, expiresAtMs) });
+    const moved = leaseWithTerms(lease, this.#moveExpiry(lease, expiresAtMs));
     this.#noteActor(lease);
     this.#observe(lease, changeOfExpiry(lease, moved.expiresAtMs), moved.expiresAtMs);
     this.addUpdate(
@@ -342,7 +344,7 @@ export class Keyspace extends EffectRecorder {
   /** Gives a lease the expiry back that it had before, if that was later, or has been removed. */
   restoreExpiry(lease: Lease, { expiresAtMs, serverExpiresAtMs }: Lease): void {
     if (expiresAtMs === NEVER || lease.expiresAtMs >= expiresAtMs) return;
-    const restored = leaseOf({ ...lease, expiresAtMs, serverExpiresAtMs });
+    const restored = leaseWithTerms(lease, { expiresAtMs, serverExpiresAtMs, grant: lease.grant });
     this.add({ kind: 'set-expiry', lease: restored }, true);
   }
 
@@ -590,7 +592,7 @@ export class Keyspace extends EffectRecorder {
     }
     this.#observe(source, changeOfExpiry(source, expiresAtMs), expiresAtMs);
     const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
-    const lease = leaseOf({ ...source, expiresAtMs, serverExpiresAtMs, grant });
+    const lease = leaseWithTerms(source, { expiresAtMs, serverExpiresAtMs, grant });
     this.add({ kind: 'set-expiry', lease }, true);
     return lease;
   }
@@ -626,7 +628,7 @@ export class Keyspace extends EffectRecorder {
     const { caller } = this;
     const requestId = this.requestId || defaultId;
     if (caller === undefined) return encodeGrant({ kind: 'anonymous', requestId });
-    return encodeClientGrant(requestId, this.#nowMs, caller);
+    return this.#grants.encode(requestId, this.#nowMs, caller);
   }
 
   /** Removes the holders whose time is over. Returns undefined if none is left. */

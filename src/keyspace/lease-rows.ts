@@ -1,22 +1,28 @@
 import { ByteSlots, IntegerList, offsetOf } from '../base/byte-slots.ts';
 import { type ByteString, writeByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
+import { type PendingDigest, StateHash } from './digest.ts';
 import { packedGrantOf } from './grant.ts';
-import { type Lease, NEVER, tokenOf, valueBytesOf, valueTypes } from './lease.ts';
+import { type Lease, leaseOf, NEVER, tokenOf, valueBytesOf, valueTypes } from './lease.ts';
 
 /**
- * Stores the leases of a database outside V8's object heap: numbers in typed arrays, strings as
- * bytes in slots. Stored as objects, a million leases would take three times the memory, half of it
- * left unused by the garbage collector, whose pauses would exceed a few milliseconds.
+ * Stores the leases of a database. Each has a row number, which is reused after it is deleted.
  *
- * Leases with long strings are still stored as objects, so that replies and scripts that refer to a
- * value thousands of times can share one copy. Leases with `elements` count as long.
+ * A lease starts as the object that its command created. Most locks are released or expire within
+ * seconds, so they are never copied. A lease that stays unused is *packed* outside V8's object
+ * heap: numbers in typed arrays, strings as bytes in slots. As objects, a million leases would take
+ * three times the memory, and the garbage collector's pauses would exceed a few milliseconds.
  *
- * Each lease has a row number, which is reused after the lease is deleted. The rows also store
- * their positions in the expiry heap and the list. Rows are grouped into chunks, so adding rows
- * never copies existing ones, and empty chunks can be freed.
+ * Leases with long strings are never packed, so that replies and scripts that refer to a value
+ * thousands of times can share one copy. Leases with `elements` count as long.
+ *
+ * Rows are grouped into chunks, so adding rows never copies existing ones, and empty chunks can be
+ * freed.
  */
 export class LeaseRows {
+  /** With so many short leases as objects, further ones are packed at once. */
+  objectCountMax: number = limits.leaseObjectCountMin;
   readonly #db: number;
   readonly #chunks: (Chunk | undefined)[] = [];
   readonly #freeNumbers: number[] = [];
@@ -25,11 +31,11 @@ export class LeaseRows {
   /** The other chunks with free rows. */
   readonly #open = new Set<Chunk>();
   readonly #texts = new ByteSlots();
-  /** Leases with long strings, by row. Their strings aren't stored in a slot. */
-  readonly #long = new Map<number, Lease>();
-  /** Recently used leases, indexed by the low bits of their rows; see `recentCount`. */
-  readonly #recent: (Lease | undefined)[] = new Array(recentCount).fill(undefined);
-  readonly #recentRows = new Int32Array(recentCount).fill(NO_ROW);
+  /** Covers the long and the packed leases. Most others are gone before a checkpoint needs it. */
+  readonly #hash = new StateHash();
+  #objectCount = 0;
+  /** The number of calls of `packUnused`. */
+  #sweepCount = 0;
   #leaseBytes = 0;
   #longLeaseBytes = 0;
 
@@ -38,10 +44,15 @@ export class LeaseRows {
     this.#db = db;
   }
 
-  /** Memory allocated for all rows and strings. */
+  /** Memory allocated for all rows and packed strings. */
   get byteCount(): number {
     const chunkCount = this.#chunks.length - this.#freeNumbers.length;
     return chunkCount * rowsPerChunk * bytesPerRow + this.#texts.byteCount;
+  }
+
+  /** The number of short leases that are objects. */
+  get objectCount(): number {
+    return this.#objectCount;
   }
 
   /** Estimated memory use of the leases; see `bytesOfLease`. */
@@ -54,36 +65,32 @@ export class LeaseRows {
     return this.#longLeaseBytes;
   }
 
-  /** Adds a lease and returns its row. */
-  add(lease: Lease): number {
+  /**
+   * Adds a lease and returns its row.
+   *
+   * @param isOld whether it is packed at once
+   */
+  add(lease: Lease, isOld = false): number {
     const row = this.#takeRow();
     const chunk = this.#chunkOf(row);
     const at = row & rowMask;
-    chunk.heapPositions[at] = -1;
+    chunk.expiryPositions[at] = UNSCHEDULED;
     chunk.listPositions[at] = -1;
-    setNumbers(chunk, at, lease);
-    this.#setTexts(row, lease);
+    this.#fill(chunk, at, lease, isOld);
     return row;
   }
 
   /** Replaces `previous`, the lease in `row`, with another lease for the same key. */
   update(row: number, previous: Lease, lease: Lease): void {
     const chunk = this.#chunkOf(row);
-    const at = row & rowMask;
-    setNumbers(chunk, at, lease);
-    const isSameText = previous.value === lease.value && previous.grant === lease.grant;
-    if (isSameText && previous.type === lease.type && previous.elements === lease.elements) {
-      if (isLong(lease)) this.#long.set(row, lease);
-      else this.#remember(row, lease);
-      return;
-    }
-    this.#freeTexts(row);
-    this.#setTexts(row, lease);
+    this.#clear(chunk, row & rowMask, previous);
+    this.#fill(chunk, row & rowMask, lease, false);
   }
 
-  free(row: number): void {
-    this.#freeTexts(row);
+  /** @param lease the lease in the row */
+  free(row: number, lease: Lease): void {
     const chunk = this.#chunkOf(row);
+    this.#clear(chunk, row & rowMask, lease);
     chunk.listPositions[row & rowMask] = chunk.freeAt;
     chunk.freeAt = row & rowMask;
     chunk.usedCount -= 1;
@@ -93,27 +100,56 @@ export class LeaseRows {
   }
 
   /**
-   * Returns the lease in a row.
+   * Returns the lease in a row, for a command. It stays an object for a while.
    *
    * @param knownKey its key, if the caller has it, to avoid decoding it
    */
   leaseAt(row: number, knownKey?: ByteString): Lease {
-    if (this.#recentRows[row & recentMask] === row) {
-      const recent = this.#recent[row & recentMask];
-      if (recent !== undefined) return recent;
+    const chunk = this.#chunkOf(row);
+    const at = row & rowMask;
+    const object = chunk.objects[at];
+    if (object !== undefined) {
+      if (chunk.states[at] === IDLE) chunk.states[at] = USED;
+      return object;
     }
-    const long = this.#findLong(row);
-    if (long !== undefined) return long;
-    const lease = this.#read(row, knownKey);
-    this.#remember(row, lease);
+    const lease = this.#unpack(chunk, at, knownKey);
+    if (this.#objectCount < this.objectCountMax) this.#keep(chunk, at, lease);
     return lease;
   }
 
-  /** Like `leaseAt`, but leaves the cache alone. */
+  /** Like `leaseAt`, for a pass over many rows. */
   peekAt(row: number): Lease {
-    const recent =
-      this.#recentRows[row & recentMask] === row ? this.#recent[row & recentMask] : undefined;
-    return recent ?? this.#findLong(row) ?? this.#read(row, undefined);
+    const chunk = this.#chunkOf(row);
+    return chunk.objects[row & rowMask] ?? this.#unpack(chunk, row & rowMask, undefined);
+  }
+
+  /**
+   * Packs the leases that haven't been used since their last visit. A chunk is visited in every
+   * `limits.packingTicks`th call.
+   */
+  packUnused(): void {
+    if (this.#objectCount === 0) return;
+    this.#sweepCount += 1;
+    const step = limits.packingTicks;
+    for (let number = this.#sweepCount % step; number < this.#chunks.length; number += step) {
+      const chunk = this.#chunks[number];
+      for (let at = 0; chunk !== undefined && at < rowsPerChunk; at += 1) {
+        if (chunk.states[at] === IDLE) this.#drop(chunk, at);
+        else if (chunk.states[at] === USED) chunk.states[at] = IDLE;
+      }
+    }
+  }
+
+  addTo(digest: PendingDigest): void {
+    digest.addHash(this.#hash);
+    if (this.#objectCount === 0) return;
+    for (const chunk of this.#chunks) {
+      for (let at = 0; chunk !== undefined && at < rowsPerChunk; at += 1) {
+        if (chunk.states[at] === SETTLED || chunk.addresses[at] !== NO_SLOT) continue;
+        const lease = chunk.objects[at];
+        if (lease !== undefined) digest.addLease(lease);
+      }
+    }
   }
 
   /** Returns the row's marks for `Changes`. They are 0 in free rows. */
@@ -139,14 +175,11 @@ export class LeaseRows {
   }
 
   hasKey(row: number, key: ByteString): boolean {
-    if (this.#recentRows[row & recentMask] === row) {
-      return this.#recent[row & recentMask]?.key === key;
-    }
     const chunk = this.#chunkOf(row);
     const at = row & rowMask;
+    const object = chunk.objects[at];
+    if (object !== undefined) return object.key === key;
     if (chunk.keyBytes[at] !== key.length) return false;
-    const long = this.#findLong(row);
-    if (long !== undefined) return long.key === key;
     const address = chunk.addresses[at] ?? 0;
     const bytes = this.#texts.bytesAt(address);
     const start = offsetOf(address);
@@ -169,13 +202,22 @@ export class LeaseRows {
     this.#chunkOf(row).uses[row & rowMask] = seconds;
   }
 
-  /** Returns the row's position in the expiry heap; -1 if it isn't there. */
-  heapPosition(row: number): number {
-    return this.#chunkOf(row).heapPositions[row & rowMask] ?? -1;
+  /** Returns the row's position in `ExpiryQueue`. */
+  expiryPosition(row: number): number {
+    return this.#chunkOf(row).expiryPositions[row & rowMask] ?? UNSCHEDULED;
   }
 
-  setHeapPosition(row: number, position: number): void {
-    this.#chunkOf(row).heapPositions[row & rowMask] = position;
+  setExpiryPosition(row: number, position: number): void {
+    this.#chunkOf(row).expiryPositions[row & rowMask] = position;
+  }
+
+  /** Returns the next row in the same bucket of `ExpiryQueue`, or `NO_ROW`. */
+  nextToExpire(row: number): number {
+    return this.#chunkOf(row).nextToExpire[row & rowMask] ?? NO_ROW;
+  }
+
+  setNextToExpire(row: number, next: number): void {
+    this.#chunkOf(row).nextToExpire[row & rowMask] = next;
   }
 
   /** Returns the row's position in the `LeaseList`; -1 if it isn't there. */
@@ -187,46 +229,81 @@ export class LeaseRows {
     this.#chunkOf(row).listPositions[row & rowMask] = position;
   }
 
-  #read(row: number, knownKey: ByteString | undefined): Lease {
-    const chunk = this.#chunkOf(row);
-    const at = row & rowMask;
+  #fill(chunk: Chunk, at: number, lease: Lease, isOld: boolean): void {
+    const textBytes = textBytesOf(lease);
+    this.#count(textBytes, 1);
+    chunk.ends[at] = lease.serverExpiresAtMs;
+    chunk.addresses[at] = NO_SLOT;
+    if (textBytes > longTextBytes) {
+      chunk.objects[at] = lease;
+      this.#hash.add(lease);
+    } else if (isOld || this.#objectCount >= this.objectCountMax) this.#pack(chunk, at, lease);
+    else this.#keep(chunk, at, lease);
+  }
+
+  #clear(chunk: Chunk, at: number, lease: Lease): void {
+    const textBytes = textBytesOf(lease);
+    this.#count(textBytes, -1);
+    const address = chunk.addresses[at] ?? NO_SLOT;
+    if (address !== NO_SLOT || textBytes > longTextBytes) this.#hash.remove(lease);
+    if (address !== NO_SLOT) this.#texts.free(address);
+    if (chunk.states[at] !== SETTLED) this.#objectCount -= 1;
+    chunk.states[at] = SETTLED;
+    chunk.objects[at] = undefined;
+  }
+
+  #keep(chunk: Chunk, at: number, lease: Lease): void {
+    chunk.objects[at] = lease;
+    chunk.states[at] = USED;
+    this.#objectCount += 1;
+  }
+
+  /** Drops the object of a short lease. A lease that has only been read is packed already. */
+  #drop(chunk: Chunk, at: number): void {
+    const lease = chunk.objects[at];
+    assert(lease !== undefined, 'the row has an object');
+    if (chunk.addresses[at] === NO_SLOT) this.#pack(chunk, at, lease);
+    chunk.objects[at] = undefined;
+    chunk.states[at] = SETTLED;
+    this.#objectCount -= 1;
+  }
+
+  #pack(chunk: Chunk, at: number, lease: Lease): void {
+    const { key, type, value, token, expiresAtMs, grant } = lease;
+    this.#hash.add(lease);
+    const address = this.#texts.allocate(key.length + value.length + grant.length);
+    const bytes = this.#texts.bytesAt(address);
+    const start = offsetOf(address);
+    writeByteString(bytes, start, key);
+    writeByteString(bytes, start + key.length, value);
+    writeByteString(bytes, start + key.length + value.length, grant);
+    chunk.addresses[at] = address;
+    chunk.tokens[at] = token;
+    chunk.expiries[at] = expiresAtMs;
+    chunk.keyBytes[at] = key.length;
+    chunk.valueBytes[at] = value.length;
+    chunk.grantBytes[at] = grant.length;
+    chunk.types[at] = valueTypes.indexOf(type);
+  }
+
+  #unpack(chunk: Chunk, at: number, knownKey: ByteString | undefined): Lease {
     const address = chunk.addresses[at] ?? 0;
     const bytes = this.#texts.bytesAt(address);
     const start = offsetOf(address);
     const valueStart = chunk.keyBytes[at] ?? 0;
     const grantStart = valueStart + (chunk.valueBytes[at] ?? 0);
     // Decoding has a high fixed cost, but a part of a string has none.
-    const text = bytes.toString('latin1', start, start + grantStart + grantBytesAt(chunk, at));
-    return {
+    const text = bytes.toString('latin1', start, start + grantStart + (chunk.grantBytes[at] ?? 0));
+    return leaseOf({
       db: this.#db,
       key: knownKey ?? text.slice(0, valueStart),
-      type: valueTypes[(chunk.typesAndGrantBytes[at] ?? 0) >>> typeShift] ?? 'string',
+      type: valueTypes[chunk.types[at] ?? 0] ?? 'string',
       value: text.slice(valueStart, grantStart),
-      elements: undefined,
       token: tokenOf(chunk.tokens[at] ?? 0),
       expiresAtMs: chunk.expiries[at] ?? NEVER,
       serverExpiresAtMs: chunk.ends[at] ?? NEVER,
       grant: packedGrantOf(text.slice(grantStart)),
-    };
-  }
-
-  #findLong(row: number): Lease | undefined {
-    return this.#long.size === 0 ? undefined : this.#long.get(row);
-  }
-
-  #remember(row: number, lease: Lease): void {
-    const at = row & recentMask;
-    const replaced = this.#recent[at];
-    const replacedRow = this.#recentRows[at] ?? NO_ROW;
-    if (replaced !== undefined && replacedRow !== row) this.#store(replacedRow, replaced);
-    this.#recentRows[at] = row;
-    this.#recent[at] = lease;
-  }
-
-  #forget(row: number): void {
-    if (this.#recentRows[row & recentMask] !== row) return;
-    this.#recentRows[row & recentMask] = NO_ROW;
-    this.#recent[row & recentMask] = undefined;
+    });
   }
 
   #takeRow(): number {
@@ -257,46 +334,6 @@ export class LeaseRows {
     this.#freeNumbers.push(chunk.number);
   }
 
-  #setTexts(row: number, lease: Lease): void {
-    const chunk = this.#chunkOf(row);
-    const at = row & rowMask;
-    const { key, type, grant } = lease;
-    assert(grant.length <= grantBytesMask, 'the length fits next to the type');
-    chunk.keyBytes[at] = key.length;
-    chunk.valueBytes[at] = valueBytesOf(lease);
-    const typeBits = valueTypes.indexOf(type) << typeShift;
-    chunk.typesAndGrantBytes[at] = typeBits | grant.length;
-    this.#count(textBytesOf(lease), 1);
-    if (isLong(lease)) {
-      this.#long.set(row, lease);
-      return;
-    }
-    chunk.addresses[at] = NO_SLOT;
-    this.#remember(row, lease);
-  }
-
-  /** Copies the strings of a lease that leaves the cache to a slot, unless they have one. */
-  #store(row: number, { key, value, grant }: Lease): void {
-    const chunk = this.#chunkOf(row);
-    if (chunk.addresses[row & rowMask] !== NO_SLOT) return;
-    const address = this.#texts.allocate(key.length + value.length + grant.length);
-    const bytes = this.#texts.bytesAt(address);
-    const start = offsetOf(address);
-    writeByteString(bytes, start, key);
-    writeByteString(bytes, start + key.length, value);
-    writeByteString(bytes, start + key.length + value.length, grant);
-    chunk.addresses[row & rowMask] = address;
-  }
-
-  #freeTexts(row: number): void {
-    this.#forget(row);
-    const chunk = this.#chunkOf(row);
-    const address = chunk.addresses[row & rowMask] ?? NO_SLOT;
-    this.#count(textBytesAt(chunk, row & rowMask), -1);
-    if (this.#findLong(row) !== undefined) this.#long.delete(row);
-    else if (address !== NO_SLOT) this.#texts.free(address);
-  }
-
   /** @param sign 1 for an added lease, -1 for a removed one */
   #count(textBytes: number, sign: 1 | -1): void {
     const bytes = sign * bytesOfLease(textBytes);
@@ -314,24 +351,19 @@ export class LeaseRows {
 /** Means that there is no row. */
 export const NO_ROW = -1;
 
-/** The address of a lease whose strings have never left the cache. */
+/** The `expiryPosition` of a row that isn't in `ExpiryQueue`. */
+export const UNSCHEDULED = -1;
+
+/** The address of a lease that isn't packed. */
 const NO_SLOT = -1;
 
-/**
- * The number of leases cached as objects. A lock that is taken and released reuses the row that was
- * freed last, so a small cache saves most commands from decoding a lease. If the lock is held only
- * briefly, its strings are never copied to a slot.
- */
-const recentCount = 2 ** 10;
+/** The states of a row. It is free, long or only packed; or its object was used lately, or not. */
+const SETTLED = 0;
+const USED = 1;
+const IDLE = 2;
 
-const recentMask = recentCount - 1;
-
-/** A lease is stored as an object if the total length of its strings exceeds this. */
+/** A lease is never packed if the total length of its strings exceeds this. */
 const longTextBytes = 512;
-
-function isLong(lease: Lease): boolean {
-  return textBytesOf(lease) > longTextBytes;
-}
 
 function textBytesOf(lease: Lease): number {
   return lease.key.length + valueBytesOf(lease) + lease.grant.length;
@@ -355,20 +387,6 @@ export function bytesOfLease(textBytes: number): number {
   return textBytes + (textBytes > longTextBytes ? longOverheadBytes : overheadBytes);
 }
 
-function textBytesAt(chunk: Chunk, at: number): number {
-  const { keyBytes, valueBytes } = chunk;
-  return (keyBytes[at] ?? 0) + (valueBytes[at] ?? 0) + grantBytesAt(chunk, at);
-}
-
-function grantBytesAt(chunk: Chunk, at: number): number {
-  return (chunk.typesAndGrantBytes[at] ?? 0) & grantBytesMask;
-}
-
-/** One column stores the type in its highest byte and the length of the grant in the rest. */
-const typeShift = 24;
-
-const grantBytesMask = 2 ** typeShift - 1;
-
 const rowBits = 8;
 
 const rowsPerChunk = 2 ** rowBits;
@@ -385,52 +403,57 @@ interface Chunk {
    * `listPositions`.
    */
   freeAt: number;
-  readonly tokens: Float64Array;
-  readonly expiries: Float64Array;
+  readonly objects: (Lease | undefined)[];
   readonly ends: Float64Array;
   /** The slot that contains the key, value and grant, in this order; or `NO_SLOT`. */
   readonly addresses: Float64Array;
-  readonly keyBytes: Uint32Array;
-  readonly valueBytes: Uint32Array;
-  /** See `typeShift`. */
-  readonly typesAndGrantBytes: Uint32Array;
-  readonly heapPositions: Int32Array;
+  /** These columns are set only in packed rows. */
+  readonly tokens: Float64Array;
+  readonly expiries: Float64Array;
+  readonly keyBytes: Uint16Array;
+  readonly valueBytes: Uint16Array;
+  readonly grantBytes: Uint16Array;
+  readonly types: Uint8Array;
+  readonly expiryPositions: Int32Array;
+  readonly nextToExpire: Int32Array;
   readonly listPositions: Int32Array;
   /** See `usedAtSeconds`. */
   readonly uses: Uint32Array;
   readonly marks: Uint8Array;
+  readonly states: Uint8Array;
 }
 
-const bytesPerRow = 4 * 8 + 6 * 4 + 1;
+const columnBytes = 4 * 8 + 4 * 4 + 3 * 2 + 3;
+
+/** Includes the reference to the object. */
+const bytesPerRow = columnBytes + 8;
 
 /** Allocates all columns in one buffer, the widest first for alignment. */
 function newChunk(number: number): Chunk {
-  const buffer = new ArrayBuffer(rowsPerChunk * bytesPerRow);
+  const buffer = new ArrayBuffer(rowsPerChunk * columnBytes);
   const startOf = (bytesBefore: number): number => bytesBefore * rowsPerChunk;
-  const listPositions = new Int32Array(buffer, startOf(52), rowsPerChunk);
+  const listPositions = new Int32Array(buffer, startOf(40), rowsPerChunk);
   for (let at = 0; at < rowsPerChunk; at += 1) listPositions[at] = at + 1;
   return {
     number,
     usedCount: 0,
     freeAt: 0,
-    tokens: new Float64Array(buffer, startOf(0), rowsPerChunk),
-    expiries: new Float64Array(buffer, startOf(8), rowsPerChunk),
-    ends: new Float64Array(buffer, startOf(16), rowsPerChunk),
-    addresses: new Float64Array(buffer, startOf(24), rowsPerChunk),
-    keyBytes: new Uint32Array(buffer, startOf(32), rowsPerChunk),
-    valueBytes: new Uint32Array(buffer, startOf(36), rowsPerChunk),
-    typesAndGrantBytes: new Uint32Array(buffer, startOf(40), rowsPerChunk),
-    heapPositions: new Int32Array(buffer, startOf(48), rowsPerChunk),
+    objects: new Array<Lease | undefined>(rowsPerChunk).fill(undefined),
+    ends: new Float64Array(buffer, startOf(0), rowsPerChunk),
+    addresses: new Float64Array(buffer, startOf(8), rowsPerChunk),
+    tokens: new Float64Array(buffer, startOf(16), rowsPerChunk),
+    expiries: new Float64Array(buffer, startOf(24), rowsPerChunk),
+    expiryPositions: new Int32Array(buffer, startOf(32), rowsPerChunk),
+    nextToExpire: new Int32Array(buffer, startOf(36), rowsPerChunk),
     listPositions,
     uses: new Uint32Array(buffer, startOf(44), rowsPerChunk),
-    marks: new Uint8Array(buffer, startOf(56), rowsPerChunk),
+    keyBytes: new Uint16Array(buffer, startOf(48), rowsPerChunk),
+    valueBytes: new Uint16Array(buffer, startOf(50), rowsPerChunk),
+    grantBytes: new Uint16Array(buffer, startOf(52), rowsPerChunk),
+    types: new Uint8Array(buffer, startOf(54), rowsPerChunk),
+    marks: new Uint8Array(buffer, startOf(55), rowsPerChunk),
+    states: new Uint8Array(buffer, startOf(56), rowsPerChunk),
   };
-}
-
-function setNumbers(chunk: Chunk, at: number, lease: Lease): void {
-  chunk.tokens[at] = lease.token;
-  chunk.expiries[at] = lease.expiresAtMs;
-  chunk.ends[at] = lease.serverExpiresAtMs;
 }
 
 /**
@@ -469,12 +492,12 @@ export class LeaseList {
   }
 
   at(position: number): Lease | undefined {
-    return position < this.#list.length ? this.#rows.leaseAt(this.#list.at(position)) : undefined;
+    return position < this.#list.length ? this.#rows.peekAt(this.#list.at(position)) : undefined;
   }
 
   *[Symbol.iterator](): Iterator<Lease> {
     for (let position = 0; position < this.#list.length; position += 1) {
-      yield this.#rows.leaseAt(this.#list.at(position));
+      yield this.#rows.peekAt(this.#list.at(position));
     }
   }
 }

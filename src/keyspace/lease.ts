@@ -51,22 +51,49 @@ export interface Lease {
   readonly grant: PackedGrant;
 }
 
-/**
- * Creates a lease. All leases get the same fields in the same order, so that V8 can optimize access
- * to them.
- */
+/** Creates a lease. Don't spread a lease into `fields` on the path of a command: that is slow. */
 export function leaseOf(fields: Lease): Lease {
-  return {
-    db: fields.db,
-    key: fields.key,
-    type: fields.type,
-    value: fields.value,
-    elements: fields.elements,
-    token: fields.token,
-    expiresAtMs: fields.expiresAtMs,
-    serverExpiresAtMs: fields.serverExpiresAtMs,
-    grant: fields.grant,
-  };
+  return new LeaseObject(fields, fields, fields.value);
+}
+
+/** Returns the lease with another expiry and grant. */
+export function leaseWithTerms(lease: Lease, terms: Terms): Lease {
+  return new LeaseObject(lease, terms, lease.value);
+}
+
+export function leaseWithValue(lease: Lease, value: ByteString): Lease {
+  return new LeaseObject(lease, lease, value);
+}
+
+type Terms = Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs' | 'grant'>;
+
+/**
+ * All leases have this one shape. In an object literal, V8 would store the numbers as integers
+ * until one of them is a double, and optimized code would then rebuild every new lease. The fields
+ * of a class start as undefined, so they can hold any number.
+ */
+class LeaseObject implements Lease {
+  readonly db: number;
+  readonly key: ByteString;
+  readonly type: ValueType;
+  readonly value: ByteString;
+  readonly elements: Collection | undefined;
+  readonly token: Token;
+  readonly expiresAtMs: number;
+  readonly serverExpiresAtMs: number;
+  readonly grant: PackedGrant;
+
+  constructor(lease: Lease, terms: Terms, value: ByteString) {
+    this.db = lease.db;
+    this.key = lease.key;
+    this.type = lease.type;
+    this.value = value;
+    this.elements = lease.elements;
+    this.token = lease.token;
+    this.expiresAtMs = terms.expiresAtMs;
+    this.serverExpiresAtMs = terms.serverExpiresAtMs;
+    this.grant = terms.grant;
+  }
 }
 
 /** Returns the hold of one of several owners as if it were an ordinary lock. */

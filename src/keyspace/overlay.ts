@@ -1,5 +1,4 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { ChurnMap } from '../base/churn-map.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import type { EditEffect, LeaseEffect } from './collections/edit.ts';
@@ -12,6 +11,7 @@ import {
   keyOf,
   leaseAfter,
 } from './effect.ts';
+import { KeyTable } from './key-table.ts';
 import type { Lease } from './lease.ts';
 
 /** The cost of reading a lease, in steps of `Meter`. */
@@ -37,7 +37,7 @@ type Last = AppliedKeyEffect & { readonly edit?: EditEffect; readonly savepointC
 
 interface Database {
   /** The last uncommitted effect on each key. */
-  last: ChurnMap<ByteString, Last>;
+  last: KeyTable<Last>;
   /**
    * The number of uncommitted flushes. While there are any, the committed state is ignored for this
    * database.
@@ -51,7 +51,7 @@ type Undo =
   | { readonly kind: 'key'; readonly previous: Last | undefined; readonly size: number }
   | {
       readonly kind: 'flush';
-      readonly last: ChurnMap<ByteString, Last>;
+      readonly last: KeyTable<Last>;
       readonly size: number;
     }
   | { readonly kind: 'script' }
@@ -90,16 +90,14 @@ export class Overlay {
   /** @param useSeconds see `Database.find`; uncommitted changes already count as a use */
   find(db: number, key: ByteString, useSeconds = 0): Lease | undefined {
     const database = this.#database(db);
-    if (database.last.size > 0) {
-      const effect = database.last.get(key);
-      if (effect !== undefined) return leaseAfter(effect);
-    }
+    const effect = database.last.get(key);
+    if (effect !== undefined) return leaseAfter(effect);
     return database.flushCount > 0 ? undefined : this.#committed.find(db, key, useSeconds);
   }
 
   /** Returns whether the key has an uncommitted effect. */
   hasUncommitted(db: number, key: ByteString): boolean {
-    return this.#database(db).last.has(key);
+    return this.#database(db).last.get(key) !== undefined;
   }
 
   /**
@@ -119,7 +117,7 @@ export class Overlay {
     if (database.flushCount === 0) {
       for (const lease of this.#committed.list(db)) {
         meter?.step(visitSteps);
-        if (!database.last.has(lease.key)) yield lease;
+        if (database.last.get(lease.key) === undefined) yield lease;
       }
     }
     for (const effect of database.last.values()) {
@@ -165,12 +163,11 @@ export class Overlay {
     const before = held ? 1 : 0;
     const after = leaseAfter(effect) === undefined ? 0 : 1;
     const { last, size } = database;
-    const previous = last.get(key);
+    const previous = last.set(key, effect);
     // No rollback ends at an edit after the last savepoint. Keeping each version of a collection
     // would make a script that changes thousands of elements spend its time collecting garbage.
     const isNeeded = previous?.savepointCount !== this.#savepointCount;
     this.#undos.push({ kind: 'key', previous: isNeeded ? previous : undefined, size });
-    last.set(key, effect);
     database.size = size + after - before;
   }
 
@@ -196,7 +193,7 @@ export class Overlay {
   flush(db: number): void {
     const database = this.#database(db);
     this.#undos.push({ kind: 'flush', last: database.last, size: database.size });
-    database.last = new ChurnMap();
+    database.last = new KeyTable(this.#committed.hashOf);
     database.flushCount += 1;
     database.size = 0;
   }
@@ -328,7 +325,7 @@ export class Overlay {
 }
 
 function emptyDatabase(committed: CommittedState, db: number): Database {
-  return { last: new ChurnMap(), flushCount: 0, size: committed.size(db) };
+  return { last: new KeyTable(committed.hashOf), flushCount: 0, size: committed.size(db) };
 }
 
 /**

@@ -1,5 +1,6 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
+import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import type { MemberMemory } from '../cluster/member-memory.ts';
 import type { GrowthLimit } from '../keyspace/reserve.ts';
@@ -81,6 +82,13 @@ const retainedShare = 1 / 16;
  */
 const updateShare = 1 / 2;
 
+/**
+ * Young leases are objects (`LeaseRows`), which take about this much more than `maxmemory` counts.
+ * They may take this fraction of it, or of the heap's share if that is less.
+ */
+const bytesPerObject = 300;
+const objectShare = 1 / 8;
+
 /** Memory counts as available again below this fraction of `maxmemory`. */
 const roomyShare = 0.95;
 
@@ -161,7 +169,13 @@ export class Memory {
     };
     this.#retainsTooMuch = oldBytes > 0;
     // Partition 0 is exempt, because the cluster needs its data to run.
-    for (const { id, keyspace } of partitions) if (id > 0) keyspace.setGrowthLimit(limit);
+    const objectBytes = Math.min(clusterBytesMax, heapBytesMax) * objectShare;
+    const objectCount = Math.min(limits.leaseObjectCountMax, objectBytes / bytesPerObject);
+    for (const { id, keyspace } of partitions) {
+      if (id === 0) continue;
+      keyspace.setGrowthLimit(limit);
+      keyspace.committed.objectCountMax = objectCount / (partitions.length - 1);
+    }
     this.#report(limit, usage, status);
   }
 

@@ -271,6 +271,7 @@ export class Partition {
   tick(writeTicks = 0): void {
     if (this.#isCommitUnannounced) this.raft.announceIfIdle();
     this.#isCommitUnannounced = false;
+    this.#keyspace.committed.packUnused();
     this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }

@@ -146,10 +146,17 @@ export class Checkpointer {
       const taken = takeCheckpoint(partition.keyspace.committed);
       const { changes, isObsolete } = taken;
       const configuration = raft.configurationAt(index);
-      const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });
       const place = { partition: id, index, term, timeMs };
       const isCancelled = (): boolean => this.#isStopped;
-      const checkpoint = { ...place, meta, changes, isObsolete, isCancelled };
+      const checkpoint = {
+        ...place,
+        get meta() {
+          return encodeCheckpointMeta({ configuration, keyspace: taken.meta });
+        },
+        changes,
+        isObsolete,
+        isCancelled,
+      };
       await this.#storeAfterLog(partition, checkpoint);
       if (this.#isStopped) return;
       // Keep the entries since the previous checkpoint, so that a follower that lags slightly

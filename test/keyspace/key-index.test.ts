@@ -36,7 +36,7 @@ test('the index behaves like a map, even if hashes collide', () => {
       model.set(key, added);
     } else {
       index.remove(row, hashOf(key));
-      rows.free(row);
+      rows.free(row, rows.peekAt(row));
       model.delete(key);
     }
     expect(index.size).toBe(model.size);

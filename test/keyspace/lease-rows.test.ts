@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
@@ -34,11 +35,11 @@ test('a row stores every field of its lease', () => {
         if (second.db % 3 === 0) rows.update(row, lease, next);
         expected.set(row, second.db % 3 === 0 ? next : lease);
         if (second.db % 5 !== 0) continue;
-        rows.free(row);
+        rows.free(row, rows.peekAt(row));
         expected.delete(row);
       }
-      // Add enough other leases to evict these from the object cache.
-      for (let at = 0; at < 1_200; at += 1) rows.add(leaseOf({ ...emptyLease, key: `${at}` }));
+      sweep(rows, 2);
+      expect(rows.objectCount).toBe(0);
       for (const [row, lease] of expected) {
         expect(rows.leaseAt(row)).toEqual(lease);
         expect(rows.hasKey(row, lease.key)).toBe(true);
@@ -48,6 +49,26 @@ test('a row stores every field of its lease', () => {
     }),
     { seed, numRuns: 60 },
   );
+});
+
+function sweep(rows: LeaseRows, count: number): void {
+  for (let tick = 0; tick < count * limits.packingTicks; tick += 1) rows.packUnused();
+}
+
+test('a lease stays an object while it is used, and only so many do', () => {
+  const rows = new LeaseRows(0);
+  const lease = leaseOf({ ...emptyLease, key: 'used' });
+  const row = rows.add(lease);
+  for (let at = 0; at < 1_000; at += 1) rows.add(leaseOf({ ...emptyLease, key: `${at}` }));
+  expect(rows.objectCount).toBe(rows.objectCountMax);
+  for (let round = 0; round < 3; round += 1) {
+    sweep(rows, 1);
+    expect(rows.leaseAt(row)).toBe(lease);
+  }
+  expect(rows.objectCount).toBe(1);
+  sweep(rows, 2);
+  expect(rows.objectCount).toBe(0);
+  expect(rows.leaseAt(row)).toEqual(lease);
 });
 
 test('100,000 leases take less than 120 bytes each', () => {
@@ -70,7 +91,7 @@ test('the memory of removed leases is released, regardless of the order of remov
   expect(rows.byteCount).toBeGreaterThan(100 * fewBytes);
   while (many.length > 0) {
     const at = prng.below(many.length);
-    rows.free(many[at] ?? NO_ROW);
+    rows.free(many[at] ?? NO_ROW, rows.peekAt(many[at] ?? NO_ROW));
     many[at] = many.at(-1) ?? NO_ROW;
     many.pop();
   }
@@ -85,10 +106,10 @@ test('chunks allocated during a peak become empty while leases come and go', () 
   const peakBytes = rows.byteCount;
   // Every tenth lease is replaced later than the others.
   const [early, late] = [peak.filter((row) => row % 10 > 0), peak.filter((row) => row % 10 === 0)];
-  for (const row of early) rows.free(row);
+  for (const row of early) rows.free(row, rows.peekAt(row));
   const later = late.map((row, at) => {
     const next = add(at);
-    rows.free(row);
+    rows.free(row, rows.peekAt(row));
     return next;
   });
   expect(new Set(later).size).toBe(late.length);

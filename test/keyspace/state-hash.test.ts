@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { digestOf, StateHash } from '../../src/keyspace/digest.ts';
+import { StateHash } from '../../src/keyspace/digest.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 
 const lease = leaseOf({
@@ -17,9 +17,10 @@ const longLease = leaseOf({ ...lease, value: 'v\xff'.repeat(20_000) });
 test('hashes match those in existing checkpoints', () => {
   const hash = new StateHash();
   hash.add(lease);
-  expect(digestOf([hash])).toBe('6de5cd241d04f28a');
-  hash.replace(lease, longLease);
-  expect(digestOf([hash])).toBe('3ac47083a465b07e');
+  expect(hash.digest).toBe('6de5cd241d04f28a');
+  hash.remove(lease);
+  hash.add(longLease);
+  expect(hash.digest).toBe('3ac47083a465b07e');
 });
 
 test('a hash and a string with the same bytes have different hashes', () => {
@@ -27,9 +28,10 @@ test('a hash and a string with the same bytes have different hashes', () => {
   string.add(lease);
   const other = new StateHash();
   other.add({ ...lease, type: 'hash' });
-  expect(digestOf([other])).not.toBe(digestOf([string]));
-  string.replace(lease, { ...lease, type: 'hash' });
-  expect(digestOf([string])).toBe(digestOf([other]));
+  expect(other.digest).not.toBe(string.digest);
+  string.remove(lease);
+  string.add({ ...lease, type: 'hash' });
+  expect(string.digest).toBe(other.digest);
 });
 
 test('replacing a lease gives the same hash as adding only the new one', () => {
@@ -37,9 +39,10 @@ test('replacing a lease gives the same hash as adding only the new one', () => {
     const next = leaseOf({ ...longLease, value, serverExpiresAtMs: 2_000 });
     const replaced = new StateHash();
     replaced.add(longLease);
-    replaced.replace(longLease, next);
+    replaced.remove(longLease);
+    replaced.add(next);
     const added = new StateHash();
     added.add(next);
-    expect(digestOf([replaced])).toBe(digestOf([added]));
+    expect(replaced.digest).toBe(added.digest);
   }
 });

@@ -1,5 +1,5 @@
 import { limits } from '../../base/limits.ts';
-import { type Lease, leaseOf, valueBytesOf } from '../lease.ts';
+import { type Lease, leaseWithValue, valueBytesOf } from '../lease.ts';
 import type { Draft, Edit } from './collection.ts';
 import { type LeaseEffect, OwnEdit, resolve, type Update } from './edit.ts';
 import { isPackable, pack, rememberUnpacked } from './packed.ts';
@@ -30,9 +30,7 @@ export function effectsOfDraft(draft: Draft, update: Update): UpdateEffects {
   if (source?.elements !== undefined || !(isFirstHolder || isPackable(draft))) {
     return asEdit(update, draft);
   }
-  const { db, key, type, token, expiresAtMs, serverExpiresAtMs, grant } = lease;
-  const value = lease.value + pack(draft);
-  const packed = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
+  const packed = leaseWithValue(lease, lease.value + pack(draft));
   rememberUnpacked(packed, draft.finish(0));
   return asWhole(update, packed);
 }

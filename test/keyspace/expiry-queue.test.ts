@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { ExpiryHeap } from '../../src/keyspace/committed-state.ts';
+import { ExpiryQueue } from '../../src/keyspace/expiry-queue.ts';
 import { type Lease, leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
 import { seedOf } from '../seed.ts';
@@ -17,43 +17,43 @@ const leaseUntil = (serverExpiresAtMs: number): Lease => {
   });
 };
 
-test('the heap orders rows by expiry while they are added, removed and changed', () => {
+test.each([3, 100, 10_000])('the queue orders rows with %i expiries while they change', (count) => {
   const seed = seedOf(20_250_901);
   const prng = new Prng(seed);
   const rows = new LeaseRows(0);
-  const heap = new ExpiryHeap(rows);
+  const queue = new ExpiryQueue(rows);
   const model = new Map<number, Lease>();
-  for (let step = 0; step < 20_000; step += 1) {
+  for (let step = 0; step < 5_000; step += 1) {
     const action = prng.below(10);
-    const known = [...model.keys()][prng.below(Math.max(1, Math.min(model.size, 8)))];
-    const lease = leaseUntil(1 + prng.below(1000));
+    const known = [...model.keys()][prng.below(Math.max(1, model.size))];
+    const lease = leaseUntil(1 + prng.below(count));
     if (action < 5 || known === undefined) {
       const row = rows.add(lease);
-      heap.add(row);
+      queue.add(row);
       model.set(row, lease);
     } else if (action < 7) {
-      heap.remove(known);
-      expect(heap.has(known)).toBe(false);
-      rows.free(known);
+      queue.remove(known);
+      expect(queue.has(known)).toBe(false);
+      rows.free(known, rows.peekAt(known));
       model.delete(known);
     } else {
+      queue.remove(known);
       rows.update(known, model.get(known) ?? lease, lease);
-      heap.reorder(known);
+      queue.add(known);
       model.set(known, lease);
     }
-    const first = heap.peek();
+    const first = queue.peek();
     if (step % 50 === 0 && model.size > 0) {
       const smallest = Math.min(
         ...[...model.values()].map(({ serverExpiresAtMs }) => serverExpiresAtMs),
       );
       expect(rows.serverExpiresAtMs(first), `seed ${seed} step ${step}`).toBe(smallest);
     }
-    expect(heap.size).toBe(model.size);
   }
   const ends: number[] = [];
-  for (let row = heap.peek(); row !== NO_ROW; row = heap.peek()) {
+  for (let row = queue.peek(); row !== NO_ROW; row = queue.peek()) {
     ends.push(rows.serverExpiresAtMs(row));
-    heap.remove(row);
+    queue.remove(row);
   }
   const expected = [...model.values()]
     .map(({ serverExpiresAtMs }) => serverExpiresAtMs)
@@ -61,10 +61,10 @@ test('the heap orders rows by expiry while they are added, removed and changed',
   expect(ends).toEqual(expected);
 });
 
-test('a row can be added to the heap only once', () => {
+test('a row can be added to the queue only once', () => {
   const rows = new LeaseRows(0);
-  const heap = new ExpiryHeap(rows);
+  const queue = new ExpiryQueue(rows);
   const row = rows.add(leaseUntil(1));
-  heap.add(row);
-  expect(() => heap.add(row)).toThrow('once');
+  queue.add(row);
+  expect(() => queue.add(row)).toThrow('once');
 });
