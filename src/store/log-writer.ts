@@ -1,3 +1,4 @@
+import { assert } from '../base/errors.ts';
 import { Histogram } from '../base/histogram.ts';
 import {
   encodeHeader,
@@ -47,7 +48,7 @@ export interface WriteOptions {
   readonly isEarly?: boolean | undefined;
   /**
    * Called once the record is in the page cache, so that only a power failure can lose it. Not
-   * called if the record is written on the event loop.
+   * called if the record is written on the event loop, or written and synced in one call.
    */
   readonly onWritten?: (() => void) | undefined;
 }
@@ -57,7 +58,8 @@ interface Completion extends WriteOptions {
 }
 
 /** A record that is in flight to the disk. */
-interface Turn extends Completion {
+interface Turn {
+  readonly completion: Completion;
   readonly segment: OpenSegment;
   readonly bytes: Buffer;
   readonly position: number;
@@ -80,9 +82,10 @@ export class DiskCounts {
 /**
  * Appends records to the log and reports when each is durable. It writes and syncs either on the
  * event loop, before `append` returns, or in the thread pool. There, a record is written after the
- * previous one is synced, or during its sync if `isEarly` is set. The writer stops permanently
- * after the first failure. It never retries a failed sync, because the kernel may have dropped the
- * dirty pages.
+ * previous one is synced, or during its sync if `isEarly` is set. Where possible, one call both
+ * writes and syncs it, which saves two thread switches. The writer stops permanently after the
+ * first failure. It never retries a failed sync, because the kernel may have dropped the dirty
+ * pages.
  */
 export class LogWriter {
   readonly counts = new DiskCounts();
@@ -99,6 +102,11 @@ export class LogWriter {
   #writtenCount = 0;
   #writing = false;
   #syncing = false;
+  /**
+   * False from the first early record on: such a record must not wait for the sync of the previous
+   * one, so the end of that write has to be known.
+   */
+  #mayWriteThrough = true;
   #onLoop = false;
   #rolled = false;
   #startMs = 0;
@@ -136,6 +144,7 @@ export class LogWriter {
     this.#startMs = this.#options.timers.nowMs();
     this.#onLoop = this.#pace.onLoop(this.#turns.length, this.#startMs, isEarly);
     this.#rolled = false;
+    if (isEarly) this.#mayWriteThrough = false;
     try {
       const current = this.#current;
       const fits = current !== undefined && this.#end.offset + bytes <= current.capacityBytes;
@@ -157,7 +166,8 @@ export class LogWriter {
       const bytes = this.#seal(record, { segment: segment.sequence, offset });
       this.#options.supply.maybePrepare(segment, this.#end.offset);
       if (!this.#onLoop) {
-        this.#enqueue(segment, { bytes, offset, completion });
+        // Copy the record, because the encoder reuses its buffer while this write is in flight.
+        this.#enqueue(segment, Buffer.from(bytes), offset, completion);
         return;
       }
       writeAllSync(this.#options.disk, segment.file, bytes, offset);
@@ -185,9 +195,14 @@ export class LogWriter {
   }
 
   close(): void {
-    const files = new Set(this.#turns.map((turn) => turn.segment.file));
-    if (this.#current !== undefined) files.add(this.#current.file);
-    for (const file of files) this.#options.disk.closeSync(file);
+    const segments = new Set(this.#turns.map((turn) => turn.segment));
+    if (this.#current !== undefined) segments.add(this.#current);
+    for (const segment of segments) this.#closeSegment(segment);
+  }
+
+  #closeSegment({ file, writeThroughFile }: OpenSegment): void {
+    this.#options.disk.closeSync(file);
+    if (writeThroughFile !== undefined) this.#options.disk.closeSync(writeThroughFile);
   }
 
   get #idle(): boolean {
@@ -203,7 +218,9 @@ export class LogWriter {
       this.#calls -= 1;
       if (error) this.#fail(error);
       if (!this.#failed) then();
-      if (this.#idle) this.#drained?.();
+      if (this.#drained === undefined || !this.#idle) return;
+      this.#drained();
+      this.#drained = undefined;
     };
   }
 
@@ -223,9 +240,9 @@ export class LogWriter {
     this.#current = next;
     this.#rolled = true;
     const used = this.#turns.some((turn) => turn.segment === current);
-    if (current !== undefined && !used) disk.closeSync(current.file);
+    if (current !== undefined && !used) this.#closeSegment(current);
     if (this.#onLoop) writeAllSync(disk, next.file, start, 0);
-    else this.#enqueue(next, { bytes: start, offset: 0, completion: { onDurable: nothing } });
+    else this.#enqueue(next, start, 0, { onDurable: nothing });
     this.#options.onRoll(sequence);
   }
 
@@ -247,20 +264,10 @@ export class LogWriter {
     segment.folderSynced = true;
   }
 
-  #enqueue(
-    segment: OpenSegment,
-    turn: {
-      readonly bytes: Buffer;
-      readonly offset: number;
-      readonly completion: Completion;
-    },
-  ): void {
-    const { offset: position, completion } = turn;
-    // Copy the record, because the encoder reuses its buffer while this write is in flight.
-    const bytes = Buffer.from(turn.bytes);
+  #enqueue(segment: OpenSegment, bytes: Buffer, position: number, completion: Completion): void {
     const end = this.#end;
     const startMs = this.#options.timers.nowMs();
-    this.#turns.push({ segment, bytes, position, end, startMs, ...completion });
+    this.#turns.push({ segment, bytes, position, end, startMs, completion });
     this.#maybeWrite();
   }
 
@@ -268,11 +275,14 @@ export class LogWriter {
   #maybeWrite(): void {
     const next = this.#turns[this.#writtenCount];
     if (next === undefined || this.#writing || this.#failed) return;
-    const { segment, bytes, position, isEarly, onWritten } = next;
+    const { segment, bytes, position } = next;
+    const { isEarly, onWritten } = next.completion;
     // Don't start a segment before the previous one is complete on disk.
     const mayOverlapSync = isEarly === true && segment === this.#turns[0]?.segment;
     if (this.#writtenCount > 0 && !mayOverlapSync) return;
     this.#writing = true;
+    const file = this.#mayWriteThrough ? segment.writeThroughFile : undefined;
+    if (file !== undefined) return this.#writeThrough(file, next);
     const written = this.#call(() => {
       this.#writing = false;
       this.#writtenCount += 1;
@@ -283,14 +293,32 @@ export class LogWriter {
     writeAll(this.#options.disk, { file: segment.file, bytes, position }, written);
   }
 
+  /** Writes and syncs a record in one call. All earlier records must be durable. */
+  #writeThrough(file: number, { bytes, position }: Turn): void {
+    assert(this.#writtenCount === 0, 'a write-through syncs no other record');
+    const durable = this.#call(() => {
+      this.#writing = false;
+      this.#writtenCount = 1;
+      this.#complete(1);
+    });
+    writeAll(this.#options.disk, { file, bytes, position }, durable);
+  }
+
   /** Syncs all records that are written, unless a sync is in progress. */
   #maybeSync(): void {
     const count = this.#writtenCount;
     const segment = this.#turns[0]?.segment;
     if (segment === undefined || count === 0 || this.#syncing || this.#failed) return;
     this.#syncing = true;
-    const synced = this.#call(() => this.#syncFolder(segment, () => this.#complete(count)));
-    this.#options.disk.fdatasync(segment.file, synced);
+    const { disk } = this.#options;
+    const complete = (): void => {
+      // The segment's name and its zeros are durable now, so later records need only their bytes.
+      if (this.#mayWriteThrough)
+        segment.writeThroughFile ??= disk.openWriteThroughSync(segment.path);
+      this.#complete(count);
+    };
+    const synced = this.#call(() => this.#syncFolder(segment, complete));
+    disk.fdatasync(segment.file, synced);
   }
 
   #syncFolder(segment: OpenSegment, done: () => void): void {
@@ -320,11 +348,11 @@ export class LogWriter {
       this.counts.writeMs.add(this.#options.timers.nowMs() - turn.startMs);
       // Remove the turn after its callback. Otherwise an append from within the callback could be
       // written on the event loop, ahead of the queue.
-      turn.onDurable();
+      turn.completion.onDurable();
       this.#turns.shift();
       this.#writtenCount -= 1;
       const next = this.#turns[0]?.segment ?? this.#current;
-      if (turn.segment !== next) this.#options.disk.closeSync(turn.segment.file);
+      if (turn.segment !== next) this.#closeSegment(turn.segment);
     }
     this.#maybeSync();
     this.#maybeWrite();

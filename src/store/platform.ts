@@ -14,6 +14,11 @@ import { FencepostError, messageOf } from '../base/errors.ts';
  */
 export interface Disk {
   openSync(path: string, flags: string): number;
+  /**
+   * Opens an existing file so that each completed write is durable, as if `fdatasync` had followed
+   * it. That covers only the bytes of this write. Returns undefined if the system can't do it.
+   */
+  openWriteThroughSync(path: string): number | undefined;
   closeSync(file: number): void;
   /** Returns the number of written bytes, which may be less than the length of `bytes`. */
   writeSync(file: number, bytes: Buffer, position: number): number;
@@ -90,6 +95,7 @@ export interface StoreTimers {
 
 export const nodeDisk: Disk = {
   openSync: (path, flags) => fs.openSync(path, flags),
+  openWriteThroughSync,
   closeSync: (file) => fs.closeSync(file),
   writeSync: (file, bytes, position) => fs.writeSync(file, bytes, 0, bytes.length, position),
   fdatasyncSync: (file) => fs.fdatasyncSync(file),
@@ -111,6 +117,20 @@ export const nodeDisk: Disk = {
     return bavail * bsize;
   },
 };
+
+/**
+ * Only Linux is known to flush the drive's cache for O_DSYNC. On macOS, that takes F_FULLFSYNC,
+ * which Node uses for `fdatasync`.
+ */
+function openWriteThroughSync(path: string): number | undefined {
+  if (process.platform !== 'linux') return undefined;
+  try {
+    return fs.openSync(path, fs.constants.O_WRONLY | fs.constants.O_DSYNC);
+  } catch {
+    // For example, no descriptor is left. The caller can still write and sync separately.
+    return undefined;
+  }
+}
 
 /** Writes all of `bytes`, in several calls if necessary. */
 export function writeAllSync(disk: Disk, file: number, bytes: Buffer, position: number): void {

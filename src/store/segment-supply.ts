@@ -11,6 +11,8 @@ export interface OpenSegment {
   readonly capacityBytes: number;
   /** Whether the file's directory entry is durable. */
   folderSynced: boolean;
+  /** A second descriptor, whose writes need no sync. The writer opens it after its first sync. */
+  writeThroughFile: number | undefined;
 }
 
 const stepBytes = 1024 * 1024;
@@ -105,7 +107,7 @@ export class SegmentSupply {
     const target = path.join(this.#folder, segmentFileName(sequence));
     const capacityBytes = this.#disk.sizeSync(target);
     const file = this.#disk.openSync(target, 'r+');
-    return { sequence, path: target, file, capacityBytes, folderSynced: true };
+    return { ...this.#segment(sequence, { file, capacityBytes }), folderSynced: true };
   }
 
   /** Waits for the current step and deletes the prepared segment. */
@@ -146,7 +148,7 @@ export class SegmentSupply {
     opened: { readonly file: number; readonly capacityBytes: number },
   ): OpenSegment {
     const target = path.join(this.#folder, segmentFileName(sequence));
-    return { sequence, path: target, ...opened, folderSynced: false };
+    return { sequence, path: target, ...opened, folderSynced: false, writeThroughFile: undefined };
   }
 
   #fill(spare: Spare): void {

@@ -9,6 +9,7 @@ export class ProcessDisk implements Disk {
     number,
     { readonly name: string; readonly content: Content | undefined }
   >();
+  readonly #writeThroughFiles = new Set<number>();
   #nextFile = 3;
 
   constructor(disk: SimDisk, user: DiskUser) {
@@ -35,7 +36,15 @@ export class ProcessDisk implements Disk {
     return file;
   }
 
+  openWriteThroughSync(name: string): number | undefined {
+    if (!this.#user.alive || !this.#disk.hasName(name)) return undefined;
+    const file = this.openSync(name, 'r+');
+    this.#writeThroughFiles.add(file);
+    return file;
+  }
+
   closeSync(file: number): void {
+    this.#writeThroughFiles.delete(file);
     if (!this.#user.alive) return;
     if (!this.#open.delete(file)) throw systemError('EBADF', `${file}`);
   }
@@ -64,7 +73,18 @@ export class ProcessDisk implements Disk {
   }
 
   write(file: number, bytes: Buffer, position: number, done: DiskCallback): void {
-    this.#later(file, () => this.writeSync(file, bytes, position), done);
+    let covered: readonly Unsynced[] = [];
+    const write = (): number => {
+      const count = this.writeSync(file, bytes, position);
+      covered = this.#contentOf(file).unsynced.slice(-1);
+      return count;
+    };
+    this.#later(file, write, (error, count) => {
+      if (error !== null || !this.#writeThroughFiles.has(file)) return done(error, count);
+      // The power can fail between the write and its sync, which covers no other write.
+      const sync = (): number => this.#sync(this.#contentOf(file), covered);
+      this.#later(file, sync, (failure) => done(failure, count));
+    });
   }
 
   fdatasync(file: number, done: DiskCallback): void {

@@ -26,6 +26,7 @@ const sectorBytes = 512;
 export class CrashDisk implements Disk {
   readonly #prng: Prng;
   readonly #paths = new Map<number, string>();
+  readonly #writeThroughFiles = new Set<number>();
   #unsynced: Unsynced[] = [];
   #renamings: Renaming[] = [];
   #dead = false;
@@ -38,6 +39,7 @@ export class CrashDisk implements Disk {
   fdatasyncs = 0;
   /** Makes syncs succeed without effect. As a negative control, the tests must then fail. */
   ignoresSyncs = false;
+  canWriteThrough = true;
 
   constructor(prng: Prng) {
     this.#prng = prng;
@@ -69,7 +71,16 @@ export class CrashDisk implements Disk {
     return descriptor;
   }
 
+  openWriteThroughSync(file: string): number | undefined {
+    if (this.#dead || !this.canWriteThrough) return undefined;
+    const descriptor = nodeDisk.openSync(file, 'r+');
+    this.#paths.set(descriptor, file);
+    this.#writeThroughFiles.add(descriptor);
+    return descriptor;
+  }
+
   closeSync(file: number): void {
+    this.#writeThroughFiles.delete(file);
     this.#paths.delete(file);
     nodeDisk.closeSync(file);
   }
@@ -115,7 +126,21 @@ export class CrashDisk implements Disk {
   }
 
   write(file: number, bytes: Buffer, position: number, done: DiskCallback): void {
-    this.#later(() => this.writeSync(file, bytes, position), done);
+    let change: Unsynced | undefined;
+    const write = (): number => {
+      const count = this.writeSync(file, bytes, position);
+      change = this.#unsynced.at(-1);
+      return count;
+    };
+    this.#later(write, (error, count = 0) => {
+      if (error !== null || !this.#writeThroughFiles.has(file)) return done(error, count);
+      // The power can fail between the write and its sync, which covers no other write.
+      this.#later(() => {
+        this.#check();
+        if (!this.ignoresSyncs) this.#unsynced = this.#unsynced.filter((each) => each !== change);
+        return count;
+      }, done);
+    });
   }
 
   fdatasync(file: number, done: DiskCallback): void {

@@ -254,6 +254,7 @@ async function liveOften({ mode, seed: start, lies = false }: Lives): Promise<nu
   let torn = 0;
   for (let round = 0; round < rounds || (torn === 0 && round < 20 * rounds); round += 1) {
     const disk = new CrashDisk(prng);
+    disk.canWriteThrough = !prng.oneIn(4);
     let ends: 'stop' | 'crash' | 'fault' = 'stop';
     let failures = 0;
     const store = await openStore({

@@ -267,3 +267,28 @@ test('an invalid record counts as damage if a later record proves it was durable
   fs.writeFileSync(file, bytes);
   await expect(openStore({ folder })).rejects.toThrow(/partition 0 after index 1/);
 });
+
+test('records need no separate sync where writes can go through, until one is early', async () => {
+  const disk = new CrashDisk(new Prng(1));
+  const store = await openStore({ folder: temporaryFolder(), mode: 'asynchronous', disk });
+  const events: string[] = [];
+  const write = (index: number, isEarly: boolean): Promise<void> =>
+    new Promise((resolve) => {
+      const onWritten = (): unknown => events.push(`written ${index}`);
+      store.append([append({ first: index, last: index })], resolve, { isEarly, onWritten });
+    });
+  for (let index = 1; index <= 4; index += 1) await write(index, index === 3);
+  expect(events).toEqual(['written 3', 'written 4']);
+  await store.close();
+});
+
+test.skipIf(process.platform !== 'linux')('a write-through descriptor has O_DSYNC', () => {
+  const name = `${temporaryFolder()}.log`;
+  expect(nodeDisk.openWriteThroughSync(name)).toBeUndefined();
+  fs.writeFileSync(name, '');
+  const file = nodeDisk.openWriteThroughSync(name) ?? expect.unreachable();
+  const info = fs.readFileSync(`/proc/self/fdinfo/${file}`, 'utf8');
+  nodeDisk.closeSync(file);
+  const flags = Number.parseInt(/flags:\s*(\d+)/.exec(info)?.[1] ?? '', 8);
+  expect(flags & fs.constants.O_DSYNC).toBe(fs.constants.O_DSYNC);
+});
