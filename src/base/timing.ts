@@ -7,6 +7,8 @@ export const timing = {
   electionTimeoutTicks: 10,
   /** Three heartbeats fit into an election timeout, so two may be lost. */
   heartbeatTicks: 3,
+  /** A follower that no commit needs gets its entries at this interval. */
+  batchMs: 4,
   /** Leases expire at most this much later while requests wait; see `Horizon`. */
   expiryDelayMsMax: 3_000,
   /** A longer gap between two turns is a pause of the process, and counts only as this long. */

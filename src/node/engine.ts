@@ -25,6 +25,8 @@ export interface EngineOptions {
   readonly onOutput: (partition: Partition, output: Output) => void;
   /** Called when a write completes outside `endTurn`, because replies may now be ready. */
   readonly onProgress: () => void;
+  /** Starts a timer, for the batches of followers. Without it, they all get each entry at once. */
+  readonly after?: (ms: number, callback: () => void) => void;
   /** Ticks between checks of whether log time must advance. */
   readonly timeEntryTicks: number;
   readonly tickMs: number;
@@ -63,6 +65,7 @@ export class Engine {
   #writeCount = 0;
   /** Whether the last of them is in the page cache. */
   #isWritten = false;
+  #isBatchEndDue = false;
   readonly #disk: DiskWatch;
   #stopped = false;
 
@@ -190,6 +193,7 @@ export class Engine {
       partition.noteAppended(entries);
       if (hardState !== undefined) appends.push({ partition: partition.id, hardState, entries });
       else if (entries.length > 0) appends.push({ partition: partition.id, entries });
+      if (entries.length > 0) this.#beginBatch(partition);
       this.#send(partition, output);
       partition.advance(output);
       this.#options.onOutput(partition, output);
@@ -202,6 +206,22 @@ export class Engine {
     this.#isWritten = false;
     const onWritten = (): void => this.#written(appends, isEarly);
     this.#options.store.append(appends, () => this.#durable(appends), { isEarly, onWritten });
+  }
+
+  /** An entry after a pause has gone to all followers. Those that follow it closely are batched. */
+  #beginBatch({ raft }: Partition): void {
+    const { after } = this.#options;
+    if (after === undefined || !raft.beginBatch() || this.#isBatchEndDue) return;
+    this.#isBatchEndDue = true;
+    after(timing.batchMs, () => this.#endBatches());
+  }
+
+  #endBatches(): void {
+    this.#isBatchEndDue = false;
+    const busy = this.#partitions.filter(({ raft }) => raft.endBatch());
+    if (busy.length === 0 || this.#stopped) return;
+    this.drive();
+    for (const partition of busy) this.#beginBatch(partition);
   }
 
   #send({ id, raft }: Partition, { messages }: Output): void {

@@ -348,6 +348,7 @@ export class RunningNode {
       flush: () => this.#loop.flush(),
       onOutput: (partition, output) => this.#cluster?.peers.take(partition, output),
       onProgress: () => this.#handleProgress(),
+      after: (ms, callback) => setTimeout(callback, ms),
       timeEntryTicks: timing.timeEntryTicks,
       tickMs: timing.tickMs,
       heartbeatTicks: timing.heartbeatTicks,

@@ -256,6 +256,8 @@ function becomeLeader(replica: Replica): void {
     reads,
     ticksSinceHeartbeat: 0,
     isSendDue: true,
+    isBatching: false,
+    matchCount: 0,
     earlyIndex: indexOf(0),
     writtenIndex: indexOf(0),
     isWrittenDue: false,

@@ -57,6 +57,8 @@ export class Progress {
   confirmedReadId = 0;
   /** The last `Leadership.announcedIndex` that the follower was sent. */
   announcedIndex = 0;
+  /** `Leadership.matchCount` when the follower reached its `matchIndex`. */
+  matchOrder = 0;
   #state: ProgressState = 'probe';
   #matchIndex = indexOf(0);
   #writtenIndex = indexOf(0);
@@ -112,6 +114,12 @@ export class Progress {
    */
   get isCaughtUp(): boolean {
     return this.#state === 'replicate' && this.#matchIndex >= this.#catchUpIndex;
+  }
+
+  /** Returns whether this follower has acknowledged more than `other`, or the same earlier. */
+  isAheadOf(other: Progress): boolean {
+    if (this.#matchIndex !== other.#matchIndex) return this.#matchIndex > other.#matchIndex;
+    return this.matchOrder < other.matchOrder;
   }
 
   /** Starts the next quorum check period. */

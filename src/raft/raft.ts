@@ -1,4 +1,5 @@
 import { assert, assertNever } from '../base/errors.ts';
+import { endBatch } from './batching.ts';
 import {
   becomeFollower,
   countOwnVote,
@@ -427,6 +428,23 @@ export class Raft {
       lostReads: replica.lostReads.take(emptyOutput.lostReads),
       snapshotRequests: replica.snapshotRequests.take(emptyOutput.snapshotRequests),
     };
+  }
+
+  /**
+   * Holds back further entries from the followers that aren't needed to commit them.
+   *
+   * @returns whether this replica leads such followers. If so, call `endBatch` soon.
+   */
+  beginBatch(): boolean {
+    const { leadership } = this.#replica;
+    if (leadership === undefined || leadership.peers.size < 2) return false;
+    leadership.isBatching = true;
+    return true;
+  }
+
+  /** Adds the entries that were held back to the next output. Returns whether there are any. */
+  endBatch(): boolean {
+    return endBatch(this.#replica);
   }
 
   /** Sends the commit index to the followers, unless a later entry will carry it. */

@@ -55,6 +55,10 @@ export interface Leadership {
   ticksSinceHeartbeat: number;
   /** Whether the next output may have to contain AppendEntries. */
   isSendDue: boolean;
+  /** Whether followers that no commit needs wait for their entries; see `batching.ts`. */
+  isBatching: boolean;
+  /** The number of replies that have advanced a follower's `matchIndex`. */
+  matchCount: number;
   /** The last entry for which a client waits for an early reply; 0 if there is none. */
   earlyIndex: Index;
   /** The last entry that is known to be written by a majority. Advances only for early replies. */

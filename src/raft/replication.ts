@@ -1,5 +1,6 @@
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { waitsForBatch } from './batching.ts';
 import { becomeFollower, restartElectionTimer } from './election.ts';
 import type {
   AppendAccepted,
@@ -50,8 +51,10 @@ export function appendEntry(
 export function sendDueAppends(replica: Replica, leadership: Leadership): void {
   if (!leadership.isSendDue) return;
   leadership.isSendDue = false;
+  const { lastIndex } = replica.log;
   for (const peer of leadership.peers.values()) {
-    while (peer.maySend(replica.log.lastIndex)) sendAppend(replica, peer, limits.appendBytesMax);
+    if (!peer.maySend(lastIndex) || waitsForBatch(replica, leadership, peer)) continue;
+    while (peer.maySend(lastIndex)) sendAppend(replica, peer, limits.appendBytesMax);
   }
 }
 
@@ -77,7 +80,7 @@ function sendAppend(replica: Replica, peer: Progress, bytesMax: number): void {
   }
   const entries = bytesMax === 0 ? noEntries : log.sliceBytes(peer.nextIndex, bytesMax);
   const isEarly = entries.length > 0 && previousIndex < (replica.leadership?.earlyIndex ?? 0);
-  replica.send(peer.id, {
+  const message: AppendEntries = {
     kind: 'append-entries',
     term: replica.term,
     session: peer.session,
@@ -85,8 +88,8 @@ function sendAppend(replica: Replica, peer: Progress, bytesMax: number): void {
     previousTerm,
     entries,
     commitIndex: replica.commitIndex,
-    ...(isEarly && { isEarly }),
-  });
+  };
+  replica.send(peer.id, isEarly ? { ...message, isEarly } : message);
   peer.sent(indexOf(previousIndex + entries.length));
 }
 
@@ -103,6 +106,10 @@ export function receiveAppendAccepted(
     'a follower only matches entries that the leader has',
   );
   peer.isActive = true;
+  if (message.matchIndex > peer.matchIndex) {
+    leadership.matchCount += 1;
+    peer.matchOrder = leadership.matchCount;
+  }
   peer.accepted(message.matchIndex, replica.log.baseIndex);
   leadership.isSendDue = true;
   advanceCommit(replica, leadership);

@@ -24,6 +24,8 @@ export function transferLeadership(replica: Replica, to: ReplicaId): boolean {
   const peer = leadership.peers.get(to);
   if (peer === undefined || !replica.configuration.voters.includes(to)) return false;
   leadership.transfer = { to, ticks: 0 };
+  // The target may be waiting for a batch.
+  leadership.isSendDue = true;
   maybeSendTimeoutNow(replica);
   return true;
 }

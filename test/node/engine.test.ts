@@ -105,11 +105,17 @@ class Machine {
   isStalled = false;
   /** The number of records that were passed to the disk. */
   writeCount = 0;
+  /** Ends the followers' batch. Only a test lets that time pass. */
+  endBatch: (() => void) | undefined;
   #inFlight: (() => void)[] = [];
   #unwritten: (() => void) | undefined;
 
-  constructor(id: number, send: (packet: RaftPacket) => void) {
+  constructor(id: number, send: (packet: RaftPacket) => void, hasBatches: boolean) {
     this.partitions = [partitionOf(id, 0), partitionOf(id, 1)];
+    const after = (ms: number, callback: () => void): void => {
+      expect([ms, this.endBatch]).toEqual([timing.batchMs, undefined]);
+      this.endBatch = callback;
+    };
     this.engine = new Engine({
       partitions: this.partitions,
       store: {
@@ -123,6 +129,7 @@ class Machine {
       flush: () => undefined,
       onOutput: () => undefined,
       onProgress: () => undefined,
+      ...(hasBatches && { after }),
       timeEntryTicks: 20,
       tickMs,
       heartbeatTicks: 3,
@@ -179,16 +186,27 @@ function partitionOf(nodeId: number, id: number): Partition {
 
 /** Three nodes that deliver every message immediately. Node 1 leads. */
 class MachineGroup {
-  readonly machines = [1, 2, 3].map(
-    (id) => new Machine(id, (packet) => this.#network.push(packet)),
-  );
+  readonly machines: readonly Machine[];
   #network: RaftPacket[] = [];
   #timeMs = 0;
 
-  constructor() {
+  constructor({ hasBatches = false } = {}) {
+    const send = (packet: RaftPacket): unknown => this.#network.push(packet);
+    this.machines = [1, 2, 3].map((id) => new Machine(id, send, hasBatches));
     for (const { raft } of this.machines[0]?.partitions ?? []) raft.campaign();
     this.run(1);
     expect(this.leader).toBe(1);
+    this.endBatch();
+    this.endBatch();
+  }
+
+  /** Lets `timing.batchMs` pass on node 1. */
+  endBatch(): void {
+    const leader = this.machine(1);
+    const { endBatch } = leader;
+    leader.endBatch = undefined;
+    endBatch?.();
+    this.settle();
   }
 
   /** Returns the node whose partition serves clients, or 0 if there is none. */
@@ -353,4 +371,70 @@ test('a durable reply never overtakes the sync, and starts no second write', () 
   const before = group.machine(1).writeCount;
   expect([group.grant('b').ready, group.grant('c').ready]).toEqual([false, false]);
   expect(group.machine(1).writeCount).toBe(before + 1);
+});
+
+test('the follower that no commit needs writes a hundred entries at once', () => {
+  const group = new MachineGroup({ hasBatches: true });
+  group.grant('first');
+  const before = group.machines.map(({ writeCount }) => writeCount);
+  for (let at = 0; at < 100; at += 1) expect(group.grant(`lock ${at}`).ready).toBe(true);
+  group.endBatch();
+  const writes = group.machines.map(({ writeCount }, at) => writeCount - (before[at] ?? 0));
+  expect(writes).toEqual([100, 100, 1]);
+  expect(new Set(group.machines.map(({ partition }) => partition.raft.durableIndex)).size).toBe(1);
+});
+
+test('after a pause, no timer runs and every follower gets the next entry at once', () => {
+  const group = new MachineGroup({ hasBatches: true });
+  group.grant('first');
+  group.grant('second');
+  group.endBatch();
+  group.endBatch();
+  expect(group.machine(1).endBatch).toBeUndefined();
+  group.grant('third');
+  expect(new Set(group.machines.map(({ partition }) => partition.raft.durableIndex)).size).toBe(1);
+});
+
+test('if the quick follower stalls, one reply waits for one batch, and no later reply waits', () => {
+  const group = new MachineGroup({ hasBatches: true });
+  group.grant('first');
+  group.machine(2).isStalled = true;
+  const outcome = group.grant('second');
+  expect(outcome.ready).toBe(false);
+  group.endBatch();
+  expect(outcome.ready).toBe(true);
+  for (let at = 0; at < 100; at += 1) expect(group.grant(`lock ${at}`).ready).toBe(true);
+});
+
+test("while the leader's disk is late, both followers get each entry at once", () => {
+  const group = new MachineGroup({ hasBatches: true });
+  group.grant('first');
+  group.machine(1).isStalled = true;
+  const outcome = group.grant('second');
+  group.endBatch();
+  expect(outcome.ready).toBe(true);
+  group.run(2);
+  for (let at = 0; at < 100; at += 1) expect(group.grant(`lock ${at}`).ready).toBe(true);
+});
+
+test('the batched follower applies messages and changes as soon as the batch ends', () => {
+  const group = new MachineGroup({ hasBatches: true });
+  const applied: string[] = [];
+  group.machine(3).partition.onEffect = ({ kind }) => applied.push(kind);
+  group.grant('first');
+  group.grant('second');
+  group.machine(1).partition.keyspace.publish('channel', 'message');
+  group.settle();
+  expect(applied).not.toContain('publish');
+  group.endBatch();
+  expect(applied).toEqual(['put', 'put', 'publish']);
+});
+
+test('a transfer to the batched follower does not wait for the batch', () => {
+  const group = new MachineGroup({ hasBatches: true });
+  group.grant('first');
+  group.grant('second');
+  group.machine(1).partition.raft.transferLeadership(replicaOf(3, 1));
+  group.settle();
+  expect(group.leader).toBe(3);
 });

@@ -197,6 +197,7 @@ export class SimProcess implements DiskUser {
       },
       onOutput: (partition, output) => this.#take(partition, output),
       onProgress: () => this.#loop.requestEnd(),
+      after: (ms, callback) => this.later(ms * 1_000, callback),
       timeEntryTicks: simTiming.timeEntryTicks,
       tickMs: profile.tickMs,
       heartbeatTicks: simTiming.heartbeatTicks,
