@@ -1,10 +1,4 @@
-import {
-  type ConnectOpts,
-  createServer,
-  type Server,
-  Socket,
-  type SocketConstructorOpts,
-} from 'node:net';
+import { createServer, type Server, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import { byteStringOfText } from '../base/byte-string.ts';
@@ -14,6 +8,7 @@ import type { ConnectionServices } from '../connection/connection.ts';
 import { type ErrorReply, encodeReply, error } from '../resp/reply.ts';
 import type { SessionObserver } from '../telemetry/process-observer.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
+import { adoptSocket } from '../transport/socket-adoption.ts';
 import { TlsAcceptor, type TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
 import type { PortShare } from './connection-budget.ts';
 import type { KeepAlive } from './keep-alive.ts';
@@ -403,51 +398,4 @@ export function addressOf(server: Server): { readonly host: string; readonly por
 /** Formats an address as CLIENT LIST shows it. */
 export function textOf(address: string, port: number | undefined): string {
   return `${address.includes(':') ? `[${address}]` : address}:${port ?? 0}`;
-}
-
-/** Receives the first `length` bytes of `buffer`, which is overwritten after the call. */
-type OnBytes = (buffer: Buffer, length: number) => void;
-
-/** The buffer size that Node.js uses for 'data' events. */
-const readBytes = 64 * 1024;
-
-/** Shared by all sockets. `OnBytes` functions must copy the bytes that they keep. */
-const readBuffer = Buffer.allocUnsafeSlow(readBytes);
-
-/**
- * Moves an accepted connection to a socket that reads into a shared buffer and calls `onBytes`
- * instead of emitting 'data'. With many connections, the 'data' event took 8 % of the CPU time of a
- * request, because it allocates a buffer and passes through the stream machinery.
- *
- * Node.js offers this as the `onread` option of `new net.Socket`, but not for sockets that a server
- * accepts. So this function moves the handle to a new socket. The property that holds the handle is
- * undocumented. If it isn't as expected, the function returns `socket` itself. That one emits
- * 'data', so callers must listen for this event too.
- *
- * @param socket a socket accepted in this turn of the event loop, which has read nothing yet
- */
-export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
-  const handle: unknown = Reflect.get(socket, '_handle');
-  if (!readsIntoBuffers(handle)) return socket;
-  const options: SocketConstructorOpts & ConnectOpts & { readonly handle: object } = {
-    handle,
-    allowHalfOpen: socket.allowHalfOpen,
-    onread: {
-      buffer: readBuffer,
-      callback: (length) => {
-        onBytes(readBuffer, length);
-        return true;
-      },
-    },
-  };
-  const adopted = new Socket(options);
-  if (Reflect.get(adopted, '_handle') !== handle) return socket;
-  // Destroy the old socket, which has no connection now, so that the server stops tracking it.
-  Reflect.set(socket, '_handle', null);
-  socket.destroy();
-  return adopted;
-}
-
-function readsIntoBuffers(handle: unknown): handle is object {
-  return typeof handle === 'object' && handle !== null && 'useUserBuffer' in handle;
 }

@@ -202,7 +202,7 @@ export const emptyFrameHead = Buffer.alloc(frameHeaderBytes);
 function sealFrame(frame: Buffer, number: number): void {
   frame.writeUInt32LE(frame.length - frameHeaderBytes, 0);
   frame[4] = frameVersion;
-  frame.writeUInt32LE(checksumOf(frame, number), 5);
+  frame.writeUInt32LE(checksumOf(frame, frame.length, number), 5);
 }
 
 /** Builds a frame with a copy of `body`. */
@@ -213,8 +213,8 @@ export function frameOf(body: Uint8Array, number: number): Buffer {
   return frame;
 }
 
-function checksumOf(frame: Buffer, number: number): number {
-  return crc32c(frame, frameHeaderBytes, frame.length, crc32c(frame, 0, 5, number >>> 0));
+function checksumOf(frame: Buffer, end: number, number: number): number {
+  return crc32c(frame, frameHeaderBytes, end, crc32c(frame, 0, 5, number >>> 0));
 }
 
 /** Splits the received data of one connection into frames. */
@@ -256,15 +256,14 @@ export class FrameReader {
     const frameBytes = frameHeaderBytes + bodyBytes;
     if (this.#byteCount < frameBytes) return undefined;
     const bytes = this.#first(frameBytes);
-    const frame = bytes.subarray(0, frameBytes);
-    if (frame.readUInt32LE(5) !== checksumOf(frame, this.#frameCount)) {
+    if (bytes.readUInt32LE(5) !== checksumOf(bytes, frameBytes, this.#frameCount)) {
       throw violation('frame checksum mismatch');
     }
     this.#frameCount += 1;
     this.#byteCount -= frameBytes;
     if (bytes.length > frameBytes) this.#chunks[0] = bytes.subarray(frameBytes);
     else this.#chunks.shift();
-    return frame.subarray(frameHeaderBytes);
+    return bytes.subarray(frameHeaderBytes, frameBytes);
   }
 
   /** Joins the chunks if necessary, so that the first one has at least `byteCount` bytes. */

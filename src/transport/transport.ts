@@ -12,6 +12,7 @@ import {
 import { DialledLink, IncomingLinks, LinkContext } from './links.ts';
 import type { Packet } from './packet.ts';
 import type { PeerCounts } from './peer-connection.ts';
+import { adoptSocket } from './socket-adoption.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
 import type { PeerTls, TransportEvents, TransportOptions, TransportPort } from './types.ts';
 
@@ -134,7 +135,7 @@ export class Transport implements TransportPort {
     // The client may have disconnected before the connection was accepted.
     if (this.#closed || remoteAddress === undefined) return void socket.destroy();
     const handshakes = this.#handshakes;
-    if (handshakes === undefined) return this.#incoming.add(socket, remoteAddress);
+    if (handshakes === undefined) return this.#incoming.add(adopted(socket), remoteAddress);
     if (handshakes.size >= limits.peerHandshakeCountMax) handshakes.endOldest(0);
     handshakes.add(socket);
   }
@@ -186,6 +187,14 @@ export class Transport implements TransportPort {
 const lateMs = 100;
 
 const backlog = 511;
+
+/** Emits 'data' without Node's stream buffer, and without a memory allocation for each frame. */
+function adopted(socket: Socket): Socket {
+  const stream = adoptSocket(socket, (buffer, length) => {
+    stream.emit('data', Buffer.from(buffer.subarray(0, length)));
+  });
+  return stream;
+}
 
 async function listening({ host, port }: PeerHost): Promise<Server> {
   const server = createServer({ noDelay: true });

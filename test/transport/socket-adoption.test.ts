@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect, createServer, Socket } from 'node:net';
 import { afterEach, describe, expect, test } from 'vitest';
-import { adoptSocket } from '../../src/server/listener.ts';
+import { adoptSocket } from '../../src/transport/socket-adoption.ts';
 
 /** Both ends of a connection. */
 interface Pair {
