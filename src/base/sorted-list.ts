@@ -26,6 +26,8 @@ export class SortedList<Item> implements Iterable<Item> {
   }
 
   add(item: Item): void {
+    const { last } = this;
+    if (last !== undefined && this.#compare(last, item) < 0) return void this.#items.push(item);
     const at = this.#positionOf(item);
     if (this.#items[at] === item) return;
     // Most lists never get a second item, and `splice` would reserve room for 17.
@@ -35,7 +37,7 @@ export class SortedList<Item> implements Iterable<Item> {
   }
 
   delete(item: Item): void {
-    const at = this.#positionOf(item);
+    const at = this.first === item ? this.#start : this.#positionOf(item);
     if (this.#items[at] !== item) return;
     if (at === this.#start) this.#items[this.#start++] = undefined;
     else this.#items.splice(at, 1);

@@ -141,8 +141,9 @@ export class WaitQueue {
   add(request: WaitingRequest): void {
     const { command, work } = request;
     const { db } = work;
-    const keys = new Set(keysOfWait(request));
-    const queues = Array.from(keys, (key) => this.find(db, key) ?? this.#emptyQueue(db, key));
+    const keys = keysOfWait(request);
+    const distinct = keys.length > 1 ? [...new Set(keys)] : keys;
+    const queues = distinct.map((key) => this.find(db, key) ?? this.#addQueue(db, key));
     this.#followTerm();
     if (this.size === 0) {
       // The command has seen all changes so far.
@@ -158,7 +159,6 @@ export class WaitQueue {
     const place: Place = { request, queues, arrival: this.#lastId, owner, party: undefined };
     this.#byId.set(work.requestId, place);
     for (const queue of queues) {
-      this.#byKey.set(nameOf(queue), queue);
       enter(queue, place);
       // Requests that waited at an earlier leader arrive in any order.
       if (queue.places.last !== place && this.#isShared(queue)) this.#changed.add(queue);
@@ -301,9 +301,9 @@ export class WaitQueue {
     if (request?.state === 'parked') request.finish(NONE);
   }
 
-  #emptyQueue(db: number, key: ByteString): KeyQueue {
+  #addQueue(db: number, key: ByteString): KeyQueue {
     this.#lastId += 1;
-    return {
+    const queue: KeyQueue = {
       id: this.#lastId,
       db,
       key,
@@ -312,6 +312,8 @@ export class WaitQueue {
       byOwner: new ChurnMap(),
       reentrant: emptyLine(),
     };
+    this.#byKey.set(nameOf(queue), queue);
+    return queue;
   }
 
   #noteChange(queue: KeyQueue, effect: KeyEffect): void {

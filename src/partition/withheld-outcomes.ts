@@ -63,6 +63,7 @@ export class WithheldOutcomes {
 
   /** Ends the turn. Its outcomes wait for the entry at `index`, and for the read round, if any. */
   seal({ sinceMs: nowMs, index, readId, isEarly }: Omit<Held, 'outcomes'>): void {
+    if (this.turnIsEmpty) return;
     this.keepOpen(nowMs);
     for (const { sinceMs, outcomes } of this.#open) {
       this.#held.push({ sinceMs, outcomes, index, readId, isEarly });
@@ -105,6 +106,7 @@ export class WithheldOutcomes {
    * confirmed. The others keep waiting.
    */
   releaseEarly(writtenIndex: number): void {
+    if (writtenIndex === 0) return;
     for (const [at, held] of this.#held.entries()) {
       if (held.index > writtenIndex) return;
       if (!held.isEarly || !this.#isConfirmed(held)) continue;
