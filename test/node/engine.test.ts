@@ -395,7 +395,7 @@ test('after a pause, no timer runs and every follower gets the next entry at onc
   expect(new Set(group.machines.map(({ partition }) => partition.raft.durableIndex)).size).toBe(1);
 });
 
-test('if the quick follower stalls, one reply waits for one batch, and no later reply waits', () => {
+test('if the quick follower stalls, only one reply waits for a batch', () => {
   const group = new MachineGroup({ hasBatches: true });
   group.grant('first');
   group.machine(2).isStalled = true;
