@@ -78,7 +78,7 @@ export class GrantCache {
   }
 }
 
-function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
+export function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
   const name = holder.name.slice(0, limits.forwardedNameBytesMax);
   return packedGrantOf(`${id} ${sinceMs} ${addressWithUser(holder)} ${name}`);
 }
