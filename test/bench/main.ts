@@ -55,8 +55,7 @@ async function run(options: BenchOptions): Promise<boolean> {
   try {
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
-      await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
-      return true;
+      return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
     }
     if (options.parts === 'failover') {
       const failover = await runFailoverPart(options, { folder, print, progress });

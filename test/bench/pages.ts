@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { repositoryFolder } from '../harness/product.ts';
 import { type Bar, drawChart } from './chart.ts';
 import type { CollectionResults } from './collections.ts';
-import { type NodeCosts, sustainedPerSecond } from './sizing.ts';
 import {
   type EntrantName,
   type Figure,
@@ -155,31 +154,19 @@ function loadBlock(results: TargetResults): string {
   return markdown([['clients of', 'busiest load process', 'CPU µs of the load'], ...lines]);
 }
 
+/** Gives half of each measured rate, rounded down to one digit. */
 function sizingBlock(results: TargetResults): string {
-  const costs: NodeCosts = {
-    single: get(results, 'set', 'cpuMicros'),
-    leader: get(results, 'leader', 'leaderMicros'),
-    forwardedLeader: get(results, 'follower', 'leaderMicros'),
-    follower: get(results, 'leader', 'followerMicros'),
-    forwarder: get(results, 'follower', 'forwarderMicros'),
-  };
-  const rounded = (perSecond: number): string => format(Number(perSecond.toPrecision(2)));
-  const lines = [false, true].flatMap((isPartitioned) =>
-    [false, true].map((isRouted) => [
-      `${isPartitioned ? 'a partition per node' : 'one partition'}, ` +
-        `clients on ${isRouted ? 'the leaders' : 'all nodes'}`,
-      ...[3, 5].map((nodeCount) =>
-        rounded(sustainedPerSecond(costs, { nodeCount, isPartitioned, isRouted })),
-      ),
-    ]),
-  );
-  const ceiling = rounded(1e6 / costs.follower);
-  const { single, leader, forwardedLeader, follower, forwarder } = costs;
-  const inputs = { S: single, L: leader, R: forwardedLeader, F: follower, W: forwarder };
-  const named = Object.entries(inputs).map(([name, micros]) => `*${name}* = ${format(micros)} µs`);
-  const header = ['commands per second, calculated', 'three machines', 'five machines'];
-  const table = markdown([header, ...lines, ['the ceiling, 1 / *F*', ceiling, ceiling]]);
-  return `${table}\n\nThe inputs are ${named.join(', ')}.`;
+  const layouts = [
+    ['set', 'one node'],
+    ['leader', 'three nodes, clients on the leader'],
+    ['cluster', 'three nodes, clients on all nodes'],
+  ] as const;
+  const lines = layouts.map(([name, label]) => {
+    const half = get(results, name, 'perSecond') / 2;
+    const unit = 10 ** Math.floor(Math.log10(half));
+    return [label, format(Math.floor(half / unit) * unit)];
+  });
+  return markdown([['layout', 'commands per second to plan with'], ...lines]);
 }
 
 function collectionBlock({ machine, options }: Saved, results: CollectionResults): string {

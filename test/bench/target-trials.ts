@@ -30,7 +30,7 @@ export interface Trial {
 }
 
 /** Like Redisson's reentrant lock. Releases the lock if the owner holds it, or else takes it. */
-const hashLockScript = `
+export const hashLockScript = `
 if redis.call('hexists', KEYS[1], ARGV[2]) == 1 then
   if redis.call('hincrby', KEYS[1], ARGV[2], -1) > 0 then return 0 end
   redis.call('del', KEYS[1])
@@ -53,22 +53,32 @@ const waiterCount = 100;
 const hourMs = '3600000';
 const waitMsMax = 120_000;
 
+type Job = Omit<RedisBenchmarkJob, 'port' | 'requestCount'>;
+
+export function setJob(depth: number): Job {
+  const command = ['SET', 'l:__rand_int__', 'o__rand_int__', 'NX', 'PX', '1000'];
+  return { depth, keyCount: 1_000_000_000, command };
+}
+
+const hashOwner = '6f1c0b52-7d0e-4c58-9a43-2f6e1d8b7a90:1';
+
+export const scriptJob: Job = {
+  depth: 16,
+  keyCount: 100_000,
+  command: ['EVALSHA', sha1Hex(hashLockScript), '1', 'l:__rand_int__', '30000', hashOwner],
+};
+
 /** Takes locks that are never released. The CPU time includes the expiry of all of them. */
 export async function setTrial(setting: TrialSetting, depth: number): Promise<Trial> {
-  const command = ['SET', 'l:__rand_int__', 'o__rand_int__', 'NX', 'PX', '1000'];
   return await withServer(setting, async (server) =>
-    redisBenchmarkLoad(server, { depth, keyCount: 1_000_000_000, command }, () =>
-      untilKeyCount(server, 0),
-    ),
+    redisBenchmarkLoad(server, setJob(depth), () => untilKeyCount(server, 0)),
   );
 }
 
 export async function scriptTrial(setting: TrialSetting): Promise<Trial> {
-  const owner = '6f1c0b52-7d0e-4c58-9a43-2f6e1d8b7a90:1';
-  const command = ['EVALSHA', sha1Hex(hashLockScript), '1', 'l:__rand_int__', '30000', owner];
   return await withServer(setting, async (server, connect) => {
     await send(await connect(), 'SCRIPT', 'LOAD', hashLockScript);
-    return redisBenchmarkLoad(server, { depth: 16, keyCount: 100_000, command });
+    return redisBenchmarkLoad(server, scriptJob);
   });
 }
 
@@ -187,7 +197,7 @@ async function withServer(
 /** redis-benchmark has no time limit, so the previous rate determines the number of requests. */
 function redisBenchmarkLoad(
   server: ServerProcess,
-  job: Omit<RedisBenchmarkJob, 'port' | 'requestCount'>,
+  job: Job,
   settle?: () => Promise<void>,
 ): Trial['measure'] {
   const { port } = server;

@@ -3,7 +3,6 @@ import { drawChart } from './chart.ts';
 import { parseOptions } from './options.ts';
 import { replaceBlocks } from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
-import { sustainedPerSecond } from './sizing.ts';
 import { findRatio } from './target-results.ts';
 
 test('--rows selects rows of --targets, and rejects unknown ones', () => {
@@ -24,18 +23,6 @@ test('ratios are taken within each round', () => {
   const row = { Fencepost: samples(10, 20, 90), Redis: samples(20, 10, 30) };
   expect(findRatio(row, 'Fencepost', 'perSecond')).toBe(2);
   expect(findRatio({ Fencepost: row.Fencepost }, 'Fencepost', 'perSecond')).toBeUndefined();
-});
-
-test.each([
-  [3, false, true, 40],
-  [5, false, true, 60],
-  [3, false, false, 30],
-  [3, true, true, 20],
-  [3, true, false, 70 / 3],
-])('sizing: %i nodes, partitioned %s, routed %s', (nodeCount, isPartitioned, isRouted, micros) => {
-  const costs = { single: 20, leader: 40, forwardedLeader: 25, follower: 10, forwarder: 40 };
-  const perSecond = sustainedPerSecond(costs, { nodeCount, isPartitioned, isRouted });
-  expect(perSecond).toBeCloseTo(1e6 / micros);
 });
 
 test('a report replaces only the blocks for which it has results', () => {

@@ -3,6 +3,7 @@ import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
+import { measureRebuilds, rebuildShareMax } from './rebuilds.ts';
 import { clusterTrial } from './target-clusters.ts';
 import { type RowName, type RowResult, rowTable, type TargetResults } from './target-results.ts';
 import {
@@ -58,7 +59,11 @@ export function findValkeyVersion(): string | undefined {
   return /v=(\S+)/.exec(stdout ?? '')?.[1];
 }
 
-/** Measures the selected rows, each on new servers. Calls `save` after every row. */
+/**
+ * Measures the selected rows, each on new servers. Calls `save` after every row.
+ *
+ * @returns false if V8 rebuilds objects under the pipelined loads
+ */
 export async function measureTargets(
   options: BenchOptions,
   context: {
@@ -67,7 +72,7 @@ export async function measureTargets(
     readonly print: (text: string) => void;
     readonly save: (results: TargetResults) => Promise<void>;
   },
-): Promise<void> {
+): Promise<boolean> {
   const { compared, leases } = options;
   const entrants: Entrant[] = [
     { name: 'Fencepost', kind: 'fencepost', ...(compared && { build: compared[1] }) },
@@ -84,6 +89,11 @@ export async function measureTargets(
     context.print(`${rowTable(name, row)}\n`);
     await context.save({ leases, rows });
   }
+  if (!options.rows.includes('pipelined')) return true;
+  const share = await measureRebuilds(join(context.folder, 'rebuilds'), compared?.[1]);
+  const verdict = share > rebuildShareMax ? '; find them with node --trace-migration' : '';
+  context.print(`objects that V8 rebuilds per command: ${share.toFixed(3)}${verdict}\n`);
+  return share <= rebuildShareMax;
 }
 
 async function measureRow(
