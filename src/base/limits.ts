@@ -28,7 +28,7 @@ export const limits = {
   leaseObjectCountMax: 262_144,
   leaseObjectCountMin: 256,
   /** A lease is packed if it hasn't been used for this many ticks, or at most twice as many. */
-  packingTicks: 30,
+  packingTicks: 100,
   /** Maximum time to live of a lock that may use the memory reserve. */
   lockMsMax: 3_600_000,
   /** Maximum number of arguments in a request. Redis allows 1,048,576. */

@@ -10,7 +10,8 @@ import {
   type CommandRunner,
   examineObservation,
   examineOwners,
-  isRoutineRelease,
+  isRoutine,
+  noteExpiry,
 } from './examination.ts';
 import type { DoctorEvent } from './finding.ts';
 import { Groups } from './groups.ts';
@@ -101,8 +102,8 @@ export class Doctor implements LockWatcher, DoctorState {
   end(runner: CommandRunner, keys?: readonly ByteString[], redlock?: RedlockReport): void {
     const observations = this.#observations;
     const mayBeLate = keys === undefined ? !this.lapses.isEmpty : this.lapses.hasAny(keys);
-    const isRoutine = observations.length === 0 && !mayBeLate && redlock === undefined;
-    const request = isRoutine ? undefined : this.#findRequest();
+    const isPlain = observations.length === 0 && !mayBeLate && redlock === undefined;
+    const request = isPlain ? undefined : this.#findRequest();
     // The dry runs of the examination are neither observed nor guarded.
     this.cancel();
     if (request === undefined) return;
@@ -160,12 +161,12 @@ export class Doctor implements LockWatcher, DoctorState {
 
   observe(seen: Observation | Withheld): void {
     if (this.#work === undefined || this.#keyspace === undefined) return;
-    const isRoutine =
-      seen.kind === 'change' &&
-      seen.change === 'release' &&
-      isRoutineRelease(this, this.#work.caller, seen.lease, this.#keyspace.nowMs);
-    const hasRoom = this.#observations.length < limits.observationCountMax;
-    if (!isRoutine && hasRoom) this.#observations.push(seen);
+    const { nowMs } = this.#keyspace;
+    if (seen.kind === 'change' && isRoutine(this, this.#work.caller, seen, nowMs)) {
+      noteExpiry(this, seen, nowMs);
+    } else if (this.#observations.length < limits.observationCountMax) {
+      this.#observations.push(seen);
+    }
   }
 
   isCacheFill(key: ByteString): boolean {

@@ -38,19 +38,32 @@ export interface CommandRunner {
 
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 
-/** Returns whether a release is one that no rule concerns, as nearly all are. */
-export function isRoutineRelease(
+/** Returns whether a change is one that no rule concerns, as nearly all releases and renewals. */
+export function isRoutine(
   { lapses, recent }: DoctorState,
   caller: Holder,
-  lease: Lease,
+  { lease, change }: ObservedChange,
   nowMs: number,
 ): boolean {
   const { key, token } = lease;
+  if (change === 'replace' || change === 'shorten') return false;
   if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
   const isKnown =
-    isGrantTo(lease, caller) || recent.areRelated(peerAddressOf(lease), caller.peerAddress);
+    change === 'extend' ||
+    isGrantTo(lease, caller) ||
+    recent.areRelated(peerAddressOf(lease), caller.peerAddress);
   return isKnown && !recent.hasRead(caller, key, token, nowMs);
 }
+
+/** Remembers the new expiry of a lease that stays, unless a script is still creating it. */
+export function noteExpiry({ recent }: DoctorState, seen: ObservedChange, nowMs: number): void {
+  const { lease, expiresAtMs } = seen;
+  if (expiresAtMs === NEVER || (lease.expiresAtMs === NEVER && grantedAtMs(lease) === nowMs))
+    return;
+  recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs });
+}
+
+type ObservedChange = Extract<Observation, { kind: 'change' }>;
 
 /** No time to live is longer than the whole lease. */
 function mayBeClose(lease: Lease, nowMs: number): boolean {
@@ -115,17 +128,13 @@ function isNamedBy(request: ClientRequest, call: Call, lapse: Lapse): boolean {
   return isSameClient(holder, request.sender) || owners.some(looksRandom);
 }
 
-function examineChange(report: Reporter, seen: Extract<Observation, { kind: 'change' }>): void {
+function examineChange(report: Reporter, seen: ObservedChange): void {
   const { request } = report;
-  const { keyspace, state } = request;
-  const { lease, expiresAtMs } = seen;
+  const { lease, change } = seen;
   const suspicion = request.suspect(lease);
-  if (suspicion === undefined) examineOrdinary(report, lease, seen.change);
+  if (suspicion === undefined) examineOrdinary(report, lease, change);
   else if (suspicion.isCertain) examineTaking(report, lease, suspicion.lapse);
-  const isNew = grantedAtMs(lease) === keyspace.nowMs && lease.expiresAtMs === NEVER;
-  if (expiresAtMs !== NEVER && !isNew) {
-    state.recent.noteExtension(lease.key, { atMs: keyspace.nowMs, expiresAtMs });
-  }
+  noteExpiry(request.state, seen, request.keyspace.nowMs);
 }
 
 function examineTaking(report: Reporter, lease: Lease, lapse: Lapse): void {
