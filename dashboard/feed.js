@@ -30,7 +30,7 @@ export function isForbidden(error) {
 }
 
 /** The database that the page shows. */
-export const shownDb = Number(new URLSearchParams(location.search).get('db'));
+export const shownDb = Number(new URLSearchParams(globalThis.location?.search).get('db'));
 
 /**
  * Returns the URL of a resource. `?db=1` in the address of the page selects a database.
@@ -40,7 +40,7 @@ export const shownDb = Number(new URLSearchParams(location.search).get('db'));
 export function urlOf(path) {
   // `origin` contains no password.
   const url = new URL(path, location.origin + location.pathname);
-  const db = new URLSearchParams(location.search).get('db');
+  const db = new URLSearchParams(globalThis.location?.search).get('db');
   // `searchParams` would replace the bytes in the query that aren't UTF-8.
   if (db !== null) url.search += `${url.search && '&'}db=${encodeURIComponent(db)}`;
   return url;
