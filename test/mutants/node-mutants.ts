@@ -65,6 +65,11 @@ export const nodeMutants: readonly Mutant[] = [
         from: 'disk.fdatasync(segment.file, synced);',
         to: 'synced(null);',
       },
+      {
+        file: 'src/store/log-writer.ts',
+        from: 'this.#writeThrough(file, next);',
+        to: 'this.#writeThrough(segment.file, next);',
+      },
     ],
   },
   {
