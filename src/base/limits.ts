@@ -255,6 +255,8 @@ export const limits = {
   /** Leases with at most this time to live count only towards `checkpointKeyCountMax`. */
   briefLeaseMs: 45_000,
   checkpointKeyCountMax: 400_000,
+  /** A checkpoint first adds the young leases to its digest, so many in each turn. */
+  digestedLeasesPerTurn: 2_048,
   /** Number of keys that a checkpoint encodes per turn. It ends earlier after this many bytes. */
   checkpointKeysPerTurn: 500,
   checkpointBytesPerTurn: 1024 * 1024,

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { type ByteString, bytesOf } from '../base/byte-string.ts';
 import { FencepostError } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import { checkVersion, keyspaceVersions } from '../base/versions.ts';
 import type { Changes } from './changes.ts';
 import {
@@ -16,7 +17,6 @@ import {
   databaseCountWithHidden,
   type StoredTokens,
 } from './committed-state.ts';
-import type { PendingDigest } from './digest.ts';
 import { decodeLease, type ElementSource, encodeLease } from './effect.ts';
 import { type Lease, type Token, tokenOf } from './lease.ts';
 
@@ -29,7 +29,8 @@ import { type Lease, type Token, tokenOf } from './lease.ts';
  * at the time of the checkpoint; see `Changes.freeze`.
  */
 interface StateCheckpoint {
-  /** Reading it before the rows takes long, because they complete the digest in steps. */
+  /** Does a part of the work for `meta`. Returns whether it is complete. */
+  prepare(): boolean;
   readonly meta: Buffer;
   readonly changes: Iterable<readonly [Buffer, Buffer | undefined]>;
   /**
@@ -57,6 +58,7 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
   const { lastToken, tokenCeiling, hasElementRows } = committed;
   const digest = committed.takeDigest();
   return {
+    prepare: () => digest.advance(limits.digestedLeasesPerTurn),
     get meta() {
       return encodeMeta(
         { lastToken, tokenCeiling, flushedTokens },
@@ -64,7 +66,7 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
         hasElementRows,
       );
     },
-    changes: rowsOf(leases, scripts, digest),
+    changes: rowsOf(leases, scripts),
     isObsolete: hasFlushedRows ? (row) => isFlushed(row, flushedTokens) : undefined,
   };
 }
@@ -164,17 +166,12 @@ function leaseOfRow([rowKey, value]: Row, findElements?: ElementSource): Lease {
   return decodeLease(rowKey[1] ?? 0, rowKey.toString('latin1', 2), value, findElements);
 }
 
-/** Most leases that the digest lacks have changed, so it is complete long before the last row. */
-const digestedPerRow = 8;
-
 function* rowsOf(
   databases: readonly (Changes | undefined)[],
   scripts: readonly (readonly [ByteString, ByteString | undefined])[],
-  digest: PendingDigest,
 ): Iterable<readonly [Buffer, Buffer | undefined]> {
   for (const [db, changes] of databases.entries()) {
     for (const { key, lease, stored } of changes?.read() ?? []) {
-      digest.advance(digestedPerRow);
       yield [leaseRowKey(db, key), lease === undefined ? undefined : encodeLease(lease)];
       if (stored !== lease?.elements) yield* elementRowsOf(db, stored, lease?.elements);
     }

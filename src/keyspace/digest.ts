@@ -53,12 +53,11 @@ export class PendingDigest {
     this.#leases.push(lease);
   }
 
-  advance(count: number): void {
-    for (let left = count; left > 0; left -= 1) {
-      const lease = this.#leases.pop();
-      if (lease === undefined) return;
-      this.#hash.add(lease);
-    }
+  /** Hashes up to so many leases. Returns whether none is left. */
+  advance(count: number): boolean {
+    const leases = this.#leases;
+    for (const lease of leases.splice(Math.max(0, leases.length - count))) this.#hash.add(lease);
+    return leases.length === 0;
   }
 
   finish(): string {

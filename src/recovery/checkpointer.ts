@@ -41,7 +41,7 @@ export class Checkpointer {
   readonly #lastIndexes = new Map<number, Index>();
   #count = 0;
   #isStopped = false;
-  /** Continues the running checkpoint, if it waits for the log. */
+  /** Continues the running checkpoint, if it waits for the log or its digest. */
   #retry: (() => void) | undefined;
 
   constructor(
@@ -148,16 +148,12 @@ export class Checkpointer {
       const configuration = raft.configurationAt(index);
       const place = { partition: id, index, term, timeMs };
       const isCancelled = (): boolean => this.#isStopped;
-      const checkpoint = {
-        ...place,
-        get meta() {
-          return encodeCheckpointMeta({ configuration, keyspace: taken.meta });
-        },
-        changes,
-        isObsolete,
-        isCancelled,
-      };
-      await this.#storeAfterLog(partition, checkpoint);
+      await this.#storeWhenReady(partition, () => {
+        // A leader may have applied entries that its own log still lacks. The log must come first.
+        if (!taken.prepare() || raft.durableIndex < index) return undefined;
+        const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });
+        return { ...place, meta, changes, isObsolete, isCancelled };
+      });
       if (this.#isStopped) return;
       // Keep the entries since the previous checkpoint, so that a follower that lags slightly
       // doesn't need a snapshot. Also keep the entries after any snapshot in flight.
@@ -172,15 +168,16 @@ export class Checkpointer {
     }
   }
 
-  /** A leader may have applied entries that its own log still lacks. The log must come first. */
-  #storeAfterLog(partition: Partition, checkpoint: Checkpoint): Promise<void> {
-    const { keyspace, raft } = partition;
+  /** @param prepare called in every turn, until it returns the checkpoint */
+  #storeWhenReady(partition: Partition, prepare: () => Checkpoint | undefined): Promise<void> {
+    const { keyspace } = partition;
     return new Promise((resolve) => {
       this.#retry = (): void => {
         const isObsolete = this.#isStopped || partition.keyspace !== keyspace;
-        if (!isObsolete && raft.durableIndex < checkpoint.index) return;
+        const checkpoint = isObsolete ? undefined : prepare();
+        if (!isObsolete && checkpoint === undefined) return;
         this.#retry = undefined;
-        resolve(isObsolete ? undefined : this.#store.checkpoint(checkpoint));
+        resolve(checkpoint && this.#store.checkpoint(checkpoint));
       };
       this.#retry();
     });

@@ -113,7 +113,7 @@ export class State {
     checkpoint: Checkpoint,
     known: StoredCheckpoint | undefined,
   ): Promise<StoredCheckpoint | undefined> {
-    const { partition, index, term, timeMs } = checkpoint;
+    const { partition, index, term, timeMs, meta } = checkpoint;
     const digest = known?.digest.copy() ?? new RowDigest();
     const generation = known?.generation ?? 0;
     const seen = new Set<string>();
@@ -134,8 +134,7 @@ export class State {
       bytes = 0;
     }
     await this.#add(batch, slice, digest);
-    // The metadata is quick to read only after the changes.
-    const stored = { index, term, timeMs, meta: checkpoint.meta, generation, digest };
+    const stored = { index, term, timeMs, meta, generation, digest };
     batch.put(metaKey(partition), encodeMeta(partition, stored));
     await batch.write();
     return stored;

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { StateHash } from '../../src/keyspace/digest.ts';
+import { PendingDigest, StateHash } from '../../src/keyspace/digest.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 
 const lease = leaseOf({
@@ -21,6 +21,16 @@ test('hashes match those in existing checkpoints', () => {
   hash.remove(lease);
   hash.add(longLease);
   expect(hash.digest).toBe('3ac47083a465b07e');
+});
+
+test('a digest that is computed in steps equals the one that is computed at once', () => {
+  const [hash, pending] = [new StateHash(), new PendingDigest()];
+  for (const key of 'abcde') {
+    hash.add({ ...lease, key });
+    pending.addLease({ ...lease, key });
+  }
+  expect([2, 2, 2].map((count) => pending.advance(count))).toEqual([false, false, true]);
+  expect(pending.finish()).toBe(hash.digest);
 });
 
 test('a hash and a string with the same bytes have different hashes', () => {

@@ -13,7 +13,7 @@ export const healthMutants: readonly Mutant[] = [
   }),
   mutant('checkpoint-before-log', "a checkpoint gets ahead of the leader's own log", {
     file: 'src/recovery/checkpointer.ts',
-    from: 'raft.durableIndex < checkpoint.index',
+    from: 'raft.durableIndex < index',
     to: 'false',
   }),
   mutant('slow-leader-stays', 'a leader with a slow disk keeps its partitions', {

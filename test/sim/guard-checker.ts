@@ -126,6 +126,7 @@ export class GuardChecker {
     for (const effect of effects) {
       if (effect.kind === 'force' || (effect.kind === 'actor' && cause === undefined))
         cause = effect;
+      if (effect.kind === 'flush') cause = undefined;
       if (!isKeyEffect(effect)) continue;
       const { key } = keyOf(effect);
       if (isCarelessKey(key)) {

@@ -21,7 +21,7 @@ import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
 import { commands, SimServer } from './sim-server.ts';
-import { type OnReply, SimSocket } from './sim-socket.ts';
+import { type OnReply, SimSocket, type SimSocketOptions } from './sim-socket.ts';
 import { hostOf } from './sim-transport.ts';
 import { watchAppends, watchCheckpoints, watchSnapshots } from './watched-store.ts';
 
@@ -220,10 +220,17 @@ export class SimProcess implements DiskUser {
   }
 
   /** Sends one request on its own connection, from the same machine. */
-  ask(args: readonly string[], onReply: OnReply): SimSocket {
+  ask(args: readonly string[], onReply: OnReply, onSent?: SimSocketOptions['onSent']): SimSocket {
     const { scheduler, prng } = this.#options;
     const findProcess = () => (this.#router === undefined ? undefined : this);
-    const socket = new SimSocket({ scheduler, prng, delayMicrosMax: 0, findProcess, events: {} });
+    const socket = new SimSocket({
+      scheduler,
+      prng,
+      delayMicrosMax: 0,
+      findProcess,
+      events: {},
+      ...(onSent && { onSent }),
+    });
     socket.send(args, (reply, span) => {
       socket.close();
       onReply(reply, span);

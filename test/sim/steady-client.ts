@@ -83,11 +83,15 @@ export class SteadyClient {
     const timer = scheduler.after(3 * replyMsMax * 1_000, () => done(undefined, sentMs));
     const { process } = this.#node;
     if (process?.partitions === undefined) return;
-    process.ask(args, (reply) => {
-      if (scheduler.nowMs - sentMs >= 3 * replyMsMax) return;
-      timer.cancel();
-      done(reply, sentMs);
-    });
+    process.ask(
+      args,
+      (reply) => {
+        if (scheduler.nowMs - sentMs >= 3 * replyMsMax) return;
+        timer.cancel();
+        done(reply, sentMs);
+      },
+      this.#world.findings.watch(undefined),
+    );
   }
 
   #wasExcusedSince(sinceMs: number): boolean {

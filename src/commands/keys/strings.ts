@@ -1,4 +1,4 @@
-import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { asciiUpper, type ByteString, copyPrefix } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { isCollection, type Lease, NEVER } from '../../keyspace/lease.ts';
@@ -525,7 +525,9 @@ const getrange: Command = {
     if (isCollection(lease)) return WRONG_TYPE;
     const value = lease?.value ?? '';
     if (start < 0 && end < 0 && start > end) return bulk('');
-    return bulk(value.slice(offsetOf(start, value), offsetOf(end, value) + 1));
+    const part = value.slice(offsetOf(start, value), offsetOf(end, value) + 1);
+    // A script may store the part, which must not keep the whole value in memory.
+    return bulk(copyPrefix(part, part.length));
   },
 };
 
