@@ -24,7 +24,7 @@ export const limits = {
    * heap, which has no reserve.
    */
   lockBytesMax: 448,
-  /** The short leases of a node that may be objects, and those of a database; see `LeaseRows`. */
+  /** How many short leases of a node may be objects, and of a new database; see `LeaseRows`. */
   leaseObjectCountMax: 262_144,
   leaseObjectCountMin: 256,
   /** A lease is packed if it hasn't been used for this many ticks, or at most twice as many. */

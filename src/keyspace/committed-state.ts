@@ -61,8 +61,8 @@ export class CommittedState {
   /** Whether checkpoints may contain rows of elements, which older builds can't read. */
   hasElementRows = false;
 
-  /** The number of short leases that may be objects. The databases share it by their size. */
-  objectCountMax = 0;
+  /** The number of short leases that may be objects. Half of it is shared by size. */
+  objectCountMax: number = limits.leaseObjectCountMin;
 
   /** The number of databases for SELECT. */
   readonly databaseCount: number;
@@ -215,7 +215,9 @@ export class CommittedState {
   packUnused(): void {
     const used = this.#databases.filter((database) => database !== EMPTY);
     const total = used.reduce((sum, { size }) => sum + size, 1);
-    for (const database of used) database.packUnused((this.objectCountMax * database.size) / total);
+    for (const database of used) {
+      database.packUnused((this.objectCountMax * (database.size / total + 1 / used.length)) / 2);
+    }
   }
 
   /** Returns the effect that an edit stands for, if it is the next one to be applied. */
@@ -493,7 +495,7 @@ export class Database {
   }
 
   packUnused(objectCountMax: number): void {
-    this.#rows.objectCountMax = Math.max(limits.leaseObjectCountMin, objectCountMax);
+    this.#rows.objectCountMax = objectCountMax;
     this.#rows.packUnused();
   }
 

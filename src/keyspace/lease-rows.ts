@@ -357,8 +357,9 @@ export const UNSCHEDULED = -1;
 /** The address of a lease that isn't packed. */
 const NO_SLOT = -1;
 
-/** The states of a row. It is free, long or only packed; or its object was used lately, or not. */
+/** The state of a row with nothing to pack: it is free, long, or has no object. */
 const SETTLED = 0;
+/** The states of an object that has been used since the last sweep, and of one that hasn't. */
 const USED = 1;
 const IDLE = 2;
 

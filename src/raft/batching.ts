@@ -36,7 +36,7 @@ export function endBatch({ leadership, log }: Replica): boolean {
   return false;
 }
 
-/** Whether acknowledgements don't show which followers the next reply or a transfer waits for. */
+/** Returns whether a reply or a transfer may depend on any follower, not only the quickest. */
 function needsEveryFollower(replica: Replica, leadership: Leadership): boolean {
   const isOwnDiskLate = replica.durability.durableIndex < replica.commitIndex;
   const isChanging = isJoint(replica.configuration) || !replica.isVoter;

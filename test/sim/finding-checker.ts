@@ -3,6 +3,7 @@ import { assertNever } from '../../src/base/errors.ts';
 import type { Finding } from '../../src/doctor/finding.ts';
 import { decodeNote, type LapseUpdate, type Note, noteChannel } from '../../src/doctor/note.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import type { OwnedHold } from '../../src/keyspace/hold.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
@@ -212,8 +213,11 @@ function hasCloseCall(versions: readonly Version[], { index, timeMs }: Entry): b
   return versions.some((version, at) => {
     if (version.index !== index || version.isExpiry) return false;
     return holdsOf(versions[at - 1]?.lease).some((hold) => {
+      // While the disk hangs, a command runs long before its entry gets a time.
       const set = findStart(versions, hold);
-      return 10 * (hold.expiresAtMs - timeMs) < hold.expiresAtMs - (set?.timeMs ?? timeMs) + 10;
+      const earlier = versions.findLast((each) => each.index < (set?.index ?? index));
+      const setMs = Math.max(grantedAtMs(hold), earlier?.timeMs ?? 0);
+      return 10 * (hold.expiresAtMs - timeMs) < hold.expiresAtMs - setMs + 10;
     });
   });
 }

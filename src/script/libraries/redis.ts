@@ -110,7 +110,11 @@ export function redisTable(version: ByteString): LuaTable {
 const tables = new Map<ByteString, LuaTable>();
 const versionCountMax = 16;
 
-/** Runs a command and converts its reply. @param raises whether to raise an error, or return it */
+/**
+ * Runs a command and converts its reply.
+ *
+ * @param raises whether to raise an error, or return it
+ */
 function callCommand(machine: Machine, args: LuaValue[], raises: boolean): LuaValue {
   const words = commandWords(machine, args);
   if (words instanceof LuaTable) return failWith(words, raises);
