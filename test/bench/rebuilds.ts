@@ -31,6 +31,7 @@ export async function measureRebuilds(folder: string, build?: string): Promise<n
     try {
       await askOnce(server, ['SCRIPT', 'LOAD', hashLockScript], 10_000);
       for (const job of [setJob(16), scriptJob]) {
+        await askOnce(server, ['FLUSHALL'], 10_000);
         const run = async (): Promise<void> => {
           await runRedisBenchmark({ ...job, port: server.port, requestCount });
           // Expiry changes shapes, too.
