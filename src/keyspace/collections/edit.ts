@@ -58,7 +58,7 @@ export class OwnEdit implements EditEffect {
     this.#resolved = resolved;
   }
 
-  /** Returns the effect that an edit has kept, if any, and lets go of it. */
+  /** Returns the effect that an edit has kept, if any, and forgets it. */
   static takeResolved(edit: EditEffect): LeaseEffect | undefined {
     if (!(#resolved in edit)) return undefined;
     const resolved = edit.#resolved;
