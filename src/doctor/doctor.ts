@@ -117,7 +117,7 @@ export class Doctor implements LockWatcher, DoctorState {
     for (const call of request.calls) examineOwners(report, call, runner);
   }
 
-  /** Forgets a request that has been rolled back. */
+  /** Forgets the current request without examining it, for example after a rollback. */
   cancel(): void {
     this.#work = undefined;
     this.#request = undefined;

@@ -38,7 +38,7 @@ export interface CommandRunner {
 
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 
-/** Returns whether a change is one that no rule concerns, as nearly all releases and renewals. */
+/** Returns whether no rule applies to a change. That is true of most releases and renewals. */
 export function isRoutine(
   { lapses, recent }: DoctorState,
   caller: Holder,

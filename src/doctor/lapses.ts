@@ -119,7 +119,7 @@ export class Lapses {
     const result = cause?.conflict?.result;
     const isShortened = ending === 'expired' && result === 'shortened';
     const lapse: Lapse = {
-      lease: owners.length === 0 ? leaseOf({ ...lease, value: '' }) : lease,
+      lease: owners.length === 0 ? leaseOf({ ...lease, value: '', elements: undefined }) : lease,
       owners,
       holder,
       ending: isShortened ? 'taken' : ending,

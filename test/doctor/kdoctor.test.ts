@@ -81,6 +81,18 @@ test('a flood of throttles displaces the lapse of no other key', () => {
   expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
 });
 
+test.each([2, 5_000])('the lapse of a guarded set of %i members keeps none of them', (count) => {
+  const clinic = new Clinic({ guard: 'k' });
+  const members = Array.from({ length: count }, (_, at) => `m${at}`);
+  expect(clinic.billing.say(`SADD k ${members.join(' ')}`)).toBe(count);
+  clinic.billing.say('PEXPIRE k 1000');
+  clinic.wait(1_500);
+  const lapses = clinic.cluster
+    .node(1)
+    .partitions.flatMap(({ doctor }) => doctor.lapses.of('k', 0));
+  expect(lapses.map(({ lease }) => [lease.value, lease.elements?.size])).toEqual([['', undefined]]);
+});
+
 test('a flood of expiries leaves lapses only at a limited rate, and only in its own group', () => {
   const rates = new GroupRates();
   const admit = (key: string, nowMs: number): boolean => {
