@@ -155,7 +155,7 @@ export class Doctor implements LockWatcher, DoctorState {
       isLock,
       isShared: isShared || !isExclusive(lease),
       isWaived: mark === 'waived',
-      isRetried: mark !== undefined && mark !== 'waived',
+      isRetried: mark === 'unaware' || mark === 'no-quorum',
     });
   }
 

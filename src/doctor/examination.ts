@@ -240,7 +240,8 @@ function examineRefusal(report: Reporter, lease: Lease): void {
     // Counters are created with SETNX key 0.
     const isLock = isClaimed(lease) && value !== '0' && !looksLikeData(value);
     const isContended = isLock && !isGrantTo(lease, request.caller);
-    if (isContended && recent.findMark(lease) !== 'reported') report.noExpiry(lease);
+    const mark = recent.findMark(lease);
+    if (isContended && mark !== 'no-expiry' && mark !== 'no-quorum') report.noExpiry(lease);
   } else if (request.names([value])) {
     if (recent.findMark(lease) !== undefined) return;
     const isOwn = looksRandom(value) || recent.isSameProgram(request.sender, findAcquirer(lease));

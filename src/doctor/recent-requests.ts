@@ -14,9 +14,10 @@ interface Reading {
 
 /**
  * `unaware`: its owner was refused the lock, so it doesn't know that it holds it. `waived`: its
- * holder has shortened it instead of releasing it. `reported`: it has a finding already.
+ * holder has shortened it instead of releasing it. `no-expiry` and `no-quorum`: it has that finding
+ * already. Without a quorum, its owner is unaware too.
  */
-export type LeaseMark = 'unaware' | 'waived' | 'reported';
+export type LeaseMark = 'unaware' | 'waived' | 'no-expiry' | 'no-quorum';
 
 /** A time in which requests may have been delayed or sent again, in log time. */
 export interface Failover {

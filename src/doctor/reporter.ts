@@ -165,15 +165,15 @@ export class Reporter {
   noExpiry(lease: Lease): void {
     const client = findAcquirer(lease);
     if (client === undefined) return;
-    this.request.state.recent.mark(lease, 'reported');
+    this.request.state.recent.mark(lease, 'no-expiry');
     const sentence = noExpirySentence(client, this.request.sender);
     this.#note(lease, { finding: this.#finding('no-expiry', lease, [sentence], { client }) });
   }
 
   redlock(lease: Lease, problem: RedlockProblem): void {
     const { recent } = this.request.state;
-    if (recent.findMark(lease) === 'reported') return;
-    recent.mark(lease, 'reported');
+    if (recent.findMark(lease) === 'no-quorum') return;
+    recent.mark(lease, 'no-quorum');
     const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
     this.#note(lease, { finding });
   }

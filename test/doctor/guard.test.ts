@@ -260,3 +260,15 @@ describe('if the late holder and the holder are one client', () => {
     expect(clinic.summary()).toEqual([]);
   });
 });
+
+test('a late release counts even if the lease was once reported for having no expiry', () => {
+  const clinic = guarded();
+  clinic.billing.say('SET k a NX');
+  clinic.mailer.say('SET k b NX');
+  clinic.billing.say('PEXPIRE k 1000');
+  clinic.wait(1_500);
+  expect(clinic.billing.eval(RELEASE, 'k a')).toBe(0);
+  clinic.open('billing', '10.0.0.7').say('SET k c NX PX 1000');
+  expect(clinic.billing.say('DEL k')).toBe(1);
+  expect(clinic.summary().toSorted()).toEqual(['late-holder billing 1', 'no-expiry billing 1']);
+});
