@@ -20,7 +20,7 @@ import {
   valuesOf,
 } from './client-request.ts';
 import type { Withheld } from './guard.ts';
-import type { Lapse } from './lapses.ts';
+import { isReleasedInDoubt, type Lapse } from './lapses.ts';
 import { looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { Reporter } from './reporter.ts';
 
@@ -112,14 +112,26 @@ export function examineOwners(report: Reporter, call: Call, runner: CommandRunne
     if (intent === 'acquire' || (intent !== 'nothing' && report.hasUsedOwner(lapse))) {
       lapse.isRetried = true;
     } else if (intent !== 'nothing' && !report.hasJudged(lapse)) {
+      if (intent === 'release' && isReleasedInDoubt(lapse)) endDoubt(report, lapse);
       report.late(lapse, intent);
     }
   }
 }
 
+/** The late holder has released only now, so the release that was withheld came from the next one. */
+function endDoubt(report: Reporter, { lease: { key }, conflict }: Lapse): void {
+  if (conflict === undefined) return;
+  const { state, keyspace } = report.request;
+  const next = state.lapses.of(key, keyspace.nowMs).find((it) => it.lease.token === conflict.token);
+  if (next === undefined) state.recent.mark(conflict, 'waived');
+  else if (isReleasedInDoubt(next)) endDoubt(report, next);
+  else report.settled(next);
+}
+
 function isNamedBy(request: ClientRequest, call: Call, lapse: Lapse): boolean {
   const { isRetried, isReleased, isLock, owners, holder } = lapse;
-  if (isRetried || isReleased || !request.names(owners)) return false;
+  if (isRetried || (isReleased && !isReleasedInDoubt(lapse)) || !request.names(owners))
+    return false;
   // A plain command with a random value may as well update a cache.
   const isKnown = isLock || isClaimed(lapse.lease) || lapse.ending !== 'expired';
   if (!isKnown && !isScript(call)) return false;
@@ -158,9 +170,8 @@ function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
   }
   if (change !== 'release') return;
   for (const lapse of request.ownLapses(lease)) {
-    const { conflict, isReleased } = lapse;
     // The second release proves that the one in doubt came from a late holder.
-    const isSecond = isReleased && conflict?.result === 'doubted' && conflict.token === lease.token;
+    const isSecond = isReleasedInDoubt(lapse) && lapse.conflict?.token === lease.token;
     if (isSecond) report.confirmed(lapse, lease);
   }
   if (!isGrantTo(lease, request.caller)) examineHandover(request, lease);

@@ -6,7 +6,7 @@ import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
 import type { Conflict, LapseUpdate, Victim } from './note.ts';
-import { looksRandom } from './owners.ts';
+import { hasOwner, looksRandom } from './owners.ts';
 
 /** A lease that has ended without a release, so that its holder may still rely on it. */
 export interface Lapse {
@@ -140,7 +140,7 @@ export class Lapses {
       conflict: undefined,
       next: undefined,
     };
-    const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, token));
+    const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, lease));
     this.#store(key, [...kept.slice(1 - limits.lapsesPerKeyMax), lapse]);
     if (!this.#guards(key)) this.#rates.count(groupOf(key), endMs);
     if (this.#bytes > this.#bytesMax) this.#evict(endMs);
@@ -148,15 +148,16 @@ export class Lapses {
 
   /** Records the end of a lease, which concerns the earlier lapses of its key. */
   noteEnd(lease: Lease, isReleased: boolean): void {
-    const { db, key, token, grant, value } = lease;
+    const { db, key, token, grant } = lease;
     const lapses = this.#find(key);
     if (lapses === undefined) return;
     const next = { grant, isReleased };
     for (const lapse of lapses) {
       if (lapse.lease.db !== db || lapse.lease.token >= token) continue;
       if (isReleased || lapse.next?.isReleased !== true) lapse.next = next;
-      if (lapse.isRetried || !lapse.owners.includes(value)) continue;
-      lapse.isRetried = looksRandom(value) || isSameClient(lapse.holder, findAcquirer(lease));
+      const owner = lapse.owners.find((each) => hasOwner(lease, each));
+      if (lapse.isRetried || owner === undefined) continue;
+      lapse.isRetried = looksRandom(owner) || isSameClient(lapse.holder, findAcquirer(lease));
     }
     // This replica expired the lease as a leader, but lost that change.
     const isVoid = (lapse: Lapse): boolean => lapse.ending === 'expired' && isOf(lapse, lease);
@@ -230,12 +231,18 @@ export class Lapses {
   }
 }
 
+/** Returns whether the release that closed the lapse may have come from the next holder. */
+export function isReleasedInDoubt({ isReleased, conflict }: Lapse): boolean {
+  return isReleased && conflict?.result === 'doubted';
+}
+
 /** The readers of a lock share a token. */
 function isOf({ lease }: Lapse, { token, grant }: Pick<LapseUpdate, 'token' | 'grant'>): boolean {
   return lease.token === token && lease.grant === grant;
 }
 
 /** A released lapse only protects the lease that was current at the time from a repetition. */
-function isObsolete({ isReleased, conflict }: Lapse, endedToken: number): boolean {
-  return isReleased && (conflict?.token ?? 0) <= endedToken;
+function isObsolete(lapse: Lapse, ended: Lease): boolean {
+  if (isReleasedInDoubt(lapse) && lapse.doubtUntilMs >= ended.expiresAtMs) return false;
+  return lapse.isReleased && (lapse.conflict?.token ?? 0) <= ended.token;
 }

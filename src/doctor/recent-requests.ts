@@ -119,7 +119,7 @@ export class RecentRequests {
     return closedAtMs >= grantedAtMs(lease) && closedAtMs <= grantedAtMs(later);
   }
 
-  mark({ token }: Lease, mark: LeaseMark): void {
+  mark({ token }: { readonly token: number }, mark: LeaseMark): void {
     this.#marks.set(token, mark, 1);
   }
 
@@ -170,7 +170,8 @@ export class RecentRequests {
     return this.#failovers.some(
       ({ fromMs, untilMs }) =>
         nowMs - untilMs <= limits.retryMsMax &&
-        (lease === undefined || (grantedAtMs(lease) <= untilMs && fromMs < lease.expiresAtMs)),
+        (lease === undefined ||
+          (grantedAtMs(lease) <= untilMs && fromMs < lease.serverExpiresAtMs)),
     );
   }
 

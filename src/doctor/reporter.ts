@@ -75,10 +75,9 @@ export class Reporter {
 
   /** The holder of a lapse has sent a request that changed nothing. */
   late(lapse: Lapse, action: Action): void {
-    const { keyspace, state } = this.request;
     const { lease, ending, endedBy } = lapse;
-    const isExcused = lapse.isRetried || state.recent.mayBeRetry(keyspace.nowMs, lease);
-    const current = keyspace.peek(lease.db, lease.key);
+    const isExcused = lapse.isRetried || this.#mayBeDelayed(lapse);
+    const current = this.request.keyspace.peek(lease.db, lease.key);
     let finding: Finding | undefined;
     if (lapse.isReported) {
       finding = undefined;
@@ -101,7 +100,8 @@ export class Reporter {
   taken(lapse: Lapse, current: Lease, change: Change): void {
     const { sender, keyspace } = this.request;
     const isEnded = change === 'release' || change === 'replace';
-    if (!lapse.isReported && lapse.ending === 'expired' && this.request.names(lapse.owners)) {
+    const isLate = lapse.ending === 'expired' && !this.#mayBeDelayed(lapse);
+    if (isLate && !lapse.isReported && this.request.names(lapse.owners)) {
       this.#update(lapse, { finding: this.#lateFinding(lapse, change, current) });
     }
     const sentences = [
@@ -128,7 +128,8 @@ export class Reporter {
       return this.#note(lease, { finding, isWithheld: true });
     }
     const { lapse, isCertain } = suspicion;
-    const isNew = isCertain && !(lapse.isReported && lapse.conflict?.token === lease.token);
+    const isRepeated = lapse.isReported && lapse.conflict?.token === lease.token;
+    const isNew = isCertain && !isRepeated && !this.#mayBeDelayed(lapse);
     this.#update(lapse, {
       finding: isNew ? this.#lateFinding(lapse, change, lease, true) : undefined,
       isWithheld: true,
@@ -176,6 +177,12 @@ export class Reporter {
     recent.mark(lease, 'no-quorum');
     const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
     this.#note(lease, { finding });
+  }
+
+  /** Returns whether its holder may have sent the request in time, before a failover. */
+  #mayBeDelayed({ ending, lease }: Lapse): boolean {
+    const { state, keyspace } = this.request;
+    return ending === 'expired' && state.recent.mayBeRetry(keyspace.nowMs, lease);
   }
 
   /** @param current the lease that the request has met */

@@ -522,7 +522,10 @@ export class Partition {
     }
     if (entry.term > this.#appliedTerm) {
       this.#held.decide(this.#appliedIndex);
-      this.doctor.recent.noteNewTerm({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
+      // A lease that is overdue has been waiting for requests, which the failover delays further.
+      const dueMs = this.#keyspace.committed.nextExpiryMs || Number.POSITIVE_INFINITY;
+      const fromMs = Math.min(this.#appliedTimeMs, dueMs - 1);
+      this.doctor.recent.noteNewTerm({ fromMs, untilMs: entry.timeMs });
     }
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;

@@ -135,6 +135,29 @@ test.each([
   expect(clinic.summary()).toEqual([]);
 });
 
+test('a DEL that a failover may have delayed is withheld, but causes no finding', () => {
+  const clinic = new Clinic({ nodeCount: 3, guard: 'k' });
+  clinic.billing.say('SET k a NX PX 1000');
+  clinic.cluster.kill(1);
+  clinic.cluster.lead(2);
+  expect(clinic.wait(5_000).mailer.say('SET k b NX PX 9000')).toBe('OK');
+  expect(clinic.billing.say('DEL k')).toBe(0);
+  expect(clinic.summary()).toEqual([]);
+});
+
+test('an owner in a hash that has acquired again before a failover is no second holder', () => {
+  const acquire = "redis.call('hset',KEYS[1],ARGV[1],1) redis.call('pexpire',KEYS[1],1000)";
+  const release = "if redis.call('hexists',KEYS[1],ARGV[1])==1 then redis.call('del',KEYS[1]) end";
+  const clinic = new Clinic({ nodeCount: 3 });
+  for (let round = 0; round < 2; round += 1) {
+    clinic.billing.eval(acquire, `k ${RANDOM_A}`);
+    clinic.wait(1_500);
+  }
+  clinic.cluster.lead(2);
+  clinic.billing.eval(release, `k ${RANDOM_A}`);
+  expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+});
+
 test('a holder that was already late before a failover is reported', () => {
   const clinic = new Clinic({ nodeCount: 3 }).handOver().wait(200);
   clinic.cluster.lead(2);

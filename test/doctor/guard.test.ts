@@ -169,6 +169,23 @@ describe('if the late holder and the holder are one client', () => {
     expect(billing.say('DEL k')).toBe(1);
   });
 
+  test.each([0, 1, 2])('a late release with its owner ends the doubt, %i leases on', (count) => {
+    const clinic = guarded();
+    const { billing } = clinic;
+    lapse(clinic, billing, billing);
+    expect(billing.say('DEL k')).toBe(0);
+    for (let round = 0; round < count; round += 1) {
+      clinic.wait(1_500);
+      billing.say(`SET k c${round} NX PX 1000`);
+      expect(billing.say('DEL k')).toBe(0);
+    }
+    expect(billing.eval(RELEASE, 'k a')).toBe(0);
+    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+    clinic.wait(1_500);
+    billing.say('SET k d NX PX 1000');
+    expect(billing.say('DEL k')).toBe(1);
+  });
+
   test('an extension is never withheld', () => {
     const clinic = guarded();
     lapse(clinic, clinic.billing, clinic.billing);

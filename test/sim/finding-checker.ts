@@ -10,7 +10,7 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { isCacheKey } from './cache-client.ts';
 import { stringsOf } from './collection-request.ts';
-import { type GuardChecker, isCarelessKey } from './guard-checker.ts';
+import { type GuardChecker, isCarelessKey, twinName } from './guard-checker.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import type { SentRequest } from './sim-socket.ts';
 import { check } from './violation.ts';
@@ -201,7 +201,9 @@ export class FindingChecker {
     const isCause = ({ args, request, host = client.host }: Command): boolean => {
       if (request.readAtMicros === 0 || request.settledAtMicros < atMicros) return false;
       if (args[0] === 'KLOCK' || args.includes('NX')) return false;
-      const isBlind = blindCommands.has(args[0] ?? '') && host === client.host;
+      // If the DEL of a twin has closed its own lapse, a SET XX counts for that of the other twin.
+      const isTwinSet = client.name === twinName && args.includes('XX');
+      const isBlind = (blindCommands.has(args[0] ?? '') || isTwinSet) && host === client.host;
       return isBlind || args.slice(2).some((arg) => owners.includes(arg));
     };
     return (this.#commands.get(key) ?? []).filter(isCause).map(({ request }) => request);
