@@ -250,11 +250,10 @@ export const limits = {
   checkpointLogBytes: 32 * 1024 * 1024,
   /** Lower limit for a partition's share of `checkpointLogBytes`. */
   checkpointLogBytesMin: 1024 * 1024,
-  /** Number of changed keys after which a checkpoint is written, unless they expire soon. */
-  checkpointKeyCount: 20_000,
-  /** Leases with at most this time to live count only towards `checkpointKeyCountMax`. */
-  briefLeaseMs: 45_000,
-  checkpointKeyCountMax: 400_000,
+  /** Number of changed rows after which a checkpoint is written, however short the log is. */
+  checkpointRowCount: 400_000,
+  /** Number of rows that a restore, or the clean-up after a flush, writes at once. */
+  batchRowCount: 20_000,
   /** A checkpoint first adds the young leases to its digest, so many in each turn. */
   digestedLeasesPerTurn: 2_048,
   /** Number of keys that a checkpoint encodes per turn. It ends earlier after this many bytes. */

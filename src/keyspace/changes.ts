@@ -1,8 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
 import type { Collection } from './collections/collection.ts';
 import { KeyTable } from './key-table.ts';
-import { type Lease, NEVER } from './lease.ts';
+import type { Lease } from './lease.ts';
 import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 
 /*
@@ -13,8 +12,6 @@ import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 const CHANGED = 1;
 /** No checkpoint contains the key. */
 const NEW = 2;
-/** The lease is counted in `lastingCount`. */
-const LASTING = 4;
 
 /**
  * The keys of one database that changed since the last checkpoint. A lock that was taken and
@@ -34,7 +31,7 @@ export class Changes {
   /** Leases that changed again after `freeze`, as they were before. */
   readonly #preserved: Lease[] = [];
   #count = 0;
-  #lastingCount = 0;
+  #elementCount = 0;
   #retainedBytes = 0;
 
   constructor(rows: LeaseRows, hashOf: (key: ByteString) => number, earlier?: Changes) {
@@ -45,17 +42,9 @@ export class Changes {
     this.#shift = earlier === undefined ? 0 : 4 - earlier.#shift;
   }
 
-  /** The number of changed keys. */
+  /** The number of changed keys, and of elements by which collections have grown or shrunk. */
   get count(): number {
-    return this.#count;
-  }
-
-  /**
-   * The number of changed leases that don't expire soon, plus the number of elements by which
-   * collections have grown or shrunk.
-   */
-  get lastingCount(): number {
-    return this.#lastingCount;
+    return this.#count + this.#elementCount;
   }
 
   /** The memory that only the next checkpoint needs: deleted keys and old versions of elements. */
@@ -69,18 +58,12 @@ export class Changes {
   }
 
   /**
-   * Records that a row gets a lease at the given log time.
+   * Records that a row gets a lease.
    *
    * @param previous the lease that it had before; undefined if the row is new
    */
-  put(row: number, previous: Lease | undefined, lease: Lease, timeMs: number): void {
-    let marks = previous === undefined ? this.#add(lease.key) : this.#change(row, previous);
-    const isLasting =
-      lease.expiresAtMs === NEVER || lease.expiresAtMs - timeMs > limits.briefLeaseMs;
-    if (isLasting !== ((marks & LASTING) !== 0)) {
-      marks ^= LASTING;
-      this.#lastingCount += isLasting ? 1 : -1;
-    }
+  put(row: number, previous: Lease | undefined, lease: Lease): void {
+    const marks = previous === undefined ? this.#add(lease.key) : this.#change(row, previous);
     this.#rows.setMarks(row, marks << this.#shift);
     if (previous?.elements !== lease.elements) this.#countElements(lease.key, previous, lease);
   }
@@ -88,7 +71,6 @@ export class Changes {
   /** Records that the lease of a row is about to be deleted. */
   remove(row: number, lease: Lease): void {
     const marks = this.#change(row, lease);
-    if (marks & LASTING) this.#lastingCount -= 1;
     if (marks & NEW) this.#count -= 1;
     else {
       this.#deleted.set(lease.key, lease.key);
@@ -158,8 +140,8 @@ export class Changes {
     const storedSize = stored?.size ?? 0;
     this.#retainedBytes -= stored?.bytesRetainedAfter(before?.elements) ?? 0;
     this.#retainedBytes += stored?.bytesRetainedAfter(after?.elements) ?? 0;
-    this.#lastingCount -= Math.abs((before?.elements?.size ?? 0) - storedSize);
-    this.#lastingCount += Math.abs((after?.elements?.size ?? 0) - storedSize);
+    this.#elementCount -= Math.abs((before?.elements?.size ?? 0) - storedSize);
+    this.#elementCount += Math.abs((after?.elements?.size ?? 0) - storedSize);
   }
 
   /** Iterates over the leases with marks of this checkpoint, and clears these. */

@@ -127,15 +127,9 @@ export class CommittedState {
     return this.#scripts;
   }
 
-  /** The number of keys that changed since the last checkpoint, including flushed ones. */
-  get changedKeyCount(): number {
+  /** About how many rows the next checkpoint writes or deletes, including flushed ones. */
+  get changedRowCount(): number {
     return this.#databases.reduce((sum, { changes }) => sum + changes.count, this.#flushedCount);
-  }
-
-  /** See `Changes.lastingCount`. Includes flushed keys. */
-  get lastingChangeCount(): number {
-    const count = this.#databases.reduce((sum, { changes }) => sum + changes.lastingCount, 0);
-    return count + this.#flushedCount;
   }
 
   /** @param useSeconds see `Database.find` */
@@ -338,7 +332,7 @@ export class CommittedState {
     if (lease.elements !== undefined) this.hasElementRows = true;
     const useSeconds = secondsOf(timeMs);
     const stored = previous === undefined ? database.insert(lease, hash, useSeconds) : row;
-    database.changes.put(stored, previous, lease, timeMs);
+    database.changes.put(stored, previous, lease);
     if (previous !== undefined) database.replace(row, previous, lease, useSeconds);
     return previous;
   }
@@ -349,7 +343,7 @@ export class CommittedState {
     const row = this.#getRow(database, key);
     const previous = database.leaseAt(row, key);
     assert(previous.token === lease.token, 'a set-expiry effect has the current token');
-    database.changes.put(row, previous, lease, timeMs);
+    database.changes.put(row, previous, lease);
     if (lease.elements !== undefined) this.hasElementRows = true;
     database.replace(row, previous, lease, secondsOf(timeMs));
     return previous;

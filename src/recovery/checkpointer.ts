@@ -97,11 +97,9 @@ export class Checkpointer {
   #findDue(): Partition | undefined {
     const retaining = this.#options.findRetaining?.();
     return this.#partitions.find((partition) => {
-      const { lastingChangeCount, changedKeyCount } = partition.keyspace.committed;
       const isDue =
         partition === retaining ||
-        lastingChangeCount >= limits.checkpointKeyCount ||
-        changedKeyCount >= limits.checkpointKeyCountMax ||
+        partition.keyspace.committed.changedRowCount >= limits.checkpointRowCount ||
         this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(partition);
       return isDue && this.#hasMoved(partition) && knowsMembers(partition);
     });
@@ -109,13 +107,13 @@ export class Checkpointer {
 
   /**
    * Divides the limit among the partitions, so that their number doesn't increase the total. The
-   * more keys a checkpoint would write, the more log it has to save. Most of them expire soon.
-   * That applies only to a single node, because a cluster keeps its log in memory.
+   * more rows a checkpoint would write, the more log it has to save, because most of them change
+   * again soon. That applies only to a single node, because a cluster keeps its log in memory.
    */
   #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
-    const keyCount = isOnlyReplica ? keyspace.committed.changedKeyCount : 0;
+    const rowCount = isOnlyReplica ? keyspace.committed.changedRowCount : 0;
     const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
-    const factor = Math.min(1 + keyCount / limits.checkpointKeyCount, logFactorMax);
+    const factor = Math.min(1 + rowCount / limits.batchRowCount, logFactorMax);
     const bytes = Math.min(
       Math.floor(factor) * limits.checkpointLogBytes,
       memoryBytesMax * logShare,

@@ -351,8 +351,7 @@ class NewPartition {
       });
     }
     this.committed.apply({ kind: 'put', lease: granted, minted: true }, this.#timeMs);
-    const { changedKeyCount, lastingChangeCount } = this.committed;
-    if (changedKeyCount + lastingChangeCount >= 2 * limits.checkpointKeyCount) await this.save();
+    if (this.committed.changedRowCount >= limits.batchRowCount) await this.save();
   }
 
   /** Makes KFENCE reject all tokens of the old cluster. */

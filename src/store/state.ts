@@ -156,7 +156,7 @@ export class State {
     const batch = this.#backend.batch();
     let next = from;
     try {
-      for (let count = 0; count < limits.checkpointKeyCount; ) {
+      for (let count = 0; count < limits.batchRowCount; ) {
         const rows = await this.#read(() => iterator.next(limits.checkpointKeysPerTurn));
         next = rows.at(-1)?.[0];
         if (next === undefined) break;

@@ -292,7 +292,7 @@ test('rows of flushed leases are obsolete, and a restore skips them', () => {
     for (let at = 0; at < 30; at += 1) keyspace.put(at % 3, `k${at}`, 'after', NEVER);
     keyspace.delete(1, 'k1');
   });
-  expect(committed.changedKeyCount).toBe(20 + 29);
+  expect(committed.changedRowCount).toBe(20 + 29);
   const { meta, changes, isObsolete } = takeCheckpoint(committed);
   store.write(changes[Symbol.iterator]());
   const obsolete = [...rows].filter(([key, value]) =>

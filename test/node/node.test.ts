@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import type { NodeOptions } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
@@ -80,6 +80,9 @@ test('keys survive a restart, and a different number of partitions is rejected',
 });
 
 test('checkpoints are written while commands run; a restart uses the last one', async () => {
+  const { checkpointRowCount } = limits;
+  Object.assign(limits, { checkpointRowCount: 20_000 });
+  onTestFinished(() => void Object.assign(limits, { checkpointRowCount }));
   const before = await start();
   for (let round = 0; round < 5; round += 1) {
     const sets = Array.from({ length: 10_000 }, (_, at) =>
@@ -87,6 +90,7 @@ test('checkpoints are written while commands run; a restart uses the last one', 
     );
     await Promise.all(sets);
   }
+  await expect.poll(() => before.status().log.checkpointCount).toBeGreaterThan(0);
   await stop();
   const after = await start();
   const { leaseCount, lastToken } = after.status().partitions[1] ?? {};

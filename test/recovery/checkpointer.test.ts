@@ -13,6 +13,8 @@ import type { Checkpoint } from '../../src/store/types.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 
+Object.assign(limits, { checkpointRowCount: 400, batchRowCount: 20 });
+
 function storeThat(checkpoint: CheckpointStore['checkpoint']): CheckpointStore {
   return {
     checkpoint,
@@ -37,7 +39,7 @@ test('checkpoints are written one at a time, with the state committed at their s
   finish();
   await checkpointer.idle();
   checkpointer.maybeBegin();
-  expect(written).toEqual([limits.checkpointKeyCount]);
+  expect(written).toEqual([limits.checkpointRowCount]);
   expect(checkpointer.count).toBe(1);
 });
 
@@ -61,8 +63,8 @@ test.each([
   expect([written.length, checkpointer.count]).toEqual([count, count]);
 });
 
-test('leases that expire soon cause no checkpoint', () => {
-  const partition = changedPartition([self], limits.checkpointKeyCount, limits.briefLeaseMs);
+test('fewer changes cause no checkpoint', () => {
+  const partition = changedPartition([self], limits.checkpointRowCount - 1);
   const checkpoint = (): Promise<void> => expect.unreachable();
   const checkpointer = new Checkpointer(storeThat(checkpoint), [partition]);
   checkpointer.maybeBegin();
@@ -73,9 +75,9 @@ test.each([
   ['a cluster node', false, 1],
   ['a single node', true, 0],
 ])(
-  'brief leases allow a longer log only if it is not kept in memory: %s',
+  'many changes allow a longer log only if it is not kept in memory: %s',
   async (_, isAlone, count) => {
-    const partition = changedPartition([self], limits.checkpointKeyCount, 1_000, isAlone);
+    const partition = changedPartition([self], limits.batchRowCount, isAlone);
     const logBytesSinceCheckpoint = () => limits.checkpointLogBytes;
     const store = { ...storeThat(() => Promise.resolve()), logBytesSinceCheckpoint };
     const checkpointer = new Checkpointer(store, [partition]);
@@ -161,13 +163,12 @@ test('no checkpoint is written while the replica does not know its members', asy
 /** A partition with enough changes for a checkpoint, none of which are in the log. */
 function changedPartition(
   voters: readonly ReplicaId[] = [self],
-  keyCount: number = limits.checkpointKeyCount,
-  ttlMs = 600_000,
+  keyCount: number = limits.checkpointRowCount,
   isOnlyReplica = false,
 ): Partition {
   const committed = new CommittedState(limits.databaseCount);
   const keyspace = new Keyspace(committed, { leaseGuardPercent: 0 });
-  for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', ttlMs);
+  for (let at = 0; at < keyCount; at += 1) keyspace.put(0, `k${at}`, 'me', 600_000);
   keyspace.seal(1);
   keyspace.commit(1, 0);
   const start = { index: indexOf(0), term: termOf(0), timeMs: 0 };

@@ -109,7 +109,8 @@ export interface DiskProfile {
 
 /** Production limits, lowered so that short runs reach them. */
 export interface Knobs {
-  readonly checkpointKeyCount: number;
+  readonly checkpointRowCount: number;
+  readonly batchRowCount: number;
   readonly checkpointLogBytes: number;
   readonly checkpointKeysPerTurn: number;
   readonly segmentBytes: number;
@@ -127,7 +128,6 @@ export interface Knobs {
   readonly peerLargeReplyQueueBytesMax: number;
   readonly peerReplyQueueBytesMax: number;
   readonly packedElementCountMax?: number;
-  readonly checkpointKeyCountMax?: number;
   readonly votesMsMin?: number;
 }
 
@@ -198,7 +198,6 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     ...drawn,
     knobs: {
       ...drawn.knobs,
-      checkpointKeyCountMax: drawn.knobs.checkpointKeyCount,
       packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0,
       votesMsMin: drawn.clientCount % 2 === 0 ? 1_000 : 30_000,
     },
@@ -252,8 +251,10 @@ function drawNetwork(prng: Prng): NetworkProfile {
 }
 
 function drawKnobs(prng: Prng): Knobs {
+  const rowCount = prng.pick([2, 8, 40]);
   return {
-    checkpointKeyCount: prng.pick([2, 8, 40]),
+    checkpointRowCount: rowCount,
+    batchRowCount: rowCount,
     checkpointLogBytes: prng.pick([1_000, 8_000, 60_000]),
     checkpointKeysPerTurn: prng.pick([1, 3, 500]),
     segmentBytes: prng.pick([4_096, 16_384, 65_536]),

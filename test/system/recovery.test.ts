@@ -84,7 +84,8 @@ test("a node that lost its data while all were down can't use its old incarnatio
 test('a node that has fallen too far behind catches up from a snapshot', async () => {
   await group.end(2, 'SIGTERM');
   await group.leaders();
-  const keyCount = limits.checkpointKeyCount + 1_000;
+  const keyCount = 20_000;
+  const large = 'x'.repeat(1024 * 1024);
   const client = await group.connect(1);
   // Write all keys several times: a checkpoint keeps the log entries since the previous one.
   for (const round of ['first', 'second', 'third']) {
@@ -93,6 +94,9 @@ test('a node that has fallen too far behind catches up from a snapshot', async (
         return ['SET', `{many}:${from + at}`, round, 'PX', '600000'];
       });
       await client.sendAll(batch);
+    }
+    for (let bytes = 0; bytes <= limits.checkpointLogBytes; bytes += large.length) {
+      await client.send('SET', '{many}:large', large);
     }
   }
   client.close();

@@ -234,7 +234,7 @@ describe('with 5,000 elements', () => {
     for (const key of ['z', 'lock']) replicas.leader.delete(0, key);
     replicas.seal();
     replicas.commit();
-    expect(replicas.leader.committed.lastingChangeCount).toBe(10_000);
+    expect(replicas.leader.committed.changedRowCount).toBe(10_002);
     replicas.checkpoint();
     expect(replicas.rows.size).toBe(0);
   });
