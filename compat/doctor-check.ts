@@ -21,6 +21,12 @@ export interface ExaminedCheck<Context> {
   run(context: Context): Promise<void>;
 }
 
+/** The server's lease starts after the request was sent, so it lasts at least as long. */
+interface TimedLease {
+  readonly sentAtMs: number;
+  readonly ttlMs: number;
+}
+
 /** Client and server both truncate times to milliseconds. */
 const roundingMs = 2;
 
@@ -36,7 +42,8 @@ export async function runWithDoctor<Context extends Examined>(
   await check.run({ ...context, client: timedClient(client, possibleKinds) });
   const findings = (await readFindings(observer)).filter((each) => !known.has(versionOf(each)));
   const falseAlarms = findings.filter(({ kind }) => !possibleKinds.has(kind));
-  expect(falseAlarms, 'false alarms of the doctor').toEqual([]);
+  const messages = falseAlarms.map(({ message }) => message).join(' ');
+  expect(falseAlarms, `false alarms of the doctor: ${messages}`).toEqual([]);
   if (check.hasLateHolder === true && client.extendsByAcquiring !== true) {
     expect(findings, 'the findings').toMatchObject([{ kind: 'late-holder', isSerious: true }]);
   }
@@ -53,17 +60,17 @@ function versionOf({ kind, pattern, clientName, lastMs }: ReportedFinding): stri
 
 /** Adds the kinds of findings that the timing of the client's calls would justify. */
 function timedClient(client: LockClient, possibleKinds: Set<string>): LockClient {
-  const timed = (held: HeldLock, sentAtMs: number, ttlMs: number): HeldLock => {
-    // The server's lease starts after the request was sent, so it lasts at least as long.
-    let lease = { sentAtMs, ttlMs };
-    const noteAge = (outcome: boolean | undefined): void => {
-      const ageMs = performance.now() - lease.sentAtMs + roundingMs;
-      const isKept = client.extendsAutomatically === true && outcome !== false;
-      if (ageMs > 0.9 * lease.ttlMs) possibleKinds.add('close-call');
-      if (ageMs > lease.ttlMs && !isKept) possibleKinds.add('late-holder');
-    };
+  /** @param isKept whether the library may have extended the lease */
+  const noteAge = ({ sentAtMs, ttlMs }: TimedLease, isKept = false): void => {
+    const ageMs = performance.now() - sentAtMs + roundingMs;
+    if (ageMs > 0.9 * ttlMs) possibleKinds.add('close-call');
+    if (ageMs > ttlMs && !isKept) possibleKinds.add('late-holder');
+  };
+  const timed = (held: HeldLock, first: TimedLease): HeldLock => {
+    let lease = first;
     const noting = async <T extends boolean | undefined>(call: Promise<T>): Promise<T> => {
-      noteAge(await call.catch(() => false));
+      const outcome = await call.catch(() => false);
+      noteAge(lease, client.extendsAutomatically === true && outcome !== false);
       return await call;
     };
     return {
@@ -77,17 +84,22 @@ function timedClient(client: LockClient, possibleKinds: Set<string>): LockClient
       release: () => noting(held.release()),
     };
   };
+  const acquiring = async <T extends HeldLock | undefined>(
+    ttlMs: number,
+    acquire: () => Promise<T>,
+  ): Promise<T | HeldLock> => {
+    const lease = { sentAtMs: performance.now(), ttlMs };
+    const attempt = acquire();
+    const held = await attempt.catch(() => undefined);
+    if (held !== undefined) return timed(held, lease);
+    // A Redlock library gives up an attempt that has taken too long, and releases what it got.
+    noteAge(lease);
+    return await attempt;
+  };
   const timedSession = (session: LockSession): LockSession => ({
     ...session,
-    tryAcquire: async (name, ttlMs) => {
-      const sentAtMs = performance.now();
-      const held = await session.tryAcquire(name, ttlMs);
-      return held && timed(held, sentAtMs, ttlMs);
-    },
-    acquire: async (name, options) => {
-      const sentAtMs = performance.now();
-      return timed(await session.acquire(name, options), sentAtMs, options.ttlMs);
-    },
+    tryAcquire: (name, ttlMs) => acquiring(ttlMs, () => session.tryAcquire(name, ttlMs)),
+    acquire: (name, options) => acquiring(options.ttlMs, () => session.acquire(name, options)),
   });
   return { ...client, open: async (...endpoints) => timedSession(await client.open(...endpoints)) };
 }

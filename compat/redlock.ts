@@ -35,6 +35,7 @@ interface RedlockLibrary<Redis> {
 
 /** The methods that all versions of ioredis have in common. */
 interface RedisConnection {
+  readonly options: { commandTimeout?: number | undefined };
   on(event: 'error', listener: () => void): unknown;
   connect(): Promise<void>;
   call(name: string, ...args: string[]): Promise<unknown>;
@@ -51,7 +52,6 @@ type RedisOptions = typeof redisOptions & {
   readonly host: string;
   readonly port: number;
   readonly db: number;
-  readonly commandTimeout?: number;
 };
 
 export function redlockClient<Redis extends RedisConnection>(
@@ -105,13 +105,15 @@ export async function connectToAll<Redis extends RedisConnection>(
   connect: (options: RedisOptions) => Redis,
   endpoints: readonly Endpoint[],
 ): Promise<Redis[]> {
-  const servers = endpoints.map(({ host, port, db = 0, timeoutMs }) =>
-    connect({ host, port, db, ...redisOptions, ...(timeoutMs && { commandTimeout: timeoutMs }) }),
-  );
-  for (const server of servers) {
+  const servers: Redis[] = [];
+  for (const { host, port, db = 0, timeoutMs } of endpoints) {
+    const server = connect({ host, port, db, ...redisOptions });
+    servers.push(server);
     // Without a listener, ioredis prints the error. Pending calls reject anyway.
     server.on('error', () => {});
     await server.connect();
+    // On a busy machine, the handshake takes longer than that.
+    if (timeoutMs !== undefined) server.options.commandTimeout = timeoutMs;
   }
   return servers;
 }
