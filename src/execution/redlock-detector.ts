@@ -6,7 +6,7 @@ import { votesVersion } from '../base/versions.ts';
 import type { RedlockReport } from '../doctor/doctor.ts';
 import type { RedlockProblem } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
-import { grantedAtMs, holderOf } from '../keyspace/grant.ts';
+import { holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { isHeldBy, mayBeUnique } from '../keyspace/votes.ts';
 import type { Reply } from '../resp/reply.ts';
@@ -106,10 +106,9 @@ function followsGrant(lease: Lease, repeat: Repeat): boolean {
   return hostOf(holder) === hostOf(repeat);
 }
 
-/** Ignores clients that poll: their refusals share a connection, or come long after the grant. */
+/** Ignores clients that poll or retry: their refusals share a connection, or come much later. */
 function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
-  const isPolling = first.peerAddress === second.peerAddress && second.atMs > grantedAtMs(lease);
-  return !isPolling && followsGrant(lease, second);
+  return first.peerAddress !== second.peerAddress && followsGrant(lease, second);
 }
 
 function findProblem(

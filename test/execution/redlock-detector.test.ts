@@ -133,6 +133,13 @@ describe('nothing is reported', () => {
     expect(reportsOf(cluster)).toEqual([]);
   });
 
+  test('if the retries of a client have queued up during a stall, and run at once', () => {
+    const cluster = new SmallCluster().lead(2);
+    const client = cluster.node(2).open();
+    for (let attempt = 0; attempt < 4; attempt += 1) client.say(acquire());
+    expect(reportsOf(cluster.settle())).toEqual([]);
+  });
+
   test('if a client polls for a lock with a fixed owner', () => {
     const cluster = new SmallCluster().lead(2);
     const client = cluster.node(1).open();
