@@ -163,7 +163,7 @@ test('run stops the command and all its processes if the lock is lost', async ()
 
 test("run doesn't return 0 if the lock was lost", async () => {
   const trap = "trap 'exit 0' TERM";
-  const process = await start(`${trap}; echo ready; while :; do sleep 0.05; done`, ['--ttl', '1s']);
+  const process = await start(`${trap}; echo ready; while :; do sleep 0.05; done`, ['--ttl', '6s']);
   await client.force(name);
   expect(await process.ended()).toEqual({ code: 1, signal: null });
 });
