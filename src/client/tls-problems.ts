@@ -1,5 +1,5 @@
 import { connect as connectPlain, type LookupFunction } from 'node:net';
-import { type ConnectionOptions, connect as connectTls } from 'node:tls';
+import { type ConnectionOptions, connect as connectTls, TLSSocket } from 'node:tls';
 
 /*
  * Distinguishes a mistake in the TLS settings from an outage, because a program may choose to
@@ -29,28 +29,40 @@ export async function findTlsProblem(
   if (failure instanceof AggregateError) return undefined;
   if (target === undefined) return tls && describeTlsError(failure);
   if (tls === undefined) {
-    const { isSecure, problem } = await probe(target, anyServer);
-    const speaksTls = isSecure || problem?.includes('alert');
+    const { isSecure, asksForCertificate, problem } = await probe(target, anyServer);
+    const speaksTls = isSecure || asksForCertificate || problem?.includes('alert');
     return speaksTls ? 'this port requires TLS, but TLS is off' : undefined;
   }
   const known = describeTlsError(failure);
   if (known !== undefined) return known;
   const again = await probe(target, tls);
   if (again.problem !== undefined || again.end !== 'closed') return again.problem;
-  if (!again.isSecure) return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
+  if (!again.isSecure && !again.asksForCertificate) {
+    return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
+  }
   if (!(await checksCertificates(target))) return undefined;
   const hasCertificate = Boolean(tls.cert || tls.pfx);
   if (hasCertificate) return "TLS failed: the server doesn't accept the client's certificate";
   return 'TLS failed: the client needs a certificate';
 }
 
-/** Returns whether a server that closes connections after the handshake has a reason for that. */
+/**
+ * Returns whether a server that closes connections at the end of the handshake does so because of
+ * the client's certificate.
+ *
+ * This must not depend on an alert. A Node.js server drops its alert if it reads the client's
+ * answer before it has seen its previous write complete, which happens on a busy machine. A reset
+ * can also overtake the alert.
+ */
 async function checksCertificates(target: Target): Promise<boolean> {
   const anonymous = await probe(target, anyServer);
   if (anonymous.end === 'reply' || anonymous.problem !== undefined) return true;
-  // In TLS 1.3, the alert follows the handshake, and Node.js can miss it. In 1.2, it is part of it.
+  // In TLS 1.2, a server that requires a certificate doesn't complete the handshake without one.
   const older = await probe(target, { ...anyServer, maxVersion: 'TLSv1.2' });
-  return /handshake failure/.test(older.problem ?? '');
+  if (older.asksForCertificate) return older.end === 'closed' && !older.isSecure;
+  // In TLS 1.3, the client's handshake completes either way, so the request is the only evidence.
+  const isOnlyTls13 = /protocol version/.test(older.problem ?? '');
+  return isOnlyTls13 && anonymous.asksForCertificate && anonymous.end === 'closed';
 }
 
 const NOT_TLS = "this port doesn't use TLS, but TLS is on";
@@ -85,17 +97,20 @@ interface Probe {
   readonly end: 'reply' | 'closed' | 'silent';
   /** Whether the client has completed a TLS handshake. */
   readonly isSecure: boolean;
+  /** Whether the server has sent a CertificateRequest. */
+  readonly asksForCertificate: boolean;
   readonly problem: string | undefined;
 }
 
 function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
   return new Promise((resolve) => {
     let isSecure = false;
+    let asksForCertificate = false;
     try {
       const socket = tls ? connectTls({ ...target, ...tls }) : connectPlain(target);
       const finish = (end: Probe['end'], failure?: unknown) => {
         clearTimeout(timer);
-        resolve({ end, isSecure, problem: describeTlsError(failure) });
+        resolve({ end, isSecure, asksForCertificate, problem: describeTlsError(failure) });
         socket.destroy();
       };
       const timer = setTimeout(() => finish('silent'), probeMsMax);
@@ -104,13 +119,18 @@ function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
         timer.refresh();
         isSecure = true;
       });
+      // Only a CertificateRequest gives a client shared signature algorithms. `keylog` is the only
+      // event between that request and the end of the handshake.
+      socket.on('keylog', () => {
+        asksForCertificate ||= socket instanceof TLSSocket && socket.getSharedSigalgs().length > 0;
+      });
       // A TLS server may answer plain text with an alert, which is binary.
       socket.on('data', (chunk) => finish(/^[-+H]/.test(String(chunk)) ? 'reply' : 'closed'));
       socket.on('error', (failure) => finish('closed', failure));
       socket.on('close', () => finish('closed'));
       socket.write('PING\r\n');
     } catch (failure) {
-      resolve({ end: 'closed', isSecure, problem: describeTlsError(failure) });
+      resolve({ end: 'closed', isSecure, asksForCertificate, problem: describeTlsError(failure) });
     }
   });
 }
