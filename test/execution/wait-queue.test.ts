@@ -6,22 +6,39 @@ import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import type { Partition } from '../../src/partition/partition.ts';
-import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 
 const count = 3_000;
 const runs = [1, 2, 3];
+const inOrder = Array.from({ length: count }, (_, at) => at);
+/** Each of three nodes sends the requests of its own clients again, in order. */
+const interleaved = [0, 1, 2].flatMap((node) => inOrder.filter((at) => at % 3 === node));
 
-test('after a failover, a long queue for a semaphore is restored quickly in any order', () => {
-  const inOrder = Array.from({ length: count }, (_, at) => at);
-  // Each of three nodes sends the requests of its own clients again, in order.
-  const interleaved = [0, 1, 2].flatMap((node) => inOrder.filter((at) => at % 3 === node));
+test('after a failover, a long queue for a semaphore is restored in O(N log N) steps', () => {
+  for (const order of [inOrder, interleaved]) {
+    let readCount = 0;
+    const counted = (request: Request): Request =>
+      new Proxy(request, {
+        get(target, name) {
+          readCount += 1;
+          return Reflect.get(target, name);
+        },
+      });
+    msToQueue(order, counted);
+    // A scan of the queue for each request would read over a thousand times per request.
+    expect(readCount / count).toBeGreaterThan(1);
+    expect(readCount / count).toBeLessThan(200);
+  }
+});
+
+test.skipIf(!checksRealTime)('that queue is restored quickly in any order', () => {
   const shortest = (order: readonly number[]): number =>
     Math.min(...runs.map(() => msToQueue(order)));
   expectRealTimeBelow(shortest(interleaved) / shortest(inOrder), 8);
 });
 
 /** Queues requests for a lock that another client holds, and returns how long that takes. */
-function msToQueue(sequences: readonly number[]): number {
+function msToQueue(sequences: readonly number[], wrap = (request: Request) => request): number {
   const klock = allCommands.find(({ name }) => name === 'klock');
   if (klock?.runs !== 'keys') throw new Error('KLOCK exists');
   const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 1 });
@@ -41,10 +58,10 @@ function msToQueue(sequences: readonly number[]): number {
       klock,
     );
     request.ticket = { term: 6, sequence, sinceMs: 1 };
-    queue.add(request as WaitingRequest);
+    queue.add(wrap(request) as WaitingRequest);
   }
   const takenMs = performance.now() - startMs;
   const order = Array.from(queue.inOrder(0, 'pool'), ({ ticket }) => ticket.sequence);
-  expect(order).toEqual(Array.from({ length: count }, (_, at) => at));
+  expect(order).toEqual(inOrder);
   return takenMs;
 }

@@ -70,11 +70,25 @@ test('the default HTTP port is the client port plus 1000, and can be turned off'
 
 test('a connection without a request does not delay a graceful stop', async () => {
   const http = await HttpServer.start();
-  const unused = connect(http.port, '127.0.0.1');
+  const open = () => connect(http.port, '127.0.0.1').on('error', () => {});
+  const unused = open();
   await once(unused, 'connect');
-  await http.ask('GET', '/livez');
+  // This request waits for its body. The end of the grace period would close both connections.
+  const busy = open();
+  const headers = ['Host: localhost', 'Content-Type: application/json', 'Content-Length: 2'];
+  busy.write(`PUT /v1/locks/a HTTP/1.1\r\n${headers.join('\r\n')}\r\nExpect: 100-continue\r\n\r\n`);
+  let received = '';
+  busy.on('data', (chunk) => {
+    received += chunk;
+  });
+  await once(busy, 'data');
+  const busyClosed = new Promise((resolve) => busy.once('close', resolve));
   const startMs = performance.now();
-  await http.stop();
-  // Otherwise, the connection would be closed after 10 s.
+  const stopped = http.stop();
+  await new Promise((resolve) => unused.once('close', resolve));
+  expect(received).toBe('HTTP/1.1 100 Continue\r\n\r\n');
+  busy.write('{}');
+  await Promise.all([busyClosed, stopped]);
+  expect(received).toMatch(/HTTP\/1.1 [45]\d\d /);
   expectRealTimeBelow(performance.now() - startMs, 9_000);
 });

@@ -5,7 +5,7 @@ import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { callerWith } from '../caller.ts';
-import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
 import { putElements } from './collections/put-elements.ts';
 import { KeyspaceModel, type ModelLease } from './keyspace-model.ts';
@@ -380,7 +380,7 @@ function modelLeasesOf(leases: Iterable<Lease>): readonly ModelLease[] {
   return modelLeases.sort((first, second) => (first.key < second.key ? -1 : 1));
 }
 
-test('a flush takes less than 2 ms, however many leases it deletes', () => {
+test.skipIf(!checksRealTime)('a flush of 50,000 leases takes less than 2 ms', () => {
   const cpuMicros = (): number => process.cpuUsage().user;
   const times = Array.from({ length: 5 }, () => {
     const committed = new CommittedState(databaseCount);

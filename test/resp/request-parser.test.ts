@@ -2,7 +2,7 @@ import { performance } from 'node:perf_hooks';
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { RequestParser } from '../../src/resp/request-parser.ts';
-import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 import { requestOf } from '../harness/request.ts';
 import { errorOf, parse, parserLimits } from './request-bytes.ts';
 
@@ -269,12 +269,18 @@ describe('memory and time', () => {
     expect(grown).toBeLessThan(16 * 1024 * 1024);
   });
 
-  test('parsing one byte at a time takes linear time', () => {
-    const startMs = performance.now();
+  function parseLongInputsByteByByte(): void {
     const value = 'v'.repeat(limits.argumentBytesMax / 4);
     expect(parse([...requestOf(['SET', 'k', value])]).requests).toEqual([['SET', 'k', value]]);
     expect(parse([...'x'.repeat(limits.inlineBytesMax)]).pendingBytes).toBe(limits.inlineBytesMax);
     expect(parse([...`*${'1'.repeat(limits.inlineBytesMax - 1)}`]).violation).toBeUndefined();
+  }
+
+  test('long inputs can arrive one byte at a time', parseLongInputsByteByByte);
+
+  test.skipIf(!checksRealTime)('parsing one byte at a time takes linear time', () => {
+    const startMs = performance.now();
+    parseLongInputsByteByByte();
     expectRealTimeBelow(performance.now() - startMs, 5_000);
   });
 

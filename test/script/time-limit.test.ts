@@ -111,7 +111,7 @@ function cpuMsOfLoop(stepCount: number): number {
   return cpuMs() - startMs;
 }
 
-describe('an endless script is stopped soon after its time limit', () => {
+describe(`an endless script is stopped ${checksRealTime ? 'soon ' : ''}after its limit`, () => {
   const limitMs = 30;
   const attemptsMax = checksRealTime ? 5 : 1;
   /**

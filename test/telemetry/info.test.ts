@@ -5,7 +5,7 @@ import { emptyStatus } from '../../src/node/status.ts';
 import { error } from '../../src/resp/reply.ts';
 import { Server } from '../../src/server/server.ts';
 import { Statistics } from '../../src/telemetry/info.ts';
-import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
 
 function server(settings: Readonly<Record<string, string>> = {}): Server {
@@ -219,7 +219,7 @@ describe('the server', () => {
   });
 });
 
-test('INFO with many very long section names is not slower than with shorter ones', () => {
+test.skipIf(!checksRealTime)('long section names do not slow INFO down', () => {
   const asked = server();
   const millisOf = (nameBytes: number): number => {
     const names = Array.from({ length: 800 }, (_, at) => `${at}`.padStart(nameBytes, '-'));

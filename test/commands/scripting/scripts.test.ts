@@ -1,11 +1,11 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { limits } from '../../../src/base/limits.ts';
 import { TrialOver } from '../../../src/base/meter.ts';
 import { sha1OfScript } from '../../../src/commands/scripting/script-sources.ts';
 import { slotOf } from '../../../src/keyspace/slot.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
-import { expectRealTimeBelow } from '../../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../../harness/real-time.ts';
 import { sha1Hex } from '../../harness/request.ts';
 import { OnePartition } from '../one-partition.ts';
 
@@ -231,7 +231,17 @@ describe('redis.call', () => {
   });
 });
 
-test('many long scripts of equal length are looked up as fast as shorter ones', () => {
+test('only scripts that V8 hashes by their content are cached by their source', () => {
+  const digestCountOf = (sourceBytes: number): number => {
+    const server = { sha1Hex: vi.fn(sha1Hex) };
+    const source = 'counted'.padStart(sourceBytes);
+    for (let round = 0; round < 3; round += 1) sha1OfScript(server, source);
+    return server.sha1Hex.mock.calls.length;
+  };
+  expect([digestCountOf(16_000), digestCountOf(16_384)]).toEqual([1, 3]);
+});
+
+test.skipIf(!checksRealTime)('long scripts of equal length are looked up quickly', () => {
   const millisOf = (sourceBytes: number): number => {
     const sources = Array.from({ length: 400 }, (_, at) => `${at}`.padStart(sourceBytes));
     const startMs = performance.now();
