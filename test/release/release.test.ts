@@ -31,3 +31,9 @@ test('the stage timing finds the tests that bound real durations', () => {
   expect(findTimedTests()).toContain('test/system/failover.test.ts');
   expect(findTimedTests()).not.toContain('test/release/release.test.ts');
 });
+
+test('the stage timing also enforces the bounds of the client libraries', () => {
+  const steps = stages.find(({ name }) => name === 'timing')?.steps(parseOptions([])) ?? [];
+  const step = steps.find(({ command }) => command.includes('discovery/discovery-foreign.ts'));
+  expect(step?.env).toEqual({ FENCEPOST_REAL_TIME: '1' });
+});

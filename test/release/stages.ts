@@ -45,6 +45,10 @@ export const stages: readonly Stage[] = [
         command: [...vitest, '--no-file-parallelism', ...findTimedTests()],
         env: { FENCEPOST_REAL_TIME: '1' },
       },
+      {
+        command: [...vitest, '--config=compat/vitest.config.ts', 'discovery/discovery-foreign.ts'],
+        env: { FENCEPOST_REAL_TIME: '1' },
+      },
     ],
   },
   {
