@@ -73,7 +73,12 @@ test('a connection can be used for many requests', async () => {
   const options = { ca, cert: readFileSync(cert), key: readFileSync(key) };
   const ends = Array.from({ length: 10 }, async () => {
     const agent = new Agent({ ...options, keepAlive: true, maxSockets: 1 });
-    for (let count = 0; count < 50; count += 1) await ask('/v1/locks/a', agent);
+    const sockets = new Set<unknown>();
+    agent.on('free', (socket) => sockets.add(socket));
+    for (let count = 0; count < 50; count += 1) {
+      expect((await ask('/v1/locks/a', agent)).status).toBe(404);
+    }
+    expect(sockets.size).toBe(1);
     agent.destroy();
   });
   await Promise.all(ends);
