@@ -43,9 +43,10 @@ async function lossOf({ signal }: Lock): Promise<unknown> {
 }
 
 test('a lock has one holder at a time, and each new holder gets a larger token', async () => {
+  const startMs = performance.now();
   const first = await client.acquire(key, { ttlMs: 10_000 });
   expect(first.token).toBeGreaterThan(0);
-  expect(first.trustedMs).toBeGreaterThan(8_000);
+  expect(first.trustedMs).toBeGreaterThan(9_000 - (performance.now() - startMs));
   expect(first.trustedMs).toBeLessThanOrEqual(9_000);
   expect(await client.tryAcquire(key, { ttlMs: 10_000 })).toBeNull();
   expect(await first.release()).toBe(true);

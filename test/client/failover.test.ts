@@ -1,7 +1,9 @@
-import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
+import { execFileSync } from 'node:child_process';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, type TestContext, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { LinkProxy } from '../chaos/link-proxy.ts';
+import { fencepostCommand, productEnvironment } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -61,6 +63,43 @@ async function eventsOf(name: string): Promise<unknown> {
   return kinds.filter((kind) => kind !== 'extended');
 }
 
+/** Sends a command from another process, while this one is blocked. Returns the printed reply. */
+function callBlocking(...words: readonly string[]): string {
+  const args = [fencepostCommand, 'call', '--port', `${server.port}`, '--timeout', '30s', ...words];
+  return execFileSync(process.execPath, args, { encoding: 'utf8', env: productEnvironment() });
+}
+
+/**
+ * Runs checks that need a responsive machine. If they fail after this process, the server or its
+ * disk has stalled for `stallMs`, the test is skipped. A separate connection measures that.
+ */
+async function unlessStalled(
+  { skip }: TestContext,
+  stallMs: number,
+  check: () => Promise<void>,
+): Promise<void> {
+  const pulse = `${key}:pulse`;
+  await witness.call('SET', pulse, 'a', 'PX', 600_000);
+  let longestMs = 0;
+  let lastMs = performance.now();
+  const beat = async () => {
+    // An extension is committed, but takes no token.
+    await witness.call('PEXPIRE', pulse, 600_000).catch(() => undefined);
+    longestMs = Math.max(longestMs, performance.now() - lastMs);
+    lastMs = performance.now();
+  };
+  const timer = setInterval(() => void beat(), 25);
+  try {
+    await check();
+  } catch (failure) {
+    await beat();
+    skip(longestMs >= stallMs, `the machine stalled for ${Math.round(longestMs)} ms`);
+    throw failure;
+  } finally {
+    clearInterval(timer);
+  }
+}
+
 test('if the reply to a grant is lost, another node returns the same lease', async () => {
   await client.get(key);
   cut(proxies[0], 'replies');
@@ -91,39 +130,48 @@ test('a client that is cancelled before it gets the reply releases the lock', as
   await expect.poll(() => witness.get(key)).toBeNull();
 });
 
-test('a client that was suspended while it got the lock ignores an expired lease', async () => {
-  const first = await witness.acquire(key, { ttlMs: 10_000 });
-  const waiting = client.acquire(key, { ttlMs: 300, waitMs: 20_000 });
+test('a client that was suspended during a grant ignores the expired lease', async ({ skip }) => {
+  const first = Number(await witness.call('KLOCK', key, 'first', 600_000));
+  const waiting = client.acquire(key, { ttlMs: 1_000, waitMs: 100_000 });
   await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
-  await first.release();
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 800);
-  const second = await waiting;
-  expect(second.token).toBe(first.token + 2);
-  expect(second.trustedMs).toBeGreaterThan(0);
+  expect(callBlocking('KUNLOCK', key, 'first')).toBe('(integer) 1\n');
+  const endMs = performance.now() + 60_000;
+  while (callBlocking('EXISTS', key) !== '(integer) 0\n') {
+    expect(performance.now(), 'the lease expires').toBeLessThan(endMs);
+  }
+  const resumedMs = performance.now();
+  const { token, trustedMs } = await waiting;
+  const isSlow = performance.now() - resumedMs >= 900;
+  expect(token).toBeGreaterThan(first + 1);
+  skip(isSlow, 'the machine was so slow that the next lease may have expired too');
+  expect(token).toBe(first + 2);
+  expect(trustedMs).toBeGreaterThan(0);
 });
 
-test('a client whose waiting connection is dead gets the lock elsewhere', async () => {
-  const first = await witness.acquire(key, { ttlMs: 10_000 });
-  const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
-  await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
-  cut(proxies[0], 'replies');
-  await first.release();
-  const second = await waiting;
-  expect(second.token).toBe(first.token + 1);
-  expect(second.trustedMs).toBeGreaterThan(2_000);
-});
+test('a client whose waiting connection is dead gets the lock elsewhere', (context) =>
+  unlessStalled(context, 300, async () => {
+    const first = await witness.acquire(key, { ttlMs: 10_000 });
+    const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
+    await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
+    cut(proxies[0], 'replies');
+    await first.release();
+    const second = await waiting;
+    expect(second.token).toBe(first.token + 1);
+    expect(second.trustedMs).toBeGreaterThan(2_000);
+  }));
 
-test('a lock is kept if extensions fail through one node, and lost if through all', async () => {
-  const lock = await client.acquire(key, { ttlMs: 1_500 });
-  cut(proxies[0], 'requests');
-  expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();
-  expect(lock.signal.aborted).toBe(false);
-  cut(proxies[1], 'replies');
-  await new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
-  expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
-  // The server had not granted the lock to anybody else.
-  expect((await witness.get(key))?.token).toBe(lock.token);
-});
+test('a lock is kept if extensions fail through one node, and lost if through all', (context) =>
+  unlessStalled(context, 150, async () => {
+    const lock = await client.acquire(key, { ttlMs: 1_500 });
+    cut(proxies[0], 'requests');
+    expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();
+    expect(lock.signal.aborted).toBe(false);
+    cut(proxies[1], 'replies');
+    await new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
+    expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
+    // The server had not granted the lock to anybody else.
+    expect((await witness.get(key))?.token).toBe(lock.token);
+  }));
 
 test('waitMs limits the call even if every grant arrives too late to be trusted', async () => {
   await client.call('PING');

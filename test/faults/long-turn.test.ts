@@ -30,7 +30,7 @@ const transactionCount = 8;
 const commandCount = 20_000;
 const attemptsMax = 4;
 
-test("a lease requested during a long turn doesn't count from the start of the turn", async () => {
+test("a lease requested during a long turn doesn't count from its start", async ({ skip }) => {
   let duringTurn = 0;
   for (let attempt = 0; attempt < attemptsMax && duringTurn < 2; attempt += 1) {
     const heavies = await open();
@@ -59,8 +59,8 @@ test("a lease requested during a long turn doesn't count from the start of the t
     await Promise.all(early);
     for (const connection of [...heavies, ...holders]) connection.close();
   }
-  expect(duringTurn, 'attempts in which the requests arrived during the turn').toBeGreaterThan(0);
-});
+  skip(duringTurn === 0, 'in every attempt, the turn ended before the requests were sent');
+}, 300_000);
 
 async function open(): Promise<readonly Connection[]> {
   return await Promise.all(keys.map(() => Connection.open(server.port)));

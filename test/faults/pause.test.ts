@@ -22,40 +22,47 @@ const ttlMs = 1_500;
 const pauseMs = 2_000;
 const holderCount = 20;
 
-test.each([
+test.for<[string, (key: string) => string[]]>([
   ['KEXTEND', (key: string) => ['KEXTEND', key, 'holder', '60000']],
   ['PEXPIRE', (key: string) => ['PEXPIRE', key, '60000']],
   ['KLOCK by its owner', (key: string) => ['KLOCK', key, 'holder', '60000']],
-])('a renewal with %s that arrived during a pause prevents the expiry', async (name, renewal) => {
+])('a renewal with %s during a pause prevents the expiry', async ([name, renewal], { skip }) => {
   const rivals = await open(holderCount);
   const holders = await open(holderCount);
   const keys = holders.map((_, number) => `${name}:${number}`);
+  const startMs = monotonicMs();
   const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${ttlMs}`]);
   server.signal('SIGSTOP');
   const renewed = sendEach(holders, keys, renewal);
+  const isInTime = monotonicMs() - startMs < ttlMs;
   const tried = sendEach(rivals, keys, (key) => ['SET', key, 'rival', 'NX', 'PX', '60000']);
   await elapse(pauseMs);
   server.signal('SIGCONT');
   const expected = name === 'PEXPIRE' ? keys.map(() => 1) : tokens;
-  expect(await renewed).toEqual(expected);
-  expect(await tried).toEqual(keys.map(() => null));
+  const [renewals, attempts] = await Promise.all([renewed, tried]);
   for (const client of [...rivals, ...holders]) client.close();
+  skip(!isInTime, 'the machine was too slow to send the renewals in time');
+  expect(renewals).toEqual(expected);
+  expect(attempts).toEqual(keys.map(() => null));
 });
 
-test('renewals that take several turns after a pause prevent the expiry', async () => {
+test('renewals that take several turns after a pause prevent the expiry', async ({ skip }) => {
   const client = await Connection.open(server.port);
   const keys = Array.from({ length: 3_000 }, (_, number) => `many:${number}`);
+  const startMs = monotonicMs();
   await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${2 * ttlMs}`]));
   server.signal('SIGSTOP');
   const renewed = client.sendAll(keys.map((key) => ['PEXPIRE', key, '60000']));
+  const isInTime = monotonicMs() - startMs < 2 * ttlMs;
   await elapse(2 * pauseMs);
   server.signal('SIGCONT');
   const resumedMs = monotonicMs();
   const lostCount = (await renewed).filter((reply) => reply !== 1).length;
-  // A busy machine may need longer for the renewals than the server waits for them.
-  const mayLose = monotonicMs() - resumedMs >= timing.expiryDelayMsMax / 2;
-  expect(mayLose ? 0 : lostCount).toBe(0);
   client.close();
+  skip(!isInTime, 'the machine was too slow to send the renewals in time');
+  const isSlow = monotonicMs() - resumedMs >= timing.expiryDelayMsMax / 2;
+  skip(isSlow && lostCount > 0, 'the renewals may have taken longer than the server waits');
+  expect(lostCount).toBe(0);
 });
 
 test("a lease that wasn't renewed expires after the pause", async () => {

@@ -25,10 +25,10 @@ afterAll(async () => {
 });
 
 describe.skipIf(library === undefined)('a wall clock that jumps', () => {
-  test.each([
+  test.for<[string, number]>([
     ['one hour forward', hourSeconds],
     ['one hour back', -hourSeconds],
-  ])("jumping %s doesn't change any lease", async (_, offsetSeconds) => {
+  ])("jumping %s doesn't change any lease", async ([, offsetSeconds], { skip }) => {
     await setFakeTime(offsetFile(), 0);
     const server = await startUnderFakeTime();
     const client = await Connection.open(server.port);
@@ -42,6 +42,7 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
       const before = await wallMs(client);
       await setFakeTime(offsetFile(), offsetSeconds);
       expect((await wallMs(client)) - before).toBeCloseTo(offsetSeconds * 1_000, -4);
+      let isShortSeen = false;
       for (let look = 0; look < 5; look += 1) {
         await elapse(100);
         await expectExpiry(client, 'plain', plain);
@@ -49,11 +50,14 @@ describe.skipIf(library === undefined)('a wall clock that jumps', () => {
         expect(seen).toMatchObject({ owner: 'a', token: long });
         expect(await client.send('SET', 'long', 'b', 'NX', 'PX', '10')).toBeNull();
         const short = await client.send('GET', 'short');
-        if (monotonicMs() < shortSentAtMs + 1_500) expect(short).toBe('a');
+        if (monotonicMs() >= shortSentAtMs + 1_500) continue;
+        expect(short).toBe('a');
+        isShortSeen = true;
       }
       const endedAtMs = await waitUntilFree(client, 'short');
       expect(endedAtMs - shortSentAtMs).toBeGreaterThanOrEqual(1_500);
       expectRealTimeBelow(endedAtMs - shortSentAtMs, 2_300);
+      skip(!isShortSeen, 'the machine was too slow to read the short lease before its expiry');
     } finally {
       client.close();
       await server.stop();

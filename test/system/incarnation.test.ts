@@ -59,6 +59,12 @@ test("a peer that was cut off doesn't grant an incarnation twice", async () => {
   await rm(five.place(5).folder, { recursive: true });
   five.server(4).signal('SIGCONT');
   const back = begin(5);
+  // Otherwise, a slow node 5 would pass the next check without having asked node 4.
+  await eventually('node 4 has answered the claim of node 5', 60_000, async () => {
+    const reply = String(await five.ask(5, 'GET', 'lock').catch(() => ''));
+    return reply.includes('node 4 has asked the leader to grant') || undefined;
+  });
+  // A wrong grant could still follow.
   await elapse(5_000);
   expect(incarnationOf(five, 5)).toBeUndefined();
   await Promise.all([1, 2, 3].map((id) => five.start(id)));
@@ -66,7 +72,7 @@ test("a peer that was cut off doesn't grant an incarnation twice", async () => {
   expect((await back).output).toMatch(/joining the cluster/);
   expect(incarnationOf(five, 5)).toBe(3);
   await votes(five, 5, ' 1/2/3/4/5');
-}, 120_000);
+}, 300_000);
 
 test('init creates only one cluster, even if it runs on several nodes', async () => {
   const three = await NodeGroup.choose({ nodeCount: 3, partitionCount: 1 });

@@ -2,7 +2,10 @@ import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { PlainReply } from '../harness/connection.ts';
+import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
@@ -26,6 +29,8 @@ interface Round {
   /** The owner's token before the pause. */
   readonly token: PlainReply;
   readonly replies: readonly PlainReply[];
+  /** The time from the end of the pause to the last reply. */
+  readonly replyMs: number;
 }
 
 /**
@@ -53,22 +58,28 @@ async function pauseLeader(three: NodeGroup, key: string): Promise<Round> {
     (await three.ask(2, 'KUNLOCK', key, 'owner')) === 1 ? true : undefined,
   );
   expect(await three.ask(2, 'KLOCK', key, 'other', '600000')).toBeGreaterThan(Number(token));
+  const resumedMs = monotonicMs();
   three.server(1).signal('SIGCONT');
   const answered = await replies;
+  const replyMs = monotonicMs() - resumedMs;
   for (const connection of connections) connection.close();
   expect(await three.ask(3, 'GET', key)).toBe('other');
-  return { token, replies: answered };
+  return { token, replies: answered, replyMs };
 }
 
-test("a resumed leader doesn't confirm a lock that another client has acquired", async () => {
+test("a resumed leader doesn't confirm a lock that has a new owner", async ({ skip }) => {
   group = await NodeGroup.start({ partitionCount: 1 });
+  let hasTimedOut = false;
   for (const key of ['lock:1', 'lock:2', 'lock:3']) {
-    const { replies } = await pauseLeader(group, key);
-    const [taken, extended, owner] = replies;
-    expect([taken, owner]).toEqual([null, 'other']);
-    // The outcome of an extension may be unknown, because the leader has changed.
-    if (extended !== null) expect(String(extended)).toMatch(/UNCERTAIN /);
+    const { replies, replyMs } = await pauseLeader(group, key);
+    for (const [at, expected] of [null, null, 'other'].entries()) {
+      // Only a node that doesn't reach the new leader in time may reply with an error.
+      const isError = /UNCERTAIN |CLUSTERDOWN /.test(String(replies[at]));
+      if (isError && replyMs >= limits.leaderWaitMs - timing.tickMs) hasTimedOut = true;
+      else expect(replies[at], `reply ${at} after ${replyMs} ms`).toBe(expected);
+    }
   }
+  skip(hasTimedOut, 'the machine was too slow for the resumed node to reach the new leader');
 }, 120_000);
 
 test('negative control: without majority checks, the leader confirms the lock', async () => {

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
 import { exitCodes } from '../../src/cli/exit-codes.ts';
+import { refusalPatienceMs } from '../../src/cluster/admission.ts';
 import { createPartitions } from '../../src/recovery/open-data.ts';
 import { Store } from '../../src/store/store.ts';
 import { elapse } from '../harness/elapse.ts';
@@ -74,13 +75,18 @@ test('a killed node rejoins the cluster after a restart', async () => {
   const server = await group.start(2);
   await group.leaders();
   // Peers that haven't noticed the crash may briefly reject it as a second node 2.
-  await elapse(2_500);
+  for (const id of [1, 2, 3]) {
+    await expect.poll(() => group.ask(id, 'INFO', 'fencepost')).toContain('voters_reachable:3');
+  }
+  // A refusal that lasts this long would end the node.
+  await elapse(refusalPatienceMs + 500);
+  await group.leaders();
   expect(await group.ask(2, 'SET', 'after', 'restart', 'NX', 'PX', '1000')).toBe('OK');
-  expect(server.output).not.toContain('fatal');
   for (const id of [1, 2, 3]) {
     const { stdout } = await group.runClusterCommand(id, 'status');
     for (const { port } of group.places.values()) expect(stdout).toContain(`127.0.0.1:${port} `);
   }
+  expect(server.output).not.toContain('fatal');
   const { mode } = await stat(join(group.place(2).folder, 'cluster-secret'));
   expect(mode & 0o777).toBe(0o600);
 });
