@@ -18,7 +18,8 @@ import { keysOfPartitions } from './recovery.ts';
 
 /*
  * Runs each check of the checker on a valid history and on an invalid one. The invalid ones are the
- * negative controls: without them, a passed verdict means nothing.
+ * negative controls: without them, a passed verdict means nothing. The cases of the lease model are
+ * in checker/history-checker.test.ts; those here depend on rounds, partitions or lateness.
  */
 
 const partitionCount = 8;
@@ -29,17 +30,6 @@ function checked(...events: readonly HistoryEvent[]): string {
 }
 
 describe('the checker accepts', () => {
-  test('sequential grants, refusals, releases and reads', () => {
-    const history = [
-      event(0, lock('a'), yes(1)),
-      event(100, set('b'), no),
-      event(200, release('a'), yes()),
-      event(300, set('b'), yes()),
-      event(400, read, held('b', 2, dayMs - 95)),
-    ];
-    expect(checked(...history)).toBe('');
-  });
-
   test('a request that takes effect long after its client gave up', () => {
     const history = [
       event(0, lock('a', dayMs), unknown),
@@ -76,59 +66,11 @@ describe('the checker accepts', () => {
 });
 
 describe('the checker finds', () => {
-  test('two holders at the same time', () => {
-    const found = checked(event(0, lock('a'), yes(1)), event(100, set('b'), yes()));
-    expect(found).toContain('nothing explains');
-  });
-
-  test('an acquisition that ran twice: first with an effect, then with a refusal', () => {
-    const slow = { operation: lock('a', 1_000), sentAtMs: 0, answeredAtMs: 3_000, outcome: no };
-    const history = [
-      slow,
-      event(500, set('b'), no),
-      event(1_500, set('c'), yes()),
-      event(3_100, read, held('c', 2, dayMs - 1_600)),
-    ];
-    expect(checked(...history)).toContain('nothing explains');
-  });
-
-  test('a lost grant', () => {
-    const found = checked(event(0, lock('a'), yes(1)), event(100, read, no));
-    expect(found).toContain('nothing explains');
-  });
-
-  test('a lost release', () => {
+  test('a lost release, although the expiry is plausible', () => {
     const found = checked(
       event(0, lock('a'), yes(1)),
       event(100, release('a'), yes()),
       event(200, read, held('a', 1, dayMs - 195)),
-    );
-    expect(found).toContain('nothing explains');
-  });
-
-  test('a refusal although the lock is free', () => {
-    const found = checked(
-      event(0, lock('a'), yes(1)),
-      event(100, release('a'), yes()),
-      event(200, set('b'), no),
-    );
-    expect(found).toContain('nothing explains');
-  });
-
-  test('a refusal although the lock was never granted', () => {
-    const found = checked(
-      event(0, lock('a', 1_000), no),
-      event(500, set('b'), no),
-      event(1_500, set('c'), yes()),
-    );
-    expect(found).toContain('nothing explains');
-  });
-
-  test("a token that is smaller than the lock's previous one", () => {
-    const found = checked(
-      event(0, lock('a'), yes(7)),
-      event(100, release('a'), yes()),
-      event(200, lock('b'), yes(5)),
     );
     expect(found).toContain('nothing explains');
   });
@@ -142,7 +84,7 @@ describe('the checker finds', () => {
     );
   });
 
-  test('a lease that expired early', () => {
+  test('a lease that expired early, which lateness never excuses', () => {
     const found = checked(event(0, lock('a', 5_000), yes(1)), event(4_000, set('b'), yes()));
     expect(found).toContain('nothing explains');
   });

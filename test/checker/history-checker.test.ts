@@ -24,6 +24,10 @@ function check(...segments: readonly (readonly HistoryEvent[])[]): readonly stri
   return checker.violations;
 }
 
+function expectUnexplained(...events: readonly HistoryEvent[]): void {
+  expect(check(events).join()).toContain('nothing explains');
+}
+
 describe('accepts histories from a correct server:', () => {
   test('a sequence of grants, refusals and releases', () => {
     const history = [
@@ -77,6 +81,7 @@ describe('rejects histories from a broken server:', () => {
   test('a lost grant', () => {
     expect(check([event(0, lock('a'), yes(1))], [event(100, read, no)])).toHaveLength(1);
     expect(check([event(0, set('a'), yes())], [event(100, read, no)])).toHaveLength(1);
+    expectUnexplained(event(0, lock('a'), yes(1)), event(100, read, no));
   });
 
   test('a lost grant that shows only when another owner gets the lock', () => {
@@ -101,6 +106,16 @@ describe('rejects histories from a broken server:', () => {
   test('two owners at once', () => {
     const history = [event(0, set('a'), yes()), event(100, set('b'), yes())];
     expect(check(history)).toHaveLength(1);
+    expectUnexplained(event(0, lock('a'), yes(1)), event(100, set('b'), yes()));
+  });
+
+  test('an acquisition that ran twice: first with an effect, then with a refusal', () => {
+    expectUnexplained(
+      { operation: lock('a', 1_000), sentAtMs: 0, answeredAtMs: 3_000, outcome: no },
+      event(500, set('b'), no),
+      event(1_500, set('c'), yes()),
+      event(3_100, read, held('c', 2, dayMs - 1_600)),
+    );
   });
 
   test('a lease that expired early', () => {
@@ -110,6 +125,27 @@ describe('rejects histories from a broken server:', () => {
 
   test('a refusal although the lock is free', () => {
     expect(check([event(0, set('a'), no)])).toHaveLength(1);
+    expectUnexplained(
+      event(0, lock('a'), yes(1)),
+      event(100, release('a'), yes()),
+      event(200, set('b'), no),
+    );
+  });
+
+  test('a refusal although the lock was never granted', () => {
+    expectUnexplained(
+      event(0, lock('a', 1_000), no),
+      event(500, set('b'), no),
+      event(1_500, set('c'), yes()),
+    );
+  });
+
+  test("a token that is smaller than the lock's previous one", () => {
+    expectUnexplained(
+      event(0, lock('a'), yes(7)),
+      event(100, release('a'), yes()),
+      event(200, lock('b'), yes(5)),
+    );
   });
 
   test('a release by another owner', () => {
