@@ -48,7 +48,7 @@ export function tableOf(
     const own = outcomes.filter(({ mutant }) => mutant.classId === bug.id);
     const shown = own.length > 0 && own.every(isCaught);
     if (shown || (own.length === 0 && bug.impossible !== undefined)) done += 1;
-    if (own.length === 0) rows.push(`| ${bug.id} | ${bug.title} | ${bug.impossible} | | | | |`);
+    if (own.length === 0) rows.push(`| ${bug.id} | ${bug.title} | ${bug.impossible} | | | |`);
     for (const outcome of own) rows.push(rowOf(bug, outcome));
   }
   const lines = [
@@ -56,8 +56,8 @@ export function tableOf(
       `${outcomes.filter(isCaught).length} of ${outcomes.length} mutants are caught, in ` +
       `${Math.round(seconds)} s.`,
     '',
-    '| | class | what is broken | seed | invariant that caught it | simulated | wall |',
-    '| --- | --- | --- | --- | --- | --- | --- |',
+    '| | class | what is broken | seed | invariant that caught it | simulated |',
+    '| --- | --- | --- | --- | --- | --- |',
     ...rows,
   ];
   const complete = done === classes.length && outcomes.every(isCaught);
@@ -67,14 +67,13 @@ export function tableOf(
 function rowOf({ title }: BugClass, { mutant, finding }: Outcome): string {
   const { name, breaks, catcher } = mutant;
   const head = `| ${name} | ${title} | ${breaks}`;
-  if (finding.kind === 'stale') return `${head} | | STALE: ${finding.reason} | | |`;
-  if (finding.kind !== 'caught') return `${head} | | **${finding.kind.toUpperCase()}** | | |`;
-  const { seed, invariant, simulatedMs, wallMs, seeds } = finding;
+  if (finding.kind === 'stale') return `${head} | | STALE: ${finding.reason} | |`;
+  if (finding.kind !== 'caught') return `${head} | | **${finding.kind.toUpperCase()}** | |`;
+  const { seed, invariant, simulatedMs } = finding;
   const isAlone = catcher === 'core' || catcher === 'routing';
   const simulated = isAlone ? `${catcher} alone` : `${Math.round(simulatedMs / 1000)} s`;
   const nodes = mutant.nodes === undefined ? '' : ` (${mutant.nodes} nodes)`;
-  const wall = `${secondsOf(wallMs)} s, ${seeds} seeds`;
-  return `${head} | ${seed}${nodes} | ${invariant} | ${simulated} | ${wall} |`;
+  return `${head} | ${seed}${nodes} | ${invariant} | ${simulated} |`;
 }
 
 function secondsOf(ms: number): string {
