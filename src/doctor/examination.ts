@@ -118,7 +118,7 @@ export function examineOwners(report: Reporter, call: Call, runner: CommandRunne
   }
 }
 
-/** The late holder has released only now, so the release that was withheld came from the next one. */
+/** The late holder has released only now, so the withheld release came from the next one. */
 function endDoubt(report: Reporter, { lease: { key }, conflict }: Lapse): void {
   if (conflict === undefined) return;
   const { state, keyspace } = report.request;
