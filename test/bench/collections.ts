@@ -112,7 +112,7 @@ async function measure(
   await server.client.send('FLUSHALL');
   for (const size of measured) await fill(server, size, change.add);
   let step = 0;
-  const results = await measureInRotation(measured, rounds, async (size) => {
+  const measureRound = async (size: number): Promise<{ micros: number; bytes: number }> => {
     const [cpuMs, bytes] = [await cpuMsOf(server), await server.logBytes()];
     let count = 0;
     for (const untilMs = performance.now() + seconds * 200; performance.now() < untilMs; ) {
@@ -125,7 +125,10 @@ async function measure(
     }
     const micros = (1_000 * (await cpuMsSince(server, cpuMs))) / count;
     return { micros, bytes: ((await server.logBytes()) - bytes) / count };
-  });
+  };
+  // Without a warm-up, the JIT compiler takes most of the time.
+  await measureInRotation(measured, 1, measureRound);
+  const results = await measureInRotation(measured, rounds, measureRound);
   return results.map((all) => {
     const [micros, bytes] = [all.map((each) => each.micros), all.map((each) => each.bytes)];
     return `${median(micros).toFixed(1)} µs, ${median(bytes).toFixed(0)} B`;
