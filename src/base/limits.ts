@@ -245,7 +245,7 @@ export const limits = {
   segmentBytes: 64 * 1024 * 1024,
   /**
    * Checkpoints are written once the new entries of the log take this much memory, divided equally
-   * among the partitions.
+   * among the data partitions.
    */
   checkpointLogBytes: 32 * 1024 * 1024,
   /** Lower limit for a partition's share of `checkpointLogBytes`. */

@@ -87,7 +87,7 @@ export class Changes {
   freeze(): Changes {
     const earlier = this.#earlier;
     if (earlier !== undefined)
-      for (const lease of earlier.#takeMarked()) earlier.#preserved.push(lease);
+      for (const [lease] of earlier.#takeMarked()) earlier.#preserved.push(lease);
     this.#earlier = undefined;
     return new Changes(this.#rows, this.#hashOf, this);
   }
@@ -95,16 +95,16 @@ export class Changes {
   /** Iterates over the frozen changes, each of which can be read only once. */
   *read(): Iterable<FrozenLease> {
     for (const key of this.#deleted.values()) yield* this.#readOne(key, undefined);
-    for (const lease of this.#takeMarked()) yield* this.#readOne(lease.key, lease);
+    for (const [lease, isNew] of this.#takeMarked()) yield* this.#readOne(lease.key, lease, isNew);
     for (const lease of this.#preserved) yield* this.#readOne(lease.key, lease);
     this.#deleted = new KeyTable(this.#hashOf);
     this.#preserved.length = 0;
     this.#retainedBytes = 0;
   }
 
-  *#readOne(key: ByteString, lease: Lease | undefined): Iterable<FrozenLease> {
+  *#readOne(key: ByteString, lease: Lease | undefined, isNew = false): Iterable<FrozenLease> {
     const stored = this.#stored.size === 0 ? undefined : this.#stored.get(key);
-    yield { key, lease, stored };
+    yield { key, lease, stored, isNew };
     if (stored === undefined) return;
     this.#stored.delete(key);
     this.#retainedBytes -= stored.bytesRetainedAfter(lease?.elements);
@@ -145,15 +145,16 @@ export class Changes {
   }
 
   /** Iterates over the leases with marks of this checkpoint, and clears these. */
-  *#takeMarked(): Iterable<Lease> {
+  *#takeMarked(): Iterable<readonly [Lease, isNew: boolean]> {
     const rows = this.#rows;
     const mask = CHANGED << this.#shift;
     // Once the next checkpoint has frozen its changes, the marks belong to the one after it.
     for (let row = 0; this.#count > 0; row += 1) {
       row = rows.findMarked(row, mask);
       if (row === NO_ROW) break;
+      const isNew = (rows.marksOf(row) & (NEW << this.#shift)) !== 0;
       rows.setMarks(row, 0);
-      yield rows.peekAt(row);
+      yield [rows.peekAt(row), isNew];
     }
     this.#count = 0;
   }
@@ -165,4 +166,6 @@ export interface FrozenLease {
   readonly lease: Lease | undefined;
   /** The elements of the key that have rows in the checkpoint before. */
   readonly stored: Collection | undefined;
+  /** True only if the checkpoint before lacks the key. */
+  readonly isNew: boolean;
 }

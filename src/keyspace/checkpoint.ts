@@ -32,7 +32,7 @@ interface StateCheckpoint {
   /** Does a part of the work for `meta`. Returns whether it is complete. */
   prepare(): boolean;
   readonly meta: Buffer;
-  readonly changes: Iterable<readonly [Buffer, Buffer | undefined]>;
+  readonly changes: Iterable<RowChange>;
   /**
    * Returns whether a row belongs to a flushed lease; undefined if there are no such rows. Such
    * rows can be deleted from disk at any time, because `restoreRow` skips them.
@@ -41,6 +41,8 @@ interface StateCheckpoint {
 }
 
 type Row = readonly [Buffer, Buffer];
+
+type RowChange = readonly [key: Buffer, value: Buffer | undefined, isNew?: boolean];
 
 const LEASE_ROW = 'l'.charCodeAt(0);
 
@@ -66,7 +68,7 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
         hasElementRows,
       );
     },
-    changes: rowsOf(leases, scripts),
+    changes: rowsOf(leases, scripts, flushedTokens),
     isObsolete: hasFlushedRows ? (row) => isFlushed(row, flushedTokens) : undefined,
   };
 }
@@ -169,10 +171,13 @@ function leaseOfRow([rowKey, value]: Row, findElements?: ElementSource): Lease {
 function* rowsOf(
   databases: readonly (Changes | undefined)[],
   scripts: readonly (readonly [ByteString, ByteString | undefined])[],
-): Iterable<readonly [Buffer, Buffer | undefined]> {
+  flushedTokens: readonly Token[],
+): Iterable<RowChange> {
   for (const [db, changes] of databases.entries()) {
-    for (const { key, lease, stored } of changes?.read() ?? []) {
-      yield [leaseRowKey(db, key), lease === undefined ? undefined : encodeLease(lease)];
+    // After a flush, a new key may still have an obsolete row.
+    const wasFlushed = flushedTokens[db] !== 0;
+    for (const { key, lease, stored, isNew } of changes?.read() ?? []) {
+      yield [leaseRowKey(db, key), lease && encodeLease(lease), isNew && !wasFlushed];
       if (stored !== lease?.elements) yield* elementRowsOf(db, stored, lease?.elements);
     }
   }

@@ -106,7 +106,7 @@ export class Checkpointer {
   }
 
   /**
-   * Divides the limit among the partitions, so that their number doesn't increase the total. The
+   * Divides the limit among the data partitions, so that their number doesn't increase the total. The
    * more rows a checkpoint would write, the more log it has to save, because most of them change
    * again soon. That applies only to a single node, because a cluster keeps its log in memory.
    */
@@ -118,7 +118,9 @@ export class Checkpointer {
       Math.floor(factor) * limits.checkpointLogBytes,
       memoryBytesMax * logShare,
     );
-    return Math.max(limits.checkpointLogBytesMin, bytes / this.#partitions.length);
+    // The log of partition 0 is short.
+    const dataCount = Math.max(1, this.#partitions.length - 1);
+    return Math.max(limits.checkpointLogBytesMin, bytes / dataCount);
   }
 
   /** Finds a partition that needs a checkpoint before the oldest log segment can be deleted. */

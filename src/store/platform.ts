@@ -1,5 +1,6 @@
 import fs from 'node:fs';
 import path from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Level } from 'level';
 import { FencepostError, messageOf } from '../base/errors.ts';
 
@@ -61,7 +62,10 @@ export interface RowRange {
 export interface StateBackend {
   /** Iterates over a snapshot of the range, which later writes don't affect. */
   iterate(range: RowRange): StateIterator;
-  /** Returns the values in the order of the keys; undefined for missing rows. */
+  /**
+   * Returns the values in the order of the keys; undefined for missing rows. Always lets the event
+   * loop run first, so that a checkpoint doesn't block it.
+   */
   getMany(keys: readonly Buffer[]): Promise<readonly (Buffer | undefined)[]>;
   batch(): StateBatch;
   /** Deletes a range. The deletion isn't atomic, and may not be durable when this resolves. */
@@ -301,7 +305,7 @@ class LevelState implements StateBackend {
   }
 
   getMany(keys: readonly Buffer[]): Promise<(Buffer | undefined)[]> {
-    return this.#database.getMany([...keys]);
+    return keys.length === 0 ? nextTurn([]) : this.#database.getMany([...keys]);
   }
 
   batch(): StateBatch {

@@ -120,11 +120,11 @@ export class State {
     const batch = this.#backend.batch();
     let slice: Change[] = [];
     let bytes = 0;
-    for (const [key, value] of checkpoint.changes) {
+    for (const [key, value, isNew = false] of checkpoint.changes) {
       const name = key.toString('latin1');
       assert(!seen.has(name), 'a checkpoint changes each key at most once');
       seen.add(name);
-      slice.push({ key: rowKey({ partition, generation }, key), value });
+      slice.push({ key: rowKey({ partition, generation }, key), value, isNew });
       bytes += value?.length ?? 0;
       const hasRoom = bytes < limits.checkpointBytesPerTurn;
       if (hasRoom && slice.length < limits.checkpointKeysPerTurn) continue;
@@ -224,7 +224,8 @@ export class State {
   async #add(batch: StateBatch, changes: readonly Change[], digest: RowDigest): Promise<void> {
     for (let at = 0; at < changes.length; at += rowsPerLookup) {
       const part = changes.slice(at, at + rowsPerLookup);
-      const before = await this.#backend.getMany(part.map((change) => change.key));
+      const known = part.filter(({ isNew }) => !isNew).map(({ key }) => key);
+      const before = await this.#backend.getMany(known);
       for (const value of before) if (value !== undefined) digest.remove(value.readUInt32LE(0));
       for (const { key, value } of part) {
         if (value === undefined) batch.delete(key);
@@ -251,6 +252,7 @@ interface ObsoleteRows {
 interface Change {
   readonly key: Buffer;
   readonly value: Buffer | undefined;
+  readonly isNew: boolean;
 }
 
 interface StateWriterOptions {

@@ -11,8 +11,11 @@ export interface Checkpoint {
   readonly timeMs: number;
   /** The token counter, configuration and state hash, which are opaque to the store. */
   readonly meta: Buffer;
-  /** The keys that changed since the last checkpoint, each once; `undefined` deletes the key. */
-  readonly changes: Iterable<readonly [Buffer, Buffer | undefined]>;
+  /**
+   * The keys that changed since the last checkpoint, each once; `undefined` deletes the key.
+   * `isNew` promises that the key has no row, which saves reading it for the digest.
+   */
+  readonly changes: Iterable<readonly [key: Buffer, value: Buffer | undefined, isNew?: boolean]>;
   /**
    * Returns whether a row is obsolete. The store deletes such rows some time after the checkpoint,
    * so readers must skip them.

@@ -181,11 +181,15 @@ class CheckpointedKeyspace {
   }
 
   /** Writes at most `count` changes, and returns how many it wrote. */
-  write(changes: Iterator<readonly [Buffer, Buffer | undefined]>, count = 10_000): number {
+  write(
+    changes: Iterator<readonly [Buffer, Buffer | undefined, boolean?]>,
+    count = 10_000,
+  ): number {
     for (let at = 0; at < count; at += 1) {
       const next = changes.next();
       if (next.done === true) return at;
-      const [key, value] = next.value;
+      const [key, value, isNew = false] = next.value;
+      expect(isNew && this.rows.has(key.toString('latin1')), 'a new key has a row').toBe(false);
       if (value === undefined) this.rows.delete(key.toString('latin1'));
       else this.rows.set(key.toString('latin1'), value);
     }
@@ -232,6 +236,20 @@ test('consecutive checkpoints restore the same state, and contain only changed r
   expect(() => store.restore(meta, [...store.rows].slice(1))).toThrow(
     expect.objectContaining({ code: 'DATA_DAMAGED' }),
   );
+});
+
+test('a checkpoint marks the keys that have no row yet', () => {
+  const store = new CheckpointedKeyspace();
+  const { committed, keyspace } = store;
+  store.turn(() => keyspace.put(0, 'old', 'me', NEVER));
+  store.write(takeCheckpoint(committed).changes[Symbol.iterator]());
+  store.turn(() => keyspace.delete(0, 'old'));
+  for (const key of ['old', 'new']) store.turn(() => keyspace.put(0, key, 'me', NEVER));
+  const marks = [...takeCheckpoint(committed).changes].map(([key, , isNew]) => [
+    key.toString('latin1', 2),
+    isNew,
+  ]);
+  expect(Object.fromEntries(marks)).toEqual({ old: false, new: true });
 });
 
 test('a checkpoint contains the token ceiling, and only then needs a newer format', () => {

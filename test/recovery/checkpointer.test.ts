@@ -134,7 +134,7 @@ test.each([
   [4, limits.checkpointLogBytes / 4, Infinity],
   [256, limits.checkpointLogBytesMin, Infinity],
   [1, limits.checkpointLogBytes / 2, 8 * limits.checkpointLogBytes],
-])('%i partitions share the log limit: %i bytes each', async (count, bytes, memory) => {
+])('%i data partitions share the log limit: %i bytes each', async (count, bytes, memory) => {
   const begun: number[] = [];
   const checkpoint = ({ partition }: Checkpoint): Promise<void> => {
     begun.push(partition);
@@ -142,7 +142,7 @@ test.each([
   };
   for (const logBytes of [bytes - 1, bytes]) {
     const store = { ...storeThat(checkpoint), logBytesSinceCheckpoint: () => logBytes };
-    const partitions = Array.from({ length: count }, () => changedPartition([self], 1));
+    const partitions = Array.from({ length: 1 + count }, () => changedPartition([self], 1));
     const checkpointer = new Checkpointer(store, partitions, { memoryBytesMax: () => memory });
     checkpointer.maybeBegin();
     await checkpointer.idle();

@@ -18,6 +18,15 @@ test('a batch counts as written only once the folder of the database is synced',
   await state.close();
 });
 
+test('a lookup of no keys lets the event loop run', async () => {
+  const state = await openLevelState(temporaryFolder());
+  const turn = vi.fn();
+  setImmediate(turn);
+  expect(await state.getMany([])).toEqual([]);
+  expect(turn).toHaveBeenCalled();
+  await state.close();
+});
+
 test.each([
   ["EMFILE: too many open files, open 'log/spare'", 'ulimit -n'],
   ["ENFILE: file table overflow, open 'log/spare'", 'fs.file-max'],
