@@ -106,9 +106,9 @@ export class Checkpointer {
   }
 
   /**
-   * Divides the limit among the data partitions, so that their number doesn't increase the total. The
-   * more rows a checkpoint would write, the more log it has to save, because most of them change
-   * again soon. That applies only to a single node, because a cluster keeps its log in memory.
+   * Divides the limit among the data partitions, so that their number doesn't increase the total.
+   * The more rows a checkpoint would write, the more log it has to save, because most of them
+   * change again soon. That applies only to a single node: a cluster keeps its log in memory.
    */
   #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
     const rowCount = isOnlyReplica ? keyspace.committed.changedRowCount : 0;
