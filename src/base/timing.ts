@@ -24,6 +24,8 @@ export const timing = {
   /** A disk is slow if its writes take this long, and so many times as long as the majority's. */
   diskSlowMs: 200,
   diskSlowFactor: 4,
+  /** That difference must last this long, so that the other nodes can write and report too. */
+  diskSuspectMs: 1_500,
   /** A slow write is remembered for one or two such periods. */
   diskPeriodMs: 3_000,
   /** Interval between the checks of a node's health. */

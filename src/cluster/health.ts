@@ -54,6 +54,8 @@ export class Health {
   readonly #peers = new Map<number, Peer>();
   readonly #lagWatches: readonly LagWatch[];
   #own: HealthReport = { disk: 'ok', diskPeakMs: 0, reached: [], laggards: new Map() };
+  /** Since when this node's disk has seemed much slower than another voter's. */
+  #diskSuspectSinceMs: number | undefined;
   #isDiskSlow = false;
 
   constructor(options: HealthOptions) {
@@ -244,13 +246,15 @@ export class Health {
   }
 
   /**
-   * Compares this disk's typical write with the other disks' worst ones. Their reports arrive a
-   * little late, so disks that become slow together would otherwise each seem to be the only one.
-   * A slow disk has recovered only when its own worst write is quick again.
+   * Compares this disk's typical write with the other disks' worst ones. If all disks become slow
+   * together, a peer still seems quick until it has had something to write and its report has
+   * arrived, so the difference must last. A slow disk has recovered only when its own worst write
+   * is quick again.
    */
   #judgeDisk(times: DiskTimes): DiskState {
     const stalledMs = isStalled(times) ? times.waitedMs : 0;
-    const ownMs = this.#isDiskSlow ? times.peakMs : Math.max(times.typicalMs, stalledMs);
+    const wasSuspect = this.#diskSuspectSinceMs !== undefined;
+    const ownMs = wasSuspect ? times.peakMs : Math.max(times.typicalMs, stalledMs);
     const voters = this.#options.partitions[0]?.raft.configuration.voters ?? [];
     const others = voters.filter(
       (id) => nodeOf(id) !== this.#options.nodeId && this.isConnected(id),
@@ -260,7 +264,12 @@ export class Health {
     const otherMs = Math.min(
       ...others.map((id) => this.#findReport(nodeOf(id))?.diskPeakMs ?? unknownMs),
     );
-    this.#isDiskSlow = ownMs >= timing.diskSlowMs && ownMs > timing.diskSlowFactor * otherMs;
+    const isSuspect = ownMs >= timing.diskSlowMs && ownMs > timing.diskSlowFactor * otherMs;
+    const nowMs = this.#options.monotonicMs();
+    // The difference began with the slow write, not with this check.
+    const sinceMs = this.#diskSuspectSinceMs ?? nowMs - times.peakMs;
+    this.#diskSuspectSinceMs = isSuspect ? sinceMs : undefined;
+    this.#isDiskSlow = isSuspect && nowMs - sinceMs >= timing.diskSuspectMs;
     if (stalledMs > 0) return 'stalled';
     return this.#isDiskSlow ? 'slow' : 'ok';
   }

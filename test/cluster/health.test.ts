@@ -190,6 +190,25 @@ describe('disks', () => {
     },
   );
 
+  test.each([200, 350, 700])(
+    'disks that all need %d ms cause no handover if the followers have nothing to write at first',
+    (writeMs) => {
+      const trio = new Trio();
+      trio.at(1).writeMs = writeMs;
+      expect(trio.pass(1_000)).toEqual([]);
+      expect(trio.statesOf(1)).toEqual(['up', 'up', 'up']);
+      for (const id of ids) trio.at(id).writeMs = writeMs;
+      expect(trio.pass(30_000)).toEqual([]);
+    },
+  );
+
+  test('a leader whose disk has stalled still hands over when that write completes', () => {
+    const trio = new Trio();
+    trio.at(1).writeMs = timing.diskStallMs + 100;
+    expect(trio.pass(timing.diskStallMs)).toHaveLength(1);
+    expect(trio.pass(timing.healthMs)).toHaveLength(1);
+  });
+
   test('equally slow disks leave every node up while commands get through', () => {
     const trio = new Trio();
     for (const id of ids) trio.at(id).writeMs = 1_700;
