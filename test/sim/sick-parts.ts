@@ -1,6 +1,8 @@
 import type { Prng } from '../../src/base/prng.ts';
+import { timing } from '../../src/base/timing.ts';
+import { preferredLeader } from '../../src/cluster/leadership.ts';
 import { statusReply } from '../../src/commands/server/fencepost.ts';
-import { nodeOf } from '../../src/raft/types.ts';
+import { NO_REPLICA, nodeOf } from '../../src/raft/types.ts';
 import type { SimNode } from './sim-node.ts';
 import { SteadyClient } from './steady-client.ts';
 import { check } from './violation.ts';
@@ -37,6 +39,8 @@ const bridgeMs = 4_000;
 /** An election needs several writes, one after the other. */
 const slowElectionMs = 25_000;
 const recoveryMs = 20_000;
+/** With healthy disks, a leadership transfer takes less than an election timeout. */
+const transferMs = timing.electionTimeoutTicks * timing.tickMs;
 
 /**
  * Makes one part of a healthy cluster sick at a time, and checks the promise of docs/guarantees.md:
@@ -66,10 +70,7 @@ export class SickParts {
   }
 
   #next(): void {
-    for (const node of this.#nodes) {
-      const state = stateAt(node);
-      check(state === 'ok', 'a healed cluster is ok', () => `node ${node.nodeId} says ${state}`);
-    }
+    this.#checkOk('a healed cluster is ok');
     const { scheduler, profile } = this.#world;
     if (scheduler.nowMs + slowElectionMs + 2 * recoveryMs > profile.safetyMs) {
       for (const client of this.#clients.values()) client.stop();
@@ -184,7 +185,7 @@ export class SickParts {
     const { network } = this.#world;
     network.delayDials(node.nodeId, this.#prng.between(500_000, 4_000_000));
     for (const { nodeId } of others) network.reset(node.nodeId, nodeId);
-    const verify = (): void => this.#checkNamed(this.#nodes, '^ok$');
+    const verify = (): void => this.#checkOk('slow dials leave the cluster ok');
     const heal = (): void => network.delayDials(node.nodeId, 0);
     return { disturbed: [], stranded: [node], verify, heal };
   }
@@ -214,6 +215,33 @@ export class SickParts {
         return `node ${node.nodeId} says "${state}" instead of "${pattern}"`;
       });
     }
+  }
+
+  /**
+   * Checks that every node says "ok". A recovered node may get a partition back at any moment, and
+   * the status rightly shows no leader during that election, so the check waits for its end.
+   */
+  #checkOk(invariant: string, waitedMs = 0): void {
+    if (waitedMs < transferMs && this.#isLeadershipReturning) {
+      this.#after(timing.tickMs, () => this.#checkOk(invariant, waitedMs + timing.tickMs));
+      return;
+    }
+    for (const node of this.#nodes) {
+      const state = stateAt(node);
+      check(state === 'ok', invariant, () => `node ${node.nodeId} says "${state}"`);
+    }
+  }
+
+  /** Whether a partition is electing its preferred leader, or a node lacks the result. */
+  get #isLeadershipReturning(): boolean {
+    const partitions = this.#nodes.flatMap(({ process }) => process?.partitions ?? []);
+    return partitions.some(({ id, raft: { self, role, configuration } }) => {
+      if (self !== preferredLeader({ id, configuration })) return false;
+      const isUnknown = partitions.some(
+        (each) => each.id === id && each.raft.leader === NO_REPLICA,
+      );
+      return isUnknown && (role === 'candidate' || role === 'leader');
+    });
   }
 
   #excuse(nodes: readonly SimNode[]): void {
