@@ -30,6 +30,10 @@ export interface Job {
   /** Set if its lease has ended without its release. */
   lapse: Lapse | undefined;
   hasSentRelease: boolean;
+  /** Whether its lease comes from a `SET XX`, so that only the guard knows it as a lock. */
+  hasReplaced: boolean;
+  /** Whether a twin's release of its lease was withheld. Its lapse inherits that older doubt. */
+  isDoubted: boolean;
   /** When a node answered its release, if the doctor has seen that as one. */
   releasedAtMicros: number;
 }
@@ -96,6 +100,8 @@ export class GuardChecker {
       begunAtMicros: this.#options.scheduler.nowMicros,
       lapse: undefined,
       hasSentRelease: false,
+      hasReplaced: false,
+      isDoubted: false,
       releasedAtMicros: Number.POSITIVE_INFINITY,
     };
     this.#byOwner.set(job.owner, job);
@@ -159,10 +165,11 @@ export class GuardChecker {
     const holder = this.#byOwner.get(lease.value);
     if (holder === undefined) throw new RangeError(`no worker has the owner ${lease.value}`);
     const { index, timeMs } = place.entry;
+    const isUnknown = holder.hasReplaced && !this.#options.isGuarded;
     if (cause?.kind === 'expire' || cause?.kind === 'force') {
       const isExpiry = cause.kind === 'expire';
       const endMs = isExpiry ? lease.expiresAtMs : timeMs;
-      return this.#lose(holder, { index, timeMs: endMs, isExpiry, isUnnoticed: false });
+      return this.#lose(holder, { index, timeMs: endMs, isExpiry, isUnnoticed: isUnknown });
     }
     // The log names no actor for the connection that acquired the lease.
     const address = cause?.kind === 'actor' ? cause.peerAddress : holderOf(lease)?.peerAddress;
@@ -173,6 +180,7 @@ export class GuardChecker {
     const isUnnoticed = this.#isUnnoticed(intrusion);
     this.#checkIntrusion(intrusion, isUnnoticed, after);
     if (after?.value === lease.value) return;
+    job.hasReplaced ||= after !== undefined;
     this.#lose(holder, { index, timeMs, isExpiry: false, isUnnoticed });
   }
 
@@ -195,6 +203,7 @@ export class GuardChecker {
     if (lapse.isUnnoticed || lapse.index <= memoryIndex || lateMs > limits.lapseMsMin) return true;
     if (name !== holder.name) return false;
     // A lapse casts doubt on its client's own lease only briefly, and until a connection closes.
+    if (job.isDoubted) return true;
     return lateMs > limits.doubtMsMin || !this.#options.wasFlawlessSince(begunAtMicros);
   }
 
@@ -234,6 +243,10 @@ export class GuardChecker {
       return check(!leases.every(isOwn), 'the guard lets a holder use its lease', describe);
     }
     this.withheldCount += 1;
+    for (const { value } of isRelease(args) ? leases : []) {
+      const holder = this.#byOwner.get(value);
+      if (holder?.name === job.name) holder.isDoubted = true;
+    }
     const expires = leases.some(({ expiresAtMs }) => expiresAtMs !== NEVER);
     check(isGuarded && expires, 'the guard keeps only guarded leases that expire', describe);
     const isOpen = (other: Job): boolean => other.releasedAtMicros >= span.readAtMicros;
@@ -245,7 +258,10 @@ export class GuardChecker {
     const { wasFlawlessSince, scheduler } = this.#options;
     // A failover excuses late requests for some time.
     if (!wasFlawlessSince(job.begunAtMicros - limits.retryMsMax * 1_000)) return;
-    const foundAtMicros = this.#foundAtMicros.get(`${kind} ${job.name} ${job.key}`) ?? -1;
+    const findAt = (each: Finding['kind']): number =>
+      this.#foundAtMicros.get(`${each} ${job.name} ${job.key}`) ?? -1;
+    // A holder that has taken a lock away isn't also reported as late.
+    const foundAtMicros = Math.max(findAt(kind), findAt('lock-taken-away'));
     check(foundAtMicros >= job.begunAtMicros, `the doctor misses no ${kind}`, () => {
       return `${describe()} at ${scheduler.nowMs} ms`;
     });
