@@ -32,7 +32,7 @@ export interface TurnParts {
   readonly router: Pick<Router, 'serveWaiters' | 'leadersChanged' | 'tick' | 'oldestQueuedMicros'>;
   /** Undefined for a single node. */
   readonly cluster?: { tick(): void; flush(): void } | undefined;
-  readonly checkpointer?: { maybeBegin(): void };
+  readonly checkpointer?: { maybeBegin(): boolean };
 }
 
 /**
@@ -216,7 +216,8 @@ export class TurnLoop {
     this.turn.next();
     // Requests that waited for a leader can run now, here or on another node.
     parts.router.leadersChanged();
-    if (!this.#isWindingDown && !this.#isHalted) parts.checkpointer?.maybeBegin();
+    if (this.#isWindingDown || this.#isHalted) return;
+    if (parts.checkpointer?.maybeBegin() === true) this.requestEnd();
   }
 
   /** Expires a limited number of leases per turn, so that the event loop stays responsive. */

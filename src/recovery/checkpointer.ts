@@ -43,6 +43,7 @@ export class Checkpointer {
   #isStopped = false;
   /** Continues the running checkpoint, if it waits for the log or its digest. */
   #retry: (() => void) | undefined;
+  #isDigesting = false;
 
   constructor(
     store: CheckpointStore,
@@ -59,12 +60,17 @@ export class Checkpointer {
     return this.#count;
   }
 
-  /** Starts a checkpoint if one is due and none is running. Called after every turn. */
-  maybeBegin(): void {
+  /**
+   * Starts a checkpoint if one is due and none is running. Called after every turn. Returns whether
+   * it has work for the next turn.
+   */
+  maybeBegin(): boolean {
     this.#retry?.();
-    if (this.#running !== undefined) return;
-    const partition = this.#findDue() ?? this.#findPinning();
-    if (partition !== undefined) void this.#begin(partition);
+    if (this.#running === undefined) {
+      const partition = this.#findDue() ?? this.#findPinning();
+      if (partition !== undefined) void this.#begin(partition);
+    }
+    return this.#retry !== undefined && this.#isDigesting;
   }
 
   /** Writes a checkpoint of everything that the partition has applied, unless it is stopped. */
@@ -149,8 +155,9 @@ export class Checkpointer {
       const place = { partition: id, index, term, timeMs };
       const isCancelled = (): boolean => this.#isStopped;
       await this.#storeWhenReady(partition, () => {
+        this.#isDigesting = !taken.prepare();
         // A leader may have applied entries that its own log still lacks. The log must come first.
-        if (!taken.prepare() || raft.durableIndex < index) return undefined;
+        if (this.#isDigesting || raft.durableIndex < index) return undefined;
         const meta = encodeCheckpointMeta({ configuration, keyspace: taken.meta });
         return { ...place, meta, changes, isObsolete, isCancelled };
       });

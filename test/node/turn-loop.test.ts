@@ -47,7 +47,12 @@ class Bench {
       },
       router: this.router,
       cluster: { tick: record('tick cluster'), flush: record('flush') },
-      checkpointer: { maybeBegin: record('checkpoint') },
+      checkpointer: {
+        maybeBegin: () => {
+          record('checkpoint')();
+          return false;
+        },
+      },
     });
   }
 

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
@@ -61,6 +61,20 @@ test.each([
   if (!stops) checkpointer.maybeBegin();
   await checkpointer.idle();
   expect([written.length, checkpointer.count]).toEqual([count, count]);
+});
+
+test('a checkpoint asks for further turns until its digest is complete', async () => {
+  const { digestedLeasesPerTurn } = limits;
+  Object.assign(limits, { digestedLeasesPerTurn: 150 });
+  onTestFinished(() => void Object.assign(limits, { digestedLeasesPerTurn }));
+  const partition = changedPartition();
+  const checkpointer = new Checkpointer(
+    storeThat(() => Promise.resolve()),
+    [partition],
+  );
+  expect([1, 2, 3].map(() => checkpointer.maybeBegin())).toEqual([true, true, false]);
+  await checkpointer.idle();
+  expect(checkpointer.count).toBe(1);
 });
 
 test('fewer changes cause no checkpoint', () => {
