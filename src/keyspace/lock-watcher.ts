@@ -25,7 +25,7 @@ export type Observation =
   | { readonly kind: 'refusal'; readonly lease: Lease }
   /** A deletion has found the key free. */
   | { readonly kind: 'miss'; readonly db: number; readonly key: ByteString }
-  /** GET or MGET has returned the lease. */
+  /** GET or MGET has returned the lease, or one of them or GETEX has missed the key. */
   | {
       readonly kind: 'read';
       readonly db: number;

@@ -97,6 +97,20 @@ test.each(Object.entries(programs))('%s causes no finding', (_, steps) => {
   expect(clinic.summary()).toEqual([]);
 });
 
+test.each(['GET k', 'MGET k', 'GETEX k PX 1000'])(
+  'a cache that is filled after %s has missed, even in a transaction, causes no finding',
+  (line) => {
+    const clinic = new Clinic();
+    clinic.billing.exec(line);
+    clinic.billing.say('SET k Alice NX PX 1000');
+    clinic.wait(1_500).mailer.say(line);
+    clinic.mailer.say('SET k Alice NX PX 1000');
+    clinic.wait(100).billing.say(line);
+    expect(clinic.billing.say('DEL k')).toBe(1);
+    expect(clinic.summary()).toEqual([]);
+  },
+);
+
 test('a probe that expires at once is no close call, even on a guarded key', () => {
   const clinic = new Clinic({ guard: '*' });
   clinic.billing.say('SET probe 1 PX 1');

@@ -238,11 +238,18 @@ export const get: Command = {
 };
 
 /** Reads a key. The doctor judges the client's next write by what it has read. */
-function readValue({ keyspace, db, within }: KeyContext, key: ByteString): Lease | undefined {
+function readValue(context: KeyContext, key: ByteString): Lease | undefined {
+  const { keyspace, db, within } = context;
   const lease = keyspace.read(db, key);
-  if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
-  else if (within === 'script' && lease === undefined) keyspace.noteMiss(key);
+  if (lease === undefined) noteMissedRead(context, key);
+  else if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
   return lease;
+}
+
+/** After a miss, a script acquires a lock, but a client fills its cache. */
+function noteMissedRead({ keyspace, db, within }: KeyContext, key: ByteString): void {
+  if (within === 'script') keyspace.noteMiss(key);
+  else keyspace.watcher?.observe({ kind: 'read', db, key, lease: undefined });
 }
 
 /** redis.io/commands/getex */
@@ -261,8 +268,12 @@ const getex: Command = {
     const { keyspace, db } = context;
     const options = parseSetOptions(args, 2, 'getex');
     if ('kind' in options) return options;
-    const lease = keyspace.read(db, args[1] ?? '');
-    if (lease === undefined) return NULL;
+    const key = args[1] ?? '';
+    const lease = keyspace.read(db, key);
+    if (lease === undefined) {
+      noteMissedRead(context, key);
+      return NULL;
+    }
     if (isCollection(lease)) return WRONG_TYPE;
     const { unit } = options;
     if (unit !== undefined) {
