@@ -57,6 +57,11 @@ test.skipIf(redisCliIsMissing).concurrent.each([
         .replace('./data', server.dataFolder);
       expect(withoutTimes(server.output)).toContain(withoutTimes(started));
     }
+    // The README's first lock takes a token, which the later output depends on.
+    for (const [, args = ''] of page.matchAll(/^fencepost call (.+)$/gm)) {
+      const call = ['bin/fencepost.js', 'call', '--port', String(server.port), ...args.split(' ')];
+      await promisify(execFile)('node', call, { cwd: folder });
+    }
     for (const { command, output } of steps) {
       if (sqliteIsMissing && command.startsWith('sqlite3')) continue;
       // If its output is a pipe, redis-cli prints raw values by default.
