@@ -45,9 +45,11 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** Returns the snippets of a page in one language. */
-function snippetsOf(page: string, language: string): readonly string[] {
-  const content = readFileSync(join(root, `docs/use/${page}.md`), 'utf8');
+/** Returns the snippets of a page, or of one of its sections, in one language. */
+function snippetsOf(page: string, language: string, heading?: string): readonly string[] {
+  const whole = readFileSync(join(root, `docs/use/${page}.md`), 'utf8');
+  const section = whole.split(/^## /m).find((part) => part.startsWith(`${heading}\n`));
+  const content = heading === undefined ? whole : (section ?? '');
   const snippets = content.matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'));
   return Array.from(snippets, ([, code = '']) => code);
 }
@@ -81,7 +83,7 @@ function runsOf(name: string): number {
 }
 
 test('jobs: a daily job runs once, and a backup only while it holds the lock', async () => {
-  const [daily, backup] = snippetsOf('jobs', 'sh');
+  const [daily, backup] = snippetsOf('recipes', 'sh', 'Run a job once');
   writeJob('send-invoices.sh');
   writeJob('backup.sh');
   const codes = await Promise.all([runShell(daily), runShell(daily)]);
@@ -95,7 +97,7 @@ test('jobs: a daily job runs once, and a backup only while it holds the lock', a
 });
 
 test('deploy: migrations run one after the other, and a second deployment is refused', async () => {
-  const [migrate, deploy] = snippetsOf('deploy', 'sh');
+  const [migrate, deploy] = snippetsOf('recipes', 'sh', 'Deployments');
   for (const name of ['migrate.sh', 'deploy.sh']) writeJob(name);
   writeFileSync(join(folder, 'start.sh'), '#!/bin/sh\necho start.sh >> log\n', { mode: 0o755 });
   expect(await Promise.all([runShell(migrate), runShell(migrate)])).toEqual([0, 0]);
@@ -145,13 +147,13 @@ test('payments: two workers charge an order once', async () => {
       },
     },
   };
-  const [charge] = snippetsOf('payments', 'js');
+  const [charge] = snippetsOf('recipes', 'js', 'Payments');
   await Promise.all([runScript(charge, variables), runScript(charge, variables)]);
   expect(charges).toEqual([[10, { idempotencyKey: 'order:42' }]]);
 });
 
 test('rate limits: a user is refused after 16 attempts, and others are not', async () => {
-  const [attempt] = snippetsOf('rate-limits', 'js');
+  const [attempt] = snippetsOf('recipes', 'js', 'Rate limits');
   let count = 0;
   const guess = async () => {
     for (;;) {
@@ -166,7 +168,7 @@ test('rate limits: a user is refused after 16 attempts, and others are not', asy
 });
 
 test('outage: work that fails closed does not start, and work that fails open does', async () => {
-  const [closed = '', open] = snippetsOf('outage', 'js');
+  const [closed = '', open] = snippetsOf('recipes', 'js', 'During an outage');
   let count = 0;
   const work = async () => {
     count += 1;
@@ -187,7 +189,7 @@ test('outage: work that fails closed does not start, and work that fails open do
 });
 
 test('outage: a shell script can continue without a lock', async () => {
-  const [script] = snippetsOf('outage', 'sh');
+  const [script] = snippetsOf('recipes', 'sh', 'During an outage');
   writeJob('thumbnails.sh');
   await runShell(script, lostPort);
   expect(runsOf('thumbnails.sh')).toBe(1);
