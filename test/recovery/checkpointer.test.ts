@@ -65,7 +65,7 @@ test.each([
 
 test('a checkpoint asks for further turns until its digest is complete', async () => {
   const { digestedLeasesPerTurn } = limits;
-  Object.assign(limits, { digestedLeasesPerTurn: 150 });
+  Object.assign(limits, { digestedLeasesPerTurn: Math.ceil(limits.leaseObjectCountMin / 3) });
   onTestFinished(() => void Object.assign(limits, { digestedLeasesPerTurn }));
   const partition = changedPartition();
   const checkpointer = new Checkpointer(
