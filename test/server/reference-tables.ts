@@ -50,15 +50,30 @@ const titles: Readonly<Record<CommandGroup, string>> = {
   cluster: 'Redis Cluster',
 };
 
-/** Returns the tables for `docs/reference/commands.md`, one per command group. */
+/** These differ from Redis 7.0 in their options or effect. */
+const differing = new Set(['publish', 'set', 'spublish', 'type', 'wait']);
+
+/** Returns the sections for `docs/reference/commands.md`, one per command group. */
 export function commandTables(commands: readonly Command[]): string {
   return Object.entries(titles)
     .flatMap(([group, title]) => {
       const members = commands.filter((command) => command.group === group);
       if (members.length === 0) return [];
-      return `## ${title}\n\n${table(['command', 'effect'], members.map(commandRow))}`;
+      const names = members.filter(isAsInRedis).map(({ name }) => `\`${name.toUpperCase()}\``);
+      const rows = members.filter((command) => !isAsInRedis(command)).map(commandRow);
+      return [
+        `## ${title}\n`,
+        ...(names.length === 0 ? [] : [`As in Redis 7.0: ${names.join(', ')}.\n`]),
+        ...(rows.length === 0 ? [] : [table(['command', 'effect'], rows)]),
+      ];
     })
     .join('\n');
+}
+
+/** Returns whether the documentation of Redis 7.0 describes the command well enough. */
+function isAsInRedis({ name, group, since, subcommands = [] }: Command): boolean {
+  if (group === 'server' || group === 'cluster' || subcommands.length > 0) return false;
+  return /^([1-6]\.|7\.0\.)/.test(since) && !differing.has(name);
 }
 
 function commandRow(command: Command): readonly string[] {
