@@ -1,5 +1,6 @@
 import { execFile } from 'node:child_process';
 import {
+  existsSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -9,11 +10,11 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { checkPackage, createPackageFromTarballData } from '@arethetypeswrong/core';
 import { publint } from 'publint';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -28,17 +29,22 @@ let server: ServerProcess;
 
 beforeAll(async () => {
   project = mkdtempSync(join(tmpdir(), 'fencepost-package-'));
-  const installed = join(project, 'node_modules/fencepost');
-  mkdirSync(installed, { recursive: true });
-  for (const name of ['ioredis', '@types']) {
-    symlinkSync(join(modules, name), join(project, 'node_modules', name));
-  }
   await run('npm', ['pack', '--ignore-scripts', '--pack-destination', project], { cwd: root });
-  const [tarball = ''] = readdirSync(project).filter((name) => name.endsWith('.tgz'));
-  await run('tar', ['-xzf', join(project, tarball), '--strip-components=1', '-C', installed]);
-  archive = readFileSync(join(project, tarball));
+  archive = await unpack(project, 'fencepost');
   server = await startServer();
 });
+
+/** Installs the archive in a folder as the package `name`, without a registry, and returns it. */
+async function unpack(folder: string, name: string): Promise<Buffer> {
+  const installed = join(folder, 'node_modules', name);
+  mkdirSync(installed, { recursive: true });
+  for (const each of ['ioredis', '@types']) {
+    symlinkSync(join(modules, each), join(folder, 'node_modules', each));
+  }
+  const [tarball = ''] = readdirSync(folder).filter((each) => each.endsWith('.tgz'));
+  await run('tar', ['-xzf', join(folder, tarball), '--strip-components=1', '-C', installed]);
+  return readFileSync(join(folder, tarball));
+}
 
 afterAll(async () => {
   await server.stop();
@@ -46,9 +52,11 @@ afterAll(async () => {
 });
 
 /** Returns the examples for `FencepostClient`, with the address of the server. */
-function examplesFor(language: 'ts' | 'js'): readonly string[] {
-  const section = readFileSync(join(root, 'docs/typescript.md'), 'utf8');
-  const blocks = section.matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'));
+function examplesFor(
+  language: 'ts' | 'js',
+  page = readFileSync(join(root, 'docs/typescript.md'), 'utf8'),
+): readonly string[] {
+  const blocks = page.matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'));
   return Array.from(blocks, ([, code = '']) => code.replace('10.0.0.1:7379', address()));
 }
 
@@ -60,21 +68,18 @@ const report = {};
 const db = { save: async (...[, options]) => console.log('token', options.token) };
 `;
 
+async function compileAndRun(cwd: string, example: string): Promise<string> {
+  writeFileSync(join(cwd, 'example.mts'), `${database}${example}`);
+  const options =
+    '--strict --target es2022 --module nodenext --lib es2023,esnext.disposable ' +
+    '--noImplicitAny false --types node';
+  await run(join(modules, '.bin/tsc'), [...options.split(' '), 'example.mts'], { cwd });
+  return (await run('node', ['example.mjs'], { cwd })).stdout;
+}
+
 test('the TypeScript example compiles and runs', async () => {
   const [example = ''] = examplesFor('ts');
-  writeFileSync(join(project, 'example.mts'), `${database}${example}`);
-  const options = '--strict --target es2022 --module nodenext --lib es2023,esnext.disposable';
-  const args = [
-    ...options.split(' '),
-    '--noImplicitAny',
-    'false',
-    '--types',
-    'node',
-    'example.mts',
-  ];
-  await run(join(modules, '.bin/tsc'), args, { cwd: project });
-  const { stdout } = await run('node', ['example.mjs'], { cwd: project });
-  expect(stdout).toMatch(/^token [0-9]+\n$/);
+  expect(await compileAndRun(project, example)).toMatch(/^token [0-9]+\n$/);
 });
 
 test('the JavaScript example runs, and loads no code of the server', async () => {
@@ -132,6 +137,95 @@ test.each([
     });`;
   const { stdout } = await run('node', ['-e', code], { cwd: project });
   expect(JSON.parse(stdout)).toEqual(expect.arrayContaining(names.split(' ')));
+});
+
+test('every link in the package, and every page that its files name, is in the package', () => {
+  expect(findDeadLinks(join(project, 'node_modules/fencepost'))).toEqual([]);
+});
+
+test('dead links and paths are detected', () => {
+  const folder = join(project, 'dead-links');
+  mkdirSync(folder);
+  writeFileSync(join(folder, 'a.md'), '[a](a.md#a) [b](b.md) <img src="c.png"> [d](https://d)');
+  writeFileSync(join(folder, 'a.js'), "warn('see docs/e.md')");
+  expect(findDeadLinks(folder)).toEqual(['a.js: docs/e.md', 'a.md: b.md', 'a.md: c.png']);
+});
+
+/** Returns the relative links of pages, and the `docs/…` paths in other files, that are missing. */
+function findDeadLinks(folder: string): readonly string[] {
+  const links = /(?:\]\(|^\[[^\]]+\]: |<img src=")(?![a-z]+:|#)([^)#"\s]+)/gm;
+  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((path) => /\.(md|js|ya?ml|cfg|service)$/.test(path) && !path.startsWith('node_modules'))
+    .sort()
+    .flatMap((path) => {
+      const text = readFileSync(join(folder, path), 'utf8').replaceAll(/^ *```.*?^ *```$/gms, '');
+      const isPage = path.endsWith('.md');
+      return Array.from(text.matchAll(isPage ? links : /\b(docs\/[\w/-]+\.md)/g))
+        .map(([, link = '']) => link)
+        .filter((link) => !existsSync(join(folder, isPage ? dirname(path) : '', link)))
+        .map((link) => `${path}: ${link}`);
+    });
+}
+
+test('the package omits the secrets that the guides create in a clone', async () => {
+  const clone = join(project, 'clone');
+  mkdirSync(join(clone, 'deploy'), { recursive: true });
+  const { files } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
+  writeFileSync(
+    join(clone, 'package.json'),
+    JSON.stringify({ name: 'a', version: '1.0.0', files }),
+  );
+  for (const name of ['cluster-secret', 'password', 'server.key', 'compose.yaml']) {
+    writeFileSync(join(clone, 'deploy', name), '');
+  }
+  const { stdout } = await run('npm', ['pack', '--dry-run', '--json'], { cwd: clone });
+  expect(stdout.match(/deploy\/[^"]+/g)).toEqual(['deploy/compose.yaml']);
+});
+
+describe('fencepost-client', () => {
+  /** A project with only this package and ioredis. */
+  let cwd: string;
+  let clientArchive: Buffer;
+
+  beforeAll(async () => {
+    cwd = mkdtempSync(join(tmpdir(), 'fencepost-only-client-'));
+    await run('node', [join(root, 'bin/pack-client.js'), cwd]);
+    clientArchive = await unpack(cwd, 'fencepost-client');
+  });
+
+  afterAll(() => rmSync(cwd, { recursive: true, force: true }));
+
+  test("its README's example compiles and runs", async () => {
+    const readme = readFileSync(join(cwd, 'node_modules/fencepost-client/README.md'), 'utf8');
+    const [example = ''] = examplesFor('ts', readme);
+    expect(await compileAndRun(cwd, example)).toMatch(/^token [0-9]+\n$/);
+  });
+
+  test('require returns the exports of fencepost/client, and the same as import', async () => {
+    const code = (module: string) => `const required = require('${module}');
+      import('${module}').then((imported) =>
+        console.log(Object.keys(required).filter((name) => required[name] === imported[name])));`;
+    const { stdout } = await run('node', ['-e', code('fencepost-client')], { cwd });
+    expect(stdout).toContain('FencepostClient');
+    const whole = await run('node', ['-e', code('fencepost/client')], { cwd: project });
+    expect(stdout).toBe(whole.stdout);
+  });
+
+  test('it has only ioredis as a dependency, no server, and no dead links', () => {
+    const folder = join(cwd, 'node_modules/fencepost-client');
+    const { dependencies } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'));
+    expect(Object.keys(dependencies)).toEqual(['ioredis']);
+    const folders = readdirSync(join(folder, 'dist')).filter((name) => !name.includes('.'));
+    expect(folders.sort()).toEqual(['base', 'client', 'dial', 'keyspace']);
+    expect(findDeadLinks(folder).filter((link) => link.startsWith('README'))).toEqual([]);
+  });
+
+  test('publint and arethetypeswrong find no problem', async () => {
+    const tarball = new Uint8Array(clientArchive).buffer;
+    expect((await publint({ pack: { tarball }, level: 'warning' })).messages).toEqual([]);
+    const result = await checkPackage(createPackageFromTarballData(clientArchive));
+    expect(result).toMatchObject({ problems: [], entrypoints: { '.': {} } });
+  });
 });
 
 test('publint finds no error and no warning', async () => {

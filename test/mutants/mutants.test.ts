@@ -71,8 +71,8 @@ test('the published package contains no mutants', () => {
   const { files }: { readonly files: readonly string[] } = JSON.parse(
     readFileSync('package.json', 'utf8'),
   );
-  const folders = ['bin/fencepost.js', 'dashboard', 'dist', 'README.md', 'LICENSE'];
-  expect(files.filter((file) => !file.startsWith('!'))).toEqual(folders);
+  const fromTest = files.filter((file) => /^(test|\*|\.)/.test(file));
+  expect(fromTest.filter((file) => !/^test\/[\w/]+\.(md|go)$/.test(file))).toEqual([]);
 });
 
 const bug = { id: 'B1', title: 'votes are lost' };
