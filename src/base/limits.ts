@@ -7,7 +7,7 @@ export const limits = {
    * Redis allows 512 MiB.
    */
   keyBytesMax: 16_000,
-  /** Maximum length of a key that release ca9a0cd4 stored. Such keys can be read and deleted. */
+  /** Maximum length of a key that release 0.1.0 stored. Such keys can be read and deleted. */
   storedKeyBytesMax: 64 * 1024,
   /** Maximum length of a value. Redis allows 512 MiB. */
   valueBytesMax: 1024 * 1024,

@@ -282,13 +282,14 @@ function findVersionRefusal(ours: VersionRange, theirs: VersionRange): Refusal |
   return withUpgradeAdvice({ code: refusalCodes.protocolVersion, text });
 }
 
-/** Reads the text, because a node of 16c10793 that refuses this one sends nothing else. */
+/** Reads the text, because a node of 0.1.1 that refuses this one sends nothing else. */
 function withUpgradeAdvice(refusal: Refusal): Refusal {
   const { code, text } = refusal;
   if (code !== refusalCodes.protocolVersion || !/ 10(, [^;]+)?$/.test(text)) return refusal;
   const advice =
-    'protocol 10 is that of release 16c10793. Upgrade all nodes to 08eebd17 first, or stop all ' +
-    'nodes once and start them with the new version; the data stays whole either way';
+    'protocol 10 is that of release 0.1.1, which reports 0.1.0. Upgrade all nodes to 0.2.0 ' +
+    'first, or stop all nodes once and start them with the new version; the data stays whole ' +
+    'either way';
   return { code, text: `${text}; ${advice}` };
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { repositoryFolder } from './product.ts';
 
-/** The commits of the earlier releases. The first two call themselves 0.1.0, the third 0.2.0. */
+/** The commits of the earlier releases. CHANGELOG.md maps them to versions. */
 export const releases = {
   ca9a0cd4: 'ca9a0cd4e24f624c2434906475741f2d334b6abc',
   '16c10793': '16c10793bf362d57530ba10e84a036b73552802b',

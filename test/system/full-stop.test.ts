@@ -55,7 +55,7 @@ test.for(clusters.slice(1))(
     site.useBuild(repositoryFolder());
     await site.group.end(2, 'SIGTERM');
     await site.start(2);
-    const advice = 'Upgrade all nodes to 08eebd17 first, or stop all nodes once';
+    const advice = 'Upgrade all nodes to 0.2.0 first, or stop all nodes once';
     await expect.poll(() => site.group.server(2).output).toContain(advice);
     await site.endAll('SIGTERM');
     await open(stored);

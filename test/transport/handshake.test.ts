@@ -162,7 +162,7 @@ describe('a handshake', () => {
         : {};
     const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
     const text = expect.stringMatching(
-      /^[^;]+; [^;]+ to 08eebd17 first, or stop all nodes[^;]+;[^;]+$/,
+      /^[^;]+; [^;]+ to 0\.2\.0 first, or stop all nodes[^;]+;[^;]+$/,
     );
     expect([dialled, accepted]).toMatchObject([{ refusal: { text } }, { refusal: { text } }]);
   });

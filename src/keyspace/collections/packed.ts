@@ -12,7 +12,7 @@ import { type Element, elementOf } from './element.ts';
 /*
  * A small collection is stored as a single value, like a listpack in Redis: a sequence of strings,
  * each preceded by its length. That takes a fraction of the memory, and none of it on V8's heap.
- * Release 16c10793 knew no other form, so the collections in its data are packed at any size.
+ * Release 0.1.1 knew no other form, so the collections in its data are packed at any size.
  *
  *   hash      field, value             in the order of addition
  *   list      item
