@@ -65,7 +65,8 @@ async function changesAfter(...lines: readonly string[]): Promise<Record<string,
 test('a scrape contains every documented metric, and no other', async () => {
   const text = await metricsText();
   const page = readFileSync(new URL('../../docs/reference/metrics.md', import.meta.url), 'utf8');
-  const documented = [...page.matchAll(/^\| `([a-z_]+)/gm)].map(([, name]) => name);
+  const [tables = ''] = page.split('<!-- end of the generated part -->');
+  const documented = [...tables.matchAll(/^\| `([a-z_]+)/gm)].map(([, name]) => name);
   const exported = [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name);
   expect(exported.length).toBeGreaterThan(40);
   expect(exported).toEqual(documented);
