@@ -14,6 +14,7 @@ import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { RunningProcess } from '../harness/running-process.ts';
+import { startServer } from '../harness/server-process.ts';
 
 /** Installs the package in the ways that docs/install.md lists, with the npm on the path. */
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 600_000 });
@@ -51,17 +52,18 @@ beforeAll(async () => {
   }
   const author = '-c user.name=test -c user.email=test@localhost -c commit.gpgsign=false';
   await shell(clone, `git init -q && git add -A && git ${author} commit -qm copy`);
-  await shell(clone, 'npm install && npm pack --pack-destination ..');
+  await shell(clone, 'npm install && npm pack --pack-destination .. && npm run pack:client ..');
 });
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 const archive = () => join(folder, `fencepost-${version}.tgz`);
 
+/** The arguments of `npm install`. */
 const sources = {
-  'an archive': archive,
-  'a git URL': () => `git+file://${encodeURI(clone)}`,
-  'a clone': () => clone,
+  'an archive': () => `'${archive()}'`,
+  'a git URL': () => `--allow-git=root 'git+file://${encodeURI(clone)}'`,
+  'a clone': () => `'${clone}'`,
 };
 
 /** Checks the server, the dashboard and the commands for locks, which use the client. */
@@ -85,7 +87,11 @@ async function expectToWork(project: string, fencepost: string): Promise<void> {
 describe.each(Object.entries(sources))('from %s', (_, source) => {
   test('it works as a dependency', async () => {
     const project = createProject();
-    await shell(project, `npm install '${source()}'`);
+    await shell(project, `npm install ${source()}`);
+    if (source().includes('git+file:')) {
+      writeFileSync(join(project, '.npmrc'), 'allow-git=root\n');
+      await shell(project, 'npm ci');
+    }
     await expectToWork(project, join(project, 'node_modules/.bin/fencepost'));
     writeFileSync(join(project, 'program.mjs'), program);
     expect(await shell(project, 'node program.mjs')).toBe(programOutput);
@@ -93,10 +99,10 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
 
   test('it works with -g, also over an earlier installation', async () => {
     const project = createProject();
-    const install = `npm install -g --prefix '${project}/global' '${source()}'`;
+    const install = `npm install -g --prefix '${project}/global' ${source()}`;
     await shell(project, install);
     // npm 10 fails to replace it before any script of the package runs, see docs/install.md.
-    if (source().startsWith('git+') && /^10\./m.test(await shell(project, 'npm --version'))) {
+    if (source().includes('git+file:') && /^10\./m.test(await shell(project, 'npm --version'))) {
       await shell(project, `npm uninstall -g --prefix '${project}/global' fencepost`);
     }
     await shell(project, install);
@@ -127,6 +133,23 @@ main();
 `;
 
 const programOutput = '1 undefined\ntrue true\n';
+
+test('fencepost-client works with import and require, and installs no server', async () => {
+  const project = createProject();
+  await shell(project, `npm install '${join(folder, `fencepost-client-${version}.tgz`)}'`);
+  expect(await shell(project, 'npm ls --all --parseable')).not.toMatch(/level|hono|pino/);
+  const server = await startServer();
+  try {
+    const use = `new FencepostClient('redis://${server.host}:${server.port}')
+      .using('a', { ttlMs: 60000 }, (lock) => console.log(lock.token));`;
+    const name = "'fencepost-client'";
+    writeFileSync(join(project, 'a.mjs'), `import { FencepostClient } from ${name};\n${use}`);
+    writeFileSync(join(project, 'a.cjs'), `const { FencepostClient } = require(${name});\n${use}`);
+    expect(await shell(project, 'node a.mjs && node a.cjs')).toBe('1\n2\n');
+  } finally {
+    await server.stop();
+  }
+});
 
 describe('in a project with Jest and TypeScript 5', () => {
   let project: string;
