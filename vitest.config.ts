@@ -1,4 +1,6 @@
 import { defineConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
+import { findTestsThatNeedIsolation } from './test/harness/isolation.ts';
 
 /** Tests that take minutes, or install packages. Only `npm run test:release` runs them. */
 const release = ['**/*.release.test.ts'];
@@ -6,41 +8,70 @@ const release = ['**/*.release.test.ts'];
 /** Tests that start clusters. */
 const clusters = ['test/system/**/*.test.ts', 'test/chaos/**/*.test.ts'];
 
-/** Tests that start many processes or inject many faults. */
+/** Tests that start many processes, inject many faults, or search through many random runs. */
 const slow = [
   'test/{bench,cli,faults,mutants,sim}/**/*.test.ts',
-  'test/client/failover.test.ts',
+  'test/cluster/bootstrap-crashes.test.ts',
   'test/raft/{any-message,randomized}.test.ts',
-  'test/store/{crash,damage,failure,install-crash,release-data}.test.ts',
+  'test/routing/order.test.ts',
+  'test/server/{fuzz,tracking-races}.test.ts',
+  'test/store/{crash,damage,install-crash}.test.ts',
 ];
 
-/** Tests that need more than `npm install`: the packages in `compat`, or other programs. */
-const needTools = [
-  'compat/**/*.test.ts',
-  'test/**/*differential.test.ts',
-  'test/commands/server/{introspection,server}.test.ts',
-  'test/http/dashboard.test.ts',
-  'test/script/known-scripts.test.ts',
-  'test/telemetry/{key-counts,metrics}.test.ts',
+/** Tests that fill collections, scripts or queues up to the product's limits. */
+const large = [
+  'test/commands/collections/sets.test.ts',
+  'test/execution/time-limit.test.ts',
+  'test/keyspace/collections/edit.test.ts',
+  'test/routing/{session-locks,shares}.test.ts',
 ];
 
-const long = [...slow, ...needTools];
+/** These start a real server and take locks. They clean up, so they can share a worker. */
+const smoke = ['test/server/lock-inspection.test.ts', 'test/server/waiting.test.ts'];
+
+const isolated = findTestsThatNeedIsolation().filter((file) => !smoke.includes(file));
+
+const long = ['compat/**/*.test.ts', ...slow, ...large, ...isolated];
 
 /** The timeouts only end tests that hang, so they are generous enough for a busy machine. */
-function project(name: string, groupOrder: number, include: string[], exclude: string[]) {
+function project(name: string, include: string[], exclude: string[]) {
   return {
-    test: {
-      name,
-      include,
-      exclude: ['**/node_modules/**', ...exclude],
-      sequence: { groupOrder },
-      pool: 'forks' as const,
-      maxWorkers: name === 'release' ? 1 : 2,
-      testTimeout: 120_000,
-      hookTimeout: 120_000,
-      expect: { poll: { timeout: 30_000 } },
-    },
+    name,
+    include,
+    exclude: ['**/node_modules/**', ...exclude],
+    pool: 'forks' as const,
+    testTimeout: 120_000,
+    hookTimeout: 120_000,
+    expect: { poll: { timeout: 30_000 } },
   };
+}
+
+/** Loading the modules again for each file would take longer than the tests. */
+const inSharedWorkers = {
+  maxWorkers: 2,
+  sequence: { groupOrder: 0 },
+  isolate: false,
+  // The tests allocate quickly, so a larger young generation saves garbage collections.
+  execArgv: ['--min-semi-space-size=32', '--max-semi-space-size=32'],
+  setupFiles: ['test/harness/shared-worker.ts'],
+};
+
+/** Tests with real processes wait for much of their time, so three of them share two cores. */
+const mostlyWaiting = { maxWorkers: 3, sequence: { groupOrder: 1 } };
+
+const oneAtATime = { maxWorkers: 1, sequence: { groupOrder: 2 } };
+
+/** Spreads each project's files evenly over its group, so that few clusters run at once. */
+class InterleavingSequencer extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const sorted = await super.sort(files);
+    const ranked = sorted.map((file) => {
+      const siblings = sorted.filter((other) => other.project === file.project);
+      const { groupOrder } = file.project.config.sequence;
+      return { file, rank: groupOrder + siblings.indexOf(file) / siblings.length };
+    });
+    return ranked.sort((left, right) => left.rank - right.rank).map(({ file }) => file);
+  }
 }
 
 /** `.ci/run` adds up the results of its runs from these files. */
@@ -50,11 +81,15 @@ const report = process.env.TEST_REPORT;
 export default defineConfig({
   test: {
     ...(report !== undefined && { reporters: ['default', 'json'], outputFile: report }),
+    sequence: { sequencer: InterleavingSequencer },
     projects: [
-      project('quick', 0, ['test/**/*.test.ts'], [...long, ...clusters, ...release]),
-      project('long', 1, long, release),
-      project('clusters', 2, clusters, release),
-      project('release', 3, release, []),
-    ],
+      {
+        ...project('quick', ['test/**/*.test.ts'], [...long, ...clusters, ...release]),
+        ...inSharedWorkers,
+      },
+      { ...project('long', long, [...clusters, ...release]), ...mostlyWaiting },
+      { ...project('clusters', clusters, release), ...mostlyWaiting },
+      { ...project('release', release, []), ...oneAtATime },
+    ].map((test) => ({ test })),
   },
 });

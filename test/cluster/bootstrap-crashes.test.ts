@@ -1,4 +1,5 @@
-import { mkdirSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
@@ -6,13 +7,12 @@ import { protocolVersions } from '../../src/base/versions.ts';
 import { Bootstrap, deleteFounding, type Entry } from '../../src/cluster/bootstrap.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
 import { seedOf } from '../seed.ts';
-import { temporaryFolder } from '../store/temporary-folder.ts';
 
 const peers = new Map([1, 2, 3].map((nodeId) => [nodeId, `host${nodeId}:1`]));
 const founders = [...peers.keys()];
 /** A node that isn't in `--peers`. */
 const addedNode = 4;
-const root = temporaryFolder();
+const root = mkdtempSync(path.join(tmpdir(), 'fencepost-bootstrap-'));
 
 afterAll(() => rmSync(root, { recursive: true, force: true }));
 

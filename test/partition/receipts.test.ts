@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { decodeReceipts, ReceiptWriter, UnloggedReplies } from '../../src/partition/receipts.ts';
 import { integer } from '../../src/resp/reply.ts';
@@ -34,6 +34,9 @@ test('a read that saw a dropped turn gets no receipt', () => {
 });
 
 test('replies are forgotten once their node has them, and their number is limited', () => {
+  const { unloggedReplyCountMax } = limits;
+  Object.assign(limits, { unloggedReplyCountMax: 1_000 });
+  onTestFinished(() => void Object.assign(limits, { unloggedReplyCountMax }));
   const { sender, run, ids } = connection();
   const count = 10 * limits.unloggedReplyCountMax;
   for (let id = 1; id <= count; id += 1) run(id, 'read');

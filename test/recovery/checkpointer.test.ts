@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
@@ -13,7 +13,9 @@ import type { Checkpoint } from '../../src/store/types.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 
+const realLimits = { ...limits };
 Object.assign(limits, { checkpointRowCount: 400, batchRowCount: 20 });
+afterAll(() => void Object.assign(limits, realLimits));
 
 function storeThat(checkpoint: CheckpointStore['checkpoint']): CheckpointStore {
   return {

@@ -1,17 +1,11 @@
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
-import { afterEach } from 'vitest';
+import { onTestFinished } from 'vitest';
 
-const made: string[] = [];
-
-/** Returns the path of a new folder, which is deleted after the test. */
+/** Returns the path of a new folder, which is deleted after the current test. */
 export function temporaryFolder(): string {
   const parent = fs.mkdtempSync(path.join(os.tmpdir(), 'fencepost-store-'));
-  made.push(parent);
+  onTestFinished(() => fs.rmSync(parent, { recursive: true, force: true }));
   return path.join(parent, 'data');
 }
-
-afterEach(() => {
-  for (const folder of made.splice(0)) fs.rmSync(folder, { recursive: true, force: true });
-});
