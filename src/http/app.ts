@@ -33,8 +33,8 @@ export function createApp(options: AppOptions): App {
     getPath: pathOf,
     defaultHook: (result) => {
       if (result.success) return;
-      const issues = result.error.issues.map(
-        ({ path, message }) => `${path.join('.')}: ${message}`,
+      const issues = result.error.issues.map(({ path, message }) =>
+        path.length > 0 ? `${path.join('.')}: ${message}` : message,
       );
       throw new Problem(400, issues.join('; '));
     },

@@ -48,17 +48,27 @@ function fieldsOf(schema: unknown, place: Place): readonly Field[] {
   return Object.entries(schema.shape).map(([name, each]) => ({ name, place, schema: each }));
 }
 
-/** Returns the fields of a JSON body. The route reports a body that isn't JSON. */
+/**
+ * Returns the fields of a JSON body, and removes those that are `null` or `false`, as serializers
+ * write unused ones. The route reports a body that isn't JSON.
+ */
 async function readBody({ req }: Context<Env>): Promise<Values['body']> {
   const size = req.header('content-length') ?? req.header('transfer-encoding') ?? '0';
   if (size === '0') return {};
   const text = decodeText(Buffer.from(await req.arrayBuffer())).replace(/^\ufeff/, '');
+  const fields = findUsedFields(text);
   // Hono would replace bytes that aren't UTF-8, and different owners would become the same.
-  Object.assign(req.bodyCache, { text: Promise.resolve(text) });
+  Object.assign(req.bodyCache, { text: Promise.resolve(fields ? JSON.stringify(fields) : text) });
+  return fields ?? {};
+}
+
+function findUsedFields(text: string): Values['body'] | undefined {
+  if (!text.trimStart().startsWith('{')) return undefined;
   try {
-    return { ...(text.trimStart().startsWith('{') && JSON.parse(text)) };
+    const fields = Object.entries(JSON.parse(text));
+    return Object.fromEntries(fields.filter(([, value]) => value !== null && value !== false));
   } catch {
-    return {};
+    return undefined;
   }
 }
 
@@ -66,7 +76,7 @@ function findMistakes(c: Context<Env>, fields: readonly Field[], values: Values)
   const mistakes: string[] = [];
   for (const place of ['body', 'query'] as const) {
     for (const [name, value] of Object.entries(values[place])) {
-      if (value === null || fields.some((it) => it.name === name && it.place === place)) continue;
+      if (fields.some((it) => it.name === name && it.place === place)) continue;
       const meant = findMeant(fields, values, [name, value]);
       if (meant === undefined || isRepetition(c, meant, values, value)) continue;
       mistakes.push(`the ${places[place]} ${shown(name)} has no effect: use ${formOf(meant)}`);

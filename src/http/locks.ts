@@ -113,7 +113,9 @@ const acquire = createRoute({
           .refine((body) => body.shared === undefined || body.limit === undefined, {
             message: 'shared and limit exclude each other',
           })
-          .openapi({ not: { required: ['shared', 'limit'] } }),
+          .openapi({
+            not: { required: ['shared', 'limit'], properties: { shared: { enum: [true] } } },
+          }),
       ),
     },
   },

@@ -81,9 +81,10 @@ export function shown(text: string): string {
 
 /** A client may send both forms, as it has received them. */
 function findBytes(field: string, text?: string, encoded?: string): string | undefined {
-  if (encoded !== undefined) {
+  // Go writes an unused text as "".
+  if (encoded !== undefined && (encoded !== '' || !text)) {
     const exact = decodeText(Buffer.from(encoded.replaceAll(' ', '+'), 'base64'));
-    if (text === undefined || lossyText(text) === lossyText(exact)) return exact;
+    if (!text || lossyText(text) === lossyText(exact)) return exact;
     throw new Problem(400, `${field} and ${field}Base64 differ; send only one of them`);
   }
   if (text === undefined) return undefined;

@@ -48,10 +48,27 @@ test.each([
   ['?_=123&trace=1', {}],
   ['?db=1&owner=ann', { db: 1, name: 'b', ttl_ms: 60_000 }],
   ['', { db: 0, waitMs: 5, mode: 'exclusive' }],
+  ['', { shared: false, limit: 3 }],
+  ['', { shared: true, limit: null }],
+  ['', { shared: null, limit: false, waitMs: null, ownerBase64: null, db: null }],
+  ['', { ownerBase64: '' }],
+  ['', { owner: '', ownerBase64: 'YW5u' }],
 ])('the query "%s" and the fields %j are accepted', async (query, fields) => {
   const body = { ...lease, ...fields };
   expect((await http.ask('PUT', `/v1/locks/b${query}`, { body })).status).toBe(201);
   expect((await http.ask('PATCH', `/v1/locks/b${query}`, { body })).status).toBe(200);
   const path = `/v1/locks/b?owner=ann&${query.slice(1).replace('owner=ann', '')}`;
   expect((await http.ask('DELETE', path)).status).toBe(204);
+});
+
+test('null stands for an absent field on every route', async () => {
+  const detailOf = async (body: object) => (await http.ask('PUT', '/v1/locks/c', { body })).body;
+  expect(await detailOf({ ...lease, owner: null })).toMatchObject({ detail: 'owner: is missing' });
+  expect(await detailOf({ ...lease, shared: true, limit: 2 })).toMatchObject({
+    detail: 'shared and limit exclude each other',
+  });
+  const body = { resource: 'c', owner: 'YW5u', lockId: null, expiresMs: 60_000, durability: null };
+  expect((await http.ask('POST', '/v1/locks/try-lock', { body })).body).toMatchObject({ type: 0 });
+  const forced = { body: { reason: 'stuck', owner: null } };
+  expect((await http.ask('POST', '/v1/locks/c/force', forced)).status).toBe(204);
 });
