@@ -1,11 +1,12 @@
+import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { BadOptionsError, messageOf } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
 import { decodeSavedText, encodeSavedText, placeOf } from '../base/saved-text.ts';
 import { replaceFile } from '../store/replace-file.ts';
-import { checkSetting, findSetting } from './config-table.ts';
+import { checkSetting, chosenSettings, findSetting } from './config-table.ts';
 import { addPatterns, splitPatterns } from './key-patterns.ts';
-import { findDanger, isHarmless } from './redis-settings.ts';
+import { findDanger, findDefaultPassword, isHarmless } from './redis-settings.ts';
 import { findOddity, forFlag, notUtf8, type ReadFile } from './secret-files.ts';
 
 /*
@@ -29,6 +30,7 @@ export interface ConfigFile {
 export function readConfigFile(file: string, readFile: ReadFile): ConfigFile {
   const reader = new ConfigReader(readFile);
   forFlag('--config', () => reader.read(file));
+  reader.checkDefaultUser();
   if (reader.errors.length > 0) throw new BadOptionsError(reader.errors);
   return reader;
 }
@@ -41,6 +43,8 @@ class ConfigReader implements ConfigFile {
   readonly #readFile: ReadFile;
   /** The files that are being read, to detect a cycle. */
   readonly #open = new Set<string>();
+  /** The password's hash in a line `user default`, by the place of the line. */
+  readonly #defaultHashes = new Map<string, string>();
 
   constructor(readFile: ReadFile) {
     this.#readFile = readFile;
@@ -58,11 +62,24 @@ class ConfigReader implements ConfigFile {
     this.#open.delete(file);
   }
 
+  /** CONFIG REWRITE in Redis describes `default` in a line that only repeats `requirepass`. */
+  checkDefaultUser(): void {
+    const password = this.values.get('requirepass') ?? '';
+    const expected = createHash('sha256').update(password).digest('hex');
+    for (const [place, hash] of this.#defaultHashes) {
+      if (hash === '' || (hash === expected && password !== '')) continue;
+      const advice = 'set requirepass and remove this line, or move it to an --aclfile';
+      this.errors.push(`${place}: the password of 'default' isn't that of requirepass: ${advice}`);
+    }
+  }
+
   /** @returns the reason if the line is invalid */
   #apply([first, ...values]: readonly string[], place: string): string | undefined {
     if (first === undefined) return undefined;
-    const name = first.toLowerCase();
+    const name = nameOf(first);
     const value = values.join(' ');
+    const defaultHash = name === 'user' ? findDefaultPassword(values) : undefined;
+    if (defaultHash !== undefined) return void this.#defaultHashes.set(place, defaultHash);
     const danger = findDanger(name, value);
     if (danger !== undefined) return `'${name}' is not supported: ${danger}`;
     const setting = name === 'config-file' ? undefined : findSetting(name);
@@ -109,6 +126,13 @@ class ConfigReader implements ConfigFile {
       return `cannot include the file: ${messageOf(failure)}`;
     }
   }
+}
+
+/** Returns the name of a setting that may be written as its flag, such as `--data` for `dir`. */
+function nameOf(word: string): string {
+  const written = word.toLowerCase().replace(/^--/, '');
+  const name = chosenSettings.find(({ flag }) => flag === written)?.name;
+  return name === undefined || name === 'config-file' ? written : name;
 }
 
 /**
@@ -175,7 +199,7 @@ export function rewriteConfig(
 ): string {
   const written = new Set<string>();
   const given = text.split('\n');
-  const names = given.map((line) => splitLine(line)?.[0]?.toLowerCase() ?? '');
+  const names = given.map((line) => nameOf(splitLine(line)?.[0] ?? ''));
   // An included file may have the same settings, so the new values must come after it.
   const includeAt = names.lastIndexOf('include');
   const lines = given.flatMap((line, at) => {

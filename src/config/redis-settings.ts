@@ -2,9 +2,24 @@
 
 /** Returns whether Redis has this setting, and ignoring it harms neither security nor locks. */
 export function isHarmless(name: string): boolean {
-  const current = name.replace(/\bslave(s?)\b/, 'replica$1').replace('ziplist', 'listpack');
-  return harmless.has(current.replaceAll('_', '-')) || dangers.has(name);
+  const current = name.replace(/\bslave(s?)\b/, 'replica$1').replaceAll('_', '-');
+  const isInFamily = harmlessFamilies.some((family) => current.startsWith(`${family}-`));
+  return isInFamily || harmless.has(current) || dangers.has(name);
 }
+
+/**
+ * Reads the words after `user` if they describe an unrestricted user `default`.
+ *
+ * @returns the SHA-256 of its only password; empty for `nopass`; undefined for any other user
+ */
+export function findDefaultPassword([name, ...rules]: readonly string[]): string | undefined {
+  const isUnrestricted = ['on', '~*', '+@all'].every((rule) => rules.includes(rule));
+  const [login = '', ...others] = rules.filter((rule) => !unrestrictedRule.test(rule));
+  if (name !== 'default' || !isUnrestricted || others.length > 0) return undefined;
+  return login === 'nopass' ? '' : /^#([0-9a-f]{64})$/.exec(login)?.[1];
+}
+
+const unrestrictedRule = /^(on|~\*|&\*|\+@all|alldbs|(skip-)?sanitize-payload)$/;
 
 /** Returns why a line must not be ignored, if it must not. */
 export function findDanger(name: string, value: string): string | undefined {
@@ -32,7 +47,7 @@ const passphrase: Danger = { reason: "decrypt the key with 'openssl pkey'" };
 const dangers: ReadonlyMap<string, Danger> = new Map(
   Object.entries<Danger>({
     'rename-command': { reason: 'the command would stay available; deny it with an ACL rule' },
-    user: { reason: 'put users into a file of their own, see --aclfile' },
+    user: { reason: 'put users into a file of their own: move these lines to an --aclfile' },
     replicaof: replica,
     slaveof: replica,
     sentinel: { reason: 'every node answers Sentinel clients, see --sentinel-port' },
@@ -56,40 +71,33 @@ const dangers: ReadonlyMap<string, Danger> = new Map(
   }),
 );
 
-/** Whole names, not prefixes: a misspelt `cluster-secret-file` must remain an error. */
+/**
+ * Prefixes of features that Fencepost lacks, so that their future settings are ignored too.
+ * A misspelt `cluster-secret-file` must remain an error.
+ */
+const harmlessFamilies: readonly string[] =
+  `active-defrag aof array auto-aof-rewrite bf cf cluster-allow cluster-announce cluster-replica
+  cluster-slot commandlog hash lazyfree lfu list rdb rdma repl replica search set shutdown stream
+  syslog tls-session ts zset`.split(/\s+/);
+
 const harmless: ReadonlySet<string> = new Set(
-  `acl-pubsub-default acllog-max-len active-defrag-cycle-max active-defrag-cycle-min
-  active-defrag-ignore-bytes active-defrag-max-scan-fields active-defrag-threshold-lower
-  active-defrag-threshold-upper active-expire-effort activedefrag activerehashing always-show-logo
-  aof-disable-auto-gc aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync
-  aof-timestamp-enabled aof-use-rdb-preamble appenddirname appendfilename auto-aof-rewrite-min-size
-  auto-aof-rewrite-percentage bgsave-cpulist bind-source-addr bio-cpulist busy-reply-threshold
-  client-output-buffer-limit cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down
-  cluster-allow-replica-migration cluster-announce-bus-port cluster-announce-hostname
-  cluster-announce-ip cluster-announce-port cluster-announce-tls-port cluster-config-file
-  cluster-link-sendbuf-limit cluster-migration-barrier cluster-node-timeout cluster-port
-  cluster-preferred-endpoint-type cluster-replica-no-failover cluster-replica-validity-factor
-  cluster-require-full-coverage crash-log-enabled crash-memcheck-enabled daemonize dbfilename
-  disable-thp dynamic-hz enable-debug-command enable-module-command enable-protected-configs
-  hash-max-listpack-entries hash-max-listpack-value hll-sparse-max-bytes hz ignore-warnings
-  io-threads io-threads-do-reads jemalloc-bg-thread latency-tracking
-  latency-tracking-info-percentiles lazyfree-lazy-eviction lazyfree-lazy-expire
-  lazyfree-lazy-server-del lazyfree-lazy-user-del lazyfree-lazy-user-flush lfu-decay-time
-  lfu-log-factor list-compress-depth list-max-listpack-entries list-max-listpack-size
-  list-max-listpack-value loadmodule locale-collate logfile lua-time-limit masterauth masteruser
-  maxmemory-eviction-tenacity maxmemory-samples min-replicas-max-lag no-appendfsync-on-rewrite
-  oom-score-adj oom-score-adj-values pidfile primaryauth primaryuser proc-title-template
-  propagation-error-behavior rdb-del-sync-files rdb-save-incremental-fsync rdb-version-check
-  rdbchecksum rdbcompression repl-backlog-size repl-backlog-ttl repl-disable-tcp-nodelay
-  repl-diskless-load repl-diskless-sync repl-diskless-sync-delay repl-diskless-sync-max-replicas
-  repl-ping-replica-period repl-timeout replica-announce-ip replica-announce-port replica-announced
-  replica-ignore-disk-write-errors replica-ignore-maxmemory replica-lazy-flush replica-priority
-  replica-serve-stale-data sanitize-dump-payload server-cpulist set-max-intset-entries
-  set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint
-  shutdown-on-sigterm shutdown-timeout socket-mark-id stop-writes-on-bgsave-error
-  stream-node-max-bytes stream-node-max-entries supervised syslog-enabled syslog-facility
-  syslog-ident tcp-backlog tls-dh-params-file tls-prefer-server-ciphers tls-session-cache-size
-  tls-session-cache-timeout tls-session-caching tracking-table-max-keys unixsocket unixsocketgroup
-  unixsocketperm zset-max-listpack-entries zset-max-listpack-value
-  dual-channel-replication-enabled`.split(/\s+/),
+  `acl-pubsub-default acllog-max-len active-expire-effort activedefrag activerehashing
+  always-show-logo appenddirname appendfilename availability-zone bgsave-cpulist bind-source-addr
+  bio-cpulist busy-reply-threshold client-output-buffer-limit cluster-blacklist-ttl
+  cluster-config-file cluster-config-save-behavior cluster-databases cluster-link-sendbuf-limit
+  cluster-manual-failover-timeout cluster-migration-barrier cluster-node-timeout cluster-port
+  cluster-preferred-endpoint-type cluster-require-full-coverage crash-log-enabled
+  crash-memcheck-enabled daemonize dbfilename disable-thp dual-channel-replication-enabled
+  dynamic-hz enable-debug-command enable-module-command enable-protected-configs
+  events-per-io-thread extended-redis-compatibility hide-user-data-from-log hll-sparse-max-bytes
+  hz ignore-warnings import-mode io-threads io-threads-do-reads jemalloc-bg-thread
+  latency-tracking latency-tracking-info-percentiles loadmodule locale-collate
+  log-timestamp-format logfile lua-time-limit masterauth masteruser max-new-connections-per-cycle
+  max-new-tls-connections-per-cycle maxmemory-eviction-tenacity maxmemory-samples
+  min-replicas-max-lag mptcp no-appendfsync-on-rewrite oom-score-adj oom-score-adj-values pidfile
+  prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior
+  rdbchecksum rdbcompression sanitize-dump-payload server-cpulist
+  slot-migration-max-failover-repl-bytes socket-mark-id stop-writes-on-bgsave-error supervised
+  tcp-backlog tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers
+  tracking-table-max-keys unixsocket unixsocketgroup unixsocketperm`.split(/\s+/),
 );

@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -179,6 +180,11 @@ describe('the configuration file', () => {
     ['dir "a"b', 'my.conf, line 2: unbalanced quotes'],
     ['rename-command KEYS ""', "my.conf, line 2: 'rename-command' is not supported"],
     ['user a on', "my.conf, line 2: 'user' is not supported: put users into a file of their own"],
+    ['user default on nopass ~a +@all', "my.conf, line 2: 'user' is not supported"],
+    ['user default off nopass ~* +@all', "my.conf, line 2: 'user' is not supported"],
+    ['user default on nopass ~* +@all -flushall', "my.conf, line 2: 'user' is not supported"],
+    [`user default on #${'0'.repeat(64)} ~* +@all`, "line 2: the password of 'default' isn't"],
+    ['config x', "my.conf, line 2: unknown setting 'config'"],
     ['replicaof a 1', "my.conf, line 2: 'replicaof' is not supported"],
     ['tls-protocols TLSv1.3', "my.conf, line 2: 'tls-protocols' is not supported"],
     ['cluster-secret-fil a', "my.conf, line 2: unknown setting 'cluster-secret-fil'"],
@@ -187,6 +193,21 @@ describe('the configuration file', () => {
     ['unixsocket /a\nport 0', "'port 0' would open a random TCP port"],
   ])('an error names the file and the line: %s', (line, message) => {
     expect(() => withFile(`\n${line}`)).toThrow(message);
+  });
+
+  test('every setting can be written as its flag, also for CONFIG REWRITE', () => {
+    const config = withFile('data here\nhost 10.0.0.1 ::1\n--log-level warn\npeer-host 0.0.0.0');
+    const names = ['dir', 'bind', 'loglevel', 'peer-bind'] as const;
+    expect(names.map((name) => config.text(name)).join()).toBe('here,10.0.0.1 ::1,warn,0.0.0.0');
+    expect(rewriteConfig('log-level warn', new Map([['loglevel', 'info']]))).toBe('loglevel info');
+  });
+
+  test('accepts the lines that current versions of Redis and Valkey write', () => {
+    const hash = createHash('sha256').update('pä ss').digest('hex');
+    const stock = 'array-slice-size 4096\nhide-user-data-from-log yes\nsearch-workers 2\n';
+    const user = `user default on sanitize-payload #${hash} ~* &* alldbs +@all`;
+    expect(withFile(`${stock}${user}\nrequirepass "pä ss"`).text('requirepass')).toBe('pä ss');
+    expect(withFile('user default on nopass ~* &* +@all').text('requirepass')).toBe('');
   });
 
   test('cluster-enabled applies, but yes is refused for a single node', () => {
