@@ -2,13 +2,14 @@ import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
-import { type ElectionOptions, elect, observe } from './election.ts';
+import { Databases } from './databases.ts';
+import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
 import { type IoredisConnection, isIoredis, watchDatabase } from './ioredis-options.ts';
 import { findLock, Lease, publish } from './lease.ts';
 import { Lock } from './lock.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
-import { Nodes, stayAlive } from './nodes.ts';
+import { type Nodes, stayAlive } from './nodes.ts';
 import {
   type Bytes,
   badOption,
@@ -67,7 +68,7 @@ const acquireReaders = {
 
 /** A client for locks with fencing tokens. */
 export class FencepostClient {
-  readonly #nodes: Nodes;
+  readonly #databases: Databases;
   readonly #name: string;
   readonly #locks = new Set<Lock>();
   readonly #checkDatabase: (() => void) | undefined;
@@ -82,7 +83,7 @@ export class FencepostClient {
   constructor(options: ClientOptions | IoredisConnection | string | URL = {}) {
     const settings = readSettings(options, `${hostname()}:${process.pid}`);
     this.#name = settings.name;
-    this.#nodes = new Nodes(settings.addresses, settings);
+    this.#databases = new Databases(settings);
     const isObject = typeof options === 'object' && !(options instanceof URL);
     this.#checkDatabase = isObject && isIoredis(options) ? watchDatabase(options) : undefined;
   }
@@ -98,14 +99,12 @@ export class FencepostClient {
    * @throws FencepostError NO_REPLY if no node replied; ReplyError if the server returned an error
    */
   async acquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock> {
-    const result = await this.#acquire(name, options);
-    if (result instanceof Lock) return result;
-    throw new LockTimeoutError(readNames(name).join(), Number(options.waitMs ?? 0), result);
+    return await this.#acquireOrThrow(this.#databases.selected, name, options);
   }
 
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
   async tryAcquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock | null> {
-    const result = await this.#acquire(name, options);
+    const result = await this.#acquire(this.#databases.selected, name, options);
     return result instanceof Lock ? result : null;
   }
 
@@ -138,8 +137,7 @@ export class FencepostClient {
 
   /** Returns who holds a lock; null if it is free. */
   async get(name: Bytes): Promise<LockInfo | null> {
-    this.#checkDatabase?.();
-    return await findLock(this.#nodes, readText(name, 'name'));
+    return await this.#get(this.#databases.selected, name);
   }
 
   /**
@@ -154,14 +152,17 @@ export class FencepostClient {
     const { noExpiry } = readOptions(options, { noExpiry: readFlag }, 'list');
     const match = ['MATCH', readText(pattern, 'pattern')];
     const filters = [...match, 'COUNT', listStep, ...(noExpiry ? ['NOEXPIRY'] : [])];
+    const nodes = this.#databases.selected;
     let cursor = '0';
     do {
-      const reply = await this.call('KLOCKS', cursor, ...filters);
+      const reply = await this.#call(nodes, ['KLOCKS', cursor, ...filters]);
       const [next, locks] = Array.isArray(reply) ? reply : ['0', []];
       for (const lock of locks) {
         const listed = lockInfoOf(lock);
         const isCut = listed?.holderCount !== undefined;
-        const whole = isCut ? await this.get(listed.name).catch(ignoreTimeLimit) : undefined;
+        const whole = isCut
+          ? await this.#get(nodes, listed.name).catch(ignoreTimeLimit)
+          : undefined;
         const info = whole === undefined ? listed : whole;
         if (info !== null) yield info;
       }
@@ -178,7 +179,8 @@ export class FencepostClient {
    */
   async force(name: Bytes, reason = ''): Promise<boolean> {
     const text = readText(reason ?? '', 'reason');
-    const lock = await this.get(name).catch(ignoreTimeLimit);
+    const nodes = this.#databases.selected;
+    const lock = await this.#get(nodes, name).catch(ignoreTimeLimit);
     if (lock === null) return false;
     // If the command is delayed, naming the owner protects the next holder. Several holders are
     // released in one step instead: one by one, others could join before the lock is free.
@@ -186,7 +188,8 @@ export class FencepostClient {
     const only = owner === null || holders.length > 1 ? [] : ['OWNER', owner];
     // The server would take this reason for its keyword.
     const isKeyword = only.length === 0 && /^owner$/i.test(text);
-    return (await this.call('KFORCE', name, ...only, isKeyword ? `'${text}'` : text)) === 1;
+    const words = ['KFORCE', readText(name, 'name'), ...only, isKeyword ? `'${text}'` : text];
+    return (await this.#call(nodes, words)) === 1;
   }
 
   /**
@@ -208,38 +211,38 @@ export class FencepostClient {
    *   refuses the request, for example because the password is wrong
    */
   async elect(name: Bytes, options: ElectionOptions): Promise<void> {
-    await elect(this, readText(name, 'name'), options);
+    await elect(this.#candidate(), readText(name, 'name'), options);
   }
 
   /** Yields the leader of an election now and after each change; null while there is none. */
   observe(name: Bytes, signal?: AbortSignal): AsyncGenerator<LockInfo | null, void, undefined> {
-    return observe(this, readText(name, 'name'), signal ? readSignal(signal, 'signal') : undefined);
+    const ended = signal ? readSignal(signal, 'signal') : undefined;
+    return observe(this.#candidate(), readText(name, 'name'), ended);
   }
 
   /**
    * Sends any command whose first argument is a key or a cursor, and returns its reply as in RESP2.
    * If a reply is lost, the client repeats only commands that change nothing, and `KFENCE`.
    *
+   * `SELECT` applies to later calls. Locks, waits and elections stay in their databases.
+   *
    * @throws UncertainError, or FencepostError NO_REPLY, if the command may have run
    */
   async call(command: string, ...args: readonly (Bytes | number)[]): Promise<unknown> {
-    this.#checkDatabase?.();
     const words: Words = [command, ...args.flat()].map((word: unknown) =>
       typeof word === 'boolean' ? String(word) : readText(word, 'each argument of call'),
     );
     if (changesConnection(words)) {
       throw badOption(`call can't send ${command}: it would change the connection of all locks`);
     }
-    const { reply } = await this.#nodes.request(words, {
-      key: String(words[keyPositionsOf(words)[0] ?? 1] ?? ''),
-      limitMs: this.#nodes.replyMsMax,
-      isAtMostOnce: !isRepeatable(words),
-    });
-    return reply;
+    if (words.length === 2 && /^select$/i.test(String(words[0]))) {
+      return await this.#databases.select(readWhole(words[1], 'the database'));
+    }
+    return await this.#call(this.#databases.selected, words);
   }
 
   get isClosed(): boolean {
-    return this.#nodes.isClosed;
+    return this.#databases.selected.isClosed;
   }
 
   /**
@@ -248,11 +251,49 @@ export class FencepostClient {
    */
   async close(): Promise<void> {
     for (const lock of this.#locks) lock.lose('closed');
-    this.#nodes.close();
+    this.#databases.close();
+  }
+
+  /** Keeps an election in the current database: in another one, it would elect a second leader. */
+  #candidate(): Candidate {
+    const nodes = this.#databases.selected;
+    return {
+      acquire: (name, options) => this.#acquireOrThrow(nodes, name, options),
+      get: (name) => this.#get(nodes, name),
+      get isClosed() {
+        return nodes.isClosed;
+      },
+    };
+  }
+
+  async #get(nodes: Nodes, name: Bytes): Promise<LockInfo | null> {
+    this.#checkDatabase?.();
+    return await findLock(nodes, readText(name, 'name'));
+  }
+
+  async #call(nodes: Nodes, words: Words): Promise<unknown> {
+    this.#checkDatabase?.();
+    const { reply } = await nodes.request(words, {
+      key: String(words[keyPositionsOf(words)[0] ?? 1] ?? ''),
+      limitMs: nodes.replyMsMax,
+      isAtMostOnce: !isRepeatable(words),
+    });
+    return reply;
+  }
+
+  async #acquireOrThrow(
+    nodes: Nodes,
+    name: Bytes | readonly Bytes[],
+    options: AcquireOptions,
+  ): Promise<Lock> {
+    const result = await this.#acquire(nodes, name, options);
+    if (result instanceof Lock) return result;
+    throw new LockTimeoutError(readNames(name).join(), Number(options.waitMs ?? 0), result);
   }
 
   /** Returns the holder, or null if it is unknown, if the lock can't be acquired. */
   async #acquire(
+    nodes: Nodes,
     name: Bytes | readonly Bytes[],
     options: AcquireOptions,
   ): Promise<Lock | LockInfo | null> {
@@ -270,7 +311,7 @@ export class FencepostClient {
     }
     // Many calls may share a signal, for example that of a shutdown.
     if (signal) setMaxListeners(0, signal);
-    const lease = new Lease(this.#nodes, { names: [first, ...others], owner, ttlMs, mode });
+    const lease = new Lease(nodes, { names: [first, ...others], owner, ttlMs, mode });
     const answer = await lease.acquire(waitMs, signal);
     if (answer.kind === 'refusal') return answer.holder;
     const onEnd = (lock: Lock) => this.#locks.delete(lock);

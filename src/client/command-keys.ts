@@ -38,7 +38,7 @@ export function isRepeatable(words: Words): boolean {
 /** Returns whether a command would affect the other commands that share its connection. */
 export function changesConnection(words: Words): boolean {
   const isReplyMode = nameOf(words) === 'client' && /^reply$/i.test(String(words[1]));
-  return isReplyMode || /^(select|multi|reset|monitor|[ps]?subscribe)$/.test(nameOf(words));
+  return isReplyMode || /^(multi|reset|monitor|[ps]?subscribe)$/.test(nameOf(words));
 }
 
 /** Adds a prefix to the keys of a command, or to its pattern for keys. */

@@ -29,10 +29,12 @@ const electionReaders = {
   ttlMs: readPositive,
 };
 
+export type Candidate = Pick<FencepostClient, 'acquire' | 'get' | 'isClosed'>;
+
 const observationMs = 1_000;
 
 export async function elect(
-  client: FencepostClient,
+  client: Candidate,
   name: string,
   options: ElectionOptions,
 ): Promise<void> {
@@ -71,7 +73,7 @@ export async function elect(
 }
 
 export async function* observe(
-  client: FencepostClient,
+  client: Candidate,
   name: string,
   signal?: AbortSignal,
 ): AsyncGenerator<LockInfo | null, void, undefined> {

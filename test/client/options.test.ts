@@ -189,7 +189,7 @@ test('methods reject values of the wrong type before they send anything', async 
     () => client.force('wrong', untyped({ reason: 'stuck' })),
     () => client.fence('wrong', untyped(undefined)),
     () => client.call('SET', 'wrong', untyped(undefined)),
-    () => client.call('SELECT', 1),
+    () => client.call('SELECT', 'first'),
     () => client.call('MULTI'),
   ];
   for (const attempt of attempts) {
@@ -337,4 +337,50 @@ test('calls fail after the ioredis connection has selected another database', as
   redis.disconnect(true);
   await once(redis, 'connect');
   expect(await later.get('selected')).toBeNull();
+});
+
+describe("call('SELECT')", () => {
+  const isHeldIn = async (db: number, name: string) => (await open({ url, db }).get(name)) !== null;
+
+  test('applies to later calls, even before its reply, and not to held locks', async () => {
+    const client = open(url);
+    const first = await client.acquire('moved', { ttlMs });
+    const selected = client.call('SELECT', 2);
+    const second = await client.acquire('moved', { ttlMs });
+    expect(await selected).toBe('OK');
+    expect(await first.release()).toBe(true);
+    expect([await isHeldIn(0, 'moved'), await isHeldIn(2, 'moved')]).toEqual([false, true]);
+    expect(await client.call('select', '0')).toBe('OK');
+    expect(await client.get('moved')).toBeNull();
+    expect(await second.release()).toBe(true);
+  });
+
+  test('lasts through a reconnect, and a refused one changes nothing', async () => {
+    const client = open({ url, name: 'selecting' });
+    await client.call('SELECT', 5);
+    await expect(client.call('SELECT', 99)).rejects.toThrow('DB index is out of range');
+    const admin = openRedis();
+    for (const [, id = ''] of String(await admin.client('LIST')).matchAll(
+      /^id=(\d+).*=selecting/gm,
+    )) {
+      await admin.client('KILL', 'ID', id);
+    }
+    await client.acquire('reconnected', { ttlMs });
+    expect(await isHeldIn(5, 'reconnected')).toBe(true);
+  });
+
+  test('leaves an election in its database', async () => {
+    const client = open({ url, db: 6 });
+    const tokens: number[] = [];
+    const onElected = ({ token }: { token: number }) => void tokens.push(token);
+    const elected = client.elect('leader', { ttlMs: 3_000, onElected });
+    await expect.poll(() => tokens.length).toBe(1);
+    await client.call('SELECT', 7);
+    await open({ url, db: 6 }).force('leader');
+    await expect.poll(() => tokens.length).toBeGreaterThan(1);
+    expect(await open({ url, db: 7 }).call('KHISTORY', 'leader')).toEqual([]);
+    await client.close();
+    await elected;
+    await expect(client.call('SELECT', 8)).rejects.toThrow('closed');
+  });
 });
