@@ -46,7 +46,10 @@ export function withConnectionOptions(
       'a node, or its URL; repeat it for each',
       'FENCEPOST_NODES',
     ).argParser(addNodes),
-    option('--url <url>', 'redis://[user:password@]host:port[/db], or rediss:// for TLS'),
+    option(
+      '--url <url>',
+      'host:port, redis://[user:password@]host:port[/db], or rediss:// for TLS',
+    ),
     option('--host <address>', 'address of the server', 'FENCEPOST_HOST, default 127.0.0.1'),
     option('--port <number>', 'port of the server', 'FENCEPOST_PORT, default 7379'),
     option('--db <number>', 'database of the locks and keys').argParser(parseDatabase),
@@ -137,7 +140,6 @@ export function listedNodes({ node = [], url, host, port }: ClientFlags): readon
   if (/@|\/\//.test(`${host} ${port}`)) throw fail('use --url for a URL, not --host or --port');
   if (url === undefined) return node;
   if (node.length > 0) throw fail("--url can't be combined with --node");
-  parseRedisUrl(url);
   return [url];
 }
 

@@ -68,6 +68,7 @@ test('a URL gives the address, login, database and TLS', async () => {
   const exists = async (...more: string[]) =>
     (await runFencepost(['call', ...more, 'EXISTS', 'second'], { env })).stdout;
   expect(await exists('--node', `127.0.0.1:${server.port}`, '--db', '2')).toBe('(integer) 1\n');
+  expect(await exists('--url', `127.0.0.1:${server.port}`, '--db', '2')).toBe('(integer) 1\n');
   expect(await exists('--port', `${server.port}`)).toBe('(integer) 0\n');
 });
 
@@ -150,6 +151,7 @@ test('errors never repeat a password', async () => {
     ['--cacert', url],
     ['--node', url.replace('redis://', '')],
     ['--url', url.replace('@', '/@')],
+    ['--url', url.replace('redis://', '')],
     ['--url', url, '--requirepass-file', file],
     [`--password=${password}`],
     [`-a${password}`],

@@ -14,6 +14,7 @@ export interface LockOptions {
   readonly limit?: number;
   readonly owner?: string;
   readonly reason?: string;
+  readonly allowDaemons?: boolean;
   /** False with `--no-expiry`. */
   readonly expiry?: boolean;
 }

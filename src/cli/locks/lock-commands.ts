@@ -32,7 +32,8 @@ export function addLockCommands(
   if (shell === undefined) {
     const run = add('run', '<name> <command...>', 'Run a command while holding a lock.')
       .usage('[options] <name> -- <command...>')
-      .addOption(ttlOption());
+      .addOption(ttlOption())
+      .option('--allow-daemons', 'release the lock when the command exits; leave other processes');
     withModeOptions(run);
   }
   withModeOptions(

@@ -48,9 +48,21 @@ export class Job {
     this.#guard?.stdin?.write(this.#deadline);
   }
 
-  /** Returns the command's exit code, as a shell does, once all processes have ended. */
-  async run(words: readonly string[], variables: NodeJS.ProcessEnv): Promise<number> {
+  /**
+   * Returns the command's exit code, as a shell does, once all processes have ended.
+   *
+   * @param allowsDaemons whether the other processes continue if the command ends on its own
+   */
+  async run(
+    words: readonly string[],
+    variables: NodeJS.ProcessEnv,
+    allowsDaemons: boolean,
+  ): Promise<number> {
     const exitCode = await this.#runCommand(words, variables);
+    if (allowsDaemons && !this.#isInterrupted) {
+      this.close();
+      return exitCode;
+    }
     if (exitCode === 0) await this.#waitForOthers();
     await this.#processes.stop(stopMsMax);
     return exitCode;
@@ -69,6 +81,8 @@ export class Job {
 
   /** Stops all processes before the lease expires. */
   async stop(): Promise<void> {
+    if (this.#isClosed) return;
+    this.#isInterrupted = true;
     // The guard takes over only if this process is stopped now. A second SIGTERM could interrupt
     // the command while it cleans up.
     this.allow(this.#graceMs);
@@ -157,7 +171,7 @@ export class Job {
       if (count === quickPollCount) {
         writeError(
           `the command has ended; keeping the lock until its processes do: ${pids.join(' ')}. ` +
-            `Start a service that may continue with: env -u ${jobVariable} setsid -f …`,
+            'If they may continue without the lock, use --allow-daemons',
         );
       }
       await sleep(count < quickPollCount ? 50 : 250);

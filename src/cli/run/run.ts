@@ -44,7 +44,7 @@ async function runJob(
   job: Job,
   words: readonly string[],
   lock: Lock,
-  { ttl }: LockOptions,
+  { ttl, allowDaemons = false }: LockOptions,
 ): Promise<number> {
   job.allow(lock.trustedMs);
   const timer = setInterval(() => job.allow(lock.trustedMs), Math.min(ttl / 20, 60_000));
@@ -54,7 +54,7 @@ async function runJob(
     writeError(`${lock.signal.reason.message}; stopping the command`);
     stopped = job.stop();
   });
-  const exitCode = await job.run(words, { FENCEPOST_TOKEN: String(lock.token) });
+  const exitCode = await job.run(words, { FENCEPOST_TOKEN: String(lock.token) }, allowDaemons);
   await stopped;
   clearInterval(timer);
   return exitCode;

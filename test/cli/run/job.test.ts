@@ -34,13 +34,16 @@ function isRunning(pid: number): boolean {
 }
 
 /** In the script, WORK runs until the file `done` exists, and `$READY` waits until it runs. */
-async function start(script: string, { ttl = '30s', terminal = false, suffix = '' } = {}) {
+async function start(
+  script: string,
+  { ttl = '30s', terminal = false, suffix = '', flag = '' } = {},
+) {
   count += 1;
   const [name, path] = [`job-${count}`, join(folder, `${count}`)];
   const loop = `echo $$ > ${path}.pid; until [ -e ${path}.done ]; do sleep 0.1; done`;
   const ready = `until [ -s ${path}.pid ]; do sleep 0.05; done`;
   const SCRIPT = `echo $PPID > ${path}.run; ${script.replace('WORK', () => `sh -c '${loop}'`)}`;
-  const line = `"$NODE" "$FENCEPOST" run ${name} --ttl ${ttl} -- sh -c "$SCRIPT" ${suffix}`;
+  const line = `"$NODE" "$FENCEPOST" run ${name} --ttl ${ttl} ${flag} -- sh -c "$SCRIPT" ${suffix}`;
   const programs = { NODE: process.execPath, FENCEPOST: fencepostCommand, SHELL: '/bin/sh' };
   const running = new RunningProcess({
     command: terminal ? ['script', '-qec', line, '/dev/null'] : ['sh', '-c', `exec ${line}`],
@@ -113,6 +116,25 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     expect((await job.running.ended()).code).toBe(0);
     await expectEndedAtNextGrant(job);
   });
+
+  test.each([0, 3])('--allow-daemons leaves a daemon alone after exit code %i', async (code) => {
+    const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
+    const job = await start(script, { flag: '--allow-daemons' });
+    expect((await job.running.ended()).code).toBe(code);
+    expect([await client.send('EXISTS', job.name), isRunning(job.worker)]).toEqual([0, true]);
+  });
+
+  test.each(['SIGTERM', 'SIGKILL', 'KFORCE'] as const)(
+    '--allow-daemons still stops all processes after %s',
+    async (end) => {
+      const job = await start('setsid -f WORK; sleep 60', { ttl: '3s', flag: '--allow-daemons' });
+      if (end === 'KFORCE') {
+        await client.send('KFORCE', job.name);
+        await job.running.ended();
+      } else job.signal(end);
+      await expectEndedAtNextGrant(job);
+    },
+  );
 
   test('leaves a service alone that is started as the reference says', async () => {
     const job = await start('env -u FENCEPOST_JOB setsid -f WORK >/dev/null 2>&1; $READY');
