@@ -134,3 +134,10 @@ export function assert(condition: boolean, message: string): asserts condition {
 export function assertNever(value: never): never {
   throw new AssertionError(`unexpected value: ${JSON.stringify(value)}`);
 }
+
+/**
+ * Follows all advice to give up the data folder of a cluster node. Without these flags, the node
+ * would start as a single node, and grant the cluster's locks again from token 1.
+ */
+export const restartAdvice =
+  'then start the node with --node-id and --peers, so that it copies the data of the other nodes';

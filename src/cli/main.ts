@@ -97,6 +97,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
   addDev(program, exit);
   addRepair(program, exit);
   addBackup(program);
+  addGrow(program);
   addCall(program, args, exit);
   addCluster(program, exit);
   addCheck(program, exit);
@@ -202,23 +203,30 @@ function addBackup(program: Command): void {
   const restore = program
     .command('restore <file>')
     .description('Create a data folder from a backup, or from the data folder of a stopped node.');
-  for (const setting of chosenSettings) {
-    if (!restoreSettings.includes(setting.name)) continue;
-    restore.option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
-  }
+  addSettings(restore, ['dir', 'partitions', 'node-id', 'peers', 'tokens-above']);
   restore.action(async (file: string, values: Texts) => {
     const { restoreBackup } = await import('./operate/backup.ts');
     await restoreBackup(file, flagsOf(restore, values), new Output(process.stdout, false));
   });
 }
 
-const restoreSettings: readonly string[] = [
-  'dir',
-  'partitions',
-  'node-id',
-  'peers',
-  'tokens-above',
-];
+function addGrow(program: Command): void {
+  const command = program
+    .command('grow')
+    .description('Make a stopped single node the first node of a cluster, with all its data.');
+  addSettings(command, ['config-file', 'dir', 'node-id', 'peers']);
+  command.action(async (values: Texts) => {
+    const { growNode } = await import('./operate/grow.ts');
+    await growNode(flagsOf(command, values), new Output(process.stdout, false));
+  });
+}
+
+/** Adds some of the flags of `serve`. */
+function addSettings(command: Command, names: readonly ChosenSetting['name'][]): void {
+  for (const setting of chosenSettings.filter(({ name }) => names.includes(name))) {
+    command.option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
+  }
+}
 
 function addCall(program: Command, args: readonly string[], exit: (code: number) => void): void {
   const command = program

@@ -1,4 +1,4 @@
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError, restartAdvice } from '../base/errors.ts';
 import {
   type PeerAddress,
   type PeerHello,
@@ -67,8 +67,8 @@ export function refusalOf(
   if (member === undefined) return undefined;
   if (incarnation < member.incarnation) {
     const newer = `incarnation ${member.incarnation} of node ${nodeId} has replaced it`;
-    const advice = 'stop it, or delete its outdated data folder if the newer one is gone';
-    return { code: refusalCode.replaced, text: `${newer}: ${advice}` };
+    const advice = 'stop it; if the newer one is gone, move its data folder aside';
+    return { code: refusalCode.replaced, text: `${newer}: ${advice}, ${restartAdvice}` };
   }
   if (incarnation === member.incarnation && member.role === 'removed' && !takesPart) {
     return { code: refusalCode.removed, text: `node ${nodeId} was removed from the cluster` };

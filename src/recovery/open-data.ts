@@ -1,5 +1,5 @@
 import { randomBytes, randomInt } from 'node:crypto';
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError, restartAdvice } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import { Prng } from '../base/prng.ts';
@@ -329,8 +329,10 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
     if (options.cluster === undefined || isUnconfigured(options.cluster)) {
       return { store, partitionCount, founders: undefined, cluster: undefined };
     }
-    const what = 'the data folder belongs to a single node; a cluster node needs an empty one';
-    throw new FencepostError('BAD_OPTION', what);
+    const what = 'the data folder belongs to a single node';
+    const advice =
+      'to keep its locks, users and tokens, make it node 1 of a new cluster with "fencepost grow"';
+    throw new FencepostError('BAD_OPTION', `${what}: ${advice}; see docs/operate/cluster.md`);
   }
   checkTokensAbove(options.tokensAbove ?? 0);
   const flags = options.cluster;
@@ -341,7 +343,7 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   const addresses = await addressesOf(options, store.identity);
   if (found === 0) {
     const what = 'the first start of this node was interrupted';
-    const advice = `remove ${options.dataFolder} and start the node again`;
+    const advice = `remove ${options.dataFolder}, ${restartAdvice}`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
   }
   const isFounder = incarnation === firstIncarnation && peers.has(nodeId);
@@ -505,7 +507,7 @@ const reportDelayMsMax = 1_000;
  * identity file creates one without peers. Starting as a single node would then grant locks that
  * the cluster also grants.
  */
-function checkAlone(
+export function checkAlone(
   nodeId: number,
   members: Configuration | undefined,
   recovered: RecoveredPartition | undefined,
@@ -515,7 +517,7 @@ function checkAlone(
   const changed = recovered?.entries.some(({ kind }) => kind === 'configuration') ?? false;
   if (isOwn && !isJoined && !changed) return;
   const what = 'the data folder belongs to a cluster node, but its identity file lists no peers';
-  const advice = 'start the node on an empty folder, with its --node-id and --peers';
+  const advice = `move the folder aside, ${restartAdvice}`;
   throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
 }
 

@@ -197,7 +197,7 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
   const draft = path.join(folder, draftName);
   const names = fs.existsSync(folder) ? fs.readdirSync(folder) : [];
   if (names.some((name) => name !== draftName && name !== 'lost+found')) {
-    const what = `${folder} is not empty: delete its content, or choose another folder with --data`;
+    const what = `${folder} is not empty: move it aside, or choose another folder with --data`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
   }
   const lastToken = Math.max(...backup.partitions.map(({ committed }) => committed.lastToken));

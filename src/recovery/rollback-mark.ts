@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { FencepostError, messageOf } from '../base/errors.ts';
+import { FencepostError, messageOf, restartAdvice } from '../base/errors.ts';
 import { syncFolder, writeFileSync } from '../store/platform.ts';
 import type { DataFolder } from '../store/recover.ts';
 
@@ -26,7 +26,7 @@ export function markRollback(
     return proof;
   } catch (failure) {
     const what = `${proof.message}. Can't create ${file}: ${messageOf(failure)}`;
-    const advice = 'empty the data folder before you start the node again';
+    const advice = `move the data folder aside, ${restartAdvice}`;
     return new FencepostError('DISK_FAILED', `${what}; ${advice}`, failure);
   }
 }

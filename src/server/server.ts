@@ -7,7 +7,7 @@ import { TimeLimit } from '../base/meter.ts';
 import type { WaitingNode } from '../cluster/bootstrap.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { AdminRequest, ClusterView } from '../commands/server/cluster-view.ts';
-import { statusReply } from '../commands/server/fencepost.ts';
+import { NOT_IN_CLUSTER, statusReply } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
 import type { Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
@@ -197,8 +197,6 @@ const HAS_OWN_PASSWORD = error(
   "ERR CONFIG SET failed (possibly related to argument 'requirepass') - the user 'default' has " +
     'its own passwords on all nodes; change them with ACL SETUSER default',
 );
-
-const NOT_IN_CLUSTER = error('ERR this node is not part of a cluster');
 
 /** Returns the error for commands that need data while the node has no cluster. */
 export function noClusterReply(waiting: WaitingNode): Reply {

@@ -126,7 +126,7 @@ describe('refusalOf', () => {
     expect(refusalOf(founder, check())).toBeUndefined();
     expect(refusalOf(founder, check({ members, grant }))).toBeUndefined();
     const replaced = check({ members: [member(1, 1), member(2, 2)] });
-    const text = expect.stringContaining('delete its outdated data folder');
+    const text = expect.stringContaining('move its data folder aside');
     expect(refusalOf(founder, replaced)).toMatchObject({ code: 'REPLACED', text });
     const other = newcomer(2, {}, 'c1'.repeat(16));
     expect(refusalOf(other, check({ members, grant }))).toMatchObject({ code: 'USED_INCARNATION' });

@@ -93,7 +93,7 @@ export class RollbackChecker {
     if (!isReported) return;
     const { disk, state } = this.#node;
     // The operator follows the advice of a node that couldn't mark its folder.
-    if (reason.includes('empty the data folder')) return this.#node.erase();
+    if (reason.includes('move the data folder aside')) return this.#node.erase();
     disk.losePower();
     state.losePower();
   }

@@ -78,14 +78,24 @@ export async function changeCluster(
 ): Promise<number> {
   const answer = await sendCommand(['FENCEPOST', ...args], options);
   if (!answer.ok) return answer.exitCode;
-  options.output.write(`${outcomeOf(args)}\n`);
+  const [action, id = ''] = args;
+  const isLearner = action === 'add' && !(await isMeantToVote(id, options));
+  const hint = isLearner ? '; a new node votes once it is promoted' : '';
+  options.output.write(`${outcomeOf(args)}${hint}\n`);
   return exitCodes.done;
+}
+
+/** A node that replaces a voter needs no promotion. */
+async function isMeantToVote(id: string, options: CallOptions): Promise<boolean> {
+  const answer = await sendCommand(['FENCEPOST', 'STATUS'], { ...options, writeError: () => {} });
+  const nodes = answer.ok ? clusterStatusOf(answer.reply).nodes : [];
+  return nodes.some((node) => node.id === id && (node.wanted ?? node.role) === 'voter');
 }
 
 function outcomeOf([action, first = '', second = '']: readonly string[]): string {
   switch (action) {
     case 'add':
-      return `node ${first} is a member of every partition; a new node votes once it is promoted`;
+      return `node ${first} is a member of every partition`;
     case 'promote':
       return `node ${first} votes in every partition`;
     case 'remove':

@@ -1,7 +1,7 @@
 import fs from 'node:fs';
 import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
-import { FencepostError } from '../../base/errors.ts';
+import { FencepostError, restartAdvice } from '../../base/errors.ts';
 import { recordLoss } from '../../store/identity.ts';
 import { nodeDisk } from '../../store/platform.ts';
 import { folders } from '../../store/recover.ts';
@@ -55,7 +55,8 @@ export async function repair(options: RepairOptions): Promise<number> {
 }
 
 const restoreAdvice =
-  "Truncating the log can't repair this damage: restore the data folder from a backup.";
+  "Truncating the log can't repair this damage: create a new data folder from a backup or a " +
+  "copy with 'fencepost restore', which keeps tokens from repeating.";
 
 const rejoinAdvice =
   'Start the node with --node-id and --peers, as on its first start. It sets the damaged files ' +
@@ -104,9 +105,9 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
   const { folder, member } = plan;
   const { identity } = plan.examination;
   if (member !== undefined || identity === undefined) {
-    say(
-      "A cluster node can't be restored from a backup. Start it with an empty data folder instead.",
-    );
+    say("A cluster node can't continue from a copy of its data folder.");
+    say(`If the cluster still runs, move the folder aside, ${restartAdvice}.`);
+    say("If the other nodes are lost too, create a new cluster with 'fencepost restore FOLDER'.");
     return 1;
   }
   const record = recordLoss(nodeDisk, folders.identity(folder), identity.record);

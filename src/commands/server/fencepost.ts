@@ -164,9 +164,14 @@ export const fencepost = containerOf(
   [add, backup, init, promote, remove, status, transfer],
 );
 
+export const NOT_IN_CLUSTER = error(
+  'ERR this node is not part of a cluster; to make it the first node of one, stop it and run ' +
+    "'fencepost grow'",
+);
+
 /** Returns the reply if it is available immediately, and otherwise defers it. */
 function administer({ server, session }: SessionContext, request: AdminRequest): Reply {
-  if (server.administer === undefined) return error('ERR this node is not part of a cluster');
+  if (server.administer === undefined) return NOT_IN_CLUSTER;
   const immediate: Reply[] = [];
   let sendLater: ((reply: Reply) => void) | undefined;
   server.administer(request, (reply) => {

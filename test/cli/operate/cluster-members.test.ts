@@ -83,13 +83,15 @@ describe('changing members while clients hold locks', () => {
     await group.start(4, group.joiningFlags(4));
     expect(await group.runClusterCommand(1, 'add', '4', peerAddress)).toMatchObject({
       code: 0,
-      stdout: expect.stringContaining('node 4 is a member of every partition'),
+      stdout: expect.stringContaining('a new node votes once it is promoted'),
     });
     const learning = await group.runClusterCommand(1, 'status');
     expect(learning.stdout).toMatch(new RegExp(`^4 +${peerAddress} +\\S+ +up +learner +0$`, 'm'));
     expect(learning.stdout.match(/1\/2\/3, learning 4$/gm)).toHaveLength(partitionCount + 1);
 
     const promoted = await group.runClusterCommand(4, 'promote', '4');
+    const again = await group.runClusterCommand(4, 'add', '4', peerAddress);
+    expect(again.stdout).toBe('node 4 is a member of every partition\n');
     expect(promoted).toMatchObject({ code: 0, stdout: 'node 4 votes in every partition\n' });
     const removed = await group.runClusterCommand(4, 'remove', '1');
     expect(removed).toMatchObject({ code: 0, stdout: 'node 1 is not a member of any partition\n' });

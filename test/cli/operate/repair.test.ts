@@ -104,7 +104,7 @@ describe('fencepost repair', () => {
     ).close();
     const before = treeOf(folder);
     const { code, text } = await run(folder, { restored: true });
-    expect(text).toContain('Start it with an empty data folder');
+    expect(text).toContain('start the node with --node-id and --peers');
     expect(code).toBe(1);
     expect(treeOf(folder)).toEqual(before);
   });
@@ -225,7 +225,7 @@ describe('fencepost repair', () => {
     const { code, text } = await run(folder, { yes: true });
     expect(code).toBe(1);
     expect(text).toContain('expected the checkpoint at index 3');
-    expect(text).toContain('restore the data folder from a backup');
+    expect(text).toContain('fencepost restore');
     expect(treeOf(folder)).toEqual(before);
   });
 

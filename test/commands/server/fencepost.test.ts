@@ -78,8 +78,8 @@ describe('FENCEPOST STATUS', () => {
   test('works on a single node, but membership changes return an error', async () => {
     const client = new ClusterServer().connect();
     expect(await client.ask('FENCEPOST STATUS')).toContain('$7\r\ncluster\r\n$4\r\nnone\r\n');
-    expect(await client.ask('FENCEPOST ADD 2 10.0.0.2:17379')).toBe(
-      '-ERR this node is not part of a cluster\r\n',
+    expect(await client.ask('FENCEPOST ADD 2 10.0.0.2:17379')).toMatch(
+      /^-ERR this node is not part of a cluster; .*fencepost grow/,
     );
   });
 });

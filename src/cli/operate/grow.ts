@@ -1,0 +1,36 @@
+import fs from 'node:fs';
+import { FencepostError } from '../../base/errors.ts';
+import { clusterSettings } from '../../config/config.ts';
+import { grow } from '../../recovery/grow.ts';
+import { folders } from '../../store/recover.ts';
+import { ownSettings, type Texts } from '../connection-options.ts';
+import type { Output } from '../output.ts';
+
+/** `fencepost grow`: makes a stopped single node the first node of a cluster. */
+export async function growNode(flags: Texts, output: Output): Promise<void> {
+  const config = ownSettings(flags);
+  const { nodeId, peers } = clusterSettings(config, (file) => fs.readFileSync(file));
+  // Several grown folders would be separate clusters that grant the same locks.
+  if (nodeId > 1) {
+    const reason = 'only node 1 keeps its data, and the others copy it';
+    throw new FencepostError('BAD_OPTION', `the settings are those of node ${nodeId}: ${reason}`);
+  }
+  const folder = config.text('dir');
+  checkOwner(folder);
+  const hasChanged = await grow(folder, peers);
+  output.print(
+    { data: folder, hasChanged },
+    hasChanged
+      ? `${folder} now belongs to node 1 of a cluster, with all its locks, users and tokens.\n` +
+          'Start this node, and the others with new data folders, each with --node-id and --peers.'
+      : `${folder} already belongs to a node of this cluster`,
+  );
+}
+
+/** The server couldn't open the files that root creates in its folder. */
+function checkOwner(folder: string): void {
+  const owner = fs.statSync(folders.identity(folder), { throwIfNoEntry: false })?.uid ?? 0;
+  if (process.getuid?.() !== 0 || owner === 0) return;
+  const advice = `run this command as that user, for example with sudo -u '#${owner}'`;
+  throw new FencepostError('BAD_OPTION', `${folder} belongs to user ${owner}: ${advice}`);
+}
