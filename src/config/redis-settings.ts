@@ -84,20 +84,22 @@ const harmless: ReadonlySet<string> = new Set(
   `acl-pubsub-default acllog-max-len active-expire-effort activedefrag activerehashing
   always-show-logo appenddirname appendfilename availability-zone bgsave-cpulist bind-source-addr
   bio-cpulist busy-reply-threshold client-output-buffer-limit cluster-blacklist-ttl
-  cluster-config-file cluster-config-save-behavior cluster-databases cluster-link-sendbuf-limit
-  cluster-manual-failover-timeout cluster-migration-barrier cluster-node-timeout cluster-port
-  cluster-preferred-endpoint-type cluster-require-full-coverage crash-log-enabled
-  crash-memcheck-enabled daemonize dbfilename disable-thp dual-channel-replication-enabled
-  dynamic-hz enable-debug-command enable-module-command enable-protected-configs
-  events-per-io-thread extended-redis-compatibility hide-user-data-from-log hll-sparse-max-bytes
-  hz ignore-warnings import-mode io-threads io-threads-do-reads jemalloc-bg-thread
-  latency-tracking latency-tracking-info-percentiles loadmodule locale-collate
-  log-timestamp-format logfile lua-time-limit masterauth masteruser max-new-connections-per-cycle
+  cluster-compatibility-sample-ratio cluster-config-file cluster-config-save-behavior
+  cluster-databases cluster-link-sendbuf-limit cluster-manual-failover-timeout
+  cluster-migration-barrier cluster-node-timeout cluster-port cluster-preferred-endpoint-type
+  cluster-require-full-coverage crash-log-enabled crash-memcheck-enabled daemonize dbfilename
+  disable-thp dual-channel-replication-enabled dynamic-hz enable-debug-command
+  enable-module-command enable-protected-configs events-per-io-thread extended-redis-compatibility
+  hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings import-mode io-threads
+  io-threads-do-reads jemalloc-bg-thread key-memory-histograms latency-tracking
+  latency-tracking-info-percentiles loadmodule locale-collate log-timestamp-format logfile
+  lookahead lua-time-limit masterauth masteruser max-new-connections-per-cycle
   max-new-tls-connections-per-cycle maxmemory-eviction-tenacity maxmemory-samples
   min-replicas-max-lag mptcp no-appendfsync-on-rewrite oom-score-adj oom-score-adj-values pidfile
   prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior
   rdbchecksum rdbcompression sanitize-dump-payload server-cpulist
-  slot-migration-max-failover-repl-bytes socket-mark-id stop-writes-on-bgsave-error supervised
-  tcp-backlog tls-auto-reload-interval tls-dh-params-file tls-prefer-server-ciphers
-  tracking-table-max-keys unixsocket unixsocketgroup unixsocketperm`.split(/\s+/),
+  slot-migration-max-failover-repl-bytes slowlog-entry-max-argc slowlog-entry-max-string-len
+  socket-mark-id stop-writes-on-bgsave-error supervised tcp-backlog tls-auto-reload-interval
+  tls-dh-params-file tls-prefer-server-ciphers tracking-table-max-keys unixsocket unixsocketgroup
+  unixsocketperm vset-force-single-threaded-execution`.split(/\s+/),
 );
