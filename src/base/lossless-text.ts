@@ -34,12 +34,19 @@ const nonAscii = new RegExp(
 /** Returns the bytes that `decodeText` has decoded. Ordinary text becomes UTF-8. */
 export function encodeText(text: string): Buffer {
   if (!isBinary(text)) return Buffer.from(text, 'utf8');
-  const parts = text.split(/([\udc80-\udcff])/u);
-  return Buffer.concat(
-    parts.map((part, at) =>
-      at % 2 === 0 ? Buffer.from(part, 'utf8') : Buffer.of(part.charCodeAt(0) - 0xdc00),
-    ),
-  );
+  const bytes = Buffer.alloc(Buffer.byteLength(text));
+  let length = 0;
+  let start = 0;
+  for (let at = 0; at < text.length; at += 1) {
+    const code = text.codePointAt(at) ?? 0;
+    if (code > 0xffff) at += 1;
+    if (code < 0xdc80 || code > 0xdcff) continue;
+    if (start < at) length += bytes.write(text.slice(start, at), length);
+    bytes[length] = code - 0xdc00;
+    length += 1;
+    start = at + 1;
+  }
+  return bytes.subarray(0, length + bytes.write(text.slice(start), length));
 }
 
 /** Returns whether the text stands for bytes that aren't UTF-8. */
