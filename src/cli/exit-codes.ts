@@ -21,6 +21,7 @@ export const exitCodes = {
   blocked: 4,
   unchecked: 5,
   unsafe: 6,
+  incomplete: 7,
   usage: 64,
   unavailable: 69,
   internalError: 70,
@@ -48,8 +49,9 @@ Exit codes:
   2   cluster status: a partition has no leader, or is unavailable on this node
   3   cluster status: degraded, a voter or link is sick, or a node has no data yet
   4   check: Redis runs commands that Fencepost lacks
-  5   check: the statistics of Redis are unavailable or empty
+  5   check: the statistics of Redis are unavailable, empty or partial
   6   doctor: two holders overlapped, or a lock was taken away
+  7   import: keys were skipped, or no key matches
   64  an argument or a setting is invalid, including those for TLS
   69  no reply from the server
   70  serve: internal error

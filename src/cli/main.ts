@@ -22,6 +22,7 @@ import {
   reportOutputFailure,
   writeUsageError,
 } from './exit-codes.ts';
+import { addImport } from './import/import-command.ts';
 import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna/flags.ts';
 import { addLockCommands, runAction } from './locks/lock-commands.ts';
 import { Output } from './output.ts';
@@ -101,6 +102,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
   addCall(program, args, exit);
   addCluster(program, exit);
   addCheck(program, exit);
+  addImport(program, exit);
   addDoctor(program, exit);
   program
     .command('demo')
@@ -252,7 +254,7 @@ function addCheck(program: Command, exit: (code: number) => void): void {
   const command = program
     .command('check')
     .description('List the commands that a Redis server runs and Fencepost lacks.')
-    .argument('[url]', 'redis://[user:password@]host[:port], or rediss:// for TLS')
+    .argument('[url]', 'redis://[user:password@]host[:port], rediss:// for TLS, or host:port')
     .addHelpText('after', '\nThe password can also be in the variable REDISCLI_AUTH.');
   withConnectionOptions(command, { timeout: '5000', usesVariables: false })
     .option('--json', 'print JSON')

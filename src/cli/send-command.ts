@@ -123,7 +123,7 @@ function closeAfter(connection: Connection, timeoutMs: number): NodeJS.Timeout |
  * Returns AUTH unless the default user needs no password, and SELECT unless the database is 0. The
  * login of ioredis only warns if a server has no password, and sends the command anyway.
  */
-function loginCommands({ username, password = '', database }: Login): readonly string[][] {
+export function loginCommands({ username, password = '', database }: Login): readonly string[][] {
   const user = username === undefined ? [] : [username];
   return [
     ...(username === undefined && password === '' ? [] : [['AUTH', ...user, password]]),

@@ -62,6 +62,7 @@ export const layers: Readonly<Record<string, Layer>> = {
     mayImport: [
       'base',
       'commands',
+      'keyspace/slot.ts',
       'dial',
       'store',
       'recovery',

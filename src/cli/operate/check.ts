@@ -1,30 +1,29 @@
-import { readFileSync } from 'node:fs';
-import { isIP } from 'node:net';
 import { FencepostError } from '../../base/errors.ts';
-import { parseRedisUrl } from '../../client/redis-url.ts';
-import { redisPort } from '../../client/settings.ts';
-import { readPasswordFile } from '../../config/secret-files.ts';
-import {
-  type ClientFlags,
-  callOptionsOf,
-  listedNodes,
-  readTlsFiles,
-} from '../connection-options.ts';
+import { type ClientFlags, listedNodes } from '../connection-options.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { formatTable, type Output } from '../output.ts';
-import { type CallOptions, sendCommand } from '../send-command.ts';
+import { type Assessment, assess, type Finding, typedName, usagesOf } from './command-usage.ts';
+import { caveatsOf, findGap, notesOf } from './evidence.ts';
 import {
-  type Assessment,
-  assess,
-  type Finding,
-  parseCommandStats,
-  typedName,
-  type Usage,
-} from './command-usage.ts';
+  askInfo,
+  askMasters,
+  type Info,
+  isClusterNode,
+  RedisFailure,
+  type RedisServer,
+  redisServerOf,
+} from './redis-servers.ts';
+
+interface Report extends Assessment {
+  /** The reasons to check again later. The notes include them. */
+  readonly caveats: readonly string[];
+  readonly notes: readonly string[];
+}
 
 /**
  * `fencepost check`: reads the command statistics of a Redis server, and prints whether its clients
- * can switch to Fencepost. Apart from the login, it sends only `INFO commandstats`.
+ * can switch to Fencepost. Apart from the login, it sends only `INFO` and, to Redis Cluster,
+ * `CLUSTER SLOTS`.
  *
  * @returns the exit code
  * @throws FencepostError if the URL or an option is invalid
@@ -34,24 +33,18 @@ export async function check(
   flags: ClientFlags,
   output: Output,
 ): Promise<number> {
-  const connection = connectionOf(url, flags);
-  let failure = '';
-  const answer = await sendCommand(['INFO', 'commandstats'], {
-    ...connection,
-    writeError: (line) => {
-      failure = explainFailure(line, connection.nodes[0]?.login.password ?? '');
-    },
-  });
-  const usages = answer.ok ? parseCommandStats(String(answer.reply)) : [];
-  const assessment = assess(usages);
-  if (assessment.verdict === 'unknown') {
-    const reason = answer.ok ? NO_WORK : failure;
-    output.print({ ...assessment, notes: [], reason });
+  const { infos, gap } = await survey(serverOf(url, flags));
+  const assessment = assess(usagesOf(infos));
+  // Partial statistics can prove a blocker, but not that there is none.
+  if (assessment.verdict === 'unknown' || (gap !== undefined && assessment.verdict !== 'blocked')) {
+    const reason = gap ?? NO_WORK;
+    output.print({ ...assessment, verdict: 'unknown', caveats: [], notes: [], reason });
     writeError(`can't check: ${reason}`);
     return exitCodes.unchecked;
   }
-  const notes = notesFor(usages);
-  output.print({ ...assessment, notes }, formatReport(assessment, notes, output));
+  const caveats = gap === undefined ? caveatsOf(infos) : [`There may be more blockers: ${gap}.`];
+  const report = { ...assessment, caveats, notes: [...caveats, ...notesOf(infos)] };
+  output.print(report, formatReport(report, output));
   return assessment.verdict === 'blocked' ? exitCodes.blocked : exitCodes.done;
 }
 
@@ -59,8 +52,8 @@ const NO_WORK =
   'the statistics show no command that uses a key. Redis resets them at a restart and with ' +
   'CONFIG RESETSTAT. Let the application run, and check the server that it writes to';
 
-/** Options override the URL. The statistics cover all databases, so the database is irrelevant. */
-function connectionOf(argument: string | undefined, flags: ClientFlags): CallOptions {
+/** The statistics cover all databases, so the database is irrelevant. */
+function serverOf(argument: string | undefined, flags: ClientFlags): RedisServer {
   const [given, other] = [...listedNodes(flags), ...(argument === undefined ? [] : [argument])];
   if (other !== undefined || (given ?? flags.host ?? flags.port) === undefined) {
     throw new FencepostError(
@@ -68,68 +61,42 @@ function connectionOf(argument: string | undefined, flags: ClientFlags): CallOpt
       'check needs one server: give its URL, or --host and --port',
     );
   }
-  const isUrl = argument !== undefined || given?.includes('://');
-  const url = given === undefined ? undefined : parseRedisUrl(isUrl ? given : `redis://${given}`);
-  const {
-    host = url?.host ?? '127.0.0.1',
-    port = url?.port ?? redisPort,
-    cacert,
-    cert,
-    key,
-  } = flags;
-  const needsTls =
-    url?.usesTls || flags.tls || [cacert, cert, key].some((path) => path !== undefined);
-  // Hosted services choose the database by the server name, which Node.js doesn't send by default.
-  const serverName = isIP(host) === 0 && { servername: host };
-  const options = {
-    host,
-    port,
-    username: flags.user ?? url?.username,
-    password: readPassword(flags) ?? url?.password ?? process.env.REDISCLI_AUTH,
-    tls: needsTls ? { ...readTlsFiles({ cacert, cert, key }), ...serverName } : undefined,
-  };
-  return callOptionsOf(options, flags);
+  return redisServerOf(given, flags);
 }
 
-function readPassword({ requirepassFile: path }: ClientFlags): string | undefined {
-  return path === undefined ? undefined : readPasswordFile(path, (file) => readFileSync(file));
-}
-
-/** A server that doesn't know AUTH quotes its arguments, or the beginning of them. */
-function explainFailure(line: string, password: string): string {
-  if (line.startsWith('NOAUTH')) {
-    return 'Redis requires a password: use the URL, REDISCLI_AUTH or --requirepass-file';
+/** Returns the INFO of a server or of all masters of its cluster, and why that isn't enough. */
+async function survey(
+  server: RedisServer,
+): Promise<{ readonly infos: readonly Info[]; readonly gap: string | undefined }> {
+  let infos: readonly Info[] = [];
+  try {
+    infos = [await askInfo(server)];
+    if (infos.some(isClusterNode)) {
+      infos = await Promise.all((await askMasters(server)).map(askInfo));
+    }
+    return { infos, gap: infos.map(findGap).find((gap) => gap !== undefined) };
+  } catch (failure) {
+    if (!(failure instanceof RedisFailure)) throw failure;
+    const context = infos.length === 0 ? '' : 'not every master of Redis Cluster can be read: ';
+    return { infos, gap: context + failure.message };
   }
-  const unquoted = line.replace(/, with args beginning with.*/s, '');
-  const masked = password === '' ? unquoted : unquoted.replaceAll(password, '***');
-  return line.startsWith('NOPERM') ? `${masked}. Log in as a user that may run INFO` : masked;
-}
-
-/** Returns what the statistics can't show. */
-function notesFor(usages: readonly Usage[]): readonly string[] {
-  const wasReset = usages.some(({ command, calls }) => command === 'config|resetstat' && calls > 0);
-  return [
-    wasReset
-      ? 'CONFIG RESETSTAT has reset the statistics. They lack the commands that ran only before it.'
-      : 'The statistics begin at the last restart or reset of Redis, and may lack rare commands.',
-    'They cover all clients and scripts of this server, but not options, key sizes or run times.',
-    'On Redis Cluster, each node has its own statistics: check every master.',
-  ];
 }
 
 const sections = [
   ['missing', 'Missing in Fencepost'],
   ['unsafe', 'Warning: unsafe for locks in a cluster'],
+  ['lasting', 'Warning: state that outlives a lock. Copy it with fencepost import'],
   ['different', 'Different in Fencepost'],
   ['administrative', 'Administration, replication and monitoring (no blockers)'],
 ] as const;
 
-function formatReport(assessment: Assessment, notes: readonly string[], output: Output): string {
+function formatReport(report: Report, output: Output): string {
   const tables = sections
-    .filter(([group]) => assessment[group].length > 0)
-    .map(([group, title]) => `${output.paint('bold', title)}\n${tableOf(assessment[group])}`);
-  const isClear = assessment.verdict === 'can-switch' && assessment.unsafe.length === 0;
-  const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(assessment));
+    .filter(([group]) => report[group].length > 0)
+    .map(([group, title]) => `${output.paint('bold', title)}\n${tableOf(report[group])}`);
+  const { missing, unsafe, lasting, caveats, notes } = report;
+  const isClear = [missing, unsafe, lasting, caveats].every(({ length }) => length === 0);
+  const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
   return [...tables, `${notes.join('\n')}\n`, verdict].join('\n');
 }
 
@@ -142,7 +109,7 @@ function tableOf(findings: readonly Finding[]): string {
   return formatTable(['COMMAND', 'CALLS', 'DIFFERENCE'], rows);
 }
 
-function verdictOf({ missing, unsafe, different, supported }: Assessment): string {
+function verdictOf({ missing, unsafe, lasting, different, supported, caveats }: Report): string {
   const used = [...missing, ...unsafe, ...different, ...supported];
   const callCount = used.reduce((sum, { calls }) => sum + calls, 0);
   const inUse = `commands in use (${callCount} calls)`;
@@ -150,6 +117,11 @@ function verdictOf({ missing, unsafe, different, supported }: Assessment): strin
     const advice = 'Clients that need them must stay on Redis.';
     return `Blocked: Fencepost lacks ${missing.length} of the ${used.length} ${inUse}. ${advice}`;
   }
-  const condition = unsafe.length > 0 ? ', unless a lock counts subscribers' : '';
-  return `You can switch${condition}: none of the ${used.length} ${inUse} is a blocker.`;
+  const conditions = [
+    lasting.length > 0 ? ', provided that you import your counters' : '',
+    unsafe.length > 0 ? ', unless a lock counts subscribers' : '',
+  ].join('');
+  const finding = `${conditions}: none of the ${used.length} ${inUse} is a blocker.`;
+  if (caveats.length === 0) return `You can switch${finding}`;
+  return `No blocker so far${finding} Check again after your rare jobs have run.`;
 }

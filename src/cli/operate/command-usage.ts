@@ -7,6 +7,7 @@ import {
 } from '../../commands/command.ts';
 import { probes, type RedisFamily, redisCommands } from '../../commands/redis-names.ts';
 import { allCommands } from '../../commands/table.ts';
+import type { Info } from './redis-servers.ts';
 
 /** A line of `INFO commandstats`. */
 export interface Usage {
@@ -29,22 +30,34 @@ export interface Assessment {
   readonly missing: readonly Finding[];
   /** Commands on which some libraries build locks that are unsafe in a cluster. */
   readonly unsafe: readonly Finding[];
+  /** Commands that suggest state which outlives a lock. They also appear in another list. */
+  readonly lasting: readonly Finding[];
   readonly different: readonly Finding[];
   /** Missing or different, but sent by operators, monitoring tools or Redis itself. */
   readonly administrative: readonly Finding[];
   readonly supported: readonly Usage[];
 }
 
-/** Returns the commands that were called, according to the reply to `INFO commandstats`. */
-export function parseCommandStats(info: string): readonly Usage[] {
-  const usages = [...info.matchAll(/^cmdstat_(\S+):(calls=.*)$/gm)].map(([, name = '', fields]) => {
+/** Returns the commands that were called on any of these servers. */
+export function usagesOf(infos: readonly Info[]): readonly Usage[] {
+  const usages = new Map<string, Usage>();
+  for (const [name, fields] of infos.flatMap((info) => [...info])) {
+    if (!name.startsWith('cmdstat_')) continue;
     const count = (field: string): number =>
-      Number(new RegExp(`(?:^|,)${field}=([0-9]+)`).exec(fields ?? '')?.[1] ?? 0);
+      Number(new RegExp(`(?:^|,)${field}=([0-9]+)`).exec(fields)?.[1] ?? 0);
     // Some versions replace the colon in the name of the pseudo-command `host:`.
-    const command = name.toLowerCase().replace(/^host_$/, 'host:');
-    return { command, calls: count('calls'), rejectedCalls: count('rejected_calls') };
-  });
-  return usages
+    const command = name
+      .slice('cmdstat_'.length)
+      .toLowerCase()
+      .replace(/^host_$/, 'host:');
+    const { calls = 0, rejectedCalls = 0 } = usages.get(command) ?? {};
+    usages.set(command, {
+      command,
+      calls: calls + count('calls'),
+      rejectedCalls: rejectedCalls + count('rejected_calls'),
+    });
+  }
+  return [...usages.values()]
     .filter((usage) => totalOf(usage) > 0)
     .sort((a, b) => totalOf(b) - totalOf(a) || (a.command < b.command ? -1 : 1));
 }
@@ -65,7 +78,11 @@ export function assess(usages: readonly Usage[]): Assessment {
   }
   const hasWork = groups.unsafe.length > 0 || usages.some(isApplicationWork);
   const verdict = groups.missing.length > 0 ? 'blocked' : hasWork ? 'can-switch' : 'unknown';
-  return { verdict, ...groups, supported };
+  const lasting = usages.flatMap((usage) => {
+    const difference = lastingState.get(usage.command);
+    return difference === undefined ? [] : { ...usage, difference };
+  });
+  return { verdict, ...groups, lasting, supported };
 }
 
 /** Returns a name as it is typed: `CLIENT LIST` for `client|list`. */
@@ -145,24 +162,42 @@ const COUNTS_SUBSCRIBERS =
 const replyMebibytesMax = limits.replyBytesMax / 2 ** 20;
 
 /** Commands that don't behave as in a single Redis server, with the difference. */
-export const differences: ReadonlyMap<string, string> = new Map(
-  Object.entries({
-    'eval evalsha eval_ro evalsha_ro':
-      'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines',
-    exec: 'a transaction that exceeds --command-time-limit is rolled back',
-    'script|kill': 'always returns an error, because the time limit stops slow scripts',
-    'script|debug': 'there is no script debugger',
-    'publish spublish': 'reaches the subscribers of all nodes, but counts only those of one',
-    'pubsub|channels pubsub|numpat pubsub|shardchannels': 'covers the subscribers of one node',
-    'pubsub|shardnumsub': 'returns an error in a cluster',
-    wait: 'returns 0 immediately, because a majority stores each write before its reply',
-    waitaof: 'not supported, and not needed; Redisson only probes for it',
-    select: `there are ${limits.databaseCount} databases`,
-    keys: `fails if the reply exceeds ${replyMebibytesMax} MiB; use SCAN`,
-    'object|freq': 'returns an error, because keys are never evicted',
-    'client|list client|kill client|unblock monitor': 'covers the clients of one node',
-    'config config|get config|set': "has Fencepost's settings, and applies to one node",
-    'latency|history latency|latest': 'returns an empty list',
-    role: 'every node reports the role master',
-  }).flatMap(([names, difference]) => names.split(' ').map((name) => [name, difference] as const)),
-);
+export const differences: ReadonlyMap<string, string> = byCommand({
+  'eval evalsha eval_ro evalsha_ro':
+    'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines',
+  exec: 'a transaction that exceeds --command-time-limit is rolled back',
+  'script|kill': 'always returns an error, because the time limit stops slow scripts',
+  'script|debug': 'there is no script debugger',
+  'publish spublish': 'reaches the subscribers of all nodes, but counts only those of one',
+  'pubsub|channels pubsub|numpat pubsub|shardchannels': 'covers the subscribers of one node',
+  'pubsub|shardnumsub': 'returns an error in a cluster',
+  wait: 'returns 0 immediately, because a majority stores each write before its reply',
+  waitaof: 'not supported, and not needed; Redisson only probes for it',
+  select: `there are ${limits.databaseCount} databases`,
+  keys: `fails if the reply exceeds ${replyMebibytesMax} MiB; use SCAN`,
+  'object|freq': 'returns an error, because keys are never evicted',
+  'client|list client|kill client|unblock monitor': 'covers the clients of one node',
+  'config config|get config|set': "has Fencepost's settings, and applies to one node",
+  'latency|history latency|latest': 'returns an empty list',
+  role: 'every node reports the role master',
+});
+
+/** Commands that libraries use for state which a switch would reset, with the consequence. */
+export const lastingState: ReadonlyMap<string, string> = byCommand({
+  'incr increx': "a fencing counter, such as that of Redisson's RFencedLock, would restart at 1",
+  incrby:
+    "a fencing counter would restart, and a semaphore (Redisson's RSemaphore) lose its permits",
+  'decr decrby': 'a semaphore, latch or rate limiter would lose its count',
+  hincrby: 'a counter in a hash would restart; reentrant locks also use this, and need no import',
+  'incrbyfloat hincrbyfloat zincrby': 'a counter would restart',
+  hsetnx: "settings that are stored once, such as those of Redisson's RRateLimiter, would be lost",
+});
+
+/** @param texts by the names of one or more commands */
+function byCommand(texts: Readonly<Record<string, string>>): ReadonlyMap<string, string> {
+  return new Map(
+    Object.entries(texts).flatMap(([names, text]) =>
+      names.split(' ').map((name) => [name, text] as const),
+    ),
+  );
+}

@@ -1,4 +1,6 @@
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { redisCommands } from '../../../src/commands/redis-names.ts';
@@ -70,8 +72,8 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     expect(stdout).toMatch(/^Different in Fencepost\n.*\nEVAL +1 +a script that exceeds/m);
     expect(stdout).toMatch(/^Administration.*\n.*\nLASTSAVE +1 +not supported/m);
     expect(stdout).toContain('CONFIG RESETSTAT has reset the statistics');
-    expect(stdout).toContain('On Redis Cluster, each node has its own statistics');
-    expect(stdout).toMatch(/^You can switch: /m);
+    expect(stdout).toMatch(/^Redis started only \d+ (s|min) ago/m);
+    expect(stdout).toMatch(/^No blocker so far: /m);
     const called = String(await redis.send('INFO', 'commandstats')).match(/(?<=cmdstat_)[^:]+/g);
     expect(called?.sort()).toEqual(['auth', 'config|resetstat', 'eval', 'info', 'lastsave', 'set']);
   });
@@ -99,7 +101,20 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     const { code, stdout } = await runFencepost(['check', url]);
     expect(code).toBe(0);
     expect(stdout).toMatch(/^PUBSUB NUMSUB +1 .*portalocker, gets one holder per node$/m);
-    expect(stdout).toMatch(/^You can switch, unless a lock counts subscribers/m);
+    expect(stdout).toMatch(/^No blocker so far, unless a lock counts subscribers/m);
+  });
+
+  test('warns of counters, and points to import', async () => {
+    await redis.send('EVAL', "return redis.call('incr', 'token')", '0');
+    const { code, stdout } = await runFencepost(['check', url]);
+    expect(code).toBe(0);
+    expect(stdout).toMatch(/fencepost import\n.*\nINCR +1 +a fencing counter/);
+    expect(stdout).toContain('provided that you import your counters');
+  });
+
+  test('accepts host:port', async () => {
+    const env = { REDISCLI_AUTH: 'admin-secret' };
+    expect((await runFencepost(['check', address], { env })).code).toBe(0);
   });
 
   test('statistics that were just reset allow no verdict', async () => {
@@ -147,5 +162,42 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
       expect(result).toEqual({ code, stdout: '', stderr: expect.stringContaining(problem) });
       expect(result.stderr).not.toContain('hunter2');
     }
+  });
+});
+
+describe('fencepost check, with a prepared reply to INFO', () => {
+  const work = 'cmdstat_set:calls=9,usec=9,usec_per_call=1.00';
+  const old = 'uptime_in_seconds:900000';
+
+  async function checkInfo(...lines: readonly string[]) {
+    const info = lines.join('\r\n');
+    const port = await findFreePort();
+    const server = createServer((socket) => {
+      socket.on('error', () => {}).on('data', () => socket.write(`$${info.length}\r\n${info}\r\n`));
+    });
+    await once(server.listen(port, '127.0.0.1'), 'listening');
+    onTestFinished(() => void server.close());
+    return await runFencepost(['check', `127.0.0.1:${port}`]);
+  }
+
+  test.each([
+    [[old, 'second_repl_offset:-1'], 'You can switch: '],
+    [['uptime_in_seconds:600'], 'No blocker so far: '],
+    [[old, 'second_repl_offset:71'], 'No blocker so far: '],
+    [[old, 'cmdstat_config|resetstat:calls=1'], 'No blocker so far: '],
+  ])('a master with %j gets "%s"', async (lines, verdict) => {
+    const result = await checkInfo('role:master', work, ...lines);
+    expect(result).toMatchObject({ code: 0, stdout: expect.stringContaining(verdict) });
+  });
+
+  test('a reply without the role allows no verdict', async () => {
+    const { code, stderr } = await checkInfo(old, work);
+    expect({ code, stderr }).toEqual({ code: 5, stderr: expect.stringContaining('INFO lacks') });
+  });
+
+  test('a replica can still prove a blocker', async () => {
+    const { code, stdout } = await checkInfo('role:slave', old, 'cmdstat_xadd:calls=1');
+    expect(code).toBe(4);
+    expect(stdout).toContain('There may be more blockers: this is a replica');
   });
 });

@@ -1,11 +1,17 @@
 import { expect, test } from 'vitest';
-import { assess, differences, parseCommandStats } from '../../../src/cli/operate/command-usage.ts';
+import {
+  assess,
+  differences,
+  lastingState,
+  usagesOf,
+} from '../../../src/cli/operate/command-usage.ts';
+import { parseInfo } from '../../../src/cli/operate/redis-servers.ts';
 import { probes, redisCommands } from '../../../src/commands/redis-names.ts';
 
 /** Returns the verdict, and the names in each group that isn't empty. */
 function groupsOf(...lines: readonly string[]): Record<string, unknown> {
   const info = ['# Commandstats', ...lines.map((line) => `cmdstat_${line}`), ''].join('\r\n');
-  const { verdict, ...groups } = assess(parseCommandStats(info));
+  const { verdict, ...groups } = assess(usagesOf([parseInfo(info)]));
   const names = Object.entries(groups)
     .filter(([, usages]) => usages.length > 0)
     .map(([group, usages]) => [group, usages.map(({ command }) => command)]);
@@ -21,7 +27,7 @@ test('Redis 5 and 6 name no subcommands, so PUBSUB may be NUMSUB', () => {
   expect(groupsOf(...names.map((name) => old(name)))).toEqual({
     verdict: 'can-switch',
     unsafe: ['pubsub'],
-    administrative: ['client', 'host:', 'host:', 'memory', 'psync', 'script'],
+    administrative: ['host:', 'client', 'memory', 'psync', 'script'],
     supported: ['set'],
   });
   expect(groupsOf(old('xgroup'))).toEqual({ verdict: 'blocked', missing: ['xgroup'] });
@@ -64,6 +70,16 @@ test.each([
   expect(groupsOf(...lines).verdict).toBe('unknown');
 });
 
+test('counters, semaphores and rate limiters are state that outlives a lock', () => {
+  const names = ['decrby', 'hsetnx', 'incr', 'set'];
+  expect(groupsOf(...names.map((name) => line(name)))).toEqual({
+    verdict: 'can-switch',
+    lasting: ['decrby', 'hsetnx', 'incr'],
+    supported: names,
+  });
+});
+
 test('all differences and probes are about Redis commands', () => {
-  expect([...differences.keys(), ...probes].filter((name) => !redisCommands.has(name))).toEqual([]);
+  const names = [...differences.keys(), ...lastingState.keys(), ...probes];
+  expect(names.filter((name) => !redisCommands.has(name))).toEqual([]);
 });

@@ -1,0 +1,145 @@
+/**
+ * Decides atomically what happens to one key in Fencepost. A repeated or late call does no harm: it
+ * only creates a missing key, raises a counter or lengthens a lease.
+ *
+ * KEYS: the key and, for a collection of several chunks, its draft.
+ * ARGV: the mode, the type, the time to live or -1, the number of elements, the index of this
+ * chunk's first element, and the chunk.
+ *
+ *   write     creates a missing key from the chunk, or adds the chunk to the draft and renames
+ *             the complete draft. Merges the chunk into an existing key
+ *   merge     only merges: for the later chunks of a key that existed
+ *   dry-run   changes nothing
+ *
+ * The reply is an outcome or a reason to skip the key, and a detail. In addition, `staged` asks for
+ * the next chunk, and `appeared` means that the key was created while the draft was written.
+ */
+export const mergeScript = `
+local key, draft = KEYS[1], KEYS[2]
+local mode, kind, ttl, count, offset = ARGV[1], ARGV[2], ARGV[3], ARGV[4] + 0, ARGV[5] + 0
+local first, expires = 6, ttl ~= '-1'
+local step = (kind == 'hash' or kind == 'zset') and 2 or 1
+local isLast = offset + (#ARGV - first + 1) / step == count
+local sizeCommand = ({hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD'})[kind]
+
+-- Lua's numbers are exact only up to 2^53, so counters are compared as text.
+local function isLess(a, b)
+  local isNegative = a:sub(1, 1) == '-'
+  if isNegative ~= (b:sub(1, 1) == '-') then return isNegative end
+  if isNegative then a, b = b, a end
+  return #a < #b or (#a == #b and a < b)
+end
+
+local function isCounter(text)
+  if expires or not (text == '0' or text:find('^%-?[1-9]%d*$')) then return false end
+  return not isLess('9223372036854775807', text) and not isLess(text, '-9223372036854775808')
+end
+
+local function add(name)
+  if kind == 'zset' then
+    for at = first, #ARGV, 2 do ARGV[at], ARGV[at + 1] = ARGV[at + 1], ARGV[at] end
+  end
+  local command = ({hash = 'HSET', list = 'RPUSH', set = 'SADD', zset = 'ZADD'})[kind]
+  redis.call(command, name, unpack(ARGV, first))
+end
+
+-- Under max-ttl, every new key gets an expiry. Only an increment removes it.
+local function keepForever()
+  if redis.call('PTTL', key) == -1 then return true end
+  local fields = kind == 'hash' and redis.call('HGETALL', key) or {}
+  for at = 1, #fields, 2 do
+    if isCounter(fields[at + 1]) then
+      redis.call('HINCRBY', key, fields[at], 0)
+      break
+    end
+  end
+  return redis.call('PTTL', key) == -1
+end
+
+local function create()
+  -- An error doesn't undo earlier changes, so provoke it while the key is still missing.
+  if expires then redis.call('PEXPIRE', key, ttl) else redis.call('PERSIST', key) end
+  if draft then
+    redis.call('PEXPIRE', draft, 60000)
+    local size = redis.call(sizeCommand, draft)
+    if size < offset then return {'refused', 'its draft expired before it was complete'} end
+    if size == offset then add(draft) end
+    redis.call('PEXPIRE', draft, 60000)
+    if not isLast then return {'staged'} end
+    redis.call('RENAME', draft, key)
+  elseif kind ~= 'string' then add(key)
+  elseif isCounter(ARGV[first]) then redis.call('INCRBY', key, ARGV[first])
+  elseif expires then redis.call('SET', key, ARGV[first], 'PX', ttl)
+  else redis.call('SET', key, ARGV[first]) end
+  if expires then
+    if kind == 'string' or redis.call('PEXPIRE', key, ttl) == 1 then return {'copied'} end
+  else
+    if draft then redis.call('PERSIST', key) end
+    if keepForever() then return {'copied'} end
+  end
+  redis.call('DEL', key)
+  return {'refused', 'max-ttl or guard-locks would give it another expiry than in Redis'}
+end
+
+local function read(at)
+  if kind == 'string' then return redis.call('GET', key), ARGV[at] end
+  if kind == 'hash' then return redis.call('HGET', key, ARGV[at]), ARGV[at + 1] end
+  if kind == 'list' then return redis.call('LINDEX', key, offset + at - first), ARGV[at] end
+  if kind == 'set' then return redis.call('SISMEMBER', key, ARGV[at]), 1 end
+  local score = redis.call('ZSCORE', key, ARGV[at])
+  return score and tonumber(score), tonumber(ARGV[at + 1])
+end
+
+local function merge()
+  local left = redis.call('PTTL', key)
+  if expires ~= (left >= 0) then
+    return {'conflict', expires and 'it expires only in Redis' or 'it expires only in Fencepost'}
+  end
+  local differs = {'conflict', 'it has another value in Fencepost, and may be a held lock'}
+  local hasCounters = not expires and (kind == 'string' or kind == 'hash')
+  if sizeCommand and not hasCounters and redis.call(sizeCommand, key) ~= count then
+    return differs
+  end
+  local raised, detail = {}, nil
+  for at = first, #ARGV, step do
+    local own, other = read(at)
+    if own ~= other then
+      if not (hasCounters and isCounter(other) and (not own or isCounter(own))) then
+        return differs
+      end
+      if not own or isLess(own, other) then
+        raised[#raised + 1] = at
+        if kind == 'string' then detail = 'from ' .. own .. ' to ' .. other end
+      end
+    end
+  end
+  for _, at in ipairs(mode == 'dry-run' and {} or raised) do
+    if kind == 'hash' then redis.call('HSET', key, ARGV[at], ARGV[at + 1])
+    else
+      -- The increment shows the doctor that this is no lock whose owner is overwritten.
+      redis.call('INCRBY', key, 0)
+      redis.call('SET', key, ARGV[at], 'KEEPTTL')
+    end
+  end
+  if #raised > 0 then return {'raised', detail} end
+  if not expires or not isLast or left >= ttl + 0 then return {'unchanged'} end
+  if mode ~= 'dry-run' and redis.call('PEXPIRE', key, ttl) == 0 then
+    return {'refused', 'guard-locks has withheld its extension'}
+  end
+  -- Each run takes another time to get here, which is no extension by the holder.
+  return {ttl - left > 1000 and 'extended' or 'unchanged'}
+end
+
+local found = redis.call('TYPE', key).ok
+if found == 'none' then
+  if mode == 'write' then return create() end
+  if mode == 'dry-run' then return {'copied'} end
+  return {'changing', 'it was deleted in Fencepost while it was compared'}
+end
+if draft and offset > 0 then
+  redis.call('DEL', draft)
+  return {'appeared'}
+end
+if found ~= kind then return {'conflict', 'it has the type ' .. found .. ' in Fencepost'} end
+return merge()
+`;

@@ -1,0 +1,146 @@
+import { createHash, randomUUID } from 'node:crypto';
+import { assert } from '../../base/errors.ts';
+import { encodeText } from '../../base/lossless-text.ts';
+import type { Words } from '../../client/command-keys.ts';
+import { ReplyError } from '../../client/errors.ts';
+import { isTemporary } from '../../client/failures.ts';
+import { Nodes } from '../../client/nodes.ts';
+import { type ClientOptions, readSettings } from '../../client/settings.ts';
+import { slotOf } from '../../keyspace/slot.ts';
+import { type KeyCopy, keyTypes, type Outcome, skipped, splitByWeight } from './key-copy.ts';
+import { mergeScript } from './merge-script.ts';
+
+/** Part of a collection, small enough for the time limit of a script. */
+interface Chunk {
+  /** The index of its first element. */
+  readonly offset: number;
+  readonly words: readonly string[];
+}
+
+const chunkElementCountMax = 500;
+
+const chunkLengthMax = 512 * 1024;
+
+/** Long enough for a failover. */
+const replyMsDefault = 30_000;
+
+/** A server that works replies within four seconds, so a busy one gets no second copies. */
+const patienceMs = 5_000;
+
+const scriptSha1 = createHash('sha1').update(mergeScript).digest('hex');
+
+/** Writes keys to Fencepost. It repeats a request through other nodes until one replies. */
+export class Target {
+  readonly database: number;
+  readonly #nodes: Nodes;
+  readonly #limitMs: number;
+  readonly #isDryRun: boolean;
+
+  /** @param database applies unless the options name one */
+  constructor(options: ClientOptions, database: number, isDryRun: boolean) {
+    const given = readSettings(options, '');
+    this.database = given.loginOf(given.addresses[0] ?? '').database ?? database;
+    const settings = readSettings({ ...options, database: this.database }, 'fencepost-import');
+    this.#nodes = new Nodes(settings.addresses, settings);
+    this.#limitMs = settings.timeoutMs ?? replyMsDefault;
+    this.#isDryRun = isDryRun;
+  }
+
+  /**
+   * Ensures that the import never writes to Redis, whose reply is `unknown command`.
+   *
+   * @throws ReplyError, or FencepostError if no node replies
+   */
+  async confirmFencepost(): Promise<void> {
+    try {
+      await this.#request('fencepost-import', ['KGET', 'fencepost-import']);
+    } catch (failure) {
+      if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
+    }
+  }
+
+  /** @throws ReplyError or FencepostError if the failure would also affect other keys */
+  async write(copy: KeyCopy): Promise<Outcome> {
+    try {
+      return await this.#write(copy);
+    } catch (failure) {
+      if (!(failure instanceof ReplyError) || affectsAllKeys(failure)) throw failure;
+      return skipped(copy.key, 'refused', `Fencepost: ${failure.message.split(' script: ')[0]}`);
+    }
+  }
+
+  close(): void {
+    this.#nodes.close();
+  }
+
+  /** A large collection is built in a draft, so that clients never see a part of it. */
+  async #write(copy: KeyCopy, mode = this.#isDryRun ? 'dry-run' : 'write'): Promise<Outcome> {
+    const { key, type, ttlMs, words } = copy;
+    const chunks = chunksOf(copy);
+    const count = words.length / keyTypes[type].wordsPerElement;
+    const draft = chunks.length > 1 && mode === 'write' ? [draftNameOf(key)] : [];
+    let outcome: Outcome = { kind: 'unchanged', key };
+    let isMerging = false;
+    for (const chunk of chunks) {
+      const keys = isMerging ? [key] : [key, ...draft];
+      const args: Words = [isMerging ? 'merge' : mode, type, ttlMs, count, chunk.offset];
+      const [kind, detail] = await this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
+      if (kind === 'staged') continue;
+      if (kind === 'appeared') return await this.#write(copy, 'merge');
+      if (kind === 'copied') return { kind, key };
+      if (kind === 'conflict' || kind === 'changing' || kind === 'refused') {
+        return skipped(key, kind, String(detail));
+      }
+      if (kind === 'raised' || kind === 'extended') {
+        outcome = { kind, key, ...(detail && { detail }) };
+      } else {
+        assert(kind === 'unchanged', 'the script returns a known outcome');
+      }
+      isMerging = !this.#isDryRun;
+    }
+    return outcome;
+  }
+
+  async #run(key: string, args: Words): Promise<readonly string[]> {
+    const suffix = this.#isDryRun ? '_RO' : '';
+    const reply = await this.#request(key, [`EVALSHA${suffix}`, scriptSha1, ...args]).catch(
+      (failure: unknown) => {
+        if (!(failure instanceof ReplyError && failure.code === 'NOSCRIPT')) throw failure;
+        return this.#request(key, [`EVAL${suffix}`, mergeScript, ...args]);
+      },
+    );
+    return [reply].flat().map(String);
+  }
+
+  async #request(key: string, words: Words): Promise<unknown> {
+    return (await this.#nodes.request(words, { key, limitMs: this.#limitMs, patienceMs })).reply;
+  }
+}
+
+function affectsAllKeys(failure: ReplyError): boolean {
+  return isTemporary(failure) || /^(OOM|NOAUTH|WRONGPASS|NOPERM .* to run) /.test(failure.message);
+}
+
+function chunksOf({ type, words }: KeyCopy): readonly Chunk[] {
+  const step = keyTypes[type].wordsPerElement;
+  if (words.length === step) return [{ offset: 0, words }];
+  const elements = Array.from({ length: words.length / step }, (_, at) => at);
+  const wordsOf = (first: number, count: number): readonly string[] =>
+    words.slice(first * step, (first + count) * step);
+  const weigh = (at: number): number =>
+    Math.max(wordsOf(at, 1).join('').length, chunkLengthMax / chunkElementCountMax);
+  return splitByWeight(elements, chunkLengthMax, weigh).map(({ 0: offset = 0, length }) => ({
+    offset,
+    words: wordsOf(offset, length),
+  }));
+}
+
+/** Returns an unused name in the key's slot. With the key's prefix, it has the same permissions. */
+function draftNameOf(key: string): string {
+  const prefix = `${key}:import:${randomUUID()}:`;
+  const bytes = encodeText(prefix).toString('latin1');
+  const slot = slotOf(encodeText(key).toString('latin1'));
+  let suffix = 0;
+  while (slotOf(bytes + suffix) !== slot) suffix += 1;
+  return prefix + suffix;
+}
