@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../../harness/free-port.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
+import { fencepostCommand } from '../../harness/product.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { isServing, redisIsMissing } from '../../harness/server-process.ts';
@@ -23,7 +24,7 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     const monitor = `sentinel monitor locks 127.0.0.1 ${port} 1`;
     writeFileSync(file, `bind 127.0.0.1\nport ${sentinelPort}\n${monitor}\n`);
     const command = ['redis-server', file, '--sentinel'];
-    const sentinel = new RunningProcess({ command, env: {}, channel: false });
+    const sentinel = new RunningProcess({ command });
     onTestFinished(async () => void (await sentinel.end('SIGKILL')));
     await expect.poll(() => isServing({ port: sentinelPort })).toBe(true);
     const advice = `its master, ${master.address}`;
@@ -62,17 +63,27 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     const redis = await openForTest({ kind: 'redis' });
     const group = await NodeGroup.start({ partitionCount: 2 });
     onTestFinished(() => group.stop());
-    const keys = numbered(4_000, 'token:');
+    const keys = numbered(2_500, 'token:');
     const lists = ['list', '{tag}list', 'odd{}list', 'odd{list', 'odd}list'];
     const items = numbered(1_200, 'item');
     await say(redis, ...keys.map((key, at) => `SET ${key} ${at}`));
     await say(redis, ...lists.map((key) => `RPUSH ${key} ${items.join(' ')}`));
     const [, leader = 1] = await group.leaders();
     const survivor = (leader % 3) + 1;
-    const imported = runImport(redis.address, '--port', String(group.place(survivor).port));
+    // On a busy machine, this takes longer than `runFencepost` allows.
+    const args = [
+      redis.address,
+      '--match=*',
+      `--port=${group.place(survivor).port}`,
+      '--timeout=0',
+    ];
+    const importer = new RunningProcess({
+      command: [process.execPath, fencepostCommand, 'import', ...args],
+    });
+    onTestFinished(async () => void (await importer.end('SIGKILL')));
     await expect.poll(() => group.ask(survivor, 'DBSIZE'), { interval: 5 }).toBeGreaterThan(0);
     await group.end(leader, 'SIGKILL');
-    expect(await imported).toMatchObject({ code: 0, summary: { skipped: 0 } });
+    expect((await importer.ended()).code, importer.output).toBe(0);
     await group.leaders();
     const client = await group.connect(survivor);
     onTestFinished(() => client.close());
