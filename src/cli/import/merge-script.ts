@@ -35,6 +35,12 @@ local function isCounter(text)
   return not isLess('9223372036854775807', text) and not isLess(text, '-9223372036854775808')
 end
 
+-- The lock made of SETNX and GETSET has no expiry, and stores its deadline in seconds or ms.
+local function isDeadline(text)
+  local now, day = redis.call('TIME')[1], 86400
+  return math.abs(text - now) < day or math.abs(text / 1000 - now) < day
+end
+
 local function add(name)
   if kind == 'zset' then
     for at = first, #ARGV, 2 do ARGV[at], ARGV[at + 1] = ARGV[at + 1], ARGV[at] end
@@ -108,6 +114,7 @@ local function merge()
         return differs
       end
       if not own or isLess(own, other) then
+        if kind == 'string' and isDeadline(own) then return differs end
         raised[#raised + 1] = at
         if kind == 'string' then detail = 'from ' .. own .. ' to ' .. other end
       end

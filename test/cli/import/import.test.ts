@@ -119,6 +119,15 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     }
   });
 
+  test('never changes the deadline in a lock made of SETNX and GETSET', async () => {
+    const ms = Date.now();
+    const seconds = Math.floor(ms / 1_000);
+    await say(redis, `SETNX a ${ms + 60_000}`, `SETNX b ${seconds + 60}`);
+    await say(fencepost, `SETNX a ${ms}`, `SETNX b ${seconds}`);
+    expect((await run()).listed).toEqual({ a: 'conflict', b: 'conflict' });
+    expect(await say(fencepost, 'MGET a b')).toEqual([[`${ms}`, `${seconds}`]]);
+  });
+
   test('follows an extension in Redis, but never shortens a lease', async () => {
     await say(redis, 'SET longer ann PX 900000', 'SET shorter ann PX 300000');
     await say(fencepost, 'SET longer ann PX 600000', 'SET shorter ann PX 600000');
