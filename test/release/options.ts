@@ -3,15 +3,26 @@ import { type Stage, type StageOptions, stages } from './stages.ts';
 
 export interface ReleaseOptions extends StageOptions {
   readonly stages: readonly Stage[];
+  /** Whether to repeat the steps that have already passed on this commit. */
+  readonly isFresh: boolean;
 }
 
+const gate = stages.filter(({ isGate }) => isGate);
+const searches = stages.filter(({ isGate }) => !isGate);
+
+const listOf = (some: readonly Stage[]): string =>
+  some.map(({ name, summary }) => `  ${name.padEnd(15)}${summary}`).join('\n');
+
 export const usage = `usage: npm run test:release -- [stage ...] [options]
-Without a stage, all of them run:
-${stages.map(({ name, summary }) => `  ${name.padEnd(15)}${summary}`).join('\n')}
+Without a stage, the gate runs. It skips the steps that have already passed on this commit:
+${listOf(gate)}
+Searches run by name, or all of them with --search:
+${listOf(searches)}
 Options:
-  --minutes M    the length of the stages sim, chaos and porcupine (30)
-  --node FOLDER  test the node program in this folder, instead of installing versions
-                 from conda-forge with micromamba; can be repeated
+  --fresh        repeat the steps that have already passed
+  --minutes M    the length of the stages sim, fuzz, chaos and porcupine (30)
+  --node FOLDER  in the stage node, test the program in this folder instead of installing
+                 versions from conda-forge with micromamba; can be repeated
 `;
 
 export function parseOptions(args: readonly string[]): ReleaseOptions {
@@ -19,6 +30,8 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
     args: [...args],
     allowPositionals: true,
     options: {
+      fresh: { type: 'boolean', default: false },
+      search: { type: 'boolean', default: false },
       minutes: { type: 'string', default: '30' },
       node: { type: 'string', multiple: true, default: [] },
     },
@@ -27,8 +40,12 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   if (!(minutes > 0 && Number.isFinite(minutes))) {
     throw new RangeError('--minutes must be a positive number');
   }
-  const chosen = positionals.length === 0 ? stages : positionals.map(getStage);
-  return { stages: chosen, minutes, nodeFolders: values.node };
+  if (values.search && positionals.length > 0) {
+    throw new RangeError('--search runs all searches, so it cannot be combined with a stage');
+  }
+  const unnamed = values.search ? searches : gate;
+  const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
+  return { stages: chosen, isFresh: values.fresh, minutes, nodeFolders: values.node };
 }
 
 function getStage(name: string): Stage {

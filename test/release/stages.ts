@@ -1,16 +1,24 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
+import { faults } from '../chaos/faults.ts';
 
 /** One program that a stage runs. */
 export interface Step {
   readonly command: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
+  /** Installs something that later steps need, so an earlier pass doesn't count. */
+  readonly isSetup?: boolean;
 }
 
 /** A check that takes too long for every commit, or whose result depends on the machine. */
 export interface Stage {
   readonly name: string;
   readonly summary: string;
+  /**
+   * The gate has fixed seeds, versions and lengths, so every release must pass it. The other stages
+   * are searches: they may fail on a commit that has passed before.
+   */
+  readonly isGate: boolean;
   readonly steps: (options: StageOptions) => readonly Step[];
 }
 
@@ -25,17 +33,61 @@ const vitest = ['npx', 'vitest', 'run'];
 const everyCommit = ['quick', 'long', 'clusters'].map((name) => `--project=${name}`);
 const thorough = { FENCEPOST_NEW_SEEDS: '1', FENCEPOST_KILLS: '100' };
 
-/** All stages, in the order in which they run. */
-export const stages: readonly Stage[] = [
+/** Tests of the parts that depend most on Node.js: processes, signals, sockets, TLS and modules. */
+const processSample = [
+  'test/cli/quick-start.test.ts',
+  'test/cli/demo/dev.test.ts',
+  'test/client/package.test.ts',
+  'test/http/tls.test.ts',
+  'test/server/tls.test.ts',
+  'test/transport/tls.test.ts',
+];
+
+/** The supported versions after 20, including the Dockerfile's. */
+export const nodeVersions = ['22.22.3', '24.16.0', '26.10.0'];
+
+const gate: readonly Omit<Stage, 'isGate'>[] = [
+  {
+    name: 'slow',
+    summary: 'the files named *.release.test.ts',
+    steps: () =>
+      findTests()
+        .filter((path) => path.endsWith('.release.test.ts'))
+        .map((path) => ({ command: [...vitest, '--project=release', path] })),
+  },
+  { name: 'mutants', summary: 'every class of known bugs', steps: () => [program('mutants')] },
+  {
+    name: 'faults',
+    summary: 'every fault once in five real nodes, and in three with Porcupine; needs Go',
+    steps: () => [
+      program('chaos', '--seed=1', '--nodes=5', `--rounds=${faults.length}`),
+      program('chaos', '--seed=1', '--nodes=3', `--rounds=${faults.length}`, '--porcupine'),
+    ],
+  },
+  {
+    name: 'clients',
+    summary: 'client libraries in other languages, with the faults of every commit',
+    steps: () =>
+      findForeignClients().map((path) => ({
+        command: [...vitest, '--config=compat/vitest.config.ts', path],
+        env: { COMPAT_ALL_FAULTS: '0' },
+      })),
+  },
+  {
+    name: 'node',
+    summary: `the quick tests, and some with real processes, on Node.js ${nodeVersions.join(', ')}`,
+    steps: ({ nodeFolders }) =>
+      nodeFolders.length > 0
+        ? nodeFolders.flatMap((folder) => testOnNode(folder, processSample))
+        : nodeVersions.flatMap(testOnPinnedNode),
+  },
+];
+
+const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
     summary: 'the tests of every commit, on new seeds',
     steps: () => [{ command: [...vitest, ...everyCommit], env: thorough }],
-  },
-  {
-    name: 'slow',
-    summary: 'the files named *.release.test.ts',
-    steps: () => [{ command: [...vitest, '--project=release'] }],
   },
   {
     name: 'timing',
@@ -64,7 +116,6 @@ export const stages: readonly Stage[] = [
     summary: 'changed inputs for the parsers of requests, scripts, settings and backups',
     steps: ({ minutes }) => [program('fuzz', '--seconds', `${Math.ceil(minutes * 15)}`)],
   },
-  { name: 'mutants', summary: 'every class of known bugs', steps: () => [program('mutants')] },
   {
     name: 'chaos',
     summary: 'faults in three and five real nodes, then all hostile clients',
@@ -84,17 +135,20 @@ export const stages: readonly Stage[] = [
   },
   {
     name: 'compat',
-    summary: 'client libraries, including those in other languages',
+    summary: 'all client libraries under all faults',
     steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],
   },
   {
-    name: 'node',
-    summary: 'the quick tests and the command line on later versions of Node.js',
-    steps: ({ nodeFolders }) =>
-      nodeFolders.length > 0
-        ? nodeFolders.flatMap(testOnNode)
-        : laterNodes().flatMap(installAndTest),
+    name: 'newest-node',
+    summary: 'the quick tests, the command line, HTTP and the client on the newest Node.js',
+    steps: testOnNewestNode,
   },
+];
+
+/** All stages, in the order in which they run. */
+export const stages: readonly Stage[] = [
+  ...gate.map((stage) => ({ ...stage, isGate: true })),
+  ...searches.map((stage) => ({ ...stage, isGate: false })),
 ];
 
 function program(name: string, ...args: readonly string[]): Step {
@@ -103,42 +157,53 @@ function program(name: string, ...args: readonly string[]): Step {
 
 /** Returns the test files that use `test/harness/real-time.ts`. */
 export function findTimedTests(): readonly string[] {
+  const isTimed = /^import .*\/real-time\.ts';$/m;
+  return findTests().filter((path) => isTimed.test(readFileSync(path, 'utf8')));
+}
+
+function findTests(): readonly string[] {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
     .map((path) => join('test', path))
     .filter((path) => path.endsWith('.test.ts'))
-    .filter((path) => /^import .*\/real-time\.ts';$/m.test(readFileSync(path, 'utf8')));
+    .sort();
 }
 
-/** Returns conda-forge's names for the supported versions, the Dockerfile's and the newest. */
-function laterNodes(): readonly string[] {
-  const inImage = /node:(\d+)/.exec(readFileSync('deploy/Dockerfile', 'utf8'))?.[1];
-  if (inImage === undefined) throw new Error('deploy/Dockerfile names no version of Node.js');
-  return [...new Set(['22', '24', inImage])].map((major) => `nodejs=${major}`).concat('nodejs');
+/** Returns the folders of the languages. `discovery` only injects faults. */
+function findForeignClients(): readonly string[] {
+  return readdirSync('compat', { withFileTypes: true })
+    .filter((entry) => entry.isDirectory() && entry.name !== 'discovery')
+    .map(({ name }) => `compat/${name}/`)
+    .filter((folder) => readdirSync(folder).some((file) => file.endsWith('-foreign.ts')))
+    .sort();
 }
 
-function installAndTest(spec: string): readonly Step[] {
-  const prefix = resolve('node_modules', '.cache', spec.replace('=', '-'));
-  const action = existsSync(prefix) ? 'update' : 'create';
-  const install = [
-    'micromamba',
-    action,
-    '--yes',
-    '--quiet',
-    '-p',
-    prefix,
-    '-c',
-    'conda-forge',
-    spec,
-  ];
-  return [{ command: install }, ...testOnNode(join(prefix, 'bin'))];
+function testOnPinnedNode(version: string): readonly Step[] {
+  const prefix = resolve('node_modules', '.cache', `nodejs-${version}`);
+  const isInstalled = existsSync(join(prefix, 'bin', 'node'));
+  const setup = isInstalled ? [] : [micromamba('create', prefix, `nodejs==${version}`)];
+  return [...setup, ...testOnNode(join(prefix, 'bin'), processSample)];
 }
 
-function testOnNode(folder: string): readonly Step[] {
+function testOnNewestNode(): readonly Step[] {
+  const prefix = resolve('node_modules', '.cache', 'nodejs');
+  const setup = micromamba(existsSync(prefix) ? 'update' : 'create', prefix, 'nodejs');
+  const folders = ['cli', 'client', 'config', 'http', 'local', 'server', 'transport'];
+  const filters = folders.map((name) => `test/${name}/`);
+  return [setup, ...testOnNode(join(prefix, 'bin'), filters)];
+}
+
+function micromamba(action: 'create' | 'update', prefix: string, spec: string): Step {
+  const flags = ['--yes', '--quiet', '-p', prefix, '-c', 'conda-forge'];
+  return { command: ['micromamba', action, ...flags, spec], isSetup: true };
+}
+
+/** @param filters select the tests of the project `long` */
+function testOnNode(folder: string, filters: readonly string[]): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
   const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
     { command: [...run, '--project=quick'], env },
-    { command: [...run, '--project=long', 'test/cli'], env },
+    { command: [...run, '--project=long', ...filters], env },
   ];
 }
