@@ -3,9 +3,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { partitionOfSlot, slotOf } from '../src/keyspace/slot.ts';
 import { CriticalSection } from '../test/checker/critical-section.ts';
-import { CuttableGroup, canCutLinks, type NodeFault } from '../test/harness/cuttable-group.ts';
 import { eventually } from '../test/harness/eventually.ts';
-import { type GroupOptions, NodeGroup } from '../test/harness/node-group.ts';
+import { canCutLinks } from '../test/harness/loopback.ts';
+import { type GroupOptions, type NodeFault, NodeGroup } from '../test/harness/node-group.ts';
 import {
   acquireContended,
   type ContractCheck,
@@ -147,8 +147,8 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
     let context: ClusterContext | undefined;
 
     beforeAll(async () => {
-      const options = { partitionCount, args: [...targetArgs, ...args] };
-      const { group, cuttable } = await startCluster(options, isCuttable);
+      const options = { partitionCount, isCuttable, args: [...targetArgs, ...args] };
+      const group = await startCluster(options);
       const { host, port } = group.server(1);
       const others = isRedlock
         ? [2, 3].map((id) => ({ host, port: group.place(id).port, db: id }))
@@ -161,7 +161,6 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
         observer: await openObserver(observe(endpoint), others.map(observe)),
         isRedlock,
         group,
-        cuttable,
       };
     });
 
@@ -189,41 +188,30 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
   afterAll(stopCluster);
 }
 
-interface Cluster {
-  readonly group: NodeGroup;
-  /** The same nodes, if their links can be cut. */
-  readonly cuttable: CuttableGroup | undefined;
-}
-
 /** All suites of a test file use the same cluster, unless they need different options. */
-let cluster: (Cluster & { readonly options: string }) | undefined;
+let cluster: { readonly group: NodeGroup; readonly options: string } | undefined;
 
-async function startCluster(options: GroupOptions, isCuttable: boolean): Promise<Cluster> {
-  const key = JSON.stringify({ ...options, isCuttable });
+async function startCluster(options: GroupOptions): Promise<NodeGroup> {
+  const key = JSON.stringify(options);
   if (cluster?.options !== key) {
     await stopCluster();
-    const cuttable = isCuttable ? await CuttableGroup.start(options) : undefined;
-    cluster = {
-      options: key,
-      cuttable,
-      group: cuttable?.nodes ?? (await NodeGroup.start(options)),
-    };
+    cluster = { options: key, group: await NodeGroup.start(options) };
   }
-  const { group, cuttable } = cluster;
-  await cuttable?.heal();
-  const crashed = nodeIds.filter((id) => !group.running.includes(id));
-  await Promise.all(crashed.map((id) => group.start(id)));
+  const { group } = cluster;
+  await group.heal();
   await spreadLeaders(group);
-  return { group, cuttable };
+  return group;
 }
 
 async function stopCluster(): Promise<void> {
-  const stopping = cluster?.cuttable ?? cluster?.group;
+  const stopping = cluster?.group;
   cluster = undefined;
   await stopping?.stop();
 }
 
-interface ClusterContext extends ContractContext, Cluster {}
+interface ClusterContext extends ContractContext {
+  readonly group: NodeGroup;
+}
 
 interface ClusterCheck {
   readonly name: string;
@@ -236,16 +224,12 @@ const transferCheck: ClusterCheck = { name: 'works while leaders move', run: sur
 /** The client uses node 1, and node 3 leads all partitions until it fails. */
 function failoverCheck(fault: NodeFault): ClusterCheck {
   const run = async (context: ClusterContext): Promise<void> => {
-    const { group, cuttable, observer } = context;
-    const inject = async (): Promise<void> => {
-      if (cuttable !== undefined) await cuttable.inject(fault, 3);
-      else if (fault === 'killed') await group.end(3, 'SIGKILL');
-      else throw new Error(`this cluster's leader can't be ${fault}`);
-    };
+    const { group, observer } = context;
+    const inject = () => group.inject(fault, 3);
     let leader: number | undefined;
     const end = async (): Promise<void> => {
       leader = (await group.replicas(1))[1]?.leader;
-      if (fault !== 'killed') await cuttable?.heal();
+      if (fault !== 'killed') await group.heal();
     };
     await observer.call('FENCEPOST', 'TRANSFER', 'ALL', '3');
     await survivesFault(context, { inject, end });
@@ -344,7 +328,7 @@ async function survivesCrash(context: ClusterContext): Promise<void> {
       crashMsMax,
       () => section.visits > crashVisits || undefined,
     );
-    await group.end(3, 'SIGKILL');
+    await group.inject('killed', 3);
     visitsMin = section.visits + crashVisits;
     const recoveredMs = performance.now() + recoveryMsMax;
     for (const name of newNames(context)) await takeBefore(session, name, recoveredMs);

@@ -4,8 +4,9 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../../test/harness/connection.ts';
-import { CuttableGroup, canCutLinks, type NodeFault } from '../../test/harness/cuttable-group.ts';
 import { eventually } from '../../test/harness/eventually.ts';
+import { canCutLinks } from '../../test/harness/loopback.ts';
+import { type NodeFault, NodeGroup } from '../../test/harness/node-group.ts';
 import { expectRealTimeBelow } from '../../test/harness/real-time.ts';
 import { startServer } from '../../test/harness/server-process.ts';
 import { buildDriver } from '../driver-build.ts';
@@ -67,15 +68,15 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('finding a healthy n
     { timeout: testMsMax },
     async ({ mode, port, partitionCount, node, fault }) => {
       const flagsOf = (spare: number) => [...settings, '--sentinel-port', String(spare)];
-      const group = await CuttableGroup.start({ partitionCount, flagsOf });
+      const group = await NodeGroup.start({ isCuttable: true, partitionCount, flagsOf });
       onTestFinished(() => group.stop());
-      await group.nodes.ask(1, ...user);
+      await group.ask(1, ...user);
       for (const id of group.ids) {
-        await expect.poll(() => group.nodes.ask(id, 'ACL', 'USERS')).toContain('worker');
+        await expect.poll(() => group.ask(id, 'ACL', 'USERS')).toContain('worker');
       }
       // Libraries prefer the first address, so the first node is the one that fails.
       const moveLeader = () =>
-        group.nodes.ask(1, 'FENCEPOST', 'TRANSFER', '1', node === 'leader' ? '1' : '2');
+        group.ask(1, 'FENCEPOST', 'TRANSFER', '1', node === 'leader' ? '1' : '2');
       await moveLeader();
       const portOf = (id: number) => (port === 'client' ? group.portOf(id) : group.sparePortOf(id));
       const workers = await startWorkers(mode, group.ids.map(portOf), fault);

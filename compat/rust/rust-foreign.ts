@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { NodeFault } from '../../test/harness/cuttable-group.ts';
+import type { NodeFault } from '../../test/harness/node-group.ts';
 import {
   describeClusterClient,
   describeForwardedClient,

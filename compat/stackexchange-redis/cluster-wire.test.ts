@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { CuttableGroup, canCutLinks } from '../../test/harness/cuttable-group.ts';
+import { Connection } from '../../test/harness/connection.ts';
 import { eventually } from '../../test/harness/eventually.ts';
-import { RawConnection } from '../../test/harness/raw-connection.ts';
+import { canCutLinks } from '../../test/harness/loopback.ts';
+import { NodeGroup } from '../../test/harness/node-group.ts';
 import { targetKind } from '../target.ts';
 import {
   configurationChannel,
@@ -17,30 +18,30 @@ import {
 const login = ['app', 'secret'] as const;
 
 describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis', () => {
-  let group: CuttableGroup;
+  let group: NodeGroup;
 
   beforeAll(async () => {
     const flagsOf = (port: number): string[] => ['--sentinel-port', String(port)];
-    group = await CuttableGroup.start({ partitionCount: 1, flagsOf });
+    group = await NodeGroup.start({ isCuttable: true, partitionCount: 1, flagsOf });
     const rules = ['on', '>secret', '~*', 'resetchannels', '+@all', '-@dangerous'];
-    await group.nodes.ask(1, 'ACL', 'SETUSER', 'app', ...rules);
+    await group.ask(1, 'ACL', 'SETUSER', 'app', ...rules);
     for (const id of group.ids) {
       await eventually('the node knows the user', 30_000, async () => {
-        return String(await group.nodes.ask(id, 'ACL', 'USERS')).includes('app') || undefined;
+        return String(await group.ask(id, 'ACL', 'USERS')).includes('app') || undefined;
       });
     }
   });
 
   afterAll(() => group?.stop());
 
-  async function open(port: number): Promise<RawConnection> {
-    const connection = await RawConnection.open(port);
+  async function open(port: number): Promise<Connection> {
+    const connection = await Connection.open(port);
     onTestFinished(() => connection.close());
     return connection;
   }
 
   async function modeAt(port: number, handshake: readonly Request[]): Promise<string> {
-    return inferredMode(handshake, await (await open(port)).ask(handshake));
+    return inferredMode(handshake, await (await open(port)).sendAllRaw(handshake));
   }
 
   test.each(['1.2.6', '2.2.88', '2.13.17', '3.1.31'] as const)(
@@ -66,8 +67,8 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
     for (const port of [group.portOf(1), group.sparePortOf(1)]) {
       const handshake = [['HELLO', '3'], ...sentinelHandshake];
       const connection = await open(port);
-      expect(inferredMode(handshake, await connection.ask(handshake))).toBe('sentinel');
-      const replies = await connection.ask([
+      expect(inferredMode(handshake, await connection.sendAllRaw(handshake))).toBe('sentinel');
+      const replies = await connection.sendAllRaw([
         ['SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'any'],
         ['SENTINEL', 'SLAVES', 'any'],
       ]);
@@ -77,9 +78,9 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
 
   test('can use a database, and keys in several slots', async () => {
     const connection = await open(group.portOf(2));
-    await connection.ask(handshakeOf({ version: '3.1.31' }));
+    await connection.sendAllRaw(handshakeOf({ version: '3.1.31' }));
     const script = "redis.call('set', KEYS[1], 1) return redis.call('incr', KEYS[2])";
-    const replies = await connection.ask([
+    const replies = await connection.sendAllRaw([
       ['SELECT', '2'],
       ['EVAL', script, '2', 'k', 'k:fence'],
       ['UNLINK', 'k', 'k:fence'],
@@ -91,20 +92,20 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
     const cutId = await group.leader();
     const healthyPort = group.portOf((cutId % 3) + 1);
     const subscriber = await open(healthyPort);
-    const subscribed = await subscriber.ask([
+    const subscribed = await subscriber.sendAllRaw([
       ['AUTH', ...login],
       ['CLIENT', 'SETINFO', 'lib-name', 'SE.Redis'],
       ['SUBSCRIBE', configurationChannel],
     ]);
     expect(subscribed.at(-1)).toContain('subscribe');
     await group.inject('cut off', cutId);
-    await expect.poll(() => subscriber.askOne('PING')).toContain(configurationChannel);
+    await subscriber.takeMessages(configurationChannel);
 
     const handshake = handshakeOf({ version: '2.13.17' });
     const checkAt = async (port: number): Promise<string | undefined> => {
-      const connection = await RawConnection.open(port);
+      const connection = await Connection.open(port);
       // The node may close the connection.
-      const replies = await connection.ask(handshake).catch(() => []);
+      const replies = await connection.sendAllRaw(handshake).catch(() => []);
       connection.close();
       return replies.at(-1);
     };

@@ -1,20 +1,18 @@
-import { randomBytes } from 'node:crypto';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { splitAddress } from '../../src/base/address.ts';
 import { askOnce } from '../harness/connection.ts';
-import { elapse, monotonicMs } from '../harness/elapse.ts';
+import { monotonicMs } from '../harness/elapse.ts';
 import { fakeTimeEnvironment, setFakeTime } from '../harness/fake-time.ts';
 import { type HostRecord, setHostRecords, slowDnsEnvironment } from '../harness/host-records.ts';
+import { LoopbackNetwork } from '../harness/loopback.ts';
 import { probeEnvironment } from '../harness/memory.ts';
-import { commandIn, repositoryFolder } from '../harness/product.ts';
-import { RunningProcess } from '../harness/running-process.ts';
-import { isServing } from '../harness/server-process.ts';
+import type { ClusterNetwork, NetworkPlace } from '../harness/network.ts';
+import { NodeGroup } from '../harness/node-group.ts';
+import type { RunningProcess } from '../harness/running-process.ts';
 import type { Capabilities } from './abilities.ts';
-import { LoopbackNetwork } from './loopback.ts';
 import { NamespaceNetwork } from './namespaces.ts';
-import type { ClusterNetwork, NodePlace } from './network.ts';
 import { openDisk, openFolder, type Volume } from './volume.ts';
 
 export interface ClusterOptions {
@@ -41,6 +39,10 @@ export interface ClusterOptions {
   readonly areIndependent?: boolean;
 }
 
+export interface NodePlace extends NetworkPlace {
+  readonly password: string;
+}
+
 export interface ClusterNode {
   readonly place: NodePlace;
   readonly volume: Volume;
@@ -54,50 +56,51 @@ export interface ClusterNode {
 
 export const fileCountMax = 512;
 
-const startMsMax = 30_000;
 const answerMsMax = 2_000;
-const pollMs = 20;
+/** All nodes require it, so that hostile clients can also connect without authenticating. */
+const password = 'chaos';
 
-/** A cluster of real server processes, each with its own address, disk and clock. */
+/** A `NodeGroup` whose nodes each have their own address, disk and clock, for injecting faults. */
 export class Cluster {
   readonly network: ClusterNetwork;
-  readonly nodes: ReadonlyMap<number, ClusterNode>;
+  readonly places: readonly NodePlace[];
+  readonly nodes = new Map<number, ClusterNode>();
   readonly #options: ClusterOptions;
-  readonly #root: string;
+  readonly #group: NodeGroup;
+  #isCreated = false;
 
-  private constructor(
-    options: ClusterOptions,
-    root: string,
-    network: ClusterNetwork,
-    nodes: ReadonlyMap<number, ClusterNode>,
-  ) {
+  private constructor(options: ClusterOptions, group: NodeGroup, network: ClusterNetwork) {
     this.#options = options;
-    this.#root = root;
+    this.#group = group;
     this.network = network;
-    this.nodes = nodes;
+    this.places = network.places.map((place) => ({ ...place, password }));
   }
 
   static async open(options: ClusterOptions): Promise<Cluster> {
-    const { nodeCount, seed, abilities, needs } = options;
+    const { nodeCount, partitionCount, build, seed, abilities, needs } = options;
     const nodeIds = Array.from({ length: nodeCount }, (_, at) => at + 1);
-    const root = await mkdtemp(join(tmpdir(), 'fencepost-chaos-'));
+    const folder = await mkdtemp(join(tmpdir(), 'fencepost-chaos-'));
     const { cutLinks, slowLinks } = needs;
     const network =
       abilities.namespaces === true
         ? await NamespaceNetwork.open({ nodeIds, proxies: slowLinks, seed })
         : await LoopbackNetwork.open({ nodeIds, proxies: cutLinks || slowLinks, seed });
-    const nodes = new Map<number, ClusterNode>();
-    const cluster = new Cluster(options, root, network, nodes);
+    const group = await NodeGroup.choose({
+      nodeCount,
+      partitionCount,
+      build,
+      folder,
+      network,
+      password,
+    });
+    const cluster = new Cluster(options, group, network);
     try {
-      const secret = randomBytes(32).toString('hex');
-      await writeFile(join(root, 'secret'), `${secret}\n`, { mode: 0o600 });
       cluster.setLookups([], {});
       const openVolume = needs.ownDisks ? openDisk : openFolder;
-      for (const place of network.places) {
-        const volume = await openVolume(root, place.nodeId);
-        nodes.set(place.nodeId, {
+      for (const place of cluster.places) {
+        cluster.nodes.set(place.nodeId, {
           place,
-          volume,
+          volume: await openVolume(group.place(place.nodeId).folder),
           process: undefined,
           earlierOutput: '',
           isPaused: false,
@@ -116,10 +119,6 @@ export class Cluster {
     return [...this.nodes.keys()];
   }
 
-  get places(): readonly NodePlace[] {
-    return this.network.places;
-  }
-
   get partitionCount(): number {
     return this.#options.partitionCount;
   }
@@ -133,7 +132,10 @@ export class Cluster {
   /** Starts the nodes at the same time, and waits until each of them responds. */
   async start(nodeIds: readonly number[]): Promise<void> {
     this.launch(nodeIds);
-    for (const nodeId of nodeIds) await this.#untilServing(this.getNode(nodeId));
+    const needsInit = !this.#isCreated && this.#options.areIndependent !== true;
+    this.#isCreated = true;
+    const starts = nodeIds.map((nodeId) => this.#group.untilServing(nodeId));
+    await Promise.all([...starts, needsInit && this.#group.init(1)]);
   }
 
   /** Starts the processes without waiting for them. */
@@ -142,14 +144,14 @@ export class Cluster {
       const node = this.getNode(nodeId);
       if (node.process?.isRunning === true) continue;
       node.earlierOutput += node.process?.output ?? '';
-      node.process = new RunningProcess({
-        command: this.#commandOf(node),
+      const limitFiles = ['sh', '-c', `ulimit -n ${fileCountMax} && exec "$@"`, 'sh'];
+      node.process = this.#group.launch(nodeId, this.#flagsOf(nodeId), {
+        wrapper: this.#options.needs.fewFiles === true ? limitFiles : [],
         env: this.#environmentOf(nodeId),
         channel: this.#options.probesMemory === true,
         ownSession: true,
       });
       node.isPaused = false;
-      this.network.noteProcess(nodeId, node.process.pid);
     }
   }
 
@@ -204,7 +206,7 @@ export class Cluster {
       hostNameOf(nodeId),
       { address: splitAddress(peerAddress).host, ...(nodeIds.includes(nodeId) && trouble) },
     ]);
-    setHostRecords(join(this.#root, 'hosts'), Object.fromEntries(records));
+    setHostRecords(join(this.#group.folder, 'hosts'), Object.fromEntries(records));
   }
 
   /** Returns a message for each node that exited unexpectedly, with the end of its output. */
@@ -237,61 +239,32 @@ export class Cluster {
 
   /** Kills the nodes and removes everything that `open` created, even if it failed halfway. */
   async close(): Promise<void> {
-    for (const node of this.nodes.values()) await node.process?.end('SIGKILL');
+    await this.#group.stop();
     for (const { volume } of this.nodes.values()) await volume.remove();
-    await this.network.close();
-    await rm(this.#root, { recursive: true, force: true });
+    await rm(this.#group.folder, { recursive: true, force: true });
   }
 
-  #commandOf({ place, volume }: ClusterNode): readonly string[] {
-    const { wrapper, nodeId, host, port, password, peerHost, peerPort } = place;
-    const { hostNames, fewFiles } = this.#options.needs;
-    const serve = [
-      ...wrapper,
-      ...(fewFiles === true ? ['sh', '-c', `ulimit -n ${fileCountMax} && exec "$@"`, 'sh'] : []),
-      process.execPath,
-      commandIn(this.#options.build ?? repositoryFolder()),
-      'serve',
-      ...['--host', host, '--port', String(port), '--data', volume.folder],
-      ...['--partitions', String(this.#options.partitionCount), '--requirepass', password],
-    ];
-    if (this.#options.areIndependent === true) return serve;
-    const peers = this.places.map(({ nodeId: id, peerAddress }) => {
-      const named = `${hostNameOf(id)}:${splitAddress(peerAddress).port}`;
-      return `${id}=${hostNames === true ? named : peerAddress}`;
-    });
-    return [
-      ...serve,
-      ...['--node-id', String(nodeId), '--peers', peers.join(',')],
-      ...['--peer-host', peerHost, '--peer-port', String(peerPort)],
-      ...['--cluster-secret-file', join(this.#root, 'secret')],
-    ];
+  #flagsOf(nodeId: number): readonly string[] {
+    const { areIndependent, needs, partitionCount } = this.#options;
+    if (areIndependent === true) return ['--partitions', String(partitionCount)];
+    if (needs.hostNames !== true) return this.#group.foundingFlags(nodeId);
+    const peers = this.places.map(
+      ({ nodeId: id, peerPort }) => `${id}=${hostNameOf(id)}:${peerPort}`,
+    );
+    return this.#group.foundingFlags(nodeId, peers.join(','));
   }
 
   #environmentOf(nodeId: number): Readonly<Record<string, string>> {
     const { needs, probesMemory } = this.#options;
     return {
       ...(needs.wallClock ? fakeTimeEnvironment(this.#clockFileOf(nodeId)) : {}),
-      ...(needs.hostNames === true ? slowDnsEnvironment(join(this.#root, 'hosts')) : {}),
+      ...(needs.hostNames === true ? slowDnsEnvironment(join(this.#group.folder, 'hosts')) : {}),
       ...(probesMemory === true ? probeEnvironment() : {}),
     };
   }
 
   #clockFileOf(nodeId: number): string {
-    return join(this.#root, `clock-${nodeId}`);
-  }
-
-  async #untilServing({ place, process: child }: ClusterNode): Promise<void> {
-    const deadlineMs = monotonicMs() + startMsMax;
-    while (monotonicMs() < deadlineMs) {
-      if (child?.isRunning !== true) break;
-      // This creates the cluster after the first start. Later calls have no effect.
-      await askOnce(place, ['FENCEPOST', 'INIT'], answerMsMax);
-      if (await isServing(place)) return;
-      await elapse(pollMs);
-    }
-    const output = child?.output.slice(-2_000) ?? '';
-    throw new Error(`node ${place.nodeId} does not respond after its start:\n${output}`);
+    return join(this.#group.folder, `clock-${nodeId}`);
   }
 }
 

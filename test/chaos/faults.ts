@@ -1,7 +1,7 @@
 import type { Prng } from '../../src/base/prng.ts';
+import { allDirections, type Direction, directionsBetween } from '../harness/network.ts';
 import type { Capabilities } from './abilities.ts';
 import type { Cluster } from './cluster.ts';
-import { allDirections, type Direction, directionsBetween } from './network.ts';
 import { leak, slowDns } from './partial-faults.ts';
 
 /** The objects and callbacks that a fault can use. */

@@ -4,8 +4,8 @@ import type { HistoryEvent, Operation } from '../checker/history.ts';
 import { Connection, NoReply } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
+import type { NodePlace } from './cluster.ts';
 import type { KeyPool } from './key-pool.ts';
-import type { NodePlace } from './network.ts';
 
 /** Objects and callbacks that all lanes of a workload share. */
 export interface LaneContext {

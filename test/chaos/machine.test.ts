@@ -85,7 +85,7 @@ describe.skipIf(abilities.ownDisks !== true)('a disk after a power loss', () => 
   }
 
   test('keeps only synced data', async () => {
-    const volume = await openDisk(root, 1);
+    const volume = await openDisk(join(root, 'node-1'));
     try {
       write(join(volume.folder, 'synced'), true);
       syncFolder(volume.folder);

@@ -17,8 +17,8 @@ import { concludeFrom, describeVerdict } from './verdict.ts';
 
 /*
  * `npm run chaos` injects faults into real processes, and checks what their clients observe.
- * `cluster` runs the processes, `network` the links between them (`namespaces`, or `loopback` with
- * `link-proxy`), and `volume` their disks. `faults` and `partial-faults` define the faults.
+ * `cluster` gives each node of a `NodeGroup` its own clock, disk (`volume`) and, if the machine
+ * permits it, network (`namespaces`). `faults` and `partial-faults` define the faults.
  * `campaign` runs the rounds, and `workload` the clients of each round (`lane`). `checker` checks
  * their history with the lease model in `checker`, and with `lateness`, `density` and
  * `leadership-book`; `verdict` summarises the result. The same seed always makes the same choices,

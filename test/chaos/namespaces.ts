@@ -1,18 +1,15 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { OpenDirections } from './link-proxy.ts';
+import type { OpenDirections } from '../harness/link-proxy.ts';
+import type {
+  ClusterNetwork,
+  Direction,
+  LinkDelay,
+  NetworkOptions,
+  NetworkPlace,
+} from '../harness/network.ts';
 import type { LinkProxyOrder, LinkProxySetup } from './link-proxy-process.ts';
-import {
-  type ClusterNetwork,
-  clientPassword,
-  clientPort,
-  type Direction,
-  type LinkDelay,
-  type NetworkOptions,
-  type NodePlace,
-  peerPort,
-} from './network.ts';
 import { runTool, tryTool } from './run-tool.ts';
 
 interface ProxyProcess {
@@ -20,6 +17,9 @@ interface ProxyProcess {
   readonly child: ChildProcess;
 }
 
+/** Each node has its own IP address, so all use the same ports. */
+const clientPort = 6379;
+const peerPort = 17_379;
 const bridgeHost = 254;
 /** The loopback address, inside the node's namespace. */
 const loopbackHost = '127.0.0.1';
@@ -33,14 +33,14 @@ let networkCount = 0;
  * also delay packets, but not every kernel has it, so the proxies do that.)
  */
 export class NamespaceNetwork implements ClusterNetwork {
-  readonly places: readonly NodePlace[];
+  readonly places: readonly NetworkPlace[];
   /** The names of the nodes' namespaces. */
   readonly names: readonly string[];
   readonly #bridge: string;
   readonly #proxies: ProxyProcess[] = [];
   #slowness: LinkDelay | undefined;
 
-  private constructor(bridge: string, places: readonly NodePlace[]) {
+  private constructor(bridge: string, places: readonly NetworkPlace[]) {
     this.#bridge = bridge;
     this.places = places;
     this.names = places.map(({ nodeId }) => namespaceOf(bridge, nodeId));
@@ -128,7 +128,7 @@ function placeOf(where: {
   readonly subnet: string;
   readonly nodeId: number;
   readonly proxies: boolean;
-}): NodePlace {
+}): NetworkPlace {
   const { bridge, subnet, nodeId, proxies } = where;
   const host = `${subnet}.${nodeId}`;
   return {
@@ -136,14 +136,13 @@ function placeOf(where: {
     wrapper: ['ip', 'netns', 'exec', namespaceOf(bridge, nodeId)],
     host,
     port: clientPort,
-    password: clientPassword,
     peerHost: proxies ? loopbackHost : host,
     peerPort,
     peerAddress: `${host}:${peerPort}`,
   };
 }
 
-function joinNamespace(bridge: string, { nodeId, host }: NodePlace): void {
+function joinNamespace(bridge: string, { nodeId, host }: NetworkPlace): void {
   const namespace = namespaceOf(bridge, nodeId);
   const link = linkOf(bridge, nodeId);
   const inside = ['ip', 'netns', 'exec', namespace];
@@ -161,8 +160,8 @@ function joinNamespace(bridge: string, { nodeId, host }: NodePlace): void {
 }
 
 async function startProxy(
-  place: NodePlace,
-  places: readonly NodePlace[],
+  place: NetworkPlace,
+  places: readonly NetworkPlace[],
   seed: number,
 ): Promise<ProxyProcess> {
   const { nodeId, host, wrapper } = place;

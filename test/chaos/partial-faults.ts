@@ -1,7 +1,7 @@
 import { Connection } from '../harness/connection.ts';
+import { allDirections } from '../harness/network.ts';
 import { type Cluster, fileCountMax } from './cluster.ts';
 import type { Fault, FaultContext } from './faults.ts';
-import { allDirections } from './network.ts';
 import { untilServedBy } from './recovery.ts';
 
 /** glibc gives up after two attempts of five seconds. */

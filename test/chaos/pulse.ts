@@ -1,7 +1,7 @@
 import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
+import type { NodePlace } from './cluster.ts';
 import type { Disturbance } from './disturbance.ts';
-import type { NodePlace } from './network.ts';
 import { keysOfPartitions } from './recovery.ts';
 
 const pollMs = 150;

@@ -4,8 +4,7 @@ import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { commandOf, perform } from '../harness/lease-commands.ts';
 import { partitionOfKey } from './checker.ts';
-import type { Cluster } from './cluster.ts';
-import type { NodePlace } from './network.ts';
+import type { Cluster, NodePlace } from './cluster.ts';
 
 /**
  * After the last fault, every node must serve every key within this time. Recovery usually takes

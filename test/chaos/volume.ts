@@ -18,8 +18,7 @@ export interface Volume {
 }
 
 /** A plain folder, which cannot simulate a power loss. */
-export async function openFolder(root: string, nodeId: number): Promise<Volume> {
-  const folder = join(root, `node-${nodeId}`);
+export async function openFolder(folder: string): Promise<Volume> {
   await mkdir(folder, { recursive: true });
   const refuse = (): never => {
     throw new Error('a plain folder cannot simulate a power loss');
@@ -50,9 +49,8 @@ const shutdownProgram =
  * contains exactly the synced data, and ext4 replays its journal at the next mount. Disks that lie
  * about their cache, and torn or corrupted sectors, are not simulated.
  */
-export async function openDisk(root: string, nodeId: number): Promise<Volume> {
-  const image = join(root, `disk-${nodeId}.img`);
-  const folder = join(root, `node-${nodeId}`);
+export async function openDisk(folder: string): Promise<Volume> {
+  const image = `${folder}.img`;
   await mkdir(folder, { recursive: true });
   runTool(['truncate', '-s', volumeSize, image]);
   runTool(['mkfs.ext4', '-q', '-F', '-E', 'lazy_itable_init=1', image]);

@@ -2,9 +2,9 @@ import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent } from '../checker/history.ts';
 import { Connection } from '../harness/connection.ts';
 import { perform } from '../harness/lease-commands.ts';
+import type { NodePlace } from './cluster.ts';
 import { KeyPool } from './key-pool.ts';
 import { Lane } from './lane.ts';
-import type { NodePlace } from './network.ts';
 
 export interface WorkloadOptions {
   readonly places: readonly NodePlace[];

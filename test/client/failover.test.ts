@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, type TestContext, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
-import { LinkProxy } from '../chaos/link-proxy.ts';
+import { LinkProxy } from '../harness/link-proxy.ts';
 import { fencepostCommand, productEnvironment } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';

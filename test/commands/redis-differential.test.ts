@@ -2,7 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
-import { RawConnection, replyEnd, sortedItems } from '../harness/raw-connection.ts';
+import { Connection } from '../harness/connection.ts';
+import { replyEnd, sortedItems } from '../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 import { OnePartition } from './one-partition.ts';
@@ -23,11 +24,11 @@ if (redisIsMissing) console.log('skipped: redis-server is not installed (apt ins
 
 describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
   let server: ServerProcess;
-  let redis: RawConnection;
+  let redis: Connection;
 
   beforeAll(async () => {
     server = await startServer({ kind: 'redis' });
-    redis = await RawConnection.open(server.port);
+    redis = await Connection.open(server.port);
   });
 
   afterAll(async () => {
@@ -36,9 +37,9 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
   });
 
   test.each([2, 3] as const)('random commands get the same replies in RESP%d', async (protocol) => {
-    await redis.askOne('HELLO', String(protocol));
+    await redis.sendRaw('HELLO', String(protocol));
     for (let sequence = 0; sequence < sequenceCount / 2; sequence += 1) {
-      await redis.askOne('FLUSHALL');
+      await redis.sendRaw('FLUSHALL');
       await compareSequence(redis, new Prng(seed + sequence * 2 + protocol), protocol);
     }
   });
@@ -53,7 +54,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
         ...['FLUSHALL', 'SET k v', line.replace('N', `${number}`)],
         ...['EXISTS k', 'PTTL k', 'TTL k', 'PEXPIRETIME k', 'EXPIRETIME k'],
       ].map((each) => each.split(' '));
-      const replies = await redis.ask(requests);
+      const replies = await redis.sendAllRaw(requests);
       for (const [at, request] of requests.entries()) {
         const ownReply = encodeReply(own.run(...request), 2);
         const theirs = replies[at] ?? '';
@@ -66,7 +67,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
 
   test.each(lookups)('%s has the same effect on the idle time of a key', async (line) => {
     const [dumped = ''] = (
-      await redis.ask([
+      await redis.sendAllRaw([
         ['SET', 'k', 'v'],
         ['DUMP', 'k'],
       ])
@@ -79,7 +80,9 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
     const request = line.split(' ');
     const idleTime = ['OBJECT', 'IDLETIME', 'k'];
     const restore = ['RESTORE', 'k', '0', payload, 'REPLACE', 'IDLETIME', '100'];
-    const theirs = (await redis.ask([['CONFIG', 'RESETSTAT'], restore, request, idleTime])).at(-1);
+    const theirs = (
+      await redis.sendAllRaw([['CONFIG', 'RESETSTAT'], restore, request, idleTime])
+    ).at(-1);
     own.run(...request);
     const isIdle = (reply = ''): boolean => Number(reply.slice(1)) >= 100;
     expect(isIdle(encodeReply(own.run(...idleTime), 2)), theirs).toBe(isIdle(theirs));
@@ -93,9 +96,9 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
     const own = new OnePartition();
     const pairs = Array.from({ length: 500 }, () => [word(6), 'v']).flat();
     const patterns = Array.from({ length: 5_000 }, () => ['KEYS', word(10)]);
-    await redis.ask([['HELLO', '2'], ['FLUSHALL'], ['MSET', ...pairs]]);
+    await redis.sendAllRaw([['HELLO', '2'], ['FLUSHALL'], ['MSET', ...pairs]]);
     own.run('MSET', ...pairs);
-    const replies = await redis.ask(patterns);
+    const replies = await redis.sendAllRaw(patterns);
     for (const [at, pattern] of patterns.entries()) {
       const found = sortedItems(encodeReply(own.run(...pattern), 2));
       expect(found, JSON.stringify(pattern)).toEqual(sortedItems(replies[at] ?? ''));
@@ -133,13 +136,13 @@ function edgeTimes(wallMs: number): readonly bigint[] {
   return positive.flatMap((number) => [number, -number]);
 }
 
-async function compareSequence(redis: RawConnection, prng: Prng, protocol: 2 | 3): Promise<void> {
+async function compareSequence(redis: Connection, prng: Prng, protocol: 2 | 3): Promise<void> {
   const own = new OnePartition();
   own.wallMs = Date.now();
   own.advanceClock(1);
   const random = new RandomCommands(prng, own.wallMs);
   const requests = drawRequests(random);
-  const replies = await redis.ask(requests);
+  const replies = await redis.sendAllRaw(requests);
   for (const [at, request] of requests.entries()) {
     const ownReply = encodeReply(own.run(...request), protocol);
     const theirs = replies[at] ?? '';

@@ -1,21 +1,10 @@
 import { connect, type Socket } from 'node:net';
-import RedisParser from 'redis-parser';
 import type { ByteString } from '../../src/base/byte-string.ts';
+import { eventually } from './eventually.ts';
+import { type PlainReply, parseReply, replyEnd } from './replies.ts';
 import { requestOf } from './request.ts';
 
-/** A RESP2 reply. Error replies are returned as an `Error`; they don't reject the promise. */
-export type PlainReply = string | number | null | Error | readonly PlainReply[];
-
-/** Parses a complete RESP2 reply. */
-export function parseReply(bytes: ByteString): PlainReply {
-  let parsed: PlainReply = null;
-  const take = (reply: unknown): void => {
-    // `as`: with the default options, redis-parser returns only these types.
-    parsed = reply as PlainReply;
-  };
-  new RedisParser({ returnReply: take, returnError: take }).execute(Buffer.from(bytes, 'latin1'));
-  return parsed;
-}
+export type { PlainReply };
 
 /** The address of a server. */
 export interface ServerAddress {
@@ -37,42 +26,48 @@ export class NoReply extends Error {
 }
 
 interface Waiting {
-  readonly resolve: (reply: PlainReply) => void;
+  readonly resolve: (reply: ByteString) => void;
   readonly reject: (reason: NoReply) => void;
 }
 
+type Request = readonly ByteString[];
+
 const openMsMax = 30_000;
+const messageMsMax = 30_000;
+/** Further messages are dropped, because some subscribers never take theirs. */
+const messageCountMax = 10_000;
+
+/** Matches published messages, invalidations and the lines of MONITOR. */
+const messageStart =
+  /^([>*]\d\r\n\$\d+\r\n([ps]?message|invalidate|tracking-redir-broken)\r\n|\+\d+\.\d{6} \[)/;
 
 /**
- * A simple client connection. It writes each request immediately, matches replies to requests by
+ * The RESP client of the tests. It writes each request immediately, matches replies to requests by
  * their order, and never retries. When it closes, all pending requests are rejected. A late reply
- * closes it, because later replies could no longer be matched.
+ * closes it, because later replies could no longer be matched. Messages that answer no request are
+ * kept for `takeMessages`.
  */
 export class Connection {
   readonly #socket: Socket;
   #waiting: Waiting[] = [];
+  #received: ByteString = '';
+  #messages: ByteString[] = [];
   #endedBy: NoReply | undefined;
   #isRejected = false;
 
   private constructor(socket: Socket) {
     this.#socket = socket;
-    const parser = new RedisParser({
-      returnReply: (reply) => this.#settle(reply),
-      returnError: (error) => {
-        this.#isRejected ||= error.message.startsWith('ERR max number of clients');
-        this.#settle(error);
-      },
-      returnFatalError: () => this.#end('ended'),
-    });
-    socket.on('data', (chunk) => parser.execute(chunk));
+    socket.setEncoding('latin1');
+    socket.on('data', (chunk: string) => this.#receive(chunk));
     socket.on('error', () => this.#end('ended'));
     socket.on('close', () => this.#end('ended'));
   }
 
   /** @throws Error if the server does not accept the connection */
-  static async open(port: number): Promise<Connection> {
-    const connection = await Connection.tryOpen({ port }, openMsMax);
-    if (connection === undefined) throw new Error(`no connection to port ${port}`);
+  static async open(server: number | ServerAddress): Promise<Connection> {
+    const address = typeof server === 'number' ? { port: server } : server;
+    const connection = await Connection.tryOpen(address, openMsMax);
+    if (connection === undefined) throw new Error(`no connection to port ${address.port}`);
     return connection;
   }
 
@@ -112,8 +107,18 @@ export class Connection {
     return this.#endedBy === undefined;
   }
 
+  /** The messages that `takeMessages` hasn't returned yet, exactly as they were received. */
+  get messages(): readonly ByteString[] {
+    return this.#messages;
+  }
+
   /** @throws NoReply if the connection ends first */
-  async send(...args: readonly string[]): Promise<PlainReply> {
+  async send(...args: Request): Promise<PlainReply> {
+    return parseReply(await this.sendRaw(...args));
+  }
+
+  /** Like `send`, but returns the reply exactly as it was received, also in RESP3. */
+  async sendRaw(...args: Request): Promise<ByteString> {
     if (this.#endedBy !== undefined) throw this.#endedBy;
     return await new Promise((resolve, reject) => {
       this.#waiting.push({ resolve, reject });
@@ -122,7 +127,7 @@ export class Connection {
   }
 
   /** @throws NoReply if the connection ends first, or there is no reply within `waitMs` */
-  async ask(args: readonly string[], waitMs: number): Promise<PlainReply> {
+  async ask(args: Request, waitMs: number): Promise<PlainReply> {
     const timer = setTimeout(() => this.#end('late'), waitMs);
     try {
       return await this.send(...args);
@@ -132,11 +137,26 @@ export class Connection {
   }
 
   /** Sends all requests at once. Returns the replies in the same order. */
-  async sendAll(requests: readonly (readonly string[])[]): Promise<readonly PlainReply[]> {
-    this.#socket.cork();
-    const replies = requests.map((args) => this.send(...args));
-    this.#socket.uncork();
+  async sendAll(requests: readonly Request[]): Promise<readonly PlainReply[]> {
+    return (await this.sendAllRaw(requests)).map(parseReply);
+  }
+
+  /** Like `sendAll`, but returns the replies exactly as they were received. */
+  async sendAllRaw(requests: readonly Request[]): Promise<readonly ByteString[]> {
+    if (this.#endedBy !== undefined) throw this.#endedBy;
+    const replies = requests.map(
+      () => new Promise<ByteString>((resolve, reject) => this.#waiting.push({ resolve, reject })),
+    );
+    this.#socket.write(requests.map(requestOf).join(''), 'latin1');
     return await Promise.all(replies);
+  }
+
+  /** Waits for a message that contains `text`, and returns all messages since the last call. */
+  async takeMessages(text: ByteString): Promise<readonly ByteString[]> {
+    await eventually(`a message with "${text}"`, messageMsMax, () =>
+      this.#messages.some((message) => message.includes(text)) ? true : undefined,
+    );
+    return this.#messages.splice(0);
   }
 
   close(): void {
@@ -148,9 +168,28 @@ export class Connection {
     this.#socket.end();
   }
 
-  /** `as`: with the default options, redis-parser returns only these types. */
-  #settle(reply: unknown): void {
-    this.#waiting.shift()?.resolve(reply as PlainReply);
+  #receive(chunk: ByteString): void {
+    const text = this.#received + chunk;
+    let start = 0;
+    while (start < text.length) {
+      // The port speaks another protocol, such as TLS.
+      if (!'+-:$*_#,(=!%~>'.includes(text.charAt(start))) {
+        this.#end('ended');
+        return;
+      }
+      const end = replyEnd(text, start);
+      if (end === undefined) break;
+      this.#deliver(text.slice(start, end));
+      start = end;
+    }
+    this.#received = text.slice(start);
+  }
+
+  #deliver(reply: ByteString): void {
+    this.#isRejected ||= reply.startsWith('-ERR max number of clients');
+    const waiting = messageStart.test(reply) ? undefined : this.#waiting.shift();
+    if (waiting !== undefined) waiting.resolve(reply);
+    else if (this.#messages.length < messageCountMax) this.#messages.push(reply);
   }
 
   #end(kind: 'ended' | 'late'): void {

@@ -2,20 +2,32 @@ import { randomBytes } from 'node:crypto';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { Connection, type PlainReply } from './connection.ts';
+import { Connection, type PlainReply, type ServerAddress } from './connection.ts';
 import { eventually } from './eventually.ts';
 import { reservePorts } from './free-port.ts';
+import { LoopbackNetwork } from './loopback.ts';
+import { type ClusterNetwork, directionsBetween, type NetworkPlace } from './network.ts';
 import { askRaftInfo, type ReplicaInfo } from './raft-info.ts';
 import { type CommandResult, runFencepost } from './run-command.ts';
-import { type ServerProcess, startServer } from './server-process.ts';
+import {
+  type ServerOptions,
+  ServerProcess,
+  startServer,
+  waitUntilServing,
+} from './server-process.ts';
 
 /** The addresses and data folder of one node, whether it is running or not. */
-export interface NodeAddress {
+export interface NodeAddress extends ServerAddress {
   readonly id: number;
-  readonly port: number;
   readonly peerPort: number;
   readonly folder: string;
 }
+
+/** `cut off` needs a network whose links can be cut. */
+export type NodeFault = 'killed' | 'frozen' | 'cut off';
+
+/** How one process differs from the others of its group. */
+export type LaunchOptions = Pick<ServerOptions, 'env' | 'wrapper' | 'channel' | 'ownSession'>;
 
 export interface GroupOptions {
   readonly nodeCount?: number;
@@ -28,6 +40,14 @@ export interface GroupOptions {
   readonly build?: string | undefined;
   /** Additional environment variables for every node. */
   readonly env?: Readonly<Record<string, string>>;
+  /** Returns additional flags for a node, which may use its spare port. */
+  readonly flagsOf?: (sparePort: number) => readonly string[];
+  /** Puts proxies between the nodes, so that their links can be cut. Needs `canCutLinks`. */
+  readonly isCuttable?: boolean;
+  /** The network that provides the nodes' addresses. The group closes it when it stops. */
+  readonly network?: ClusterNetwork;
+  /** The password that all nodes require, and that the group's own connections send. */
+  readonly password?: string;
 }
 
 const agreeMsMax = 20_000;
@@ -45,28 +65,32 @@ export class NodeGroup {
   readonly partitionCount: number;
   readonly places = new Map<number, NodeAddress>();
   readonly #running = new Map<number, ServerProcess>();
-  readonly #ownFolder: boolean;
-  readonly #args: readonly string[];
-  readonly #env: Readonly<Record<string, string>>;
+  /** The latest process of each node, even if it doesn't serve yet or has exited. */
+  readonly #launched = new Map<number, ServerProcess>();
+  readonly #options: GroupOptions;
+  #network: ClusterNetwork | undefined;
   #build: string | undefined;
+  #fault: { readonly kind: NodeFault; readonly id: number } | undefined;
 
-  private constructor(folder: string, { partitionCount = 4, ...options }: GroupOptions) {
+  private constructor(folder: string, options: GroupOptions) {
     this.folder = folder;
     this.secretFile = join(folder, 'secret');
-    this.partitionCount = partitionCount;
-    this.#ownFolder = options.folder === undefined;
-    this.#args = options.args ?? [];
-    this.#env = options.env ?? {};
+    this.partitionCount = options.partitionCount ?? 4;
+    this.#options = options;
+    this.#network = options.network;
     this.#build = options.build;
   }
 
   /** Chooses ports and folders for nodes 1 to `nodeCount`, without starting them. */
   static async choose(options: GroupOptions = {}): Promise<NodeGroup> {
-    const { nodeCount = 3 } = options;
+    const { nodeCount = 3, isCuttable = false } = options;
     const folder = options.folder ?? (await mkdtemp(join(tmpdir(), 'fencepost-cluster-')));
     const group = new NodeGroup(folder, options);
     await writeFile(group.secretFile, `${randomBytes(32).toString('hex')}\n`, { mode: 0o600 });
-    for (let id = 1; id <= nodeCount; id += 1) await group.addPlace(id);
+    const nodeIds = Array.from({ length: nodeCount }, (_, at) => at + 1);
+    if (isCuttable)
+      group.#network = await LoopbackNetwork.open({ nodeIds, proxies: true, seed: 0 });
+    for (const id of nodeIds) await group.addPlace(id);
     return group;
   }
 
@@ -85,8 +109,8 @@ export class NodeGroup {
 
   /** Starts all nodes for the first time, and creates their cluster. */
   async startAll(): Promise<void> {
-    const [first = 1] = this.places.keys();
-    const starts = [...this.places.keys()].map((id) => this.start(id));
+    const [first = 1] = this.ids;
+    const starts = this.ids.map((id) => this.start(id));
     const created = this.init(first);
     // The failure of a node explains more.
     created.catch(() => undefined);
@@ -120,8 +144,24 @@ export class NodeGroup {
   }
 
   /** Returns a value for `--peers`. By default, it lists all nodes. */
-  peers(ids: readonly number[] = [...this.places.keys()]): string {
-    return ids.map((id) => `${id}=127.0.0.1:${this.place(id).peerPort}`).join(',');
+  peers(ids: readonly number[] = this.ids): string {
+    const addressOf = (id: number): string =>
+      this.#findInNetwork(id)?.peerAddress ?? `127.0.0.1:${this.place(id).peerPort}`;
+    return ids.map((id) => `${id}=${addressOf(id)}`).join(',');
+  }
+
+  /** The IDs of all nodes, whether they are running or not. */
+  get ids(): readonly number[] {
+    return [...this.places.keys()];
+  }
+
+  portOf(id: number): number {
+    return this.place(id).port;
+  }
+
+  /** Returns a free port that has the same distance from the port for clients on every node. */
+  sparePortOf(id: number): number {
+    return this.portOf(id) + 2;
   }
 
   place(id: number): NodeAddress {
@@ -132,17 +172,25 @@ export class NodeGroup {
 
   /** Chooses ports and a folder for another node. */
   async addPlace(id: number): Promise<NodeAddress> {
-    const port = await reservePorts(2);
-    const peerPort = port + 1;
-    const place = { id, port, peerPort, folder: join(this.folder, `node-${id}`) };
+    const given = this.#findInNetwork(id);
+    const { password } = this.#options;
+    const port = given?.port ?? (await reservePorts(3));
+    const place = {
+      id,
+      port,
+      peerPort: given?.peerPort ?? port + 1,
+      folder: join(this.folder, `node-${id}`),
+      ...(given && { host: given.host }),
+      ...(password !== undefined && { password }),
+    };
     this.places.set(id, place);
     return place;
   }
 
   /** The flags of a founder. */
-  foundingFlags(id: number): readonly string[] {
+  foundingFlags(id: number, peers = this.peers()): readonly string[] {
     const partitions = ['--partitions', String(this.partitionCount)];
-    const who = ['--node-id', String(id), '--peers', this.peers()];
+    const who = ['--node-id', String(id), '--peers', peers];
     return [...who, ...partitions, '--cluster-secret-file', this.secretFile];
   }
 
@@ -156,17 +204,51 @@ export class NodeGroup {
 
   /** Starts a node and waits until it replies. */
   async start(id: number, flags?: readonly string[]): Promise<ServerProcess> {
-    const { port, folder } = this.place(id);
-    const args = flags ?? this.foundingFlags(id);
-    const server = await startServer({
-      port,
-      dataFolder: folder,
-      args: [...args, ...this.#args],
-      env: this.#env,
-      ...(this.#build !== undefined && { build: this.#build }),
-    });
-    this.#running.set(id, server);
+    const server = this.launch(id, flags);
+    await this.untilServing(id);
     return server;
+  }
+
+  /** Starts a node's process. It only counts as running after `untilServing`. */
+  launch(id: number, flags = this.foundingFlags(id), own: LaunchOptions = {}): ServerProcess {
+    const { port, folder, password } = this.place(id);
+    const { args = [], env, flagsOf } = this.#options;
+    const given = this.#findInNetwork(id);
+    const options = {
+      ...own,
+      args: [
+        ...flags,
+        ...(given && flags.includes('--peers') ? peerFlagsOf(given) : []),
+        ...(password === undefined ? [] : ['--requirepass', password]),
+        ...(flagsOf?.(this.sparePortOf(id)) ?? []),
+        ...args,
+      ],
+      env: { ...env, ...own.env },
+      wrapper: [...(given?.wrapper ?? []), ...(own.wrapper ?? [])],
+      ...(given && { host: given.host }),
+      ...(this.#build !== undefined && { build: this.#build }),
+    };
+    const server = new ServerProcess(options, { port, dataFolder: folder, ownFolder: false });
+    this.#launched.set(id, server);
+    this.#network?.noteProcess(id, server.pid);
+    return server;
+  }
+
+  /** Returns the latest process of a node, even if it doesn't serve yet or has exited. */
+  findProcess(id: number): ServerProcess | undefined {
+    return this.#launched.get(id);
+  }
+
+  /** Waits until a launched node replies. Stops it if it doesn't. */
+  async untilServing(id: number): Promise<void> {
+    const server = this.findProcess(id);
+    if (server === undefined) throw new Error(`node ${id} was not launched`);
+    const failure = await waitUntilServing(server, this.#options);
+    if (failure !== undefined) {
+      await server.stop();
+      throw new Error(`node ${id} did not start on port ${server.port}: ${failure}`);
+    }
+    this.#running.set(id, server);
   }
 
   /** Starts a server that this group doesn't manage. The caller must stop it. */
@@ -218,13 +300,26 @@ export class NodeGroup {
     return server;
   }
 
-  /** Removes an exited node from the list of running nodes. */
-  forget(id: number): void {
-    this.#running.delete(id);
+  /** Injects a fault, which lasts until `heal`. */
+  async inject(kind: NodeFault, id: number): Promise<void> {
+    this.#fault = { kind, id };
+    if (kind === 'killed') await this.end(id, 'SIGKILL');
+    else if (kind === 'frozen') this.server(id).signal('SIGSTOP');
+    else await this.#cutOff(id);
+  }
+
+  /** Ends the injected fault, and waits until the nodes agree on their leaders. */
+  async heal(): Promise<void> {
+    const fault = this.#fault;
+    this.#fault = undefined;
+    await this.#network?.cut([]);
+    if (fault?.kind === 'frozen') this.server(fault.id).signal('SIGCONT');
+    if (fault?.kind === 'killed') await this.start(fault.id);
+    await this.leaders();
   }
 
   async connect(id: number): Promise<Connection> {
-    return await Connection.open(this.place(id).port);
+    return await Connection.open(this.place(id));
   }
 
   /** Sends a command on a new connection. */
@@ -253,8 +348,34 @@ export class NodeGroup {
     });
   }
 
-  async stop(): Promise<void> {
-    await Promise.all(this.running.map((id) => this.server(id).stop()));
-    if (this.#ownFolder) await rm(this.folder, { recursive: true, force: true });
+  /** Returns the node that leads partition 1. */
+  async leader(): Promise<number> {
+    const [, leader = 0] = await this.leaders();
+    return leader;
   }
+
+  async stop(): Promise<void> {
+    // With cut links or a frozen node, a graceful stop would wait for its timeouts.
+    const isGraceful = this.#network === undefined && this.#fault === undefined;
+    const graceful = isGraceful ? [...this.#running.values()] : [];
+    await Promise.all(graceful.map((server) => server.stop()));
+    const all = [...this.#running.values(), ...this.#launched.values()];
+    await Promise.all(all.map((server) => server.end('SIGKILL')));
+    await this.#network?.close();
+    if (this.#options.folder === undefined) await rm(this.folder, { recursive: true, force: true });
+  }
+
+  async #cutOff(id: number): Promise<void> {
+    if (this.#network === undefined) throw new Error('set isCuttable to cut links');
+    const others = this.ids.filter((other) => other !== id);
+    await this.#network.cut(directionsBetween([id], others));
+  }
+
+  #findInNetwork(id: number): NetworkPlace | undefined {
+    return this.#network?.places.find(({ nodeId }) => nodeId === id);
+  }
+}
+
+function peerFlagsOf({ peerHost, peerPort }: NetworkPlace): readonly string[] {
+  return ['--peer-host', peerHost, '--peer-port', String(peerPort)];
 }

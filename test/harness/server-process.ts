@@ -27,6 +27,8 @@ export interface ServerOptions {
   readonly args?: readonly string[];
   /** A persistent data folder. By default, a temporary one is created. */
   readonly dataFolder?: string;
+  /** The address on which Fencepost listens. Loopback by default. */
+  readonly host?: string;
   /** A fixed port. By default, a free one is found. */
   readonly port?: number;
   readonly env?: Readonly<Record<string, string>>;
@@ -34,6 +36,8 @@ export interface ServerOptions {
   readonly wrapper?: readonly string[];
   /** Opens a message channel to the process. */
   readonly channel?: boolean;
+  /** See `ProcessOptions`. */
+  readonly ownSession?: boolean;
   /** The maximum time until the server replies. 30 s by default. */
   readonly startMsMax?: number;
 }
@@ -60,7 +64,7 @@ export async function startServer(options: ServerOptions = {}): Promise<ServerPr
   for (let tries = 1; ; tries += 1) {
     const port = options.port ?? (await findFreePort());
     const server = new ServerProcess(options, { port, dataFolder, ownFolder });
-    const failure = await waitUntilServing(server, options.startMsMax ?? defaultStartMsMax);
+    const failure = await waitUntilServing(server, options);
     if (failure === undefined) {
       return server;
     }
@@ -80,16 +84,20 @@ interface Place {
 
 export class ServerProcess extends RunningProcess {
   readonly kind: ServerKind;
-  readonly host = '127.0.0.1';
+  readonly host: string;
   readonly port: number;
   readonly dataFolder: string;
   readonly #ownFolder: boolean;
 
   constructor(options: ServerOptions, place: Place) {
     const { kind = 'fencepost', args = [], wrapper = [], env = {}, channel = false } = options;
+    const { host = '127.0.0.1', ownSession = false } = options;
     const command =
-      kind === 'redis' ? redisCommand(place, options.program) : serveCommand(place, options.build);
-    super({ command: [...wrapper, ...command, ...args], env, channel });
+      kind === 'redis'
+        ? redisCommand(place, options.program)
+        : serveCommand(place, host, options.build);
+    super({ command: [...wrapper, ...command, ...args], env, channel, ownSession });
+    this.host = host;
     this.kind = kind;
     this.port = place.port;
     this.dataFolder = place.dataFolder;
@@ -127,23 +135,28 @@ function redisCommand({ port, dataFolder }: Place, program = 'redis-server'): re
   return [program, ...where, ...memoryOnly];
 }
 
-function serveCommand({ port, dataFolder }: Place, build = repositoryFolder()): readonly string[] {
-  const where = ['--host', '127.0.0.1', '--port', String(port), '--data', dataFolder];
+function serveCommand(
+  { port, dataFolder }: Place,
+  host: string,
+  build = repositoryFolder(),
+): readonly string[] {
+  const where = ['--host', host, '--port', String(port), '--data', dataFolder];
   return [process.execPath, commandIn(build), 'serve', ...where];
 }
 
 /** Waits for a reply from the server. Returns an error description on failure. */
-async function waitUntilServing(
+export async function waitUntilServing(
   server: ServerProcess,
-  startMsMax: number,
+  { startMsMax = defaultStartMsMax, password }: { startMsMax?: number; password?: string },
 ): Promise<string | undefined> {
+  const address = { host: server.host, port: server.port, ...(password && { password }) };
   const deadlineMs = monotonicMs() + startMsMax;
   while (monotonicMs() < deadlineMs) {
     if (!server.isRunning) {
       const { code, signal } = await server.ended();
       return `the process exited (code ${code}, signal ${signal}):\n${server.output}`;
     }
-    if (await isServing(server)) {
+    if (await isServing(address)) {
       return server.isRunning ? undefined : 'the port is in use by another server';
     }
     await elapse(pollMs);

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { RawConnection } from '../harness/raw-connection.ts';
+import { Connection } from '../harness/connection.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 import { errorsScripts } from './corpus/errors.ts';
@@ -52,11 +52,11 @@ describe.skipIf(redisIsMissing)(
   'scripts return the same replies and leave the same keys as in redis-server',
   () => {
     let server: ServerProcess;
-    let redis: RawConnection;
+    let redis: Connection;
 
     async function start(): Promise<void> {
       server = await startServer({ kind: 'redis' });
-      redis = await RawConnection.open(server.port);
+      redis = await Connection.open(server.port);
     }
 
     beforeAll(start);

@@ -1,6 +1,6 @@
 import type { ScriptLimits } from '../../src/script/lua/host.ts';
 import { compileScript, runScript } from '../../src/script/script.ts';
-import type { RawConnection } from '../harness/raw-connection.ts';
+import type { Connection } from '../harness/connection.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { MemoryHost } from './memory-host.ts';
@@ -52,16 +52,16 @@ return table.concat(list, '\\n')`;
 
 /** Runs a script on a real server. Returns the reply's bytes and the remaining keys. */
 export async function redisAnswer(
-  redis: RawConnection,
+  redis: Connection,
   test: ScriptCase,
 ): Promise<{ readonly bytes: string; readonly keys: string }> {
   const { script, keys = [], argv = [], before = [], protocol = 2 } = test;
-  await redis.ask([
+  await redis.sendAllRaw([
     ['HELLO', `${protocol}`],
     ['FLUSHALL'],
     ...before.map(([key, value]) => ['SET', key, value]),
   ]);
-  const bytes = await redis.askOne('EVAL', script, `${keys.length}`, ...keys, ...argv);
-  const listed = await redis.askOne('EVAL', listKeys, '0');
+  const bytes = await redis.sendRaw('EVAL', script, `${keys.length}`, ...keys, ...argv);
+  const listed = await redis.sendRaw('EVAL', listKeys, '0');
   return { bytes, keys: listed.slice(listed.indexOf('\r\n') + 2, -2) };
 }

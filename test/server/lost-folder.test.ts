@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import type { FencepostError } from '../../src/base/errors.ts';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
-import { RawConnection } from '../harness/raw-connection.ts';
+import { Connection } from '../harness/connection.ts';
 
 interface Served {
   readonly server: RunningServer;
@@ -32,13 +32,13 @@ async function serve(): Promise<Served> {
 
 test('a server reports that its data folder was deleted, and grants no more locks', async () => {
   const { server, folder, failed } = await serve();
-  const connection = await RawConnection.open(server.addresses[0]?.port ?? 0);
-  expect(await connection.askOne('SET', 'k', 'v', 'NX', 'PX', '90000')).toBe('+OK\r\n');
+  const connection = await Connection.open(server.addresses[0]?.port ?? 0);
+  expect(await connection.sendRaw('SET', 'k', 'v', 'NX', 'PX', '90000')).toBe('+OK\r\n');
   rmSync(folder, { recursive: true });
   const failure = await failed;
   expect(failure.code).toBe('DATA_FOLDER_UNUSABLE');
   expect(failure.message).toContain(`the data folder ${folder} was deleted, moved or replaced`);
-  expect(await connection.askOne('SET', 'n', 'v', 'NX', 'PX', '90000')).toMatch(/^-/);
+  expect(await connection.sendRaw('SET', 'n', 'v', 'NX', 'PX', '90000')).toMatch(/^-/);
   connection.close();
   await server.stop();
   expect(existsSync(folder)).toBe(false);

@@ -82,6 +82,7 @@ describe('a single node with a password and a Sentinel port', () => {
     expect(await application.publish('released', 'report')).toBe(0);
     await expect(application.publish('+switch-master', 'x')).rejects.toThrow('only the server');
     expect(await connection.send('PING')).toEqual(['pong', '']);
+    expect(connection.messages).toEqual([]);
     application.disconnect();
     connection.close();
   });

@@ -1,13 +1,14 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { everything, invalidatedKeys, PushClient } from '../harness/push-client.ts';
+import { Connection } from '../harness/connection.ts';
+import { everything, invalidatedKeys } from '../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /** The clients of one server. `me` tracks keys, and `other` changes them. */
 interface Clients {
-  readonly me: PushClient;
-  readonly other: PushClient;
+  readonly me: Connection;
+  readonly other: Connection;
   /** Receives the invalidations of `me` if a test redirects them. */
-  readonly receiver: PushClient;
+  readonly receiver: Connection;
 }
 
 const names = ['me', 'other', 'receiver'] as const;
@@ -110,9 +111,10 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
   async function withBoth<T>(use: (clients: Clients) => Promise<T>): Promise<readonly T[]> {
     return await Promise.all(
       servers.map(async ({ port }) => {
-        const [me, other, receiver] = await Promise.all(names.map(() => PushClient.open(port)));
+        const [me, other, receiver] = await Promise.all(names.map(() => Connection.open(port)));
         if (me === undefined || other === undefined || receiver === undefined) throw new Error();
         try {
+          for (const client of [me, other, receiver]) await client.sendRaw('HELLO', '3');
           return await use({ me, other, receiver });
         } finally {
           for (const client of [me, other, receiver]) client.close();
@@ -126,21 +128,21 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
     for (const step of steps) {
       const [who, ...request] = typeof step === 'string' ? step.split(' ') : step;
       const name = names.find((each) => each === who) ?? 'me';
-      replies.push(await clients[name].send(...request));
+      replies.push(await clients[name].sendRaw(...request));
       // A busy server sends invalidations a turn later, and merges those of several steps.
-      await clients.other.send('PING');
+      await clients.other.sendRaw('PING');
     }
     return replies;
   }
 
   /** Returns the ID of a connection, as text. */
-  async function idOf(client: PushClient): Promise<string> {
-    return (await client.send('CLIENT', 'ID')).slice(1, -2);
+  async function idOf(client: Connection): Promise<string> {
+    return (await client.sendRaw('CLIENT', 'ID')).slice(1, -2);
   }
 
   /** Returns how CLIENT INFO describes the tracking mode. */
-  async function infoOf(client: PushClient): Promise<readonly (string | undefined)[]> {
-    const info = await client.send('CLIENT', 'INFO');
+  async function infoOf(client: Connection): Promise<readonly (string | undefined)[]> {
+    const info = await client.sendRaw('CLIENT', 'INFO');
     return [/ flags=\S+/, / redir=\S+/].map((field) => field.exec(info)?.[0]);
   }
 
@@ -149,7 +151,7 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
     const [own, theirs] = await withBoth(async (clients) => {
       await run(clients, ['me CLIENT TRACKING ON', 'receiver CLIENT TRACKING ON', 'me MGET a b']);
       await run(clients, ['receiver GET a', 'other CLIENT TRACKING ON BCAST PREFIX x PREFIX y']);
-      const info = await clients.me.send('INFO');
+      const info = await clients.me.sendRaw('INFO');
       return info.split('\r\n').filter((line) => line.startsWith('tracking_'));
     });
     expect(own).toEqual(theirs);
@@ -161,7 +163,7 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
       await run(clients, lines);
       // All tracking clients learn about a flush, whatever their mode.
       await run(clients, ['other SET end 1', 'other FLUSHALL']);
-      return invalidatedKeys(await clients.me.takeUntil(everything));
+      return invalidatedKeys(await clients.me.takeMessages(everything));
     });
     expect(own).toEqual(theirs);
   });
@@ -169,7 +171,7 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
   test('a key that expires', async () => {
     const [own, theirs] = await withBoth(async (clients) => {
       await run(clients, ['me CLIENT TRACKING ON', 'other SET a 1 PX 50', 'me GET a']);
-      return invalidatedKeys(await clients.me.takeUntil('a'));
+      return invalidatedKeys(await clients.me.takeMessages('a'));
     });
     expect(own).toEqual(['a']);
     expect(theirs).toEqual(['a']);
@@ -183,8 +185,8 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
       await run(clients, ['me HELLO 2', `me CLIENT TRACKING ON REDIRECT ${id}`, 'me MGET a b']);
       await run(clients, ['other SET a 1', 'other DEL a', 'other SET b 1', 'other FLUSHALL']);
       const info = (await infoOf(me)).map((field) => field?.replace(id, 'id'));
-      const redirect = await me.send('CLIENT', 'GETREDIR');
-      return [await receiver.takeUntil('$-1'), info, redirect === `:${id}\r\n`];
+      const redirect = await me.sendRaw('CLIENT', 'GETREDIR');
+      return [await receiver.takeMessages('$-1'), info, redirect === `:${id}\r\n`];
     });
     expect(own).toEqual(theirs);
   });
@@ -194,11 +196,11 @@ describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0'
       const { me, other, receiver } = clients;
       const id = await idOf(receiver);
       await run(clients, [`me CLIENT TRACKING ON REDIRECT ${id}`, 'me MGET a b', 'other SET a 1']);
-      const received = await receiver.takeUntil('a');
+      const received = await receiver.takeMessages('a');
       await run(clients, [`other CLIENT KILL ID ${id}`, 'other SET b 1']);
-      const broken = await me.takeUntil('tracking-redir-broken');
-      const info = [...broken, await me.send('CLIENT', 'TRACKINGINFO'), ...(await infoOf(me))];
-      await other.send('DEL', 'a', 'b');
+      const broken = await me.takeMessages('tracking-redir-broken');
+      const info = [...broken, await me.sendRaw('CLIENT', 'TRACKINGINFO'), ...(await infoOf(me))];
+      await other.sendRaw('DEL', 'a', 'b');
       return [received, ...info.map((text) => text?.replaceAll(id, 'id'))];
     });
     expect(own).toEqual(theirs);

@@ -5,7 +5,7 @@ import { Prng } from '../../src/base/prng.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import { get } from '../../src/commands/keys/strings.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
-import { replyEnd } from '../harness/raw-connection.ts';
+import { replyEnd } from '../harness/replies.ts';
 import type { Client } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import type { SmallNode } from '../harness/small-node.ts';

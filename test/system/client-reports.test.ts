@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
-import { MonitorClient } from '../harness/monitor-client.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { monitorLines } from '../harness/replies.ts';
 
 const ids = [1, 2, 3];
 
@@ -50,7 +50,8 @@ test('the log explains why Redlock fails with several addresses of a cluster', a
 });
 
 test('MONITOR shows each command on the node that its client is connected to', async () => {
-  const monitors = await Promise.all(ids.map((id) => MonitorClient.open(group.place(id).port)));
+  const monitors = await Promise.all(ids.map((id) => group.connect(id)));
+  for (const monitor of monitors) await monitor.send('MONITOR');
   for (const id of ids) {
     const connection = await group.connect(id);
     const requests = ['SET k v', 'MULTI', 'SELECT 1', 'GET k', 'PING', 'EXEC', `ECHO end`];
@@ -58,7 +59,7 @@ test('MONITOR shows each command on the node that its client is connected to', a
     connection.close();
   }
   for (const monitor of monitors) {
-    expect(await monitor.takeThrough('"ECHO" "end"')).toEqual([
+    expect(monitorLines(await monitor.takeMessages('"ECHO" "end"'))).toEqual([
       ...['[0 client] "SET" "k" "v"', '[0 client] "MULTI"', '[1 client] "SELECT" "1"'],
       ...['[1 client] "GET" "k"', '[1 client] "PING"', '[1 client] "EXEC"'],
       '[1 client] "ECHO" "end"',

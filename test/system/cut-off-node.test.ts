@@ -5,10 +5,11 @@ import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
-import { CuttableGroup, canCutLinks } from '../harness/cuttable-group.ts';
 import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
+import { canCutLinks } from '../harness/loopback.ts';
+import { NodeGroup } from '../harness/node-group.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
@@ -19,7 +20,7 @@ if (!hasHaproxy)
 
 /* The leader loses its peers once, while clients still reach it. The tests look at the result. */
 describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
-  let group: CuttableGroup;
+  let group: NodeGroup;
   let cutId: number;
   let cutAtMs: number;
   let balancer: Balancer | undefined;
@@ -31,17 +32,17 @@ describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
 
   beforeAll(async () => {
     const flagsOf = (port: number) => ['--http-port', String(port)];
-    group = await CuttableGroup.start({ partitionCount: 1, flagsOf });
+    group = await NodeGroup.start({ isCuttable: true, partitionCount: 1, flagsOf });
     if (hasHaproxy) balancer = await startHaproxy(group);
     cutId = await group.leader();
     const seeds = group.ids.map((id) => ({ host, port: group.portOf(id) }));
     clusterClients = group.ids.map(() => new Cluster(seeds).on('error', () => {}));
     clients.push(...clusterClients);
     for (const client of clusterClients) await client.get('x');
-    operator = await group.nodes.connect(cutId);
-    subscriber = await group.nodes.connect(cutId);
+    operator = await group.connect(cutId);
+    subscriber = await group.connect(cutId);
     await subscriber.send('SUBSCRIBE', 'released');
-    const waiter = await group.nodes.connect(cutId);
+    const waiter = await group.connect(cutId);
     await waiter.send('SET', 'held', 'other');
     waited = waiter.send('KLOCK', 'held', 'me', '1000', 'WAIT', '600000').catch(() => 'closed');
     await eventually('the client waits', 30_000, async () => {
@@ -83,7 +84,7 @@ describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
     }
     expect(await operator.send('PING')).toBe('PONG');
     expect(await operator.send('CLUSTER', 'INFO')).toContain('cluster_state:fail');
-    const { stdout } = await group.nodes.runClusterCommand(cutId, 'status');
+    const { stdout } = await group.runClusterCommand(cutId, 'status');
     expect(stdout).toContain('2 of 2 partitions have no leader');
     const response = await fetch(`http://${host}:${group.sparePortOf(cutId)}/v1/cluster`);
     expect(await response.json()).toMatchObject({
@@ -119,7 +120,7 @@ interface Balancer {
 }
 
 /** Starts HAProxy with the documented file, in which only the addresses are replaced. */
-async function startHaproxy(group: CuttableGroup): Promise<Balancer> {
+async function startHaproxy(group: NodeGroup): Promise<Balancer> {
   const port = await findFreePort();
   const text = readFileSync(new URL('../../deploy/haproxy.cfg', import.meta.url), 'utf8')
     .replace('bind :7379', `bind ${host}:${port}`)
@@ -127,7 +128,7 @@ async function startHaproxy(group: CuttableGroup): Promise<Balancer> {
       return `${host}:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
     });
   expect(text).not.toMatch(/10\.0\.0\.|bind :/);
-  const file = join(group.nodes.folder, 'haproxy.cfg');
+  const file = join(group.folder, 'haproxy.cfg');
   writeFileSync(file, text);
   const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '100', '-f', file] });
   await once(process.child, 'spawn');

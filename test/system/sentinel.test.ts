@@ -1,17 +1,20 @@
 import { once } from 'node:events';
 import { Redis, type RedisOptions } from 'ioredis';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { CuttableGroup, canCutLinks } from '../harness/cuttable-group.ts';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { canCutLinks } from '../harness/loopback.ts';
+import { NodeGroup } from '../harness/node-group.ts';
 
 const host = '127.0.0.1';
 
 describe.skipIf(!canCutLinks)('ioredis, configured for Sentinel', () => {
-  let group: CuttableGroup;
+  let group: NodeGroup;
 
   beforeAll(async () => {
     const flagsOf = (port: number) => ['--sentinel-port', String(port)];
-    group = await CuttableGroup.start({ partitionCount: 1, flagsOf });
-    await group.nodes.ask(1, 'ACL', 'SETUSER', 'orders', 'on', '>secret', '+@lock', '~orders:*');
+    group = await NodeGroup.start({ isCuttable: true, partitionCount: 1, flagsOf });
+    const user = ['ACL', 'SETUSER', 'orders', 'on', '>secret', '+@lock', '~orders:*'];
+    // On a busy machine, the new cluster can lose its leader again.
+    await vi.waitFor(async () => expect(await group.ask(1, ...user)).toBe('OK'), 60_000);
   });
 
   afterAll(() => group?.stop());
@@ -35,7 +38,7 @@ describe.skipIf(!canCutLinks)('ioredis, configured for Sentinel', () => {
 
   test('keeps its lock and gets +switch-master when its node is killed', async () => {
     for (const id of group.ids) {
-      await expect.poll(() => group.nodes.ask(id, 'ACL', 'USERS')).toContain('orders');
+      await expect.poll(() => group.ask(id, 'ACL', 'USERS')).toContain('orders');
     }
     const login = { name: 'any-name', username: 'orders', password: 'secret' };
     const detecting = open({

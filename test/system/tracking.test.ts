@@ -1,12 +1,13 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
-import { everything, invalidatedKeys, PushClient } from '../harness/push-client.ts';
+import { everything, invalidatedKeys } from '../harness/replies.ts';
 
 const partitionCount = 8;
 
 let group: NodeGroup;
-let clients: PushClient[] = [];
+let clients: Connection[] = [];
 
 beforeAll(async () => {
   group = await NodeGroup.start({ partitionCount });
@@ -18,9 +19,10 @@ afterAll(async () => {
   await group?.stop();
 });
 
-async function openClient(id: number): Promise<PushClient> {
-  const client = await PushClient.open(group.place(id).port);
-  await client.send('CLIENT', 'TRACKING', 'ON', 'NOLOOP');
+async function openClient(id: number): Promise<Connection> {
+  const client = await group.connect(id);
+  await client.sendRaw('HELLO', '3');
+  await client.sendRaw('CLIENT', 'TRACKING', 'ON', 'NOLOOP');
   return client;
 }
 
@@ -42,8 +44,8 @@ async function lockAll(round: string): Promise<readonly string[]> {
   return await Promise.all(
     clients.map(async (client, at) => {
       const key = `${round}:${at}`;
-      expect(await client.send('SET', key, 'me', 'NX', 'PX', '60000')).toBe('+OK\r\n');
-      expect(await client.send('GET', key)).toBe('$2\r\nme\r\n');
+      expect(await client.sendRaw('SET', key, 'me', 'NX', 'PX', '60000')).toBe('+OK\r\n');
+      expect(await client.sendRaw('GET', key)).toBe('$2\r\nme\r\n');
       return key;
     }),
   );
@@ -55,7 +57,7 @@ test('the holder of a lock learns that it is gone, whichever nodes are used', as
     const keys = await lockAll(`deleted by ${deleting}`);
     for (const key of keys) expect(await group.ask(deleting, 'DEL', key)).toBe(1);
     for (const [at, key] of keys.entries()) {
-      expect(invalidatedKeys((await clients[at]?.takeUntil(key)) ?? [])).toEqual([key]);
+      expect(invalidatedKeys((await clients[at]?.takeMessages(key)) ?? [])).toEqual([key]);
     }
   }
 });
@@ -65,8 +67,8 @@ test('a change under a new leader invalidates keys that were read before', async
   const keys = await lockAll('transferred');
   await lead(2);
   for (const key of keys) expect(await group.ask(3, 'PEXPIRE', key, '50')).toBe(1);
-  for (const [at, key] of keys.entries()) await clients[at]?.takeUntil(key);
-  await Promise.all(clients.map((client, at) => client.send('GET', keys[at] ?? '')));
+  for (const [at, key] of keys.entries()) await clients[at]?.takeMessages(key);
+  await Promise.all(clients.map((client, at) => client.sendRaw('GET', keys[at] ?? '')));
 });
 
 test('a snapshot invalidates all keys of the clients of its node', async () => {
@@ -89,5 +91,5 @@ test('a snapshot invalidates all keys of the clients of its node', async () => {
   }
   writer.close();
   group.server(3).signal('SIGCONT');
-  expect(invalidatedKeys((await clients[2]?.takeUntil(everything)) ?? [])).toContain(everything);
+  expect(invalidatedKeys((await clients[2]?.takeMessages(everything)) ?? [])).toContain(everything);
 });

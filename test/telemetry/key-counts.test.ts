@@ -5,7 +5,7 @@ import { pino } from 'pino';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
-import { RawConnection } from '../harness/raw-connection.ts';
+import { Connection } from '../harness/connection.ts';
 import {
   redisIsMissing,
   type ServerProcess,
@@ -119,7 +119,7 @@ describe.skipIf(redisIsMissing)('INFO stats reports the same counts as redis-ser
   const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
   let own: RunningServer;
   let redis: ServerProcess;
-  const connections: RawConnection[] = [];
+  const connections: Connection[] = [];
 
   beforeAll(async () => {
     own = await startServer({
@@ -131,7 +131,7 @@ describe.skipIf(redisIsMissing)('INFO stats reports the same counts as redis-ser
     });
     redis = await startProcess({ kind: 'redis' });
     for (const port of [own.addresses[0]?.port ?? 0, redis.port]) {
-      connections.push(await RawConnection.open(port));
+      connections.push(await Connection.open(port));
     }
   });
 
@@ -166,22 +166,22 @@ describe.skipIf(redisIsMissing)('INFO stats reports the same counts as redis-ser
 
 /** Resets the server, runs the commands, and returns the counters. */
 async function countsAfter(
-  connection: RawConnection,
+  connection: Connection,
   lines: readonly Line[],
 ): Promise<Readonly<Record<string, number>>> {
-  await connection.ask([['FLUSHALL'], ['CONFIG', 'RESETSTAT']]);
+  await connection.sendAllRaw([['FLUSHALL'], ['CONFIG', 'RESETSTAT']]);
   for (const line of lines) {
     if (line === 'WAIT-EMPTY') await untilEmpty(connection);
-    else await connection.ask([typeof line === 'string' ? line.split(' ') : line]);
+    else await connection.sendAllRaw([typeof line === 'string' ? line.split(' ') : line]);
   }
-  const text = await connection.askOne('INFO', 'stats');
+  const text = await connection.sendRaw('INFO', 'stats');
   const values = counted.map((name) => new RegExp(`^${name}:(\\d+)\r$`, 'm').exec(text)?.[1]);
   return Object.fromEntries(counted.map((name, at) => [name, Number(values[at])]));
 }
 
 /** Waits until the server has expired all keys, without reading any of them. */
-async function untilEmpty(connection: RawConnection): Promise<void> {
-  while ((await connection.askOne('DBSIZE')) !== ':0\r\n') {
+async function untilEmpty(connection: Connection): Promise<void> {
+  while ((await connection.sendRaw('DBSIZE')) !== ':0\r\n') {
     await new Promise((resolve) => setImmediate(resolve));
   }
 }

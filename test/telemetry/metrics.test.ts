@@ -8,14 +8,14 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
 import { metrics } from '../../src/telemetry/metrics.ts';
+import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
-import { RawConnection } from '../harness/raw-connection.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
 const settings = { dir: folder, port: '0', loglevel: 'silent' };
 const config = new Config(new Map(Object.entries(settings)));
 let server: RunningServer;
-const connections: RawConnection[] = [];
+const connections: Connection[] = [];
 
 beforeAll(async () => {
   server = await startServer({
@@ -26,7 +26,7 @@ beforeAll(async () => {
     onFailure: () => {},
   });
   for (let count = 0; count < 2; count += 1) {
-    connections.push(await RawConnection.open(server.addresses[0]?.port ?? 0));
+    connections.push(await Connection.open(server.addresses[0]?.port ?? 0));
   }
 });
 
@@ -54,7 +54,7 @@ async function scrape(): Promise<ReadonlyMap<string, number>> {
 /** Sends commands, and returns by how much the samples have increased since then. */
 async function changesAfter(...lines: readonly string[]): Promise<Record<string, number>> {
   const before = await scrape();
-  for (const line of lines) await connections[0]?.askOne(...line.split(' '));
+  for (const line of lines) await connections[0]?.sendRaw(...line.split(' '));
   const changes = [...(await scrape())].map(([name, value]) => [
     name.replace(/^fencepost_lock_/, ''),
     value - (before.get(name) ?? 0),
@@ -115,8 +115,8 @@ describe('each lock operation is counted once', () => {
 
 test('shows the clients that wait, and how long they waited', async () => {
   const [holder, waiter] = connections;
-  await holder?.askOne('KLOCK', 'f', 'me', '60000');
-  const granted = waiter?.askOne('KLOCK', 'f', 'you', '60000', 'WAIT', '60000');
+  await holder?.sendRaw('KLOCK', 'f', 'me', '60000');
+  const granted = waiter?.sendRaw('KLOCK', 'f', 'you', '60000', 'WAIT', '60000');
   let waiting = await scrape();
   while ((waiting.get('fencepost_lock_longest_wait_seconds') ?? 0) < 0.02) waiting = await scrape();
   expect(waiting.get('fencepost_lock_waiters')).toBe(1);
@@ -128,7 +128,7 @@ test('shows the clients that wait, and how long they waited', async () => {
     wait_timeouts_total: 1,
   });
   expect(changes['wait_duration_seconds_bucket{le="0.01"}']).toBeUndefined();
-  await waiter?.askOne('DEL', 'f');
+  await waiter?.sendRaw('DEL', 'f');
 });
 
 test('findings and withheld changes are counted from 0, also in INFO', async () => {
@@ -158,12 +158,12 @@ test('the start time is the same in every scrape', async () => {
 });
 
 test('a scrape needs the password, if there is one', async () => {
-  await connections[0]?.askOne('CONFIG', 'SET', 'requirepass', 'secret');
+  await connections[0]?.sendRaw('CONFIG', 'SET', 'requirepass', 'secret');
   const url = `http://127.0.0.1:${config.number('http-port')}/metrics`;
   expect((await fetch(url)).status).toBe(401);
   const headers = { authorization: 'Bearer secret' };
   expect((await fetch(url, { headers })).status).toBe(200);
-  await connections[0]?.askOne('CONFIG', 'SET', 'requirepass', '');
+  await connections[0]?.sendRaw('CONFIG', 'SET', 'requirepass', '');
 });
 
 const monitoring = fileURLToPath(new URL('../../deploy/monitoring', import.meta.url));

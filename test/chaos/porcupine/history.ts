@@ -3,7 +3,7 @@ import { Connection, NoReply, type PlainReply } from '../../harness/connection.t
 import { elapse, monotonicMs } from '../../harness/elapse.ts';
 import { extendScript, parseHolder } from '../../harness/lease-commands.ts';
 import { releaseScript } from '../../harness/request.ts';
-import type { NodePlace } from '../network.ts';
+import type { NodePlace } from '../cluster.ts';
 
 /** A command and its outcome, as `model.go` reads them. */
 export interface Call extends Omit<Request, 'args'> {

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { Connection } from '../../harness/connection.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
-import { RawConnection } from '../../harness/raw-connection.ts';
 
 /*
  * Changes the members of a real cluster from the command line: a fourth node joins and the first
@@ -20,11 +20,11 @@ class Load {
   grantCount = 0;
   readonly uncertain: string[] = [];
   readonly #tokens = new Map<string, number>();
-  readonly #connection: RawConnection;
+  readonly #connection: Connection;
   #stopping = false;
   readonly #ended: Promise<void>;
 
-  constructor(connection: RawConnection) {
+  constructor(connection: Connection) {
     this.#connection = connection;
     this.#ended = this.#run();
   }
@@ -38,8 +38,8 @@ class Load {
   async #run(): Promise<void> {
     for (let at = 0; !this.#stopping; at += 1) {
       const name = lockNames[at % lockNames.length] ?? '';
-      this.#note(name, await this.#connection.askOne('KLOCK', name, 'me', '60000'));
-      const released = await this.#connection.askOne('KUNLOCK', name, 'me');
+      this.#note(name, await this.#connection.sendRaw('KLOCK', name, 'me', '60000'));
+      const released = await this.#connection.sendRaw('KUNLOCK', name, 'me');
       if (released.startsWith('-')) this.uncertain.push(released);
     }
   }
@@ -63,7 +63,7 @@ describe('changing members while clients hold locks', () => {
 
   beforeAll(async () => {
     group = await NodeGroup.start({ partitionCount });
-    load = new Load(await RawConnection.open(group.place(2).port));
+    load = new Load(await Connection.open(group.place(2).port));
   });
 
   afterAll(async () => {
@@ -103,9 +103,11 @@ describe('changing members while clients hold locks', () => {
   test('the removed node reports its status, and clients still acquire locks', async () => {
     const server = group.server(1);
     const ask = async (): Promise<readonly string[]> => {
-      const connection = await RawConnection.open(group.place(1).port);
+      const connection = await Connection.open(group.place(1).port);
       const statusCommands = ['CLUSTER SLOTS', 'CLUSTER NODES', 'FENCEPOST STATUS'];
-      const replies = await connection.ask(statusCommands.map((command) => command.split(' ')));
+      const replies = await connection.sendAllRaw(
+        statusCommands.map((command) => command.split(' ')),
+      );
       connection.close();
       return replies;
     };

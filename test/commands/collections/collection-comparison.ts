@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
-import { RawConnection, sortedItems } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
+import { sortedItems } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { replyBytes } from '../../script/reply-bytes.ts';
 import { seedOf } from '../../seed.ts';
@@ -85,11 +86,11 @@ export function compareCollections(title: string, { shapes, readAll }: Compariso
   describe.skipIf(redisIsMissing)(`random commands for ${title}`, () => {
     const seed = seedOf();
     let server: ServerProcess;
-    let redis: RawConnection;
+    let redis: Connection;
 
     beforeAll(async () => {
       server = await startServer({ kind: 'redis' });
-      redis = await RawConnection.open(server.port);
+      redis = await Connection.open(server.port);
     });
 
     afterAll(async () => {
@@ -98,7 +99,7 @@ export function compareCollections(title: string, { shapes, readAll }: Compariso
     });
 
     test.each([2, 3] as const)('get the same replies as from Redis in RESP%d', async (protocol) => {
-      await redis.askOne('HELLO', String(protocol));
+      await redis.sendRaw('HELLO', String(protocol));
       for (let sequence = 0; sequence < sequenceCount / 2; sequence += 1) {
         const draw = new Draw(new Prng(seed + sequence * 2 + protocol));
         const requests = Array.from({ length: commandsPerSequence }, () =>
@@ -116,15 +117,15 @@ export function compareCollections(title: string, { shapes, readAll }: Compariso
 
 /** Runs the requests on empty keyspaces of Fencepost and Redis, and expects the same replies. */
 export async function compareReplies(
-  redis: RawConnection,
+  redis: Connection,
   requests: readonly (readonly ByteString[])[],
   protocol: 2 | 3,
 ): Promise<void> {
   const own = new OnePartition();
   own.wallMs = Date.now();
   own.advanceClock(1);
-  await redis.askOne('FLUSHALL');
-  const replies = await redis.ask(requests);
+  await redis.sendRaw('FLUSHALL');
+  const replies = await redis.sendAllRaw(requests);
   for (const [at, request] of requests.entries()) {
     const ownReply = replyBytes(own.run(...request), protocol);
     const theirs = replies[at] ?? '';

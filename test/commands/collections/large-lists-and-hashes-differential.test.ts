@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Prng } from '../../../src/base/prng.ts';
 import { allCommands } from '../../../src/commands/table.ts';
-import { RawConnection, replyItems } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
+import { replyItems } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { compareReplies } from './collection-comparison.ts';
@@ -76,11 +77,11 @@ function hashRequests(prng: Prng): readonly Request[] {
 
 describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
   let server: ServerProcess;
-  let redis: RawConnection;
+  let redis: Connection;
 
   beforeAll(async () => {
     server = await startServer({ kind: 'redis' });
-    redis = await RawConnection.open(server.port);
+    redis = await Connection.open(server.port);
   });
 
   afterAll(async () => {
@@ -89,7 +90,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
   });
 
   test.each(['list', 'hash'])('no %s command is missing, except SORT', async (name) => {
-    const reply = await redis.askOne('COMMAND', 'LIST', 'FILTERBY', 'ACLCAT', name);
+    const reply = await redis.sendRaw('COMMAND', 'LIST', 'FILTERBY', 'ACLCAT', name);
     const theirs = replyItems(reply).map((item) => item.split('\r\n')[1]);
     const missing = theirs.filter((each) => !allCommands.some((own) => own.name === each));
     expect(theirs.length).toBeGreaterThan(10);
@@ -101,7 +102,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
       ['lists', listRequests],
       ['hashes', hashRequests],
     ] as const)('random commands for large %s get the same replies', async ([, requestsOf]) => {
-      await redis.askOne('HELLO', String(protocol));
+      await redis.sendRaw('HELLO', String(protocol));
       await compareReplies(redis, requestsOf(new Prng(seedOf() + protocol)), protocol);
     });
   });

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
-import { RawConnection } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { compareReplies } from './collection-comparison.ts';
@@ -65,11 +65,11 @@ function requestsOf(prng: Prng): readonly (readonly ByteString[])[] {
 describe.skipIf(redisIsMissing)('sets and sorted sets with thousands of members', () => {
   const seed = seedOf();
   let server: ServerProcess;
-  let redis: RawConnection;
+  let redis: Connection;
 
   beforeAll(async () => {
     server = await startServer({ kind: 'redis' });
-    redis = await RawConnection.open(server.port);
+    redis = await Connection.open(server.port);
   });
 
   afterAll(async () => {
@@ -78,7 +78,7 @@ describe.skipIf(redisIsMissing)('sets and sorted sets with thousands of members'
   });
 
   test.each([2, 3] as const)('get the same replies as from Redis in RESP%d', async (protocol) => {
-    await redis.askOne('HELLO', String(protocol));
+    await redis.sendRaw('HELLO', String(protocol));
     for (const round of [0, 2]) {
       await compareReplies(redis, requestsOf(new Prng(seed + round + protocol)), protocol);
     }

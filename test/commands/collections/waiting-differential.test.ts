@@ -2,8 +2,9 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
+import { Connection } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
-import { RawConnection, replyEnd } from '../../harness/raw-connection.ts';
+import { replyEnd } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { requestOf } from '../request-script.ts';
 
@@ -200,14 +201,14 @@ const settledMsMax = 10_000;
 
 /** Runs the steps and returns everything that the clients received, and the blocked clients. */
 async function play(port: number, protocol: 2 | 3, steps: readonly string[]): Promise<string> {
-  const control = await RawConnection.open(port);
-  await control.askOne('FLUSHALL');
+  const control = await Connection.open(port);
+  await control.sendRaw('FLUSHALL');
   const clients = new Map<string, Client>();
   const ids = new Map<string, string>();
   const observed: string[] = [];
 
   const clientLines = async (): Promise<readonly string[]> =>
-    (await control.askOne('CLIENT', 'LIST')).split('\n').filter((line) => / name=\w/.test(line));
+    (await control.sendRaw('CLIENT', 'LIST')).split('\n').filter((line) => / name=\w/.test(line));
   const blockedLines = async (): Promise<readonly string[]> =>
     (await clientLines()).filter((line) => / flags=\w*b/.test(line));
   const open = async (name: string): Promise<Client> => {
@@ -233,7 +234,7 @@ async function play(port: number, protocol: 2 | 3, steps: readonly string[]): Pr
     const [name = '', requests = ''] = step.split(': ');
     if (step === 'blocked?') {
       const lines = await blockedLines();
-      const count = /blocked_clients:\d+/.exec(await control.askOne('INFO', 'clients'))?.[0];
+      const count = /blocked_clients:\d+/.exec(await control.sendRaw('INFO', 'clients'))?.[0];
       const shown = lines.map((line) => line.match(/ (name|flags|db|cmd)=\S*/g)?.join(''));
       observed.push([count, ...shown].join('\n'));
       continue;

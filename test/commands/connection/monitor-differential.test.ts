@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { MonitorClient, withoutTimes } from '../../harness/monitor-client.ts';
+import { Connection } from '../../harness/connection.ts';
+import { monitorLines, withoutTimes } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { runScript } from '../request-script.ts';
 
@@ -73,9 +74,10 @@ describe.skipIf(redisIsMissing)('MONITOR compared with redis-server 7.0', () => 
     lines: readonly string[],
     first: readonly string[],
   ): Promise<readonly string[]> => {
-    const monitor = await MonitorClient.open(port, first);
+    const monitor = await Connection.open(port);
+    await monitor.sendAllRaw([...first.map((line) => line.split(' ')), ['MONITOR']]);
     await runScript(port, lines);
-    const shown = await monitor.takeThrough('"ECHO" "MARK"');
+    const shown = monitorLines(await monitor.takeMessages('"ECHO" "MARK"'));
     monitor.close();
     return shown;
   };
@@ -98,7 +100,8 @@ describe.skipIf(redisIsMissing)('MONITOR compared with redis-server 7.0', () => 
   test('CLIENT LIST marks a monitoring client', async () => {
     const list = ['CLIENT LIST TYPE normal', 'CLIENT LIST TYPE pubsub'];
     for (const { port } of servers) {
-      const monitor = await MonitorClient.open(port);
+      const monitor = await Connection.open(port);
+      await monitor.send('MONITOR');
       expect(await runScript(port, list)).toMatch(/ flags=O .* cmd=monitor /);
       monitor.close();
     }

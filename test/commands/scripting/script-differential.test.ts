@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
-import { RawConnection } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { OnePartition } from '../one-partition.ts';
@@ -26,11 +26,11 @@ if (redisIsMissing) console.log('skipped: redis-server is not installed (apt ins
 
 describe.skipIf(redisIsMissing)('scripts compared with redis-server 7.0', () => {
   let server: ServerProcess;
-  let redis: RawConnection;
+  let redis: Connection;
 
   beforeAll(async () => {
     server = await startServer({ kind: 'redis' });
-    redis = await RawConnection.open(server.port);
+    redis = await Connection.open(server.port);
   });
 
   afterAll(async () => {
@@ -46,10 +46,10 @@ describe.skipIf(redisIsMissing)('scripts compared with redis-server 7.0', () => 
     'EVAL and SCRIPT return the same replies in RESP%d',
     async (protocol) => {
       const own = new OnePartition();
-      await redis.ask([['HELLO', String(protocol)], ['FLUSHALL'], ['SCRIPT', 'FLUSH']]);
+      await redis.sendAllRaw([['HELLO', String(protocol)], ['FLUSHALL'], ['SCRIPT', 'FLUSH']]);
       for (const call of scriptingCalls) {
         const reply = encodeReply(own.run(...call), protocol);
-        expect(reply, JSON.stringify(call)).toBe(await redis.askOne(...call));
+        expect(reply, JSON.stringify(call)).toBe(await redis.sendRaw(...call));
       }
     },
   );
@@ -114,7 +114,7 @@ interface Round {
   readonly protocol: 2 | 3;
 }
 
-async function compareRound(redis: RawConnection, round: Round): Promise<void> {
+async function compareRound(redis: Connection, round: Round): Promise<void> {
   const { script, protocol } = round;
   const own = new OnePartition();
   own.wallMs = Date.now();
@@ -126,7 +126,7 @@ async function compareRound(redis: RawConnection, round: Round): Promise<void> {
     ['PTTL', key],
   ]);
   const requests = [...before, call, call, ...after, ['SELECT', '5'], ...after, ['SELECT', '0']];
-  const replies = await redis.ask(requests);
+  const replies = await redis.sendAllRaw(requests);
   for (const [at, request] of requests.entries()) {
     const theirs = replies[at] ?? '';
     if (request[0] === 'HELLO') continue;

@@ -4,7 +4,7 @@ import {
   type ClusterView,
   slotRangeOf,
 } from '../../../src/commands/server/cluster-view.ts';
-import { RawConnection } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
 
@@ -65,17 +65,17 @@ const around = ['SET a 1', 'READONLY', 'READWRITE', 'ASKING', 'READONLY x', 'INF
 
 describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', () => {
   const servers: ServerProcess[] = [];
-  const connections: RawConnection[] = [];
+  const connections: Connection[] = [];
 
   beforeAll(async () => {
     for (let count = 0; count < 2; count += 1) {
       const args = ['--cluster-enabled', 'yes'];
       const server = await startServer({ kind: 'redis', args });
       servers.push(server);
-      connections.push(await RawConnection.open(server.port));
+      connections.push(await Connection.open(server.port));
     }
     const slots = ['CLUSTER', 'ADDSLOTSRANGE', '0', '16383'];
-    expect(await first().askOne(...slots)).toBe('+OK\r\n');
+    expect(await first().sendRaw(...slots)).toBe('+OK\r\n');
   });
 
   afterAll(async () => {
@@ -83,7 +83,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', ()
     await Promise.all(servers.map((server) => server.stop()));
   });
 
-  function first(): RawConnection {
+  function first(): Connection {
     const [connection] = connections;
     if (connection === undefined) throw new Error('redis-server has not started');
     return connection;
@@ -93,16 +93,16 @@ describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', ()
     const [server] = servers;
     if (server === undefined) throw new Error('redis-server has not started');
     await expect
-      .poll(() => first().askOne('CLUSTER', 'INFO'), { timeout: 20_000 })
+      .poll(() => first().sendRaw('CLUSTER', 'INFO'), { timeout: 20_000 })
       .toContain('cluster_state:ok');
     const own = new ClusterServer(viewLike(server)).connect();
-    await first().askOne('HELLO', String(protocol));
+    await first().sendRaw('HELLO', String(protocol));
     await own.ask(`HELLO ${protocol}`);
     for (const line of [...around, ...forOneNode]) {
-      const theirs = await first().askOne(...line.split(' '));
+      const theirs = await first().sendRaw(...line.split(' '));
       expect(withoutIds(await own.ask(line)), line).toBe(withoutIds(theirs));
     }
-    await first().askOne('HELLO', '2');
+    await first().sendRaw('HELLO', '2');
   });
 
   test.for([2, 3])(
@@ -112,18 +112,18 @@ describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', ()
       const [, second] = connections;
       if (master === undefined || replica === undefined)
         throw new Error('both servers must be running');
-      const id = (await first().askOne('CLUSTER', 'MYID')).split('\r\n')[1] ?? '';
-      await second?.askOne('CLUSTER', 'MEET', '127.0.0.1', String(master.port));
-      await expect.poll(() => second?.askOne('CLUSTER', 'NODES')).toContain(`${id} 127.0.0.1`);
+      const id = (await first().sendRaw('CLUSTER', 'MYID')).split('\r\n')[1] ?? '';
+      await second?.sendRaw('CLUSTER', 'MEET', '127.0.0.1', String(master.port));
+      await expect.poll(() => second?.sendRaw('CLUSTER', 'NODES')).toContain(`${id} 127.0.0.1`);
       await expect
-        .poll(() => second?.askOne('CLUSTER', 'REPLICATE', id), { timeout: 20_000 })
+        .poll(() => second?.sendRaw('CLUSTER', 'REPLICATE', id), { timeout: 20_000 })
         .toBe('+OK\r\n');
-      await first().askOne('HELLO', String(protocol));
+      await first().sendRaw('HELLO', String(protocol));
       const isComplete = (reply: string): boolean => reply.match(/[0-9a-f]{40}/g)?.length === 2;
       const theirs = async (subcommand: string): Promise<string> => {
         let reply = '';
         const isReady = async () => {
-          reply = await first().askOne('CLUSTER', subcommand);
+          reply = await first().sendRaw('CLUSTER', subcommand);
           return isComplete(reply);
         };
         await expect.poll(isReady, { timeout: 30_000, interval: 100 }).toBe(true);
@@ -137,7 +137,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', ()
         const wanted = shapeOf(await theirs(subcommand));
         expect(shapeOf(await own.ask(`CLUSTER ${subcommand}`)), subcommand).toBe(wanted);
       }
-      await first().askOne('HELLO', '2');
+      await first().sendRaw('HELLO', '2');
     },
   );
 });

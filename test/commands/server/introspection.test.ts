@@ -8,8 +8,8 @@ import type { SessionContext } from '../../../src/commands/context.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { categories } from '../../../src/commands/users/categories.ts';
 import { bulks, encodeReply, error, NULL, type Reply } from '../../../src/resp/reply.ts';
-import { type PlainReply, parseReply } from '../../harness/connection.ts';
-import { RawConnection } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
+import { type PlainReply, parseReply } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const every: readonly Command[] = createCommandTable(allCommands).all.flatMap((command) => [
@@ -90,11 +90,11 @@ const names = every.map(({ name }) => name);
 
 describe.skipIf(redisIsMissing)('COMMAND compared with redis-server 7.0', () => {
   let server: ServerProcess;
-  let redis: RawConnection;
+  let redis: Connection;
 
   beforeAll(async () => {
     server = await startServer({ kind: 'redis' });
-    redis = await RawConnection.open(server.port);
+    redis = await Connection.open(server.port);
   });
 
   afterAll(async () => {
@@ -109,7 +109,7 @@ describe.skipIf(redisIsMissing)('COMMAND compared with redis-server 7.0', () => 
   async function ask(...args: readonly string[]): Promise<readonly (readonly PlainReply[])[]> {
     const request = ['COMMAND', ...args];
     const [own = NULL] = replies(request);
-    const theirs = await redis.askOne(...request);
+    const theirs = await redis.sendRaw(...request);
     return [encodeReply(own, 2), theirs].map((bytes) => itemsOf(parseReply(bytes)));
   }
 

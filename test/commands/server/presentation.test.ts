@@ -3,7 +3,7 @@ import { createCommandTable } from '../../../src/commands/command.ts';
 import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { parseAclLines } from '../../../src/commands/users/users.ts';
-import { type PlainReply, parseReply } from '../../harness/connection.ts';
+import { type PlainReply, parseReply } from '../../harness/replies.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
 
 type Ask = (line: string) => Promise<PlainReply>;

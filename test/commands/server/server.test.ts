@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { allCommands } from '../../../src/commands/table.ts';
-import { RawConnection, replyItems } from '../../harness/raw-connection.ts';
+import { Connection } from '../../harness/connection.ts';
+import { replyItems } from '../../harness/replies.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { runScript } from '../request-script.ts';
 
@@ -27,9 +28,9 @@ function namesIn(line: string): string[] {
 
 describe('CLIENT', () => {
   test('LIST shows the name, library and state of each connection', async () => {
-    const other = await RawConnection.open(server.port);
-    await other.askOne('HELLO', '3', 'SETNAME', 'other');
-    await other.askOne('SUBSCRIBE', 'news');
+    const other = await Connection.open(server.port);
+    await other.sendRaw('HELLO', '3', 'SETNAME', 'other');
+    await other.sendRaw('SUBSCRIBE', 'news');
     const me = ['CLIENT SETINFO LIB-NAME mine', 'CLIENT SETINFO lib-ver 1.2', 'SELECT 5'];
     const text = await ask(...me, 'CLIENT NO-TOUCH on', 'CLIENT LIST');
     expect(text).toMatch(
@@ -41,8 +42,8 @@ describe('CLIENT', () => {
   });
 
   test('KILL closes another connection', async () => {
-    const other = await RawConnection.open(server.port);
-    const id = (await other.askOne('CLIENT', 'ID')).slice(1).trim();
+    const other = await Connection.open(server.port);
+    const id = (await other.sendRaw('CLIENT', 'ID')).slice(1).trim();
     expect(await ask(`CLIENT LIST ID ${id}`, `CLIENT KILL ID ${id}`)).toMatch(/\n:1\r\n$/);
     expect(await ask(`CLIENT LIST ID ${id}`)).toBe('$0\r\n\r\n');
     other.close();
@@ -84,10 +85,10 @@ describe('CLIENT', () => {
 describe('COMMAND', () => {
   test('COUNT, LIST, INFO and DOCS return the same commands', async () => {
     const names = allCommands.map(({ name }) => name).sort();
-    const connection = await RawConnection.open(server.port);
+    const connection = await Connection.open(server.port);
     const lines = ['COUNT', 'LIST', 'INFO', 'DOCS'].map((word) => ['COMMAND', word]);
-    const [count, list = '', info = '', docs = ''] = await connection.ask(lines);
-    const plain = await connection.askOne('COMMAND');
+    const [count, list = '', info = '', docs = ''] = await connection.sendAllRaw(lines);
+    const plain = await connection.sendRaw('COMMAND');
     connection.close();
     const bulkText = (reply = '') => reply.split('\r\n')[1];
     expect(count).toBe(`:${names.length}\r\n`);
@@ -136,8 +137,8 @@ describe('the server', () => {
   });
 
   test('TIME returns the wall clock', async () => {
-    const connection = await RawConnection.open(server.port);
-    const [seconds = '', micros = ''] = replyItems(await connection.askOne('TIME'));
+    const connection = await Connection.open(server.port);
+    const [seconds = '', micros = ''] = replyItems(await connection.sendRaw('TIME'));
     connection.close();
     const ms = Number(seconds.split('\r\n')[1]) * 1000 + Number(micros.split('\r\n')[1]) / 1000;
     expect(Math.abs(ms - Date.now())).toBeLessThan(5_000);
@@ -150,19 +151,19 @@ describe('the server', () => {
   });
 
   test('connections beyond maxclients are rejected, and INFO counts them', async () => {
-    const only = await RawConnection.open(server.port);
-    await only.askOne('CONFIG', 'SET', 'maxclients', '1');
+    const only = await Connection.open(server.port);
+    await only.sendRaw('CONFIG', 'SET', 'maxclients', '1');
     // A few more local connections are accepted, so that operators can still connect.
     const operators = Array.from({ length: limits.operatorSessionCountMax }, () =>
-      RawConnection.open(server.port),
+      Connection.open(server.port),
     );
     for (const operator of operators)
-      expect(await (await operator).askOne('PING')).toBe('+PONG\r\n');
+      expect(await (await operator).sendRaw('PING')).toBe('+PONG\r\n');
     expect(await ask('PING')).toBe('-ERR max number of clients reached\r\n<closed>');
-    await only.askOne('CONFIG', 'SET', 'maxclients', '100');
-    expect(await only.askOne('INFO', 'stats')).toContain('rejected_connections:1\r\n');
-    await only.askOne('CONFIG', 'RESETSTAT');
-    expect(await only.askOne('INFO', 'stats')).toContain('rejected_connections:0\r\n');
+    await only.sendRaw('CONFIG', 'SET', 'maxclients', '100');
+    expect(await only.sendRaw('INFO', 'stats')).toContain('rejected_connections:1\r\n');
+    await only.sendRaw('CONFIG', 'RESETSTAT');
+    expect(await only.sendRaw('INFO', 'stats')).toContain('rejected_connections:0\r\n');
     for (const operator of operators) (await operator).close();
     only.close();
   });

@@ -1,15 +1,17 @@
 import { Prng } from '../../src/base/prng.ts';
-import { reservePorts } from '../harness/free-port.ts';
+import { reservePorts } from './free-port.ts';
 import { LinkProxy, type OpenDirections } from './link-proxy.ts';
-import {
-  type ClusterNetwork,
-  clientPassword,
-  type Direction,
-  type LinkDelay,
-  type NetworkOptions,
-  type NodePlace,
+import type {
+  ClusterNetwork,
+  Direction,
+  LinkDelay,
+  NetworkOptions,
+  NetworkPlace,
 } from './network.ts';
 import { findCaller } from './socket-owner.ts';
+
+/** The proxies need `/proc` and a second loopback address. */
+export const canCutLinks = process.platform === 'linux';
 
 const host = '127.0.0.1';
 /**
@@ -18,18 +20,18 @@ const host = '127.0.0.1';
 const peerHost = '127.0.0.2';
 
 /**
- * A network for machines without namespaces. Every node listens on loopback, behind a proxy in this
+ * A network that needs no privileges. Every node listens on loopback, behind a proxy in this
  * process. The proxy identifies a connecting node by the process that owns the connection. A cut
  * link holds back its bytes instead of dropping packets, so this doesn't test how TCP handles
  * packet loss.
  */
 export class LoopbackNetwork implements ClusterNetwork {
-  readonly places: readonly NodePlace[];
+  readonly places: readonly NetworkPlace[];
   readonly #proxies: ReadonlyMap<number, LinkProxy>;
   readonly #nodeOfPid: Map<number, number>;
 
   private constructor(
-    places: readonly NodePlace[],
+    places: readonly NetworkPlace[],
     proxies: ReadonlyMap<number, LinkProxy>,
     nodeOfPid: Map<number, number>,
   ) {
@@ -49,13 +51,14 @@ export class LoopbackNetwork implements ClusterNetwork {
     seed,
   }: NetworkOptions): Promise<LoopbackNetwork> {
     const proxies = new Map<number, LinkProxy>();
-    const places: NodePlace[] = [];
+    const places: NetworkPlace[] = [];
     const nodeOfPid = new Map<number, number>();
     for (const nodeId of nodeIds) {
-      const port = await reservePorts(2);
+      // The third port is the node's spare one.
+      const port = await reservePorts(3);
       const peerPort = port + 1;
       const peerAddress = `${host}:${peerPort}`;
-      const where = { nodeId, wrapper: [], host, port, password: clientPassword, peerPort };
+      const where = { nodeId, wrapper: [], host, port, peerPort };
       if (!hasProxies) {
         places.push({ ...where, peerHost: host, peerAddress });
         continue;

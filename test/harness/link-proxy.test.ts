@@ -1,7 +1,7 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { monotonicMs } from '../harness/elapse.ts';
+import { monotonicMs } from './elapse.ts';
 import { LinkProxy } from './link-proxy.ts';
 import { findCaller } from './socket-owner.ts';
 

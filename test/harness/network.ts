@@ -1,12 +1,11 @@
 /** The addresses of one node. */
-export interface NodePlace {
+export interface NetworkPlace {
   readonly nodeId: number;
   /** Prefix of the command that starts the node, such as `ip netns exec NAME`. */
   readonly wrapper: readonly string[];
   /** The address on which the node listens for clients. */
   readonly host: string;
   readonly port: number;
-  readonly password: string;
   /**
    * The address on which the node listens for peers. If a proxy listens on the announced address,
    * the node uses another host.
@@ -45,7 +44,7 @@ export interface NetworkOptions {
 export interface ClusterNetwork {
   /** The kind of network, as shown in the report. */
   readonly description: string;
-  readonly places: readonly NodePlace[];
+  readonly places: readonly NetworkPlace[];
   /** Cuts these links and restores all others. Packets are dropped without an error. */
   cut(directions: readonly Direction[]): Promise<void>;
   /** Delays every link; undefined removes the delay. */
@@ -54,14 +53,6 @@ export interface ClusterNetwork {
   noteProcess(nodeId: number, pid: number): void;
   close(): Promise<void>;
 }
-
-/** The ports of nodes that have their own IP address. */
-export const clientPort = 6379;
-export const peerPort = 17_379;
-/**
- * All nodes require this password, so that hostile clients can also connect without authenticating.
- */
-export const clientPassword = 'chaos';
 
 /** Returns the links between all nodes, in both directions. */
 export function allDirections(nodeIds: readonly number[]): readonly Direction[] {
