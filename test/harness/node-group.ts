@@ -100,6 +100,7 @@ export class NodeGroup {
     try {
       await group.startAll();
       await group.leaders();
+      for (const id of group.ids) await group.#untilUsersKnown(id);
     } catch (failure) {
       await group.stop();
       throw failure;
@@ -363,6 +364,14 @@ export class NodeGroup {
     await Promise.all(all.map((server) => server.end('SIGKILL')));
     await this.#network?.close();
     if (this.#options.folder === undefined) await rm(this.folder, { recursive: true, force: true });
+  }
+
+  /** After a slow first election, a node replies to ECHO but still refuses most commands. */
+  async #untilUsersKnown(id: number): Promise<void> {
+    await eventually(`node ${id} knows the users`, agreeMsMax, async () => {
+      const reply = await this.ask(id, 'CLIENT', 'LIST');
+      return reply instanceof Error && reply.message.startsWith('CLUSTERDOWN ') ? undefined : true;
+    });
   }
 
   async #cutOff(id: number): Promise<void> {

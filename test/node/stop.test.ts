@@ -72,4 +72,4 @@ test('a leader stops even if no majority is left to commit a pending command', a
   await leader.stop();
   expect(reply).toMatchObject({ kind: 'error' });
   for (const node of followers) await node.stop();
-}, 30_000);
+});

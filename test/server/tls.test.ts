@@ -199,7 +199,7 @@ describe('changed certificate files', () => {
     await logged('loaded the changed TLS certificates');
     expect(nameOf(await dial(port, trusted))).toBe('second');
     expect(await ask(early, 'PING')).toBe('+PONG\r\n');
-  }, 20_000);
+  });
 
   test('cause a warning before they expire', () => {
     const { cert, key } = authority.issue('short', 10);

@@ -62,7 +62,7 @@ test('Kahuna requests and event streams recover from the loss of a leader', asyn
     const received = await readUntil(node, { 'last-event-id': lastId }, 'data: ');
     expect(received).toContain('event: missed');
   }
-}, 60_000);
+});
 
 async function readUntil(node: HttpServer, headers: Record<string, string>, end: string) {
   const { body } = await fetch(`${node.url}/v1/events`, { headers });
@@ -93,7 +93,7 @@ test('a node that has lost its data is not ready until it votes again', async ()
   expect(await untilReady(3)).toMatch(/^\[-\]replicas failed: this node/m);
   const { code, stdout } = await group.runClusterCommand(1, 'status');
   expect(code, stdout).toBe(0);
-}, 60_000);
+});
 
 test('a node that was added as a learner becomes ready', async () => {
   const { peerPort } = await group.addPlace(4);
@@ -102,4 +102,4 @@ test('a node that was added as a learner becomes ready', async () => {
   expect(added.code, added.stderr).toBe(0);
   await started;
   await untilReady(4);
-}, 60_000);
+});

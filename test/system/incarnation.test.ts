@@ -180,7 +180,7 @@ test('a founder that lost its disk rejoins, although its --peers names no other 
   await Promise.all([three.start(1, flags), three.init(1)]);
   expect(clusterIdOf(three, 1)).toBe(clusterIdOf(three, 2));
   expect(await three.ask(1, 'GET', 'lock')).toBe('old');
-}, 60_000);
+});
 
 test('a node without a valid identity file still belongs to its cluster', async () => {
   const three = await NodeGroup.start({ nodeCount: 3, partitionCount: 1 });
@@ -209,4 +209,4 @@ test('a node without a valid identity file still belongs to its cluster', async 
   expect(code).toBe(1);
   for (const id of [1, 2, 3]) await endWaiting(three, id);
   await Promise.all(starts);
-}, 60_000);
+});

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { Redis, type RedisOptions } from 'ioredis';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { canCutLinks } from '../harness/loopback.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 
@@ -12,9 +12,8 @@ describe.skipIf(!canCutLinks)('ioredis, configured for Sentinel', () => {
   beforeAll(async () => {
     const flagsOf = (port: number) => ['--sentinel-port', String(port)];
     group = await NodeGroup.start({ isCuttable: true, partitionCount: 1, flagsOf });
-    const user = ['ACL', 'SETUSER', 'orders', 'on', '>secret', '+@lock', '~orders:*'];
-    // On a busy machine, the new cluster can lose its leader again.
-    await vi.waitFor(async () => expect(await group.ask(1, ...user)).toBe('OK'), 60_000);
+    const rules = ['on', '>secret', '+@lock', '~orders:*'];
+    expect(await group.ask(1, 'ACL', 'SETUSER', 'orders', ...rules)).toBe('OK');
   });
 
   afterAll(() => group?.stop());
