@@ -15,15 +15,18 @@ const slow = [
   'test/raft/{any-message,randomized}.test.ts',
   'test/routing/order.test.ts',
   'test/server/{fuzz,tracking-races}.test.ts',
-  'test/store/{crash,damage,install-crash}.test.ts',
+  'test/store/{crash,damage,identity,install-crash,snapshot,store}.test.ts',
 ];
 
 /** Tests that fill collections, scripts or queues up to the product's limits. */
 const large = [
   'test/commands/collections/sets.test.ts',
-  'test/execution/time-limit.test.ts',
+  'test/execution/{handover,time-limit}.test.ts',
+  'test/keyspace/{key-index,lock-history}.test.ts',
   'test/keyspace/collections/edit.test.ts',
   'test/routing/{session-locks,shares}.test.ts',
+  'test/script/{limits,time-limit}.test.ts',
+  'test/server/tracking.test.ts',
 ];
 
 /** These start a real server and take locks. They clean up, so they can share a worker. */

@@ -66,9 +66,9 @@ const contests: Readonly<Record<string, Contest>> = {
 
 describe('the number of checks', () => {
   test.for(Object.entries(contests))(
-    'in a handover is the same with 10 and 1,000 waiting clients: %s',
+    'in a handover is the same with 10 and 10,000 waiting clients: %s',
     ([, { acquire, release }]) => {
-      const [few, many] = [10, 1_000].map((count) => {
+      const [few, many] = [10, 10_000].map((count) => {
         const locks = new Locks();
         const outcomes = locks.send(times(count + 1, (at) => `${acquire(at)} ${WAIT}`));
         const checkCount = locks.countChecks([0, 1, 2, 3].flatMap(release));
@@ -79,8 +79,8 @@ describe('the number of checks', () => {
     },
   );
 
-  test('is the same for a semaphore with 10 and 1,000 holders and waiting clients', () => {
-    const [few, many] = [10, 1_000].map((count) => {
+  test('is the same for a semaphore with 10 and 10,000 holders and waiting clients', () => {
+    const [few, many] = [10, 10_000].map((count) => {
       const locks = new Locks();
       const acquire = (owner: string): string => `KLOCK a ${owner} ${WAIT} LIMIT ${count}`;
       locks.send(times(count, (at) => acquire(`holder:${at}`)));
