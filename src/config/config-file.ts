@@ -45,6 +45,8 @@ class ConfigReader implements ConfigFile {
   readonly #open = new Set<string>();
   /** The password's hash in a line `user default`, by the place of the line. */
   readonly #defaultHashes = new Map<string, string>();
+  /** Includes the values of `requirepass` that a later line overrides. */
+  readonly #passwordHashes = new Set<string>();
 
   constructor(readFile: ReadFile) {
     this.#readFile = readFile;
@@ -64,10 +66,8 @@ class ConfigReader implements ConfigFile {
 
   /** CONFIG REWRITE in Redis describes `default` in a line that only repeats `requirepass`. */
   checkDefaultUser(): void {
-    const password = this.values.get('requirepass') ?? '';
-    const expected = createHash('sha256').update(password).digest('hex');
     for (const [place, hash] of this.#defaultHashes) {
-      if (hash === '' || (hash === expected && password !== '')) continue;
+      if (hash === '' || this.#passwordHashes.has(hash)) continue;
       const advice = 'set requirepass and remove this line, or move it to an --aclfile';
       this.errors.push(`${place}: the password of 'default' isn't that of requirepass: ${advice}`);
     }
@@ -106,6 +106,9 @@ class ConfigReader implements ConfigFile {
     if (!checked.ok) return `${checked.problem}, got '${value}'`;
     const oddity = name === 'requirepass' ? findOddity(value) : undefined;
     if (oddity !== undefined) this.warnings.push(`${place}: the password includes ${oddity}`);
+    if (name === 'requirepass' && value !== '') {
+      this.#passwordHashes.add(createHash('sha256').update(value).digest('hex'));
+    }
     this.values.set(name, checked.text);
     return undefined;
   }
@@ -204,6 +207,8 @@ export function rewriteConfig(
   const includeAt = names.lastIndexOf('include');
   const lines = given.flatMap((line, at) => {
     const name = names[at] ?? '';
+    // The only valid `user` line repeats the old password.
+    if (name === 'user' && changes.has('requirepass')) return [];
     if (!changes.has(name)) return [line];
     const value = changes.get(name);
     // If the file contains a setting several times, only the last value would count.

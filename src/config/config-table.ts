@@ -476,6 +476,7 @@ const configurable = [
     placeholder: 'text|json',
     kind: 'choice',
     choices: ['text', 'json'],
+    synonyms: { legacy: 'text', logfmt: 'text' },
     initial: 'text',
     changes: 'start',
     summary: 'Log format: readable text, or one JSON object per line',

@@ -207,6 +207,13 @@ describe('the configuration file', () => {
     const stock = 'array-slice-size 4096\nhide-user-data-from-log yes\nsearch-workers 2\n';
     const user = `user default on sanitize-payload #${hash} ~* &* alldbs +@all`;
     expect(withFile(`${stock}${user}\nrequirepass "pä ss"`).text('requirepass')).toBe('pä ss');
+    for (const password of ['new', '']) {
+      const changes = new Map([['requirepass', password]]);
+      const rewritten = rewriteConfig(`requirepass "pä ss"\n${user}`, changes);
+      expect(withFile(rewritten).text('requirepass')).toBe(password);
+    }
+    const overridden = `requirepass "pä ss"\n${user}\nrequirepass new\nlog-format legacy`;
+    expect(withFile(overridden).text('requirepass')).toBe('new');
     expect(withFile('user default on nopass ~* &* +@all').text('requirepass')).toBe('');
   });
 
