@@ -251,7 +251,8 @@ function readNode(value: unknown, what: string): Node {
     return { ...parts, db, tls: usesTls ? {} : undefined, defaultPort: redisPort };
   }
   const { host, port } = splitAddress(text);
-  if (!/^(\[.+\]|[^:/@\s]+)(:\d+)?$/.test(text) || port > 65_535) {
+  // The resolver would take a bare port for the number of an IP address.
+  if (!/^(?!\d+$)(\[.+\]|[^:/@\s]+)(:\d+)?$/.test(text) || port > 65_535) {
     // Anything else than the characters of an address may belong to a password.
     const subject = /^[\da-f.:[\]]*$|^[\w.-]+:\d+$/i.test(text)
       ? `'${text}'`

@@ -3,6 +3,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { clientOptions } from '../../src/cli/connection-options.ts';
 import { isRepeatable, keyPositionsOf } from '../../src/client/command-keys.ts';
 import { readSettings } from '../../src/client/settings.ts';
 import { allCommands } from '../../src/commands/table.ts';
@@ -383,4 +384,9 @@ describe("call('SELECT')", () => {
     await elected;
     await expect(client.call('SELECT', 8)).rejects.toThrow('closed');
   });
+});
+
+test('a port without a host is refused', () => {
+  expect(() => readSettings('7379', '')).toThrow("'7379' isn't the address of a node");
+  expect(() => readSettings(clientOptions({ url: '7379' }), '')).toThrow("'7379' isn't");
 });
