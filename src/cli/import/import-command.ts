@@ -15,8 +15,8 @@ const help = `
 The options without "source" connect to Fencepost. Without --db, the keys keep their database.
 The password of Redis can also be in the variable REDISCLI_AUTH.
 
-A key that exists in Fencepost is never replaced. An integer without an expiry is a counter, also
-in a hash, and is raised if it is larger in Redis.`;
+An integer without an expiry counts as a counter, also in a hash, and is raised if it is larger in
+Redis. No other value in Fencepost is ever replaced.`;
 
 export function addImport(program: Command, exit: (code: number) => void): void {
   const command = program

@@ -51,9 +51,13 @@ export async function importKeys(url: string, flags: ImportFlags): Promise<numbe
     const masters = await listMasters(given);
     await target.confirmFencepost();
     noteOtherDatabases(masters, database, report);
-    for (const master of masters) await copyFrom(master, { patterns, database, target, report });
+    const unmatched = new Set(patterns);
+    for (const master of masters) {
+      const matched = await copyFrom(master, { patterns, database, target, report });
+      for (const pattern of matched) unmatched.delete(pattern);
+    }
     await confirmMasters(masters);
-    return report.finish() ? exitCodes.done : exitCodes.incomplete;
+    return report.finish([...unmatched]) ? exitCodes.done : exitCodes.incomplete;
   } catch (failure) {
     report.abort();
     if (!(failure instanceof RedisFailure)) return reportFailure(failure);
@@ -72,7 +76,8 @@ function noteOtherDatabases(masters: readonly Master[], database: number, report
   report.note(`Other databases of Redis have keys too: ${others.join(', ')}. ${advice}`);
 }
 
-async function copyFrom({ server, info }: Master, job: Job): Promise<void> {
+/** @returns the patterns that have matched a key */
+async function copyFrom({ server, info }: Master, job: Job): Promise<ReadonlySet<string>> {
   const { patterns, database, target, report } = job;
   const keyCount = databasesOf(info).find((each) => each.database === database)?.keys ?? 0;
   report.showProgress(`scanning ${keyCount} keys in database ${database} of ${addressOf(server)}`);
@@ -87,6 +92,7 @@ async function copyFrom({ server, info }: Master, job: Job): Promise<void> {
       );
       report.showCounts();
     }
+    return source.matched;
   } finally {
     source.close();
   }

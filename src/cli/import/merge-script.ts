@@ -106,9 +106,10 @@ local function merge()
   if sizeCommand and not hasCounters and redis.call(sizeCommand, key) ~= count then
     return differs
   end
-  local raised, detail = {}, nil
+  local raised, detail, isRelated = {}, nil, kind ~= 'hash' or offset > 0 or not isLast
   for at = first, #ARGV, step do
     local own, other = read(at)
+    isRelated = isRelated or (own and isCounter(own))
     if own ~= other then
       if not (hasCounters and isCounter(other) and (not own or isCounter(own))) then
         return differs
@@ -120,6 +121,8 @@ local function merge()
       end
     end
   end
+  -- Hashes without a common counter may be reentrant locks with different owners.
+  if #raised > 0 and not isRelated then return differs end
   for _, at in ipairs(mode == 'dry-run' and {} or raised) do
     if kind == 'hash' then redis.call('HSET', key, ARGV[at], ARGV[at + 1])
     else

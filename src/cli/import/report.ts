@@ -53,11 +53,13 @@ export class Report {
     if (performance.now() >= (this.#progressAtMs ?? 0)) this.showProgress(this.#describeCounts());
   }
 
-  /** Prints the summary. Returns whether keys matched, and none was skipped. */
-  finish(): boolean {
-    const hasMatch = Object.values(this.#counts).some((count) => count > 0);
-    if (!hasMatch) this.note('No key matches. Include the prefix that your library adds to keys.');
-    const isComplete = hasMatch && this.#counts.skipped === 0;
+  /** Prints the summary. Returns whether every pattern matched, and no key was skipped. */
+  finish(unmatched: readonly string[]): boolean {
+    for (const pattern of unmatched) {
+      const advice = 'Include the prefix that your library adds to keys.';
+      this.note(`No key matches ${displayText(pattern)}. ${advice}`);
+    }
+    const isComplete = unmatched.length === 0 && this.#counts.skipped === 0;
     this.#printSummary(isComplete, isComplete ? 'Done' : 'Incomplete');
     return isComplete;
   }

@@ -44,6 +44,8 @@ const pingMs = 5_000;
  * address, and would skip keys if it continued the scan.
  */
 export class Source {
+  /** The patterns that have matched a key so far. */
+  readonly matched = new Set<string>();
   readonly #server: RedisServer;
   readonly #connection: Connection;
   readonly #hasFieldExpiry: boolean;
@@ -93,6 +95,7 @@ export class Source {
       const [next, keys] = listOf(reply);
       cursor = String(next);
       const names = [...new Set(listOf(keys).map(String))];
+      if (names.length > 0) this.matched.add(pattern);
       const found = await Promise.all(names.map((key) => this.#measure(key)));
       yield found.filter((each) => each.kind !== 'measured');
       const measured = found.filter((each) => each.kind === 'measured');

@@ -1,5 +1,5 @@
 import { createHash, randomUUID } from 'node:crypto';
-import { assert } from '../../base/errors.ts';
+import { assert, FencepostError } from '../../base/errors.ts';
 import { encodeText } from '../../base/lossless-text.ts';
 import type { Words } from '../../client/command-keys.ts';
 import { ReplyError } from '../../client/errors.ts';
@@ -39,7 +39,14 @@ export class Target {
   /** @param database applies unless the options name one */
   constructor(options: ClientOptions, database: number, isDryRun: boolean) {
     const given = readSettings(options, '');
-    this.database = given.loginOf(given.addresses[0] ?? '').database ?? database;
+    const named = given.loginOf(given.addresses[0] ?? '').database;
+    // Clients with this URL use database 0, but an unchanged client option keeps the number.
+    if (named === undefined && database !== 0 && String(options.nodes).includes('://')) {
+      const what = `the keys are in database ${database} of Redis, but Fencepost's URL names none`;
+      const advice = `add --db 0 or --db ${database}, whichever your clients use in Fencepost`;
+      throw new FencepostError('BAD_OPTION', `${what}: ${advice}`);
+    }
+    this.database = named ?? database;
     const settings = readSettings({ ...options, database: this.database }, 'fencepost-import');
     this.#nodes = new Nodes(settings.addresses, settings);
     this.#limitMs = settings.timeoutMs ?? replyMsDefault;

@@ -97,7 +97,9 @@ function formatReport(report: Report, output: Output): string {
   const { missing, unsafe, lasting, caveats, notes } = report;
   const isClear = [missing, unsafe, lasting, caveats].every(({ length }) => length === 0);
   const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
-  return [...tables, `${notes.join('\n')}\n`, verdict].join('\n');
+  const advice =
+    'Changing only the address in a rolling deployment is unsafe: see docs/migrate.md.';
+  return [...tables, `${[...notes, advice].join('\n')}\n`, verdict].join('\n');
 }
 
 function tableOf(findings: readonly Finding[]): string {

@@ -128,6 +128,21 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     expect(await say(fencepost, 'MGET a b')).toEqual([[`${ms}`, `${seconds}`]]);
   });
 
+  test('never adds a second owner to a reentrant lock without an expiry', async () => {
+    await say(redis, 'HSET a ann 1');
+    await say(fencepost, 'HSET a bob 1');
+    expect((await run()).listed).toEqual({ a: 'conflict' });
+    expect(await say(fencepost, 'HKEYS a')).toEqual([['bob']]);
+  });
+
+  test('asks for the database if only the URL of Redis has one', async () => {
+    const urls = [`redis://${redis.address}/2`, '--url', `redis://${fencepost.address}`];
+    expect(await runFencepost(['import', ...urls, '--match', '*'])).toMatchObject({
+      code: 64,
+      stderr: expect.stringContaining('add --db 0 or --db 2'),
+    });
+  });
+
   test('follows an extension in Redis, but never shortens a lease', async () => {
     await say(redis, 'SET longer ann PX 900000', 'SET shorter ann PX 300000');
     await say(fencepost, 'SET longer ann PX 600000', 'SET shorter ann PX 600000');
@@ -229,6 +244,8 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     const args = [`redis://${redis.address}/2`, '--node', fencepost.address];
     expect((await runImport(...args)).summary).toMatchObject({ copied: 1, database: 2 });
     expect((await runImport(...args, '--db', '0')).summary).toMatchObject({ copied: 1 });
+    const mistyped = await runImport(...args, '--match', 'token', '--match', 'tokn:*');
+    expect([mistyped.code, mistyped.stdout]).toEqual([7, expect.stringContaining('tokn:*')]);
     const values = await say(fencepost, 'SELECT 2', 'GET token', 'SELECT 0', 'GET token');
     expect(values).toEqual(['OK', '5', 'OK', '5']);
   });
