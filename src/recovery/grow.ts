@@ -1,4 +1,6 @@
-import { FencepostError } from '../base/errors.ts';
+import { connect, isIP } from 'node:net';
+import { splitAddress } from '../base/address.ts';
+import { FencepostError, restartAdvice } from '../base/errors.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, replicaOf, termOf } from '../raft/types.ts';
 import { Store } from '../store/store.ts';
@@ -32,6 +34,7 @@ export async function grow(folder: string, peers: ReadonlyMap<number, string>): 
     const what = `--peers must list this node as node ${identity.nodeId}, and the new nodes`;
     throw new FencepostError('BAD_OPTION', what);
   }
+  await checkOthersAreDown(peers, identity.nodeId);
   let onFailure: (failure: FencepostError) => void = () => undefined;
   const failed = new Promise<never>((_resolve, reject) => {
     onFailure = reject;
@@ -43,6 +46,36 @@ export async function grow(folder: string, peers: ReadonlyMap<number, string>): 
   } finally {
     await store.close();
   }
+}
+
+/** If their cluster exists, this node would become a second one that grants the same locks. */
+async function checkOthersAreDown(peers: ReadonlyMap<number, string>, self: number): Promise<void> {
+  for (const [nodeId, address] of peers) {
+    if (nodeId === self || !(await isListening(address))) continue;
+    throw new FencepostError(
+      'BAD_OPTION',
+      `node ${nodeId} is already running at ${address}. If it belongs to a cluster, this folder ` +
+        `doesn't: move it aside, ${restartAdvice}. If it is new, stop it and repeat this command`,
+    );
+  }
+}
+
+const connectMsMax = 3_000;
+
+function isListening(address: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const { host, port } = splitAddress(address);
+    const socket = connect(port, host);
+    const finish = (result: boolean): void => {
+      socket.destroy();
+      resolve(result);
+    };
+    socket.on('connect', () => finish(true)).on('error', () => finish(false));
+    // A slow name server must not hide a running node.
+    socket.on('lookup', () => socket.setTimeout(connectMsMax));
+    socket.on('timeout', () => finish(false));
+    if (isIP(host) !== 0) socket.setTimeout(connectMsMax);
+  });
 }
 
 /**

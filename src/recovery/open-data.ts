@@ -329,10 +329,7 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
     if (options.cluster === undefined || isUnconfigured(options.cluster)) {
       return { store, partitionCount, founders: undefined, cluster: undefined };
     }
-    const what = 'the data folder belongs to a single node';
-    const advice =
-      'to keep its locks, users and tokens, make it node 1 of a new cluster with "fencepost grow"';
-    throw new FencepostError('BAD_OPTION', `${what}: ${advice}; see docs/operate/cluster.md`);
+    throw singleFolderError(options.cluster);
   }
   checkTokensAbove(options.tokensAbove ?? 0);
   const flags = options.cluster;
@@ -355,6 +352,19 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   const common = commonPartsOf(withPeers(flags, nodeId, peers), options.dataFolder, incarnation);
   const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...common };
   return { store, partitionCount, founders, cluster: start };
+}
+
+/** The folder holds either the only data, or that of a member which once started without flags. */
+function singleFolderError({ nodeId, onlyJoins }: ClusterOptions): FencepostError {
+  const mayGrow = nodeId <= 1 && onlyJoins !== true;
+  const lines = [
+    'the data folder belongs to a single node.',
+    `If the cluster already exists, move the folder aside, ${restartAdvice}.`,
+    mayGrow
+      ? 'If it is new, keep the locks, users and tokens of this folder with "fencepost grow"'
+      : 'If it is new and needs the data in this folder, this node must become node 1',
+  ];
+  return new FencepostError('BAD_OPTION', `${lines.join(' ')}; see docs/operate/cluster.md`);
 }
 
 /**

@@ -348,7 +348,7 @@ function openError(error: unknown, folder: string): FencepostError {
   if (code === 'LEVEL_LOCKED') {
     const what =
       `another process has the data folder ${path.resolve(parent)} open; ` +
-      'stop it, or choose another folder with --data';
+      'stop it first; a second server needs its own --data';
     return new FencepostError('DATA_FOLDER_IN_USE', what, cause);
   }
   const exhausted = findOpenFilesError(cause, `opening ${folder}`);

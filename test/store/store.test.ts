@@ -59,7 +59,7 @@ describe('a data folder', () => {
       code: 'DATA_FOLDER_IN_USE',
       message:
         `another process has the data folder ${folder} open; ` +
-        'stop it, or choose another folder with --data',
+        'stop it first; a second server needs its own --data',
     });
     expect(fs.readFileSync(segmentPath(folder, 1)).equals(before)).toBe(true);
     await store.close();

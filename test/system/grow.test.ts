@@ -1,4 +1,4 @@
-import { chownSync } from 'node:fs';
+import { chownSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
@@ -52,6 +52,22 @@ test.each([
   expect(next).toBeGreaterThan(token);
   expect(await group.ask(2, 'HGET', 'settings', 'rate')).toBe('5');
   expect(await group.ask(2, 'AUTH', 'orders', 'secret')).toBe('OK');
+});
+
+test('a folder that a member created without its flags is not grown', async () => {
+  group = await NodeGroup.start({ partitionCount: 2 });
+  await group.end(1, 'SIGKILL');
+  rmSync(group.place(1).folder, { recursive: true });
+  await group.start(1, single);
+  await group.end(1, 'SIGTERM');
+  const flags = [...group.foundingFlags(1), '--join', 'yes'];
+  const { stderr } = await group.runUntilExit(group.place(1), flags);
+  expect(stderr).toContain('If the cluster already exists, move the folder aside');
+  expect(stderr).not.toContain('fencepost grow');
+  expect(await grow(1, '--peers', group.peers())).toMatchObject({
+    code: 64,
+    stderr: expect.stringContaining('node 2 is already running'),
+  });
 });
 
 test('mistakes change nothing, and the errors name the way that keeps the data', async () => {
