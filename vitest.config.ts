@@ -59,8 +59,8 @@ const inSharedWorkers = {
   setupFiles: ['test/harness/shared-worker.ts'],
 };
 
-/** Tests with real processes wait for much of their time, so three of them share two cores. */
-const mostlyWaiting = { maxWorkers: 3, sequence: { groupOrder: 1 } };
+/** These keep two cores busy. A third worker saves no time, and starves the servers. */
+const inOwnWorkers = { maxWorkers: 2, sequence: { groupOrder: 1 } };
 
 const oneAtATime = { maxWorkers: 1, sequence: { groupOrder: 2 } };
 
@@ -90,8 +90,8 @@ export default defineConfig({
         ...project('quick', ['test/**/*.test.ts'], [...long, ...clusters, ...release]),
         ...inSharedWorkers,
       },
-      { ...project('long', long, [...clusters, ...release]), ...mostlyWaiting },
-      { ...project('clusters', clusters, release), ...mostlyWaiting },
+      { ...project('long', long, [...clusters, ...release]), ...inOwnWorkers },
+      { ...project('clusters', clusters, release), ...inOwnWorkers },
       { ...project('release', release, []), ...oneAtATime },
     ].map((test) => ({ test })),
   },

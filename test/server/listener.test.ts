@@ -253,7 +253,14 @@ describe('maxmemory-clients', () => {
     expect(await exchange(modest, 'PING')).toBe('+PONG\r\n');
     modest.write(unfinished(200_000));
     greedy.write(unfinished(900_000));
-    expect(await readToEnd(greedy)).toBe('');
+    // The close is a reset if the server hasn't read everything yet.
+    await new Promise((resolve) =>
+      greedy
+        .on('error', () => {})
+        .on('close', resolve)
+        .resume(),
+    );
+    expect(greedy.bytesRead).toBe(0);
     expect(server.events).toContain(
       'closed 2: evicted because all clients together exceed maxmemory-clients',
     );

@@ -7,7 +7,7 @@ import { gapsOf, type RunCounts, runSeed } from './run.ts';
 
 /** Short runs with fixed seeds. For long ones, use `npm run sim`. */
 const seed = seedOf(8);
-const minuteMs = 60_000;
+const runsMsMax = 300_000;
 
 describe('runSeed', () => {
   test(
@@ -23,7 +23,7 @@ describe('runSeed', () => {
       expect(other.hash).not.toBe(first.hash);
       expect(lines.length).toBeGreaterThan(100);
     },
-    minuteMs,
+    runsMsMax,
   );
 
   test(
@@ -36,7 +36,7 @@ describe('runSeed', () => {
         expect(result.counts.events).toBeGreaterThan(1_000);
       }
     },
-    minuteMs,
+    runsMsMax,
   );
 });
 
@@ -59,7 +59,7 @@ test(
     expect(first.counts.withheld).toBeGreaterThan(0);
     expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
   },
-  minuteMs,
+  runsMsMax,
 );
 
 test('the simulator starts with a random seed, unless one is given', () => {

@@ -15,10 +15,11 @@ afterAll(() => group?.stop());
 
 test('the command line and the HTTP API still show the cluster', async () => {
   expect(await group.ask(2, 'INFO', 'cluster')).toContain('cluster_enabled:0');
-  expect(await group.runClusterCommand(2, 'status')).toMatchObject({ code: 0 });
+  // A new cluster spreads its leaders, and a partition has none during its transfer.
+  await expect.poll(() => group.runClusterCommand(2, 'status')).toMatchObject({ code: 0 });
   const http = new HttpServer(group.server(2), group.place(2).port + 1000);
-  const { body } = await http.ask('GET', '/v1/cluster');
-  expect(body).toMatchObject({ state: 'ok', nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] });
+  const body = { state: 'ok', nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] };
+  await expect.poll(() => http.ask('GET', '/v1/cluster')).toMatchObject({ body });
 });
 
 test('the client keeps its lock when the first of its addresses fails', async () => {
