@@ -215,8 +215,9 @@ function addBackup(program: Command): void {
 function addGrow(program: Command): void {
   const command = program
     .command('grow')
-    .description('Make a stopped single node the first node of a cluster, with all its data.');
-  addSettings(command, ['config-file', 'dir', 'node-id', 'peers']);
+    .description('Make a stopped single node the first node of a new cluster, with all its data.');
+  addSettings(command, ['config-file', 'dir', 'node-id', 'peers', 'cluster-secret-file']);
+  addSettings(command, ['tls-cluster', 'tls-cert-file', 'tls-key-file', 'tls-ca-cert-file']);
   command.action(async (values: Texts) => {
     const { growNode } = await import('./operate/grow.ts');
     await growNode(flagsOf(command, values), new Output(process.stdout, false));

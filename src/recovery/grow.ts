@@ -1,11 +1,12 @@
-import { connect, isIP } from 'node:net';
-import { splitAddress } from '../base/address.ts';
-import { FencepostError, restartAdvice } from '../base/errors.ts';
+import { FencepostError } from '../base/errors.ts';
+import type { ClusterOptions } from '../cluster/cluster-identity.ts';
+import { confirmNewNodes } from '../cluster/new-nodes.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, replicaOf, termOf } from '../raft/types.ts';
 import { Store } from '../store/store.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
 import { checkAlone } from './open-data.ts';
+import { withStore } from './restore.ts';
 
 /**
  * Turns the data folder of a stopped single node into that of the first node of a cluster. Its log,
@@ -14,11 +15,12 @@ import { checkAlone } from './open-data.ts';
  * This node is the only voter at first. The other nodes start without data, as if they had lost it,
  * and copy everything from this one.
  *
- * @param peers all nodes of the new cluster
+ * @param cluster the settings of the new cluster
  * @returns false if the folder already belongs to a node with these peers
  * @throws FencepostError `BAD_OPTION`, `DATA_…`, `DISK_FULL`, `DISK_FAILED`
  */
-export async function grow(folder: string, peers: ReadonlyMap<number, string>): Promise<boolean> {
+export async function grow(folder: string, cluster: ClusterOptions): Promise<boolean> {
+  const { peers } = cluster;
   const identity = Store.findIdentity(folder);
   if (identity === undefined) {
     const what = `${folder} is not a data folder: name that of the single node with --data`;
@@ -34,48 +36,9 @@ export async function grow(folder: string, peers: ReadonlyMap<number, string>): 
     const what = `--peers must list this node as node ${identity.nodeId}, and the new nodes`;
     throw new FencepostError('BAD_OPTION', what);
   }
-  await checkOthersAreDown(peers, identity.nodeId);
-  let onFailure: (failure: FencepostError) => void = () => undefined;
-  const failed = new Promise<never>((_resolve, reject) => {
-    onFailure = reject;
-  });
-  const store = await Store.open({ folder, onFailure });
-  try {
-    await Promise.race([convert(store, peers), failed]);
-    return true;
-  } finally {
-    await store.close();
-  }
-}
-
-/** If their cluster exists, this node would become a second one that grants the same locks. */
-async function checkOthersAreDown(peers: ReadonlyMap<number, string>, self: number): Promise<void> {
-  for (const [nodeId, address] of peers) {
-    if (nodeId === self || !(await isListening(address))) continue;
-    throw new FencepostError(
-      'BAD_OPTION',
-      `node ${nodeId} is already running at ${address}. If it belongs to a cluster, this folder ` +
-        `doesn't: move it aside, ${restartAdvice}. If it is new, stop it and repeat this command`,
-    );
-  }
-}
-
-const connectMsMax = 3_000;
-
-function isListening(address: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const { host, port } = splitAddress(address);
-    const socket = connect(port, host);
-    const finish = (result: boolean): void => {
-      socket.destroy();
-      resolve(result);
-    };
-    socket.on('connect', () => finish(true)).on('error', () => finish(false));
-    // A slow name server must not hide a running node.
-    socket.on('lookup', () => socket.setTimeout(connectMsMax));
-    socket.on('timeout', () => finish(false));
-    if (isIP(host) !== 0) socket.setTimeout(connectMsMax);
-  });
+  await confirmNewNodes({ ...cluster, nodeId: identity.nodeId, clusterId: identity.clusterId });
+  await withStore({ folder }, (store) => convert(store, peers));
+  return true;
 }
 
 /**

@@ -31,7 +31,7 @@ import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
 import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
 import { folders } from '../store/recover.ts';
 import { Store } from '../store/store.ts';
-import type { RecoveredPartition } from '../store/types.ts';
+import type { RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
 import { recoverCommitted, tokenLeap } from './open-data.ts';
@@ -208,25 +208,30 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
   makeFolders(nodeDisk, draft);
   const clusterId = randomBytes(16).toString('hex');
   const peerAddress = peers.get(nodeId) ?? '';
+  const create = { clusterId, nodeId, lossCount, peers, peerAddress };
+  const count = options.partitionCount || backup.partitions.length - 1;
+  await withStore({ folder: draft, create, ballastBytes: 0 }, (store) =>
+    writePartitions(store, backup, { count, firstToken }),
+  );
+  moveUp(draft, folder);
+  return firstToken;
+}
+
+/** Opens a store for one change. Rejects if the disk fails, because a write then never ends. */
+export async function withStore(
+  options: Omit<StoreOptions, 'onFailure'>,
+  change: (store: Store) => Promise<void>,
+): Promise<void> {
   let onFailure: (failure: FencepostError) => void = () => undefined;
   const failed = new Promise<never>((_resolve, reject) => {
     onFailure = reject;
   });
-  const store = await Store.open({
-    folder: draft,
-    create: { clusterId, nodeId, lossCount, peers, peerAddress },
-    ballastBytes: 0,
-    onFailure,
-  });
+  const store = await Store.open({ ...options, onFailure });
   try {
-    const count = options.partitionCount || backup.partitions.length - 1;
-    const written = writePartitions(store, backup, { count, firstToken });
-    await Promise.race([written, failed]);
+    await Promise.race([change(store), failed]);
   } finally {
     await store.close();
   }
-  moveUp(draft, folder);
-  return firstToken;
 }
 
 /** The subfolder in which the data is created, so that no server can start with a part of it. */

@@ -12,7 +12,12 @@ afterEach(() => group.stop());
 const single = ['--partitions', '2'];
 
 function grow(id: number, ...flags: string[]) {
-  return runFencepost(['grow', '--data', group.place(id).folder, ...flags]);
+  const secret = ['--cluster-secret-file', group.secretFile];
+  return runFencepost(['grow', '--data', group.place(id).folder, ...secret, ...flags]);
+}
+
+function launchOthers(flags?: (id: number) => readonly string[]) {
+  for (const id of [2, 3]) group.launch(id, flags?.(id));
 }
 
 /** @returns the token of the lock `held` */
@@ -33,10 +38,11 @@ test.each([
 ] as const)('a single node that %s keeps its locks, users and tokens', async (_, end, repairs) => {
   group = await NodeGroup.choose({ partitionCount: 2 });
   const token = await fillSingleNode();
+  launchOthers();
   await group.end(1, end);
   if (repairs) await runFencepost(['repair', '--data', group.place(1).folder, '--restored']);
   expect(await grow(1, '--peers', group.peers())).toMatchObject({ code: 0 });
-  await Promise.all([1, 2, 3].map((id) => group.start(id)));
+  await Promise.all([group.start(1), group.untilServing(2), group.untilServing(3)]);
   await eventually('all nodes vote', 60_000, async () =>
     (await group.runClusterCommand(2, 'status')).code === 0 ? true : undefined,
   );
@@ -66,14 +72,23 @@ test('a folder that a member created without its flags is not grown', async () =
   expect(stderr).not.toContain('fencepost grow');
   expect(await grow(1, '--peers', group.peers())).toMatchObject({
     code: 64,
-    stderr: expect.stringContaining('node 2 is already running'),
+    stderr: expect.stringContaining('it belongs to a cluster'),
   });
+  await Promise.all([2, 3].map((id) => group.end(id, 'SIGKILL')));
+  expect(await grow(1, '--peers', group.peers())).toMatchObject({
+    code: 64,
+    stderr: expect.stringMatching(/node 2 at .*not reachable.*Start the other nodes first/),
+  });
+  for (const id of [2, 3]) rmSync(group.place(id).folder, { recursive: true });
+  launchOthers((id) => [...group.foundingFlags(id), '--join', 'yes']);
+  expect((await grow(1, '--peers', group.peers())).stderr).toContain('has --join yes');
 });
 
 test('mistakes change nothing, and the errors name the way that keeps the data', async () => {
   group = await NodeGroup.choose({ partitionCount: 2 });
   const token = await fillSingleNode();
   const peers = ['--peers', group.peers()];
+  launchOthers();
   const added = await group.runClusterCommand(1, 'add', '2', '127.0.0.1:1');
   expect(added.stderr).toContain('fencepost grow');
   expect((await grow(1, ...peers)).stderr).toMatch(/in use|another/);
@@ -84,6 +99,7 @@ test('mistakes change nothing, and the errors name the way that keeps the data',
     [1, [], '--peers must list this node as node 1'],
     [1, ['--peers', group.peers([2, 3])], '--peers must list this node as node 1'],
     [1, [...peers, '--node-id', '2'], 'only node 1 keeps its data'],
+    [1, ['--peers', group.peers([1, 2])], 'missing here'],
     [2, peers, 'is not a data folder'],
   ] as const) {
     expect((await grow(id, ...flags)).stderr).toContain(problem);

@@ -6,8 +6,10 @@ import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { askOnce } from '../harness/connection.ts';
 import { reservePorts } from '../harness/free-port.ts';
 import { RunningProcess } from '../harness/running-process.ts';
+import { startServer } from '../harness/server-process.ts';
 
 /*
  * Runs docs/operate/production.md. The machines are loopback addresses with a folder each. The
@@ -28,7 +30,8 @@ beforeAll(async () => {
   for (const path of [bin, join(folder, 'node_modules')]) fs.mkdirSync(path);
   fs.symlinkSync(join(root, 'bin/fencepost.js'), join(bin, 'fencepost'));
   fs.symlinkSync(root, join(folder, 'node_modules/fencepost'));
-  for (const [name, script] of Object.entries({ sudo: 'exec "$@"', chown: '', systemctl: '' })) {
+  const sudo = '[ "$1" != -u ] || shift 2; exec "$@"';
+  for (const [name, script] of Object.entries({ sudo, chown: '', systemctl: '' })) {
     fs.writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   }
 });
@@ -38,8 +41,10 @@ afterAll(async () => {
   fs.rmSync(folder, { recursive: true, force: true });
 });
 
+/** Step 0 is the text before the first one. */
 function blocksOf(step: number): readonly string[] {
-  const section = page.split(/^## /m).find((each) => each.startsWith(`${step}. `)) ?? '';
+  const start = step === 0 ? '# ' : `${step}. `;
+  const section = page.split(/^## /m).find((each) => each.startsWith(start)) ?? '';
   return [...section.matchAll(/```\w+\n(.*?)```/gs)].map(([, block = '']) => block);
 }
 
@@ -117,4 +122,21 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
   await nodes[0]?.end('SIGKILL');
   expect(await runApplication()).toBeGreaterThan(before);
   expect(await paste(here(blocksOf(6).join('')))).toMatch(/^saved \d+ bytes.*LAST TOKEN/s);
+});
+
+test.skipIf(!isLinux)('a single node grows into it with its locks and tokens', async () => {
+  await Promise.all(nodes.map((node) => node.end('SIGKILL')));
+  for (const id of [1, 2, 3]) fs.rmSync(here('/var/lib/fencepost', id), { recursive: true });
+  const single = await startServer({ dataFolder: here('/var/lib/fencepost') });
+  const token = await askOnce(single, ['KLOCK', 'app:held', 'worker', '600000'], 30_000);
+  await single.stop();
+  nodes.push(startUnit(2), startUnit(3));
+  await paste(here(blocksOf(0).join('')));
+  nodes.push(startUnit(1));
+  const held = 'fencepost call KEXTEND app:held worker 1000';
+  const output = await paste(`${here(blocksOf(3).join(''))}${held}`);
+  expect(output).toMatch(
+    new RegExp(`: ok, as seen by.* 1/2/3\\nit works\\n.*\\b${token}\\n$`, 's'),
+  );
+  expect(await runApplication()).toBeGreaterThan(Number(token));
 });

@@ -1,7 +1,9 @@
 import fs from 'node:fs';
+import { pino } from 'pino';
 import { FencepostError } from '../../base/errors.ts';
 import { clusterSettings } from '../../config/config.ts';
 import { grow } from '../../recovery/grow.ts';
+import { openCertificates, peerTls } from '../../server/tls.ts';
 import { folders } from '../../store/recover.ts';
 import { ownSettings, type Texts } from '../connection-options.ts';
 import type { Output } from '../output.ts';
@@ -9,7 +11,12 @@ import type { Output } from '../output.ts';
 /** `fencepost grow`: makes a stopped single node the first node of a cluster. */
 export async function growNode(flags: Texts, output: Output): Promise<void> {
   const config = ownSettings(flags);
-  const { nodeId, peers } = clusterSettings(config, (file) => fs.readFileSync(file));
+  const certificates = openCertificates(config, pino({ enabled: false }));
+  // They don't have to be reloaded.
+  certificates?.stop();
+  const tls = peerTls(config, certificates);
+  const cluster = clusterSettings(config, (file) => fs.readFileSync(file), tls);
+  const { nodeId } = cluster;
   // Several grown folders would be separate clusters that grant the same locks.
   if (nodeId > 1) {
     const reason = 'only node 1 keeps its data, and the others copy it';
@@ -17,12 +24,12 @@ export async function growNode(flags: Texts, output: Output): Promise<void> {
   }
   const folder = config.text('dir');
   checkOwner(folder);
-  const hasChanged = await grow(folder, peers);
+  const hasChanged = await grow(folder, cluster);
   output.print(
     { data: folder, hasChanged },
     hasChanged
       ? `${folder} now belongs to node 1 of a cluster, with all its locks, users and tokens.\n` +
-          'Start this node, and the others with new data folders, each with --node-id and --peers.'
+          'Start it with --node-id 1 and the same settings as the other nodes.'
       : `${folder} already belongs to a node of this cluster`,
   );
 }
