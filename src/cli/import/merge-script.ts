@@ -35,8 +35,10 @@ local function isCounter(text)
   return not isLess('9223372036854775807', text) and not isLess(text, '-9223372036854775808')
 end
 
--- The lock made of SETNX and GETSET has no expiry, and stores its deadline in seconds or ms.
-local function isDeadline(text)
+-- A lock without an expiry can store a number, such as a process id. SETNX also creates counters,
+-- but at 0. A lock that GETSET has taken over stores its deadline in seconds or ms.
+local function isLock(text)
+  if text ~= '0' and redis.call('KGET', key, 'ACQUIRED') then return true end
   local now, day = redis.call('TIME')[1], 86400
   return math.abs(text - now) < day or math.abs(text / 1000 - now) < day
 end
@@ -115,7 +117,7 @@ local function merge()
         return differs
       end
       if not own or isLess(own, other) then
-        if kind == 'string' and isDeadline(own) then return differs end
+        if kind == 'string' and isLock(own) then return differs end
         raised[#raised + 1] = at
         if kind == 'string' then detail = 'from ' .. own .. ' to ' .. other end
       end

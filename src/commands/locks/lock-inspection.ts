@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { holderOf, isRateLimit } from '../../keyspace/grant.ts';
+import { holderOf, isClaimed, isRateLimit } from '../../keyspace/grant.ts';
 import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
 import {
   findHold,
@@ -26,7 +26,15 @@ import {
   ZERO,
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
-import { type Command, KEY, NO_KEYS, ONE_KEY, word, wrongArity } from '../command.ts';
+import {
+  type Command,
+  KEY,
+  NO_KEYS,
+  ONE_KEY,
+  optionalChoice,
+  word,
+  wrongArity,
+} from '../command.ts';
 import type { KeyContext, WaitingCommand } from '../context.ts';
 import { remainingMs, timeReply, toUnixMs } from '../keys/expiry.ts';
 import { scanLeases } from '../keys/keys.ts';
@@ -36,7 +44,10 @@ import { scanLeases } from '../keys/keys.ts';
  * maps, to which later versions may add fields.
  */
 
-/** `KGET key [OWNER owner]`. With `OWNER`, describes only that holder, or returns nil. */
+/**
+ * `KGET key [OWNER owner | ACQUIRED]`. With `OWNER`, describes only that holder, or returns nil.
+ * With `ACQUIRED`, returns nil for a value that was stored instead of being acquired as a lock.
+ */
 export const kget: Command = {
   name: 'kget',
   arity: -2,
@@ -46,14 +57,21 @@ export const kget: Command = {
   since: 'fencepost 0.1.0',
   summary: 'Returns the holders of a lock and the number of waiting clients, or nil if it is free.',
   complexity: 'O(N), where N is the number of holders; O(log(N)) with OWNER',
-  arguments: [KEY, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
+  arguments: [
+    KEY,
+    optionalChoice('condition', [
+      { name: 'owner', type: 'string', token: 'OWNER' },
+      word('ACQUIRED'),
+    ]),
+  ],
   runs: 'keys',
   execute(context, args) {
     const [, key = '', option = 'OWNER', owner] = args;
-    if (args.length !== 2 && args.length !== 4) return wrongArity('kget');
-    if (asciiUpper(option) !== 'OWNER') return SYNTAX_ERROR;
+    const needsClaim = args.length === 3 && asciiUpper(option) === 'ACQUIRED';
+    if (args.length !== 2 && args.length !== 4 && !needsClaim) return wrongArity('kget');
+    if (asciiUpper(option) !== 'OWNER' && !needsClaim) return SYNTAX_ERROR;
     const lease = context.keyspace.read(context.db, key);
-    if (lease === undefined) return NULL;
+    if (lease === undefined || (needsClaim && !isClaimed(lease))) return NULL;
     if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
     const hold = findHold(lease, owner);
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));

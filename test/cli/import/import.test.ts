@@ -72,7 +72,7 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     await say(redis, ...cases.map(([value], at) => `SET n${at} ${value}`), 'HSET h a 7 b 2 c 1');
     await say(
       fencepost,
-      ...cases.map(([, own], at) => `SETNX n${at} ${own}`),
+      ...cases.map(([, own], at) => `INCRBY n${at} ${own}`),
       'HSET h a 3 b 5 d 1',
     );
     const { code, listed } = await run();
@@ -126,6 +126,15 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     await say(fencepost, `SETNX a ${ms}`, `SETNX b ${seconds}`);
     expect((await run()).listed).toEqual({ a: 'conflict', b: 'conflict' });
     expect(await say(fencepost, 'MGET a b')).toEqual([[`${ms}`, `${seconds}`]]);
+  });
+
+  test('raises no lock that stores a process id, but a counter that SETNX created', async () => {
+    await say(redis, 'MSET a 900 b 900 zero 900 used 900 plain 900');
+    await say(fencepost, 'SETNX a 41', 'SET b 41 NX', 'SETNX zero 0', 'SETNX used 5', 'INCR used');
+    await say(fencepost, 'SET plain 41');
+    const raised = { zero: 'raised', used: 'raised', plain: 'raised' };
+    expect((await run()).listed).toEqual({ a: 'conflict', b: 'conflict', ...raised });
+    expect(await say(fencepost, 'MGET a b zero')).toEqual([['41', '41', '900']]);
   });
 
   test('never adds a second owner to a reentrant lock without an expiry', async () => {
