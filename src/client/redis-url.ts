@@ -30,6 +30,7 @@ export function parseRedisUrl(text: string): RedisUrl {
   if (!URL.canParse(text)) throw invalid(`its host or port is invalid; ${encodingAdvice}`);
   const url = new URL(text);
   if (url.hostname === '') throw invalid('it has no host');
+  if (isPort(url.hostname)) throw invalid(`it has no host; write 127.0.0.1:${url.hostname}`);
   if (url.port === '0') throw invalid('its port must be between 1 and 65535');
   const query = parseQuery(url.search);
   const hasColon = /:.*@/.test(authority);
@@ -42,6 +43,12 @@ export function parseRedisUrl(text: string): RedisUrl {
     database: parseDatabase(onlyOne('database', [url.pathname.slice(1), query.get('db')])),
     usesTls: tls !== '',
   };
+}
+
+/** The resolver would take such a host for the number of an IP address. */
+export function isPort(host: string): boolean {
+  // `0` is the usual short form of 0.0.0.0.
+  return /^[1-9]\d{0,4}$/.test(host);
 }
 
 const encodingAdvice = 'percent-encode / ? # @ and % in the user and the password';

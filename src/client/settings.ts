@@ -13,7 +13,7 @@ import {
   readWhole,
   type Values,
 } from './option-values.ts';
-import { parseRedisUrl } from './redis-url.ts';
+import { isPort, parseRedisUrl } from './redis-url.ts';
 
 /** The address of a node, and the login if it differs from that of the client. */
 export interface NodeOptions {
@@ -246,13 +246,14 @@ function readNode(value: unknown, what: string): Node {
     return readOptions(readObject(value, `an entry of ${what}`), nodeReaders, what);
   }
   const text = String(value);
-  if (text.includes('://')) {
-    const { database: db, usesTls, ...parts } = parseRedisUrl(text);
+  const hasDatabase = /^[^/@]+:\d+\/\d+$/.test(text);
+  if (text.includes('://') || hasDatabase) {
+    const url = hasDatabase ? `redis://${text}` : text;
+    const { database: db, usesTls, ...parts } = parseRedisUrl(url);
     return { ...parts, db, tls: usesTls ? {} : undefined, defaultPort: redisPort };
   }
   const { host, port } = splitAddress(text);
-  // The resolver would take a bare port for the number of an IP address.
-  if (!/^(?!\d+$)(\[.+\]|[^:/@\s]+)(:\d+)?$/.test(text) || port > 65_535) {
+  if (!/^(\[.+\]|[^:/@\s]+)(:\d+)?$/.test(text) || isPort(host) || port > 65_535) {
     // Anything else than the characters of an address may belong to a password.
     const subject = /^[\da-f.:[\]]*$|^[\w.-]+:\d+$/i.test(text)
       ? `'${text}'`
@@ -265,7 +266,7 @@ function readNode(value: unknown, what: string): Node {
 function readHost(value: unknown, what: string): string {
   const host = readText(value, what).replace(/^\[(.*)\]$/, '$1');
   // A single colon precedes a port.
-  if (/^[^/@\s]+$/.test(host) && host.split(':').length !== 2) return host;
+  if (/^[^/@\s]+$/.test(host) && host.split(':').length !== 2 && !isPort(host)) return host;
   throw badOption(`${what} must be a host name or an IP address, without a port, login or scheme`);
 }
 

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { clientOptions } from '../../src/cli/connection-options.ts';
+import { redisServerOf } from '../../src/cli/operate/redis-servers.ts';
 import { isRepeatable, keyPositionsOf } from '../../src/client/command-keys.ts';
 import { readSettings } from '../../src/client/settings.ts';
 import { allCommands } from '../../src/commands/table.ts';
@@ -387,6 +388,16 @@ describe("call('SELECT')", () => {
 });
 
 test('a port without a host is refused', () => {
+  expect(() => readSettings('7379:7379', '')).toThrow("isn't the address of a node");
+  expect(() => readSettings('redis://7379', '')).toThrow('write 127.0.0.1:7379');
+  expect(() => readSettings({ host: '7379' }, '')).toThrow('must be a host name');
+  expect(() => redisServerOf('6379', {})).toThrow('write 127.0.0.1:6379');
+  expect(() => redisServerOf(undefined, { host: '6379' })).toThrow('must be a host name');
   expect(() => readSettings('7379', '')).toThrow("'7379' isn't the address of a node");
   expect(() => readSettings(clientOptions({ url: '7379' }), '')).toThrow("'7379' isn't");
+});
+
+test('host:port can name a database, like a URL', () => {
+  const { addresses, loginOf } = readSettings('[::1]:7380/2', '');
+  expect([addresses, loginOf('[::1]:7380').database]).toEqual([['[::1]:7380'], 2]);
 });

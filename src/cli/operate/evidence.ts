@@ -6,6 +6,7 @@ const daySeconds = 86_400;
 
 /** Returns why the statistics of this server can't show that its clients can switch. */
 export function findGap(info: Info): string | undefined {
+  if (info.has('fencepost_version')) return 'this is Fencepost. Check your Redis server';
   const role = findRole(info);
   if (role === 'sentinel') return `this is a Sentinel. Check ${describeMaster(info)}`;
   if (role === 'replica') {

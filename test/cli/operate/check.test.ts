@@ -190,6 +190,11 @@ describe('fencepost check, with a prepared reply to INFO', () => {
     expect(result).toMatchObject({ code: 0, stdout: expect.stringContaining(verdict) });
   });
 
+  test('Fencepost itself allows no verdict', async () => {
+    const result = await checkInfo('role:master', old, work, 'fencepost_version:0.3.0');
+    expect(result).toMatchObject({ code: 5, stderr: expect.stringContaining('this is Fencepost') });
+  });
+
   test('a reply without the role allows no verdict', async () => {
     const { code, stderr } = await checkInfo(old, work);
     expect({ code, stderr }).toEqual({ code: 5, stderr: expect.stringContaining('INFO lacks') });
