@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { findTestsThatNeedIsolation } from './test/harness/isolation.ts';
@@ -62,7 +63,12 @@ const inSharedWorkers = {
 /** These keep two cores busy. A third worker saves no time, and starves the servers. */
 const inOwnWorkers = { maxWorkers: 2, sequence: { groupOrder: 1 } };
 
-const oneAtATime = { maxWorkers: 1, sequence: { groupOrder: 2 } };
+/** The concurrent tests of a file get one core each. */
+const oneAtATime = {
+  maxWorkers: 1,
+  maxConcurrency: availableParallelism(),
+  sequence: { groupOrder: 2 },
+};
 
 /** Spreads each project's files evenly over its group, so that few clusters run at once. */
 class InterleavingSequencer extends BaseSequencer {

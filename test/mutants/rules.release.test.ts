@@ -1,5 +1,6 @@
-import { execFileSync, spawnSync } from 'node:child_process';
-import { beforeAll, expect, test } from 'vitest';
+import { execFile, execFileSync } from 'node:child_process';
+import { promisify } from 'node:util';
+import { beforeAll, test } from 'vitest';
 import { mutants } from './all-mutants.ts';
 
 const program = 'test/dist/test/mutants/main.js';
@@ -22,25 +23,26 @@ beforeAll(() => {
   execFileSync('npx', ['tsc', '-p', 'test'], { stdio: 'inherit' });
 });
 
-test.each(coreMutants)(
+/** Fails if the program does. */
+async function search(...args: readonly string[]): Promise<string> {
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, [program, ...args]);
+  console.log(stdout, stderr);
+  return stdout;
+}
+
+test.concurrent.for(coreMutants)(
   'random tests of the Raft core catch $name: $breaks',
-  ({ name }) => {
-    const args = [program, '--only', name, '--catcher', 'core', '--seeds', '10000'];
-    const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
-    console.log(stdout, stderr);
-    expect(stdout).toMatch(/: caught by the core at seed \d+: .+/);
-    expect(status).toBe(0);
+  { timeout: 600_000 },
+  async ({ name }, { expect }) => {
+    const output = await search('--only', name, '--catcher', 'core', '--seeds', '10000');
+    expect(output).toMatch(/: caught by the core at seed \d+: .+/);
   },
-  600_000,
 );
 
-test.each(otherMutants)(
+test.concurrent.for(otherMutants)(
   'random runs catch $name: $breaks',
-  ({ name }) => {
-    const args = [program, '--only', name, '--seeds', '200'];
-    const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
-    console.log(stdout, stderr);
-    expect(status).toBe(0);
+  { timeout: 600_000 },
+  async ({ name }, { expect }) => {
+    expect(await search('--only', name, '--seeds', '200')).toContain(': caught by ');
   },
-  600_000,
 );
