@@ -496,8 +496,8 @@ export const limits = {
   lapseMsMin: 600_000,
   /** The guard doubts the next release of the same client for twice that length, or this long. */
   doubtMsMin: 10_000,
-  /** A shorter lease is no lock, and causes no close call. Symfony tests the server with one. */
-  closeCallMsMin: 20,
+  /** A shorter lease causes no close call, nor a lapse without NX. Symfony's probe is one. */
+  lockMsMin: 20,
   /** For this long after a failover, a late request may be a retry, and is no finding. */
   retryMsMax: 60_000,
   failoverCountMax: 16,

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { isClaimed, packedGrantOf } from '../keyspace/grant.ts';
+import { grantedAtMs, isClaimed, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
@@ -142,7 +142,7 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 
   leaseExpired(lease: Lease, isShared = false): void {
-    if (!this.lapses.hasRoomFor(lease)) return;
+    if (!this.lapses.hasRoomFor(lease) || this.#isProbe(lease)) return;
     const isLock = this.isLock(lease);
     const owners = ownersOf(lease);
     if (!isLock && !isClaimed(lease) && !owners.some(looksRandom)) return;
@@ -191,6 +191,13 @@ export class Doctor implements LockWatcher, DoctorState {
   mayWithhold(key: ByteString): boolean {
     const lapses = this.lapses.of(key, this.#keyspace?.nowMs ?? 0);
     return lapses.some(({ owners }) => !owners.some(looksRandom)) && this.guards(key);
+  }
+
+  /** All clients of Symfony write the same short-lived key, and none of them is a late holder. */
+  #isProbe(lease: Lease): boolean {
+    if (lease.type !== 'string' || isClaimed(lease)) return false;
+    const ttlMs = this.recent.findTtlMs(lease) ?? lease.expiresAtMs - grantedAtMs(lease);
+    return ttlMs < limits.lockMsMin;
   }
 
   /** Most requests need no `ClientRequest`, so it is created on demand. */

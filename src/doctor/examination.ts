@@ -227,12 +227,14 @@ function examineCloseCall(report: Reporter, lease: Lease, change: Change): void 
   if (!mayBeClose(lease, nowMs) || isForSession(lease)) return;
   const leftMs = lease.expiresAtMs - nowMs;
   const lengthMs = recent.findTtlMs(lease);
-  if (lengthMs === undefined || lengthMs < limits.closeCallMsMin || 10 * leftMs >= lengthMs) return;
+  if (lengthMs === undefined || lengthMs < limits.lockMsMin || 10 * leftMs >= lengthMs) return;
   if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
   const owners = ownersOf(lease);
   const isNamed = request.names(owners);
+  // A waiter of Symfony removes an owner whose time is over, while the key still has its margin.
+  const mustName = lease.type !== 'string' && request.hasScript && owners.length > 0;
   const isHolder = request.state.isLock(lease)
-    ? isNamed || isSameClient(request.sender, findAcquirer(lease))
+    ? isNamed || (!mustName && isSameClient(request.sender, findAcquirer(lease)))
     : isNamed && request.hasScript && owners.some(looksRandom);
   if (!isHolder || report.wasRefused(lease) || findNetChange(request, lease) === undefined) return;
   report.closeCall(lease, change, { leftMs, lengthMs });

@@ -249,6 +249,29 @@ describe('if the late holder and the holder are one client', () => {
     expect([late.say('SET k 1 XX PX 1'), holder.say('SET k 1 XX PX 1')]).toEqual([LOCKED, 'OK']);
   });
 
+  test("Symfony's probe works for all clients, also at the same time", () => {
+    const clinic = guarded();
+    const probe = 'redis.call("SET", KEYS[1], "1", "PX", 1) return 1';
+    const clients = [clinic.open(), clinic.open(), clinic.open()];
+    for (let round = 0; round < 6; round += 1) {
+      for (const client of clients) expect(client.eval(probe, 'k')).toBe(1);
+      clients.push(...clients.splice(0, 1));
+      clinic.wait(100);
+    }
+    expect(clinic.summary()).toEqual([]);
+  });
+
+  test("a waiter that removes Symfony's last owner just before the expiry is no close call", () => {
+    const clinic = guarded();
+    const holder = clinic.open();
+    holder.say('ZADD k 1 6c040079-5f09-4aad-bab3-ff8de3a87860');
+    holder.say('PEXPIRE k 1000');
+    clinic.wait(950);
+    const cleanUp = "return redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', 1)";
+    expect(clinic.open().eval(cleanUp, 'k 176a4c56-040f-4625-8aa6-663b97b5b3ec')).toBe(1);
+    expect(clinic.summary()).toEqual([]);
+  });
+
   test("ShedLock's new value is accepted from any connection", () => {
     const clinic = guarded();
     clinic.open().say('SET k ADDED:1@host NX PX 9000');
