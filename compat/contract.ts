@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'vitest';
 import { CriticalSection } from '../test/checker/critical-section.ts';
+import { elapse } from '../test/harness/elapse.ts';
 import {
   type Endpoint,
   type HeldLock,
@@ -171,6 +172,8 @@ async function ignoresFormerOwner(context: ContractContext): Promise<void> {
   const ttlMs = shortTtlOf(context);
   await withSessions(context, 2, async ([first, second], name) => {
     const former = await takeFree(first, name, ttlMs);
+    // The doctor sees no expiry if the waiter removes the owner just before the key expires.
+    await elapse(1.1 * ttlMs);
     await acquireContended(context, second, name, { ttlMs: longTtlMs, waitMs });
     const before = await observe(context, name);
     if (context.client.lacksExtension !== true) {

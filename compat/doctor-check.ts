@@ -37,7 +37,7 @@ export async function runWithDoctor<Context extends Examined>(
 ): Promise<void> {
   if (targetKind !== 'fencepost') return await check.run(context);
   const { client, observer } = context;
-  const possibleKinds = new Set<string>();
+  const possibleKinds = new Set<string>(client.lacksExpiry === true ? ['no-expiry'] : []);
   const known = new Set((await readFindings(observer)).map(versionOf));
   await check.run({ ...context, client: timedClient(client, possibleKinds) });
   const findings = (await readFindings(observer)).filter((each) => !known.has(versionOf(each)));

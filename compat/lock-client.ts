@@ -23,6 +23,8 @@ export interface LockClient {
   readonly extendsAutomatically?: boolean;
   /** Set if the library can't extend a lock at all. */
   readonly lacksExtension?: boolean;
+  /** Set if its locks never expire, which the doctor reports. */
+  readonly lacksExpiry?: boolean;
   /** Set if an extension is the same request as an acquisition, so a late one equals a retry. */
   readonly extendsByAcquiring?: boolean;
   /**

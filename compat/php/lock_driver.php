@@ -295,7 +295,8 @@ function serve(int $sessionId, $requests): void
                 $reply['result'] = ($locks[$request['lock']]->token)();
             }
         } catch (Throwable $error) { // The test decides whether this is a failure.
-            $reply['error'] = $error::class . ': ' . $error->getMessage();
+            $cause = $error->getPrevious()?->getMessage();
+            $reply['error'] = rtrim($error::class . ': ' . $error->getMessage() . " $cause");
         }
         fwrite(STDOUT, json_encode($reply) . "\n");
     } while ($request['call'] !== 'close');

@@ -53,7 +53,8 @@ if (redisPy8 !== undefined) {
 
   const renewing = { storedKey: redisLockKey, extendsAutomatically: true };
   describeFailover(pythonClient(redisPy8, 'python-redis-lock-auto-renewal', renewing));
-  describeFailover(pythonClient(redisPy8, 'redis-py-without-timeout', { lacksExtension: true }));
+  const endless = { lacksExtension: true, lacksExpiry: true };
+  describeFailover(pythonClient(redisPy8, 'redis-py-without-timeout', endless));
 }
 
 // aioredlock installs hiredis, which would replace the parser of redis-py in the other tests.
