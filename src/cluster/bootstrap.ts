@@ -310,7 +310,8 @@ export class Bootstrap implements WaitingNode {
     if (this.#requested !== undefined || this.#founding !== undefined) {
       return 'the nodes will create the cluster as soon as all of them are ready';
     }
-    return 'to create a new cluster, run "fencepost cluster init" on one node';
+    const create = 'to create a new cluster, run "fencepost cluster init" on one node';
+    return `${create}; to keep the data of a single node, run "fencepost grow" there instead`;
   }
 
   get #creator(): number {

@@ -1,4 +1,4 @@
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError, restartAdvice } from '../base/errors.ts';
 import { protocolVersions } from '../base/versions.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import { Transport } from '../transport/transport.ts';
@@ -9,13 +9,14 @@ import { firstIncarnation, newClaim } from './member-record.ts';
 /** The node that is about to bring its data into a new cluster. */
 export interface FirstNode extends Pick<ClusterOptions, 'nodeId' | 'peers' | 'secret' | 'tls'> {
   readonly clusterId: string;
+  readonly partitionCount: number;
 }
 
 /** Long enough for a node that is still starting. */
 const answerMsMax = 10_000;
 
 /**
- * Waits until every other node has reported that it has no data and the same `--peers`, which is
+ * Waits until every other node has reported that it has no data and the same settings, which is
  * also the condition for `cluster init`. A node that doesn't answer may belong to a cluster that
  * grants the same locks.
  *
@@ -24,8 +25,13 @@ const answerMsMax = 10_000;
 export async function confirmNewNodes(first: FirstNode): Promise<void> {
   const self = helloOf(first);
   const others = self.peers.filter(({ nodeId }) => nodeId !== self.nodeId);
-  const missing = new Map(others.map(({ nodeId }) => [nodeId, 'it is not reachable']));
+  // The value is undefined for a new node.
+  const answers = new Map<number, string | undefined>();
   let finish: () => void = () => undefined;
+  const note = (nodeId: number, problem: string | undefined): void => {
+    answers.set(nodeId, problem);
+    if (answers.size === others.length) finish();
+  };
   const transport = await Transport.open({
     // A member would stop if this process kept refusing it at the address of its peer.
     listen: { host: '127.0.0.1', port: 0 },
@@ -36,17 +42,9 @@ export async function confirmNewNodes(first: FirstNode): Promise<void> {
     onPacket: () => undefined,
     onFrameEnd: () => undefined,
     onLink: (nodeId, _state, hello) => {
-      if (hello === undefined) return;
-      const problem = findProblem(hello, self);
-      if (problem === undefined) missing.delete(nodeId);
-      else missing.set(nodeId, problem);
-      if (problem !== undefined || missing.size === 0) finish();
+      if (hello !== undefined) note(nodeId, findProblem(hello, self));
     },
-    onRefused: (nodeId, { code, text, proven }) => {
-      const isMember = code === refusalCode.otherCluster || code === refusalCode.differentSettings;
-      missing.set(nodeId, proven && isMember ? belongsToCluster : text);
-      if (proven) finish();
-    },
+    onRefused: (nodeId, { code, text }) => note(nodeId, memberCodes.has(code) ? isMember : text),
     log: () => undefined,
   });
   await new Promise<void>((resolve) => {
@@ -55,19 +53,40 @@ export async function confirmNewNodes(first: FirstNode): Promise<void> {
     transport.setPeers(others);
   });
   await transport.close();
-  if (missing.size > 0) throw notNew(missing, first);
+  const problems = others.flatMap(({ nodeId, address }) => {
+    const problem = answers.has(nodeId) ? answers.get(nodeId) : 'it is not reachable';
+    return problem === undefined ? [] : [`node ${nodeId} at ${address}: ${problem}`];
+  });
+  if (problems.length === 0) return;
+  const advice = [...answers.values()].includes(isMember) ? [ifCluster] : [ifCluster, ifNew];
+  throw new FencepostError('BAD_OPTION', [problems.join('; '), ...advice].join('. '));
 }
 
-const belongsToCluster = 'it belongs to a cluster, or has --join yes';
+const isMember = 'it belongs to a cluster, or has --join yes';
 
-/** Members refuse the cluster id, and nodes without data neither join nor create a cluster. */
-function helloOf({ clusterId, nodeId, peers }: FirstNode): PeerHello {
+const memberCodes = new Set<string>([
+  refusalCode.otherCluster,
+  refusalCode.usedIncarnation,
+  refusalCode.notGranted,
+  refusalCode.notReady,
+]);
+
+const ifCluster =
+  'If the cluster already exists, this folder would become a second one: ' +
+  `move it aside, ${restartAdvice}`;
+
+const ifNew =
+  'If the cluster is new, its other nodes must be running, and this command needs their --peers, ' +
+  'secret and TLS settings';
+
+/** Members refuse this hello. It makes nodes without data neither join nor create a cluster. */
+function helloOf({ clusterId, nodeId, partitionCount, peers }: FirstNode): PeerHello {
   return {
     clusterId,
     nodeId,
     incarnation: firstIncarnation,
     protocolVersions,
-    partitionCount: 0,
+    partitionCount,
     peers: sortedPeers(peers),
     clientAddress: '',
     waiting: { claim: newClaim(), mayFound: false, founding: '', tokensAbove: undefined },
@@ -76,18 +95,8 @@ function helloOf({ clusterId, nodeId, peers }: FirstNode): PeerHello {
 
 function findProblem(hello: PeerHello, self: PeerHello): string | undefined {
   const { mayFound = false, founding = '' } = hello.waiting ?? {};
-  if (!mayFound || founding !== '') return belongsToCluster;
-  const asked = { ...self, partitionCount: hello.partitionCount };
-  return haveSameSettings(hello, asked) ? undefined : differenceOf(hello, asked);
-}
-
-function notNew(missing: ReadonlyMap<number, string>, { peers }: FirstNode): FencepostError {
-  const problems = [...missing].map(
-    ([id, problem]) => `node ${id} at ${peers.get(id)}: ${problem}`,
-  );
-  const advice = [...missing.values()].includes(belongsToCluster)
-    ? 'This folder would become a second cluster that grants the same locks'
-    : 'Start the other nodes first, with new data folders, and pass their --peers, secret and ' +
-      'TLS settings to this command';
-  return new FencepostError('BAD_OPTION', `${problems.join('; ')}. ${advice}`);
+  if (!mayFound || founding !== '') return isMember;
+  // A node without `--partitions` can join any cluster.
+  const joining = { ...hello, partitionCount: hello.partitionCount || self.partitionCount };
+  return haveSameSettings(joining, self) ? undefined : differenceOf(joining, self);
 }

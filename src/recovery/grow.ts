@@ -36,8 +36,7 @@ export async function grow(folder: string, cluster: ClusterOptions): Promise<boo
     const what = `--peers must list this node as node ${identity.nodeId}, and the new nodes`;
     throw new FencepostError('BAD_OPTION', what);
   }
-  await confirmNewNodes({ ...cluster, nodeId: identity.nodeId, clusterId: identity.clusterId });
-  await withStore({ folder }, (store) => convert(store, peers));
+  await withStore({ folder }, (store) => convert(store, cluster));
   return true;
 }
 
@@ -45,12 +44,14 @@ export async function grow(folder: string, cluster: ClusterOptions): Promise<boo
  * A single node ignores the members in its checkpoints, so the folder remains that of a single node
  * until the last write, also after a crash.
  */
-async function convert(store: Store, peers: ReadonlyMap<number, string>): Promise<void> {
-  const { nodeId, incarnation } = store.identity;
+async function convert(store: Store, cluster: ClusterOptions): Promise<void> {
+  const { clusterId, nodeId, incarnation } = store.identity;
   if (store.recovered.size < 2) {
     const what = 'the first start of this node was interrupted: start and stop it once';
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
   }
+  const partitionCount = store.recovered.size - 1;
+  await confirmNewNodes({ ...cluster, clusterId, nodeId, partitionCount });
   const configuration = { ...noMembers, voters: [replicaOf(nodeId, incarnation)] };
   for (const [partition, recovered] of store.recovered) {
     const { checkpoint } = recovered;
@@ -60,5 +61,5 @@ async function convert(store: Store, peers: ReadonlyMap<number, string>): Promis
     const meta = encodeCheckpointMeta({ configuration, keyspace: stored?.keyspace });
     await store.checkpoint({ partition, index, term, timeMs, meta, changes: [] });
   }
-  await store.setPeers(peers);
+  await store.setPeers(cluster.peers);
 }

@@ -62,6 +62,12 @@ test.each([
 
 test('a folder that a member created without its flags is not grown', async () => {
   group = await NodeGroup.start({ partitionCount: 2 });
+  await group.addPlace(4);
+  await (await group.start(4, [])).end('SIGTERM');
+  const beside = await grow(4, '--peers', group.peers([1, 2, 3]));
+  expect(beside).toMatchObject({ code: 64, stderr: expect.stringContaining('move it aside') });
+  expect(beside.stderr).not.toContain('not reachable');
+  group.places.delete(4);
   await group.end(1, 'SIGKILL');
   rmSync(group.place(1).folder, { recursive: true });
   await group.start(1, single);
@@ -77,7 +83,7 @@ test('a folder that a member created without its flags is not grown', async () =
   await Promise.all([2, 3].map((id) => group.end(id, 'SIGKILL')));
   expect(await grow(1, '--peers', group.peers())).toMatchObject({
     code: 64,
-    stderr: expect.stringMatching(/node 2 at .*not reachable.*Start the other nodes first/),
+    stderr: expect.stringMatching(/node 2 at .*not reachable.*If the cluster already exists/),
   });
   for (const id of [2, 3]) rmSync(group.place(id).folder, { recursive: true });
   launchOthers((id) => [...group.foundingFlags(id), '--join', 'yes']);
@@ -116,4 +122,15 @@ test('mistakes change nothing, and the errors name the way that keeps the data',
   expect((await grow(1, ...peers)).stdout).toContain('now belongs to node 1');
   expect((await grow(1, ...peers)).stdout).toContain('already belongs');
   expect((await grow(1, '--peers', '1=a:1,2=b:1')).stderr).toContain('--moved yes');
+});
+
+test('new nodes with another number of partitions are noticed before the change', async () => {
+  group = await NodeGroup.choose({ partitionCount: 4 });
+  await fillSingleNode();
+  launchOthers();
+  await group.end(1, 'SIGTERM');
+  expect(await grow(1, '--peers', group.peers())).toMatchObject({
+    code: 64,
+    stderr: expect.stringContaining('--partitions is 4 there, 2 here'),
+  });
 });

@@ -41,9 +41,8 @@ afterAll(async () => {
   fs.rmSync(folder, { recursive: true, force: true });
 });
 
-/** Step 0 is the text before the first one. */
-function blocksOf(step: number): readonly string[] {
-  const start = step === 0 ? '# ' : `${step}. `;
+function blocksOf(step: number | string): readonly string[] {
+  const start = typeof step === 'string' ? step : `${step}. `;
   const section = page.split(/^## /m).find((each) => each.startsWith(start)) ?? '';
   return [...section.matchAll(/```\w+\n(.*?)```/gs)].map(([, block = '']) => block);
 }
@@ -127,11 +126,11 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
 test.skipIf(!isLinux)('a single node grows into it with its locks and tokens', async () => {
   await Promise.all(nodes.map((node) => node.end('SIGKILL')));
   for (const id of [1, 2, 3]) fs.rmSync(here('/var/lib/fencepost', id), { recursive: true });
-  const single = await startServer({ dataFolder: here('/var/lib/fencepost') });
+  const single = await startServer({ dataFolder: join(folder, 'data') });
   const token = await askOnce(single, ['KLOCK', 'app:held', 'worker', '600000'], 30_000);
   await single.stop();
   nodes.push(startUnit(2), startUnit(3));
-  await paste(here(blocksOf(0).join('')));
+  await paste(here(blocksOf('Keep the data').join('')));
   nodes.push(startUnit(1));
   const held = 'fencepost call KEXTEND app:held worker 1000';
   const output = await paste(`${here(blocksOf(3).join(''))}${held}`);
