@@ -115,7 +115,7 @@ export function clientOptions(
   const nodes = hasAddress ? listed : splitNodes(nodesVariable);
   const urls = nodes.filter((node) => node.includes('://')).map(parseRedisUrl);
   const withPort = (node: string) =>
-    /(^|:)\d+$|:\/\//.test(node) ? node : `${node}:${ownPort(flags)}`;
+    /(^|:)\d+(\/\d+)?$|:\/\//.test(node) ? node : `${node}:${ownPort(flags)}`;
   const usesOwnPassword = flags.requirepassFile !== undefined || !urls.some((url) => url.password);
   const userVariable = urls.some((url) => url.username) ? undefined : process.env.FENCEPOST_USER;
   return {

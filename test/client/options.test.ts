@@ -400,4 +400,6 @@ test('a port without a host is refused', () => {
 test('host:port can name a database, like a URL', () => {
   const { addresses, loginOf } = readSettings('[::1]:7380/2', '');
   expect([addresses, loginOf('[::1]:7380').database]).toEqual([['[::1]:7380'], 2]);
+  const fromFlag = readSettings(clientOptions({ url: '127.0.0.1:7380/2' }), '');
+  expect(fromFlag.loginOf('127.0.0.1:7380').database).toBe(2);
 });

@@ -80,7 +80,9 @@ function noteOtherDatabases(masters: readonly Master[], database: number, report
 async function copyFrom({ server, info }: Master, job: Job): Promise<ReadonlySet<string>> {
   const { patterns, database, target, report } = job;
   const keyCount = databasesOf(info).find((each) => each.database === database)?.keys ?? 0;
-  report.showProgress(`scanning ${keyCount} keys in database ${database} of ${addressOf(server)}`);
+  report.showProgress(
+    `scanning ${keyCount} key(s) in database ${database} of ${addressOf(server)}`,
+  );
   const source = new Source({ ...server, login: { ...server.login, database } }, info);
   try {
     for await (const group of source.read(patterns)) {

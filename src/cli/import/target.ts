@@ -72,7 +72,8 @@ export class Target {
       return await this.#write(copy);
     } catch (failure) {
       if (!(failure instanceof ReplyError) || affectsAllKeys(failure)) throw failure;
-      return skipped(copy.key, 'refused', `Fencepost: ${failure.message.split(' script: ')[0]}`);
+      const reason = failure.message.replace(/ script: [0-9a-f]{40}.*/s, '');
+      return skipped(copy.key, 'refused', `Fencepost: ${reason}`);
     }
   }
 

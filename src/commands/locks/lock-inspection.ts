@@ -71,7 +71,8 @@ export const kget: Command = {
     if (args.length !== 2 && args.length !== 4 && !needsClaim) return wrongArity('kget');
     if (asciiUpper(option) !== 'OWNER' && !needsClaim) return SYNTAX_ERROR;
     const lease = context.keyspace.read(context.db, key);
-    if (lease === undefined || (needsClaim && !isClaimed(lease))) return NULL;
+    if (lease === undefined) return NULL;
+    if (needsClaim && lease.type !== 'holders' && !isClaimed(lease)) return NULL;
     if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
     const hold = findHold(lease, owner);
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));

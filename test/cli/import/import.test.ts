@@ -38,7 +38,7 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     const patterns = ['--match', 'a:*', '--match', 'b:*'];
     const first = await run(...patterns);
     expect(first).toMatchObject({ code: 0, summary: { isComplete: true, copied: 8 } });
-    expect(first.stderr).toContain('scanning 9 keys in database 0');
+    expect(first.stderr).toContain('scanning 9 key(s) in database 0');
     const reads = ['GET a:s', 'HGETALL a:h', 'LRANGE a:l 0 -1', 'SMEMBERS a:t', 'GET a:empty'];
     reads.push('ZRANGE a:z 0 -1', 'ZCOUNT a:z 0.1 0.1', 'ZCOUNT a:z inf inf', 'PTTL a:z');
     expect(await say(fencepost, ...reads)).toEqual(await say(redis, ...reads));
