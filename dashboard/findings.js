@@ -17,6 +17,7 @@ const titles = {
   'no-expiry': 'Lock without an expiry',
   'close-call': 'Close call',
   'redlock-without-quorum': 'Redlock without a quorum',
+  'outvoted-release': 'Outvoted release',
 };
 
 /**

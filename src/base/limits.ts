@@ -440,6 +440,8 @@ export const limits = {
    */
   lockEventCountMax: 100,
   lockHistoryBytesMax: 16 * 1024 * 1024,
+  /** The number of slots in a node's `RecentReleases`, of 24 bytes each. */
+  recentReleaseCountMax: 65_536,
   /** Maximum size of the events that wait for the disk of the audit log. */
   auditQueueBytesMax: 16 * 1024 * 1024,
   /** Size at which the audit log starts a new file, and the number of files to keep. */
@@ -469,8 +471,8 @@ export const limits = {
   /** Shortest time to live of these locks. Their node extends them three times in this time. */
   sessionLockMsMin: 1_000,
   /**
-   * Shorter values never count as unique owners (`keyspace/votes.ts`). The shortest random owner
-   * that a common library creates (`uniqid` in PHP) has this length.
+   * Shorter values never count as unique owners (`commands/locks/votes.ts`). The shortest random
+   * owner that a common library creates (`uniqid` in PHP) has this length.
    */
   uniqueOwnerBytesMin: 13,
   /** Longer values don't count either, because the owner is part of the name of its votes. */
@@ -479,8 +481,12 @@ export const limits = {
   uniqueKeyBytesMax: 13_000,
   /** A unique owner must be among this many last arguments of a command or script. */
   ownerArgumentCountMax: 16,
-  /** Minimum time for which votes are kept, so that a release that is sent again still succeeds. */
+  /** Minimum time for which votes are kept, so that they still count when slow nodes catch up. */
   votesMsMin: 30_000,
+  /** Maximum number of other members of a sorted set that count as part of an owner's hold. */
+  markerCountMax: 4,
+  /** The doctor reports a lease that outlasts its owner's last request by this long. */
+  outvotedReportMs: 3_000,
   /** Maximum number of locks for which a leader remembers the last request (`RedlockDetector`). */
   refusedLockCountMax: 256,
   /** Longer values are taken for data, and not for the random owner of a lock. */

@@ -60,6 +60,7 @@ export class TimeLimit implements Meter {
   #startCpuMs = 0;
   #callCount = 0;
   #trialMicros = Number.POSITIVE_INFINITY;
+  #isAttempt = false;
 
   constructor({ nowMs, cpuMs, limitMs }: TimeLimitOptions) {
     this.#nowMs = nowMs;
@@ -83,7 +84,7 @@ export class TimeLimit implements Meter {
 
   /** Runs an action that others can see, such as logging. A trial postpones it until `count`. */
   whenCounted(action: () => void): void {
-    if (this.isTrial) this.#postponed.push(action);
+    if (this.isTrial || this.#isAttempt) this.#postponed.push(action);
     else action();
   }
 
@@ -91,6 +92,27 @@ export class TimeLimit implements Meter {
   count(): void {
     this.#trialMicros = Number.POSITIVE_INFINITY;
     if (this.#postponed.length > 0) for (const action of this.#postponed.splice(0)) action();
+  }
+
+  /** Whether the running command may be undone although its unit counts. */
+  get isAttempt(): boolean {
+    return this.#isAttempt;
+  }
+
+  /** Postpones actions also outside a trial. Returns the number of earlier ones. */
+  beginAttempt(): number {
+    this.#isAttempt = true;
+    return this.#postponed.length;
+  }
+
+  /** Forgets all postponed actions except for the first `count`. */
+  discardPostponed(count: number): void {
+    this.#postponed.length = count;
+  }
+
+  endAttempt(): void {
+    this.#isAttempt = false;
+    if (!this.isTrial) this.count();
   }
 
   /** Lets the unit take so many more steps on any machine. It doesn't extend a trial. */

@@ -11,10 +11,13 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 12, current: 13 };
+export const protocolVersions: VersionRange = { oldest: 12, current: 14 };
 
 /** The first protocol version whose leaders count the votes of unique owners. */
 export const votesVersion = 13;
+
+/** The first protocol version whose leaders find the first vote of a lease in its grant. */
+export const firstVoteVersion = 14;
 
 /** The first protocol version whose nodes report their health to each other. */
 export const healthVersion = 13;

@@ -81,7 +81,6 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Whether `work` has stopped because of `#mustPause`. */
   #isPaused = false;
   #isReadingPaused = false;
-  #inputEnded = false;
   #receivedBytes = 0;
   /** Undefined unless requests have had to wait since the last turn. */
   #arrivals: Arrivals | undefined;
@@ -175,7 +174,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
 
   /** The client has ended its side of the connection. It still gets all its replies. */
   endInput(): void {
-    this.#inputEnded = true;
+    this.share.hasInputEnded = true;
     this.share.isLeaving = true;
     this.#queueFlush();
     if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();
@@ -232,7 +231,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
 
   push(reply: Reply): void {
     // A client that has ended its input still reads, also the messages that it has published.
-    if (this.#state !== 'open' && !(this.#state === 'closing' && this.#inputEnded)) return;
+    if (this.#state !== 'open' && !(this.#state === 'closing' && this.share.hasInputEnded)) return;
     this.#replies.add(reply, true);
     // The message overtakes the reply of a command that waits; see `Replies`.
     if (this.share.hasOpenWait) this.#queueFlush();
@@ -437,7 +436,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     else if (!this.share.isLeaving) this.#resumeReading();
     else {
       this.closeAfterReply();
-      this.#services.router?.waits.stop(this.share, this.#inputEnded);
+      this.#services.router?.waits.stop(this.share, this.share.hasInputEnded);
     }
   }
 
@@ -489,7 +488,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #finishRequests(): void {
     const { violation } = this.#parser;
     if (violation !== undefined) this.#rejectViolation(violation);
-    else if (this.#inputEnded) this.closeAfterReply();
+    else if (this.share.hasInputEnded) this.closeAfterReply();
     else this.#resumeReading();
   }
 
@@ -526,7 +525,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.#state = 'ended';
     // After a malformed request the client may still be writing. It gets time to read the error;
     // `SessionRegistry.sweep` limits that time.
-    const mayStillWrite = this.#discardableBytes > 0 && !this.#inputEnded;
+    const mayStillWrite = this.#discardableBytes > 0 && !this.share.hasInputEnded;
     this.#socket.end(() => {
       if (!mayStillWrite) this.close('closed by the client');
     });

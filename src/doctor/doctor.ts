@@ -5,6 +5,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
 import type { LockEvent } from '../keyspace/lock-history.ts';
 import type { Change, LockWatcher, Observation, SetCondition } from '../keyspace/lock-watcher.ts';
+import { clientOf, findAcquirer } from './client.ts';
 import { type Call, ClientRequest, type DoctorState } from './client-request.ts';
 import {
   type CommandRunner,
@@ -13,7 +14,7 @@ import {
   isRoutine,
   noteExpiry,
 } from './examination.ts';
-import type { DoctorEvent } from './finding.ts';
+import type { DoctorEvent, Finding } from './finding.ts';
 import { Groups } from './groups.ts';
 import { guardChange, guardSet, type Withheld } from './guard.ts';
 import { Lapses } from './lapses.ts';
@@ -21,7 +22,7 @@ import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
 import { isExclusive, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
-import type { RedlockProblem } from './wording.ts';
+import { messageOf, outvotedSentence, type RedlockProblem } from './wording.ts';
 
 /** The parts of the server that a doctor uses. */
 export interface DoctorHost {
@@ -169,6 +170,36 @@ export class Doctor implements LockWatcher, DoctorState {
     }
   }
 
+  get observationCount(): number {
+    return this.#observations.length;
+  }
+
+  forgetObservations(count: number): void {
+    this.#observations.length = count;
+  }
+
+  /** Reports a lease that votes have kept past the log time at which its owner wanted it to end. */
+  reportOutvoted(keyspace: Keyspace, lease: Lease, sinceMs: number): void {
+    const acquirer = findAcquirer(lease);
+    if (acquirer === undefined) return;
+    const { db, key } = lease;
+    const client = clientOf(acquirer);
+    const lateMs = Math.round(keyspace.nowMs - sinceMs);
+    const finding: Finding = {
+      kind: 'outvoted-release',
+      db,
+      key,
+      client,
+      atMs: Math.floor(this.#wallMs()),
+      lateMs,
+      isOverlap: false,
+      isGuarded: false,
+      message: messageOf(key, [outvotedSentence(acquirer, lateMs)]),
+    };
+    const note = { db, key, client, isWithheld: false, finding };
+    keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+  }
+
   isCacheFill(key: ByteString): boolean {
     if (this.#work === undefined || this.#keyspace === undefined) return false;
     return this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs);
@@ -238,7 +269,7 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 }
 
-/** A request may run several times, or change a lease several times. The first time counts. */
+/** A request may change a lease several times. The first time counts. */
 function withoutRepeats<Seen extends Observation | Withheld>(
   all: readonly Seen[],
 ): readonly Seen[] {

@@ -8,6 +8,7 @@ export const findingKinds = [
   'no-expiry',
   'redlock-without-quorum',
   'close-call',
+  'outvoted-release',
 ] as const;
 
 export type FindingKind = (typeof findingKinds)[number];

@@ -24,6 +24,9 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'Until the client does so, --max-ttl limits how long the lock stays.',
   'redlock-without-quorum':
     'Give the library one address, or see docs/clients.md#redlock-libraries for a list of nodes.',
+  'outvoted-release':
+    'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
+    'library a list of all nodes, or see docs/clients.md#a-lock-that-stays.',
   'close-call': 'Give the lease more time, or extend it earlier.',
 };
 
@@ -98,6 +101,14 @@ export function closeCallSentence(
 ): string {
   const left = `${durationOf(leftMs)} of its ${durationOf(lengthMs)} lease left`;
   return `${nameOf(client)} ${verbs[action]} with ${left}.`;
+}
+
+export function outvotedSentence(holder: Client, lateMs: number): string {
+  return (
+    `it is still held ${durationOf(lateMs)} after a request with the owner of ${nameOf(holder)} ` +
+    'should have ended it. That owner has used several nodes, and may still rely on an ' +
+    'acquisition through another one, so the lock can stay until it expires.'
+  );
 }
 
 const atSeveralNodes =

@@ -239,7 +239,7 @@ function readTicket(reader: ByteReader): Ticket {
   return { term: reader.varint(), sequence: reader.varint(), sinceMs: reader.varint() };
 }
 
-const callerFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4 } as const;
+const callerFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4, isAbandoned: 8 } as const;
 
 function writeCaller(caller: Caller): void {
   const { name, account, noTouch, author, protocol } = caller;
@@ -249,7 +249,8 @@ function writeCaller(caller: Caller): void {
   writer.u8(
     (noTouch ? callerFlags.noTouch : 0) |
       (author === '' ? 0 : callerFlags.hasAuthor) |
-      (isRestricted ? callerFlags.isRestricted : 0),
+      (isRestricted ? callerFlags.isRestricted : 0) |
+      (caller.isAbandoned === true ? callerFlags.isAbandoned : 0),
   );
   if (author !== '') writer.string(author);
   if (isRestricted) writer.string(account.name);
@@ -314,7 +315,8 @@ function readCaller(reader: ByteReader): Caller {
   const author = (flags & callerFlags.hasAuthor) === 0 ? '' : reader.string();
   let account = user.name === UNLIMITED.name ? UNLIMITED : { ...UNLIMITED, name: user.name };
   if ((flags & callerFlags.isRestricted) !== 0) account = deletedAccount(reader.string());
-  return { peerAddress, name, account, protocol: readProtocol(reader), noTouch, author };
+  const caller = { peerAddress, name, account, protocol: readProtocol(reader), noTouch, author };
+  return (flags & callerFlags.isAbandoned) === 0 ? caller : { ...caller, isAbandoned: true };
 }
 
 function readCommand(reader: ByteReader): ForwardedCommand {

@@ -3,12 +3,13 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
+import { isHeldBy, mayBeUnique } from '../commands/locks/levels.ts';
+import { findTally } from '../commands/locks/vote-record.ts';
 import type { RedlockReport } from '../doctor/doctor.ts';
 import type { RedlockProblem } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
-import { isHeldBy, mayBeUnique } from '../keyspace/votes.ts';
 import type { Reply } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 
@@ -113,12 +114,13 @@ function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
 
 function findProblem(
   { keyspace, protocolVersion }: PartitionContext,
-  { db, key }: Lease,
+  lease: Lease,
   owner: ByteString,
 ): RedlockProblem | undefined {
   if (!mayBeUnique(owner)) return 'short-owner';
   // Both nodes have a vote, perhaps from an earlier attempt.
-  if (keyspace.findVotes({ db, key, owner }) !== undefined) return undefined;
+  const { db, key } = lease;
+  if (findTally(keyspace, { db, key, owner }, lease) !== undefined) return undefined;
   return protocolVersion < votesVersion ? 'old-members' : 'no-setting';
 }
 

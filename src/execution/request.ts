@@ -83,7 +83,7 @@ export class Request implements Waiter {
   readonly command: PartitionCommand | undefined;
   /** The memory that its arguments take. */
   readonly bytes: number;
-  readonly #work: Work | undefined;
+  #work: Work | undefined;
   #state: RequestState = 'new';
   #reply: Reply = NONE;
   #replyBytes = 0;
@@ -170,6 +170,13 @@ export class Request implements Waiter {
   onDone(listener: (reply: Reply) => void): this {
     this.#onDone = listener;
     return this;
+  }
+
+  /** Lets the leader know that the client has given up; see `routing/pauses.ts`. */
+  abandon(): void {
+    const { work } = this;
+    if (work.kind !== 'command' && work.kind !== 'transaction') return;
+    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true } };
   }
 
   /** Queues the request for its first attempt, or for another one after it took no effect. */

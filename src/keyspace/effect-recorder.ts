@@ -35,6 +35,16 @@ export interface RecorderOptions {
  */
 export type EffectListener = (effect: AppliedEffect, previous: Lease | undefined) => void;
 
+/** Changes how one request sees the keys of clients. */
+export interface KeyMask {
+  /** Returns the lease that the request sees instead of the real one. */
+  show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined;
+  /** Returns true if the change stays in the mask, and must not be recorded. */
+  takes(effect: AppliedKeyEffect): boolean;
+  /** Returns the request id for the grant of a string, which would otherwise be `id`. */
+  grantIdOf(key: ByteString, value: ByteString, id: ByteString): ByteString;
+}
+
 /** A point in the current turn to which `rollback` returns. */
 export type Savepoint = Pick<EffectRecorder, 'effectCount' | 'effectBytes' | 'lastToken'> & {
   readonly grownBytes: number;
@@ -60,6 +70,7 @@ export abstract class EffectRecorder {
   readonly history: LockHistory;
   /** Set by the partition, unless its keys are internal. */
   watcher: LockWatcher | undefined;
+  protected mask: KeyMask | undefined;
   protected readonly overlay: Overlay;
   protected readonly watches = new Watches();
   /** `lastToken` at the last savepoint, which precedes each command, script and transaction. */
@@ -99,6 +110,16 @@ export abstract class EffectRecorder {
     this.#caller = undefined;
     this.#requestId = '';
     if (this.missedKeys.length > 0) this.missedKeys.length = 0;
+  }
+
+  /** Runs a request that sees the keys through a mask. */
+  withMask<Result>(mask: KeyMask, run: () => Result): Result {
+    this.mask = mask;
+    try {
+      return run();
+    } finally {
+      this.mask = undefined;
+    }
   }
 
   /** The client of the current command; undefined outside commands. */
@@ -154,11 +175,6 @@ export abstract class EffectRecorder {
   /** Whether memory is full. Only changes that pass `fitsReserve` are then allowed. */
   get isFull(): boolean {
     return this.#grownBytes > this.#growthLimit.bytes;
-  }
-
-  /** Whether at least as much memory is left as the keyspace uses. */
-  protected get hasSpareMemory(): boolean {
-    return this.#growthLimit.bytes - this.#grownBytes >= this.byteCount;
   }
 
   protected get refusesUpdates(): boolean {
@@ -274,6 +290,8 @@ export abstract class EffectRecorder {
 
   /** @param held whether the key has a lease before the effect */
   protected add(effect: AppliedKeyEffect, held: boolean): void {
+    if (this.mask?.takes(effect) === true) return this.#dropCause();
+    if (effect.kind === 'put' && effect.minted) this.#lastToken = effect.lease.token;
     const { db, key } = keyOf(effect);
     this.#noteChange(db, key);
     this.push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
@@ -281,9 +299,10 @@ export abstract class EffectRecorder {
   }
 
   protected addUpdate({ resolved, edit, grownBytes }: UpdateEffects, held: boolean): void {
+    if (edit === undefined) return this.add(resolved, held);
+    if (this.mask?.takes(resolved) === true) return this.#dropCause();
     const { db, key, token } = resolved.lease;
     if (resolved.kind === 'put' && resolved.minted) this.#lastToken = token;
-    if (edit === undefined) return this.add(resolved, held);
     this.#noteChange(db, key);
     this.push(edit, key.length + bytesOfEdits(edit.edits));
     this.#grownBytes += grownBytes;
@@ -303,6 +322,14 @@ export abstract class EffectRecorder {
     this.#effects.push(effect);
     this.#effectBytes += textBytes + effectOverheadBytes;
     this.#grownBytes += textBytes + effectOverheadBytes;
+  }
+
+  /** Removes the effects that explain a change which isn't recorded after all. */
+  #dropCause(): void {
+    const effects = this.#effects;
+    const count = effects.findLastIndex(({ kind }) => kind !== 'actor' && kind !== 'force') + 1;
+    this.overlay.undo(effects, count);
+    effects.length = count;
   }
 
   /** Precedes the effect that changes a key. */

@@ -112,14 +112,18 @@ export function isRateLimit({ grant }: Granted): boolean {
  */
 export function grantedAtMs({ grant }: Granted): number {
   const space = grant.indexOf(' ');
-  if (space < 0) return 0;
-  let ms = 0;
-  for (let at = space + 1; at < grant.length; at += 1) {
+  return space < 0 ? 0 : numberAt(grant, space + 1);
+}
+
+/** Reads the digits up to the next space. */
+function numberAt(grant: PackedGrant, start: number): number {
+  let value = 0;
+  for (let at = start; at < grant.length; at += 1) {
     const digit = grant.charCodeAt(at) - 48;
     if (digit < 0) break;
-    ms = 10 * ms + digit;
+    value = 10 * value + digit;
   }
-  return ms;
+  return value;
 }
 
 /** Returns whether this client acquired the lease, on the same connection. */
@@ -170,6 +174,20 @@ const sessionMark = 's';
 
 /** The id of all other requests that acquire a lock only if it is free, such as SET NX. */
 export const claimId = 'n';
+
+/** Follows an empty id or `claimId`, and precedes the number of a node. */
+const nodeMark = 'v';
+
+/** Returns an id that also names the node through which the request has come. */
+export function idWithNode(id: ByteString, nodeId: number): ByteString {
+  return id + nodeMark + nodeId;
+}
+
+/** Returns the node that the id names, or 0. */
+export function nodeOfGrant({ grant }: Granted): number {
+  const at = grant.startsWith(claimId) ? claimId.length : 0;
+  return grant[at] === nodeMark ? numberAt(grant, at + 1) : 0;
+}
 
 /** Returns whether the lease was acquired as a lock, and not stored as a value. */
 export function isClaimed(granted: Granted): boolean {

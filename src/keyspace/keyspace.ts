@@ -14,7 +14,6 @@ import {
   encodeGrant,
   GrantCache,
   grantAfterUse,
-  grantedAtMs,
   hasImpliedExpiry,
   isClaimed,
   isGrantOf,
@@ -49,33 +48,9 @@ import {
 } from './lease.ts';
 import { type Change, changeOfExpiry, type SetCondition } from './lock-watcher.ts';
 import type { ScanRequest, ScanStep } from './overlay.ts';
-import { reserveUseOf } from './reserve.ts';
-import {
-  type Claim,
-  claimOfRecord,
-  decodeVotes,
-  dueMsOf,
-  encodeVotes,
-  isHeldBy,
-  isVoteRecord,
-  recordNameOf,
-  type Votes,
-  votesOfNewLease,
-} from './votes.ts';
+import { isInternalRecord, reserveUseOf } from './reserve.ts';
 
 export type KeyspaceOptions = ExpiryOptions & RecorderOptions;
-
-/** Changes how one request sees the keys; see `commands/locks/ballot.ts`. */
-export interface KeyMask {
-  /** Whether a key has appeared other than it is, so that the request may have to run again. */
-  readonly hasAlteredKeys: boolean;
-  /** Returns the lease that the request sees instead of the real one. */
-  show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined;
-  /** Called before the request stores a string. */
-  beforePut(db: number, key: ByteString, value: ByteString): void;
-  /** Returns true if the deletion of a shown lease must succeed without deleting anything. */
-  absorbsDelete(lease: Lease): boolean;
-}
 
 /**
  * The keyspace as a leader's commands see it: uncommitted changes (`overlay`) on top of the
@@ -91,7 +66,11 @@ export class Keyspace extends EffectRecorder {
   #horizonMs = 0;
   /** Log time, in seconds, at which this replica first ran commands. */
   #startSeconds = 0;
-  #mask: KeyMask | undefined;
+  /**
+   * Set by the partition. It may store an internal record again that is due, and returns whether it
+   * has.
+   */
+  renew: ((keyspace: Keyspace, record: Lease) => boolean) | undefined;
 
   constructor(committed: CommittedState, options: KeyspaceOptions) {
     super(committed, options);
@@ -146,12 +125,12 @@ export class Keyspace extends EffectRecorder {
     const options = { ...this.#options, counts, history, reportedUntilMs: 0 };
     const keyspace = new Keyspace(committed, options);
     keyspace.watcher = this.watcher;
+    keyspace.renew = this.renew;
     return keyspace;
   }
 
   /** Counts a request for a lock that is refused at once because the lock has this lease. */
   countRefusal(lease: Lease): void {
-    if (this.#mask?.hasAlteredKeys === true) return;
     this.history.counts.refusalCount += 1;
     this.watcher?.observe({ kind: 'refusal', lease });
   }
@@ -182,36 +161,17 @@ export class Keyspace extends EffectRecorder {
     else if (held) this.add({ kind: 'delete', db, key }, true);
   }
 
-  /** Runs a request that sees the keys through a mask. */
-  withMask<Result>(mask: KeyMask, run: () => Result): Result {
-    this.#mask = mask;
-    try {
-      return run();
-    } finally {
-      this.#mask = undefined;
-    }
+  /** Stores a record of the server itself in a hidden database. A new one uses up a token. */
+  putInternal(db: number, key: ByteString, value: ByteString, dueMs: number): void {
+    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
+    const fields = { db, key, type: 'string', value, ...expiry } as const;
+    const token = this.overlay.find(db, key)?.token;
+    if (token === undefined) return void this.#grant(fields, undefined, '');
+    this.add({ kind: 'put', lease: leaseOf({ ...fields, token, grant: '' }), minted: false }, true);
   }
 
-  /** Returns false if no key of the database has votes. */
-  mayHaveVotes(db: number): boolean {
-    return this.size(this.committed.hiddenDatabaseOf(db)) > 0;
-  }
-
-  findVotes(claim: Claim): Votes | undefined {
-    const record = this.peek(this.committed.hiddenDatabaseOf(claim.db), recordNameOf(claim));
-    return record && decodeVotes(record.value);
-  }
-
-  putVotes(claim: Claim, votes: Votes): void {
-    const db = this.committed.hiddenDatabaseOf(claim.db);
-    const key = recordNameOf(claim);
-    const record = this.peek(db, key);
-    // After a release through the only node, the record just answers a release that is sent again.
-    if (votes.held.length === 0 && votes.withdrawn.length === 1 && !this.hasSpareMemory) {
-      if (record !== undefined) this.add({ kind: 'delete', db, key }, true);
-    } else {
-      this.#storeVotes({ db, key }, record, votes);
-    }
+  deleteInternal(db: number, key: ByteString): void {
+    if (this.overlay.find(db, key) !== undefined) this.add({ kind: 'delete', db, key }, true);
   }
 
   /** Returns whether an earlier attempt of the current request created the lease. */
@@ -242,9 +202,15 @@ export class Keyspace extends EffectRecorder {
     return this.#find(db, key, 0);
   }
 
-  /** Returns whether the key holds a collection, which may have expired. Has no side effects. */
+  /** Like `peek`, but ignores the mask. */
+  peekUnmasked(db: number, key: ByteString, useSeconds = 0): Lease | undefined {
+    const stored = this.overlay.find(db, key, useSeconds);
+    return stored === undefined ? undefined : this.#expireIfDue(stored);
+  }
+
+  /** Returns whether the key holds a collection, which may have expired. */
   holdsCollection(db: number, key: ByteString): boolean {
-    return isCollection(this.overlay.find(db, key));
+    return isCollection(this.mask === undefined ? this.overlay.find(db, key) : this.peek(db, key));
   }
 
   /** Like `read`, but doesn't count as a use (TTL, EXISTS, TYPE, OBJECT). */
@@ -331,21 +297,12 @@ export class Keyspace extends EffectRecorder {
    * used the lease, so cancelling the request that acquired it no longer releases it.
    */
   setExpiry(lease: Lease, expiresAtMs: number): Lease {
-    const moved = leaseWithTerms(lease, this.#moveExpiry(lease, expiresAtMs));
-    this.#noteActor(lease);
-    this.#observe(lease, changeOfExpiry(lease, moved.expiresAtMs), moved.expiresAtMs);
-    this.addUpdate(
-      effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),
-      true,
-    );
-    return moved;
+    return this.#setTerms(lease, this.#moveExpiry(lease, expiresAtMs));
   }
 
-  /** Gives a lease the expiry back that it had before, if that was later, or has been removed. */
-  restoreExpiry(lease: Lease, { expiresAtMs, serverExpiresAtMs }: Lease): void {
-    if (expiresAtMs === NEVER || lease.expiresAtMs >= expiresAtMs) return;
-    const restored = leaseWithTerms(lease, { expiresAtMs, serverExpiresAtMs, grant: lease.grant });
-    this.add({ kind: 'set-expiry', lease: restored }, true);
+  /** Like `setExpiry`, for an expiry that already has its margin. */
+  setExactExpiry(lease: Lease, expiry: Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>): void {
+    this.#setTerms(lease, { ...expiry, grant: lease.grant });
   }
 
   /**
@@ -427,11 +384,9 @@ export class Keyspace extends EffectRecorder {
   delete(db: number, key: ByteString): boolean {
     const lease = this.find(db, key);
     if (lease === undefined) {
-      const isReal = this.#mask?.hasAlteredKeys !== true;
-      if (isReal) this.watcher?.observe({ kind: 'miss', db, key });
+      this.watcher?.observe({ kind: 'miss', db, key });
       return false;
     }
-    if (this.#mask?.absorbsDelete(lease) === true) return true;
     this.#noteActor(lease);
     this.#observe(lease, 'release');
     this.add({ kind: 'delete', db, key }, true);
@@ -573,20 +528,30 @@ export class Keyspace extends EffectRecorder {
   }
 
   #find(db: number, key: ByteString, useSeconds: number): Lease | undefined {
-    const stored = this.overlay.find(db, key, useSeconds);
-    const lease = stored === undefined ? undefined : this.#expireIfDue(stored);
-    return this.#mask === undefined ? lease : this.#mask.show(db, key, lease);
+    const lease = this.peekUnmasked(db, key, useSeconds);
+    if (this.mask === undefined || this.committed.isHidden(db)) return lease;
+    return this.mask.show(db, key, lease);
+  }
+
+  #setTerms(lease: Lease, terms: Omit<Hold, 'token'>): Lease {
+    const moved = leaseWithTerms(lease, terms);
+    this.#noteActor(lease);
+    this.#observe(lease, changeOfExpiry(lease, moved.expiresAtMs), moved.expiresAtMs);
+    this.addUpdate(
+      effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),
+      true,
+    );
+    return moved;
   }
 
   /** @param defaultId see `#newGrant` */
   #put(db: number, key: ByteString, value: ByteString, expiry: Expiry, defaultId = ''): Lease {
     const { expiresAtMs, serverExpiresAtMs, isImplied } = expiry;
-    this.#mask?.beforePut(db, key, value);
     const source = this.find(db, key);
     if (source !== undefined && !this.committed.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
-      const grant = this.#newGrant(defaultId);
+      const grant = this.#newGrant(this.mask?.grantIdOf(key, value, defaultId) ?? defaultId);
       if (source !== undefined) this.#observe(source, 'replace');
       return this.#grant(fields, source, isImplied ? markImpliedExpiry(grant, true) : grant);
     }
@@ -609,7 +574,6 @@ export class Keyspace extends EffectRecorder {
   ): Lease {
     const token = tokenOf(this.lastToken + 1);
     const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
-    this.lastToken = token;
     this.add({ kind: 'put', lease, minted: true }, replaced !== undefined);
     return lease;
   }
@@ -634,10 +598,11 @@ export class Keyspace extends EffectRecorder {
   /** Removes the holders whose time is over. Returns undefined if none is left. */
   #expireIfDue(lease: Lease): Lease | undefined {
     if (!isDue(lease, this.#horizonMs)) return lease;
-    if (isVoteRecord(this.committed, lease)) return this.#renewOrExpireVotes(lease);
     const { db, key, token } = lease;
+    const isInternal = isInternalRecord(this.committed, lease);
+    if (isInternal && this.renew?.(this, lease) === true) return this.overlay.find(db, key);
     if (hasExpired(lease, this.#horizonMs)) {
-      this.counts.expiredCount += 1;
+      if (!isInternal) this.counts.expiredCount += 1;
       const isOrdinary = lease.type !== 'holders' && !this.committed.isHidden(db);
       if (isOrdinary) this.watcher?.leaseExpired(lease);
       this.add({ kind: 'expire', db, key, token }, true);
@@ -645,39 +610,6 @@ export class Keyspace extends EffectRecorder {
     }
     this.#putHolders(lease, withoutExpired(lease, this.#horizonMs), false);
     return this.overlay.find(db, key);
-  }
-
-  /** Votes last as long as the lease of their owner, however that has been extended. */
-  #renewOrExpireVotes(record: Lease): Lease | undefined {
-    const { db, key, token } = record;
-    const claim = claimOfRecord(this.committed, record);
-    const votes = decodeVotes(record.value);
-    const lock = this.overlay.find(claim.db, claim.key);
-    if (lock !== undefined && isHeldBy(lock, claim.owner)) {
-      return this.#storeVotes(record, record, votes, this.#nowMs - grantedAtMs(lock));
-    }
-    // The lease may have ended only just now, and its owner may not know that yet.
-    if (!votes.isReleased && votes.held.length > 1) {
-      return this.#storeVotes(record, record, votesOfNewLease(votes, this.#nowMs));
-    }
-    this.add({ kind: 'expire', db, key, token }, true);
-    return undefined;
-  }
-
-  /** @param ageMs see `dueMsOf` */
-  #storeVotes(
-    { db, key }: Pick<Lease, 'db' | 'key'>,
-    record: Lease | undefined,
-    votes: Votes,
-    ageMs = 0,
-  ): Lease {
-    const dueMs = dueMsOf(votes, this.#nowMs, ageMs);
-    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
-    const fields = { db, key, type: 'string', value: encodeVotes(votes), ...expiry } as const;
-    if (record === undefined) return this.#grant(fields, undefined, '');
-    const lease = leaseOf({ ...record, ...fields });
-    this.add({ kind: 'put', lease, minted: false }, true);
-    return lease;
   }
 
   /** Precedes a change of a hold, so that its history can name another client that makes it. */

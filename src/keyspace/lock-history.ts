@@ -11,11 +11,12 @@ import {
   keyOf,
   leaseAfter,
 } from './effect.ts';
-import { grantedAtMs, holderOf, isRateLimit, packedGrantOf } from './grant.ts';
+import { grantedAtMs, holderOf, isRateLimit, nodeOfGrant, packedGrantOf } from './grant.ts';
 import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
 import { type Lease, leaseOfHold, NEVER, tokenOf } from './lease.ts';
 import type { LockWatcher } from './lock-watcher.ts';
+import { RecentReleases } from './recent-releases.ts';
 
 /** Who holds, or held, a lock. */
 interface RecordedHold extends Pick<Lease, 'db' | 'token' | 'grant'> {
@@ -96,6 +97,7 @@ export class LockCounts {
  */
 export class LockHistory {
   readonly counts = new LockCounts();
+  readonly releases = new RecentReleases();
   /** Whether the listener has already received the following changes. */
   isReplaying = false;
   readonly #bytesMax: number;
@@ -170,6 +172,9 @@ export class LockHistory {
       if (next === undefined || !isKept) {
         this.#push(key, holdOf(previous), endOf(effect), atMs);
         this.#watcher?.leaseEnded(previous, endOf(effect), false);
+        const isOwnRelease = effect.kind === 'delete' && this.#cause === undefined;
+        const nodeId = isOwnRelease ? nodeOfGrant(previous) : 0;
+        if (nodeId !== 0) this.releases.add(previous, nodeId, atMs);
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
       }
@@ -178,6 +183,7 @@ export class LockHistory {
     // The history doesn't record the grant of an ordinary lock.
     if (!isShared && next !== undefined && !isKept) {
       if (isCounted) this.counts.events.granted += 1;
+      if (nodeOfGrant(next) !== 0) this.releases.delete(next);
       if (this.#onEvent !== undefined) this.#report(next.key, holdOf(next), 'granted', atMs);
     }
   }

@@ -40,6 +40,10 @@ export interface LockWatcher {
   /** Called on the leader, before the change is committed. */
   leaseExpired(lease: Lease): void;
   observe(observation: Observation): void;
+  /** The number of observations of the running request. */
+  readonly observationCount: number;
+  /** Forgets all of them except for the first `count`, because the others were undone. */
+  forgetObservations(count: number): void;
   /** Returns whether a SET NX stores cached data, and acquires no lock. */
   isCacheFill(key: ByteString): boolean;
   /** If it is false, the following functions needn't be called. */

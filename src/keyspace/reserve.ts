@@ -4,7 +4,6 @@ import type { CommittedState } from './committed-state.ts';
 import { type Effect, isExtension, isKeyEffect, keyOf } from './effect.ts';
 import { isCollection, type Lease, NEVER } from './lease.ts';
 import type { Overlay } from './overlay.ts';
-import { isVoteRecord } from './votes.ts';
 
 /*
  * Above the memory limit, some memory is reserved for locks, so that a client that leaks keys can't
@@ -40,13 +39,13 @@ export function reserveUseOf(
   for (const effect of effects) {
     if (!isKeyEffect(effect) || effect.kind === 'delete' || effect.kind === 'expire') continue;
     const { db, key } = keyOf(effect);
-    // A release must not fail because of its votes. Each lease causes only one record.
-    if (isVoteRecord(committed, { db, key })) continue;
     // Check the final state, because a script may set the expiry after the value, or release the
     // lock again.
     const lease = overlay.find(db, key);
     if (lease === undefined || hasNotGrown(lease, committed.find(db, key), refusesUpdates))
       continue;
+    // A release must not fail because of its record. Each lease causes only one.
+    if (isInternalRecord(committed, lease)) continue;
     if (lease.expiresAtMs === NEVER) return 'other';
     if (isExtension(effect)) continue;
     if (lease.expiresAtMs > nowMs + limits.lockMsMax) return 'other';
@@ -56,6 +55,11 @@ export function reserveUseOf(
     use = 'lock';
   }
   return use;
+}
+
+/** Returns whether `Keyspace.putInternal` has stored a lease, and not a client. */
+export function isInternalRecord(committed: CommittedState, lease: Lease): boolean {
+  return lease.grant === '' && lease.expiresAtMs !== NEVER && committed.isHidden(lease.db);
 }
 
 /**

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
+import { renewRecord } from '../commands/locks/vote-record.ts';
 import { Doctor } from '../doctor/doctor.ts';
 import { isNote } from '../doctor/note.ts';
 import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
@@ -174,6 +175,7 @@ export class Partition {
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.doctor = new Doctor(options.partitionCount);
     if (!isInternal) this.#keyspace.watcher = this.doctor;
+    this.#keyspace.renew = (keyspace, record) => renewRecord(keyspace, record, this.doctor);
     this.#lostToken = options.lostToken;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;

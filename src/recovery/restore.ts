@@ -8,6 +8,7 @@ import { limits } from '../base/limits.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { describesMembers, firstIncarnation } from '../cluster/member-record.ts';
 import { fenceFloorKey } from '../commands/locks/fence.ts';
+import { isVoteRecord } from '../commands/locks/vote-record.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
 import { Draft } from '../keyspace/collections/collection.ts';
 import { isPackable, pack } from '../keyspace/collections/packed.ts';
@@ -25,7 +26,6 @@ import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
-import { isVoteRecord } from '../keyspace/votes.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
 import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';

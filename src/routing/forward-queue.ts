@@ -20,6 +20,7 @@ import { refuse, settleLost, timeOut } from './fate.ts';
 import { InFlight } from './in-flight.ts';
 import type { LeaderRoutes, Route } from './leader-routes.ts';
 import { OwnChain } from './own-chain.ts';
+import type { Pauses } from './pauses.ts';
 import type { Share } from './share.ts';
 
 export interface ForwardQueueOptions {
@@ -28,6 +29,7 @@ export interface ForwardQueueOptions {
   readonly gate: ScriptGate;
   readonly turn: Turn;
   readonly clock: WaitClock;
+  readonly pauses: Pauses;
   readonly routes: LeaderRoutes;
   /** The id of the last request that this node has sent, for any partition. */
   readonly ids: { last: number };
@@ -101,6 +103,8 @@ export class ForwardQueue {
   /** Whether `submit` would run the connection's next request within the call. */
   mayRunAtOnce(share: Share | undefined): boolean {
     const { id, ready } = this.context.partition;
+    const { pauses, turn } = this.#options;
+    if (pauses.isSettling(turn.nowMicros)) return false;
     return ready && !this.#isStalled && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 
@@ -123,11 +127,12 @@ export class ForwardQueue {
 
   /** Sends the request if another node leads. See `Chain.admit`. */
   admit(chain: OwnChain, request: Request): Admission {
-    const { execution, gate, routes } = this.#options;
+    const { execution, gate, routes, pauses, turn } = this.#options;
     const { partition } = this.context;
     if (partition.failed) return this.refuse(request, NO_LEADER);
     this.#isStalled ||= !this.#isOpen();
     if (this.#isStalled) return 'leader';
+    if (chain.share && !pauses.admit(request, chain.share, turn.nowMicros)) return 'leader';
     if (partition.ready) {
       if (execution.isRunning) return 'turn';
       return gate.mayRun(request, 0) ? 'runs' : 'leader';

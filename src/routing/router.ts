@@ -36,6 +36,7 @@ import { ConnectionLocks } from './connection-locks.ts';
 import { ForwardQueue } from './forward-queue.ts';
 import { LeaderRoutes } from './leader-routes.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
+import { Pauses } from './pauses.ts';
 import { retryPolicyOf } from './retry-policy.ts';
 import type { Client, Share, SharePool } from './share.ts';
 import { Transaction } from './transaction.ts';
@@ -79,6 +80,7 @@ export class Router {
   readonly #receiver: RequestReceiver;
   readonly #connectionLocks: ConnectionLocks;
   readonly #clock = new WaitClock();
+  readonly #pauses = new Pauses();
   #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
@@ -97,7 +99,8 @@ export class Router {
       clock,
     });
     const parts = { cluster, partitions, execution, gate, turn, clock };
-    const sending = { ...parts, routes: new LeaderRoutes(cluster), ids: { last: 0 } };
+    const routes = new LeaderRoutes(cluster);
+    const sending = { ...parts, pauses: this.#pauses, routes, ids: { last: 0 } };
     this.#options = options;
     this.#cluster = cluster;
     this.#partitions = partitions;
@@ -342,6 +345,7 @@ export class Router {
     this.waits.endLate();
     this.#connectionLocks.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
+    this.#pauses.tick(this.#options.turn.nowMicros);
     for (const queue of this.#queues) queue.tick();
     this.#receiver.tick();
     this.#execution.tick();

@@ -35,6 +35,8 @@ export class Share {
   wasSlow = true;
   /** Whether the connection sends no further requests, so that it no longer waits for keys. */
   isLeaving = false;
+  /** Whether the client has ended its side. It may have closed the connection, or still read. */
+  hasInputEnded = false;
   isClosed = false;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
   readonly #pool: SharePool;

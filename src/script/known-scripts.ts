@@ -23,12 +23,19 @@ export function findKnownScript(sha1: ByteString): KnownScript | undefined {
   return bySha1.get(sha1);
 }
 
+/** What is certain about the library that has sent a script. */
+export type Library =
+  /** It always creates a random owner itself. */
+  | 'unique'
+  /** In addition, it never uses an owner again after it has sent a release. */
+  | 'one-hold';
+
 /**
- * Returns whether this is a script of node-redlock 4 or 5, or of a fork. These libraries always
- * create a random owner themselves. The scripts of older versions are those of many other programs.
+ * Recognizes the scripts of node-redlock 4 and 5, and of their forks. Those of older versions are
+ * the scripts of many other programs.
  */
-export function isRedlockScript(sha1: ByteString): boolean {
-  return redlockSha1s.has(sha1);
+export function findLibrary(sha1: ByteString): Library | undefined {
+  return libraries.get(sha1);
 }
 
 /**
@@ -48,7 +55,7 @@ export type NativeScript = (
 export const replacedCommands = ['del', 'exists', 'get', 'pexpire', 'select', 'set'] as const;
 
 /** Counts the commands that the script would have called, for INFO. */
-interface CallCounter {
+export interface CallCounter {
   commandReplaced(name: (typeof replacedCommands)[number]): void;
 }
 
@@ -241,7 +248,8 @@ function positiveMs(text: ByteString): number | undefined {
   return ms;
 }
 
-const redlockScripts: readonly KnownScript[] = [
+/** Version 4 releases after each failed attempt, and keeps its owner for the next one. */
+const redlock4Scripts: readonly KnownScript[] = [
   {
     name: 'redlock 4.2.0: lock',
     sha1: 'e5a322e2634ef59a516e8ea150cb085afafee684',
@@ -257,6 +265,9 @@ const redlockScripts: readonly KnownScript[] = [
     sha1: '0f0f23b9048b36752b5be114f357ba083449f908',
     run: releaseAll,
   },
+];
+
+const redlock5Scripts: readonly KnownScript[] = [
   {
     name: 'redlock 5.0.0-beta.2: acquire',
     sha1: '96da70f7716f27d278a5218544df37fd8b0a5e4c',
@@ -289,10 +300,11 @@ const redlockScripts: readonly KnownScript[] = [
   },
 ];
 
-const redlockSha1s: ReadonlySet<ByteString> = new Set([
-  ...redlockScripts.map(({ sha1 }) => sha1),
+const libraries: ReadonlyMap<ByteString, Library> = new Map([
+  ...redlock4Scripts.map(({ sha1 }) => [sha1, 'unique'] as const),
   // The script with which redlock 4.0.0 acquires a lock. Votes then apply to all other scripts.
-  'd01fb69e6ecc8bad3ca9bacba9f4f9e96862313f',
+  ['d01fb69e6ecc8bad3ca9bacba9f4f9e96862313f', 'unique'],
+  ...redlock5Scripts.map(({ sha1 }) => [sha1, 'one-hold'] as const),
 ]);
 
 export const knownScripts: readonly KnownScript[] = [
@@ -386,7 +398,8 @@ export const knownScripts: readonly KnownScript[] = [
     sha1: '1cac51482acf5858da00f6d685d68f886cd6b6b2',
     run: compareAndPexpire,
   },
-  ...redlockScripts,
+  ...redlock4Scripts,
+  ...redlock5Scripts,
 ];
 
 const bySha1 = new Map(knownScripts.map((script) => [script.sha1, script]));

@@ -79,7 +79,9 @@ describe('the number of checks', () => {
     },
   );
 
-  test('is the same for a semaphore with 10 and 10,000 holders and waiting clients', () => {
+  test('is the same for a semaphore with 10 and 10,000 holders and waiting clients', {
+    tags: 'nightly',
+  }, () => {
     const [few, many] = [10, 10_000].map((count) => {
       const locks = new Locks();
       const acquire = (owner: string): string => `KLOCK a ${owner} ${WAIT} LIMIT ${count}`;

@@ -1,96 +1,123 @@
 import type { Edit, Mutant } from './mutant.ts';
 
-const votes = 'src/keyspace/votes.ts';
+const votes = 'src/commands/locks/votes.ts';
 const ballot = 'src/commands/locks/ballot.ts';
-const keyspace = 'src/keyspace/keyspace.ts';
+const record = 'src/commands/locks/vote-record.ts';
 
-function mutant(name: string, breaks: string, edit: Edit, nodes = 3): Mutant {
+/** The simulator has to find these, also during crashes and partitions. */
+function simulated(name: string, breaks: string, edit: Edit, nodes = 3): Mutant {
   return { name, breaks, edits: [edit], nodes, catcher: 'redlock' };
 }
 
+/** These need the habits of a real library, or a comparison with one server. */
+function compared(name: string, breaks: string, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], catcher: 'comparison' };
+}
+
+const majority = 'isList && !wish.isFinal ?';
+const rank = 'const rank = nodes.length >> 1;';
+
 /** Mutants for the rules of docs/design/votes.md. */
 export const voteMutants: readonly Mutant[] = [
-  mutant('no-further-vote', 'a lock refuses its own owner through another node', {
+  simulated('no-further-vote', 'a lock refuses its own owner through another node', {
     file: ballot,
-    from: 'return held.length > 0 && !held.includes(this.#options.nodeId);',
-    to: 'return false;',
-  }),
-  mutant('two-votes-per-node', 'a second acquisition through the same node succeeds', {
-    file: ballot,
-    from: 'return held.length > 0 && !held.includes(this.#options.nodeId);',
-    to: 'return held.length > 0;',
-  }),
-  mutant('any-release-ends', 'any release ends the lease', {
-    file: votes,
-    from: 'return held.length > withdrawn.length;',
-    to: 'return false;',
-  }),
-  mutant('last-release-ends', 'the lease stays until its last vote is released', {
-    file: votes,
-    from: 'return held.length > withdrawn.length;',
-    to: 'return held.length > 0;',
-  }),
-  mutant(
-    'two-of-five-hold',
-    'two votes keep the lease of a list of five',
-    { file: votes, from: 'return held.length > withdrawn.length;', to: 'return held.length > 1;' },
-    5,
-  ),
-  mutant('votes-end-with-lease', 'the remaining votes end with the lease', {
-    file: votes,
-    from: 'nowMs <= votes.keptUntilMs ? votes.kept : []',
-    to: '[]',
-  }),
-  mutant('expired-votes-kept', 'the votes of an expired lease count for the next one', {
-    file: votes,
-    from: 'nowMs <= votes.keptUntilMs ? votes.kept : []',
-    to: 'votes.held',
-  }),
-  mutant('votes-kept-briefly', 'the remaining votes end before the lease would have expired', {
-    file: votes,
-    from: 'votes.kept.length > 0 ? votes.keptUntilMs : NEVER',
-    to: 'NEVER',
-  }),
-  mutant('votes-not-renewed', 'the votes end although their lease has been extended', {
-    file: keyspace,
-    from: 'isHeldBy(lock, claim.owner)',
+    from: '!hasVote(tally.votes, voter)',
     to: 'false',
   }),
-  mutant('vote-keeps-expiry', 'a further vote does not extend the lease', {
+  simulated('two-votes-per-node', 'a second acquisition through the same node succeeds', {
     file: ballot,
-    from: 'const usedNodes = usedNodesOf(votes);',
-    to: `const usedNodes = usedNodesOf(votes);
-      const earlierMs = Math.max(before.expiresAtMs, keyspace.nowMs);
-      if (appearance === 'free') keyspace.setExpiry(lease, earlierMs);`,
+    from: '!hasVote(tally.votes, voter)',
+    to: 'true',
   }),
-  mutant('late-request-shortens', 'a late acquisition or extension shortens the lease', {
+  simulated('any-release-ends', 'any release ends the lease', {
+    file: votes,
+    from: majority,
+    to: 'isList && !wish.isFinal && !isRelease ?',
+  }),
+  simulated('last-release-ends', 'the lease stays until its last vote is released', {
+    file: votes,
+    from: rank,
+    to: 'const rank = 0;',
+  }),
+  simulated(
+    'two-of-five-hold',
+    'two votes keep the lease of a list of five',
+    { file: votes, from: rank, to: 'const rank = Math.min(1, nodes.length >> 1);' },
+    5,
+  ),
+  simulated('votes-end-with-lease', 'the remaining votes end with the lease', {
+    file: votes,
+    from: 'return { ...votes, lease: NO_HOLD, isReleased,',
+    to: 'return { ...votes, nodes: mapHolds(votes.nodes, () => []), lease: NO_HOLD, isReleased,',
+  }),
+  simulated('votes-not-renewed', 'the votes end although their lease has been extended', {
+    file: record,
+    from: 'lease !== undefined && isHold(votes.lease)',
+    to: 'false',
+  }),
+  simulated('vote-keeps-expiry', 'a further vote does not extend the lease', {
+    file: votes,
+    from: 'return Math.max(asked, wish.onlyAddsVote',
+    to: 'return wish.onlyAddsVote ? current : Math.max(asked, wish.onlyAddsVote',
+  }),
+  simulated('extension-never-votes', 'an extension by a list of nodes adds no vote', {
+    file: votes,
+    from: 'const isCounted = isList ||',
+    to: 'const isCounted =',
+  }),
+  simulated('lost-lock-extended', 'an extension succeeds on the lease of a late acquisition', {
+    file: votes,
+    from: 'return nowMs < unawareUntilMs;',
+    to: 'return false;',
+  }),
+  simulated('later-release-fails', 'a release fails once another one has ended the lease', {
     file: ballot,
-    from: 'keyspace.restoreExpiry(lease, before);',
+    from: 'awaitsRelease(tally.votes, voter)',
+    to: 'false',
+  }),
+  simulated('resent-release-fails', 'a release fails if it is sent again through another node', {
+    file: 'src/keyspace/lock-history.ts',
+    from: 'this.releases.add(previous, nodeId, atMs);',
     to: ';',
   }),
-  mutant('extension-never-votes', 'an extension by a list of nodes adds no vote', {
-    file: ballot,
-    from: 'usedNodes.length > 1;',
-    to: 'false;',
-  }),
-  mutant('extension-always-votes', 'an extension by a client with one address adds a vote', {
-    file: ballot,
-    from: 'usedNodes.length > 1;',
-    to: 'true;',
-  }),
-  mutant('any-member-release-ends', 'any release removes an owner from a sorted set', {
-    file: ballot,
-    from: 'const isEarly = hasMajority(left) &&',
-    to: 'const isEarly = false &&',
-  }),
-  mutant('lost-lock-extended', 'an extension succeeds on the lease of a late acquisition', {
+  compared('late-request-shortens', 'a weaker request through one node shortens the lease', {
     file: votes,
-    from: 'return withdrawn.includes(nodeId) &&',
-    to: 'return false &&',
+    from: majority,
+    to: 'isList && !wish.isFinal && isRelease ?',
   }),
-  mutant('later-release-fails', 'a release fails once another one has ended the lease', {
+  compared('list-never-shortens', 'a majority cannot shorten the lease', {
     file: votes,
-    from: 'keptUntilMs, isReleased: true',
-    to: 'keptUntilMs, isReleased: false',
+    from: 'wish.onlyAddsVote ? current',
+    to: 'isList ? current',
+  }),
+  compared('one-address-outvoted', 'an extension through a second node makes its owner a list', {
+    file: votes,
+    from: '(wish.isAcquisition && hasOtherVote(votes, voter))',
+    to: 'hasOtherVote(votes, voter)',
+  }),
+  compared('late-acquisition-locks', 'an acquisition takes the lock after its list has released', {
+    file: ballot,
+    from: 'mayBeLate(votes, this.#voter)',
+    to: 'false',
+  }),
+  compared('abandoned-request-locks', 'an acquisition takes the lock after its client has left', {
+    file: 'src/routing/pauses.ts',
+    from: 'request.abandon();',
+    to: ';',
+  }),
+  compared('last-release-outvoted', 'a release of node-redlock 5 needs a majority', {
+    file: ballot,
+    from: "(library === 'one-hold' && !isHold(asked))",
+    to: 'false',
+  }),
+  compared('marker-ignored', 'a late request to read ends the write lock of Symfony', {
+    file: 'src/commands/locks/levels.ts',
+    from: 'isHeld && fits ? { ...claim, markers: all }',
+    to: 'isHeld && fits ? { ...claim, markers }',
+  }),
+  compared('late-vote-shortens', 'a late SET NX shortens the lease of one address', {
+    file: votes,
+    from: 'wish.onlyAddsVote ? current',
+    to: 'false ? current',
   }),
 ];

@@ -14,6 +14,7 @@ import { type GuardChecker, isCarelessKey, twinName } from './guard-checker.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import type { SentRequest } from './sim-socket.ts';
 import { check } from './violation.ts';
+import { redlockKeys } from './vote-checker.ts';
 
 export interface FindingCheckerOptions {
   readonly book: LeaseBook;
@@ -113,6 +114,11 @@ export class FindingChecker {
           ? this.#wasRepeated(finding, recent)
           : !countsVotes;
         return check(isTrue, 'Redlock lists that get votes cause no finding', describe);
+      }
+      case 'outvoted-release': {
+        const isHeld = recent.some(({ lease }) => lease !== undefined);
+        const hasVotes = redlockKeys.some((key) => key === finding.key);
+        return check(isHeld && hasVotes, 'an outvoted lease has votes, and stays', describe);
       }
       default:
         return assertNever(finding.kind);

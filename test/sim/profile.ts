@@ -127,6 +127,7 @@ export interface Knobs {
   readonly largeBytesInFlightMax: number;
   readonly peerLargeReplyQueueBytesMax: number;
   readonly peerReplyQueueBytesMax: number;
+  readonly lockHistoryBytesMax: number;
   readonly packedElementCountMax?: number;
   readonly votesMsMin?: number;
 }
@@ -273,6 +274,8 @@ function drawKnobs(prng: Prng): Knobs {
     largeBytesInFlightMax: prng.pick([4_000, 40_000]),
     peerLargeReplyQueueBytesMax: 12_000,
     peerReplyQueueBytesMax: 100_000,
+    // Every start of a node allocates a history, and a run has hundreds of starts.
+    lockHistoryBytesMax: 256 * 1024,
   };
 }
 

@@ -34,11 +34,13 @@ interface Job extends Claim {
   readonly used: Set<number>;
   /** It avoids nodes whose connection broke: on a new one, a request could overtake older ones. */
   readonly broken: Set<number>;
-  /** When each node read an acquisition that succeeded and hasn't been released since. */
-  readonly granted: Map<number, number>;
+  /** When each node read its last successful acquisition, and until when that is valid. */
+  readonly granted: Map<number, { readonly readAtMicros: number; readonly untilMicros: number }>;
   /** The nodes that have confirmed the successful attempt. */
   voters: ReadonlySet<number>;
   untilMicros: number;
+  /** Whether it has sent a release, after which an acquisition may be refused as late. */
+  hasReleased: boolean;
 }
 
 const ifOwner = (then: string): string =>
@@ -114,6 +116,7 @@ export class RedlockClient {
       granted: new Map(),
       voters: new Set(),
       untilMicros: 0,
+      hasReleased: false,
     };
     this.#job = job;
     if (hasOneAddress) this.#acquireThroughAny(job);
@@ -184,6 +187,7 @@ export class RedlockClient {
     const { prng, scheduler, checker } = this.#options;
     const ttlMs = job.sleeperTtlMs ?? prng.pick(ttlsMs);
     const sentAtMicros = scheduler.nowMicros;
+    if (action === 'extend') this.#askFor(job, ttlMs);
     const voters = new Set<number>();
     let isOpen = true;
     const decide = (hasQuorum: boolean): void => {
@@ -274,6 +278,14 @@ export class RedlockClient {
     return true;
   }
 
+  /** An extension may shorten the lease, as on Redis, even if it seems to fail. */
+  #askFor(job: Job, ttlMs: number): void {
+    const { checker, trust, scheduler } = this.#options;
+    job.untilMicros = Math.min(job.untilMicros, untilOf(ttlMs, scheduler.nowMicros));
+    checker.shortens(job, job.untilMicros);
+    trust.sent({ kind: 'extend', key: job.key, owner: job.owner, ttlMs }, scheduler.nowMicros);
+  }
+
   #leave({ key, owner }: Claim): void {
     const { checker, trust, scheduler } = this.#options;
     checker.leaves({ key, owner });
@@ -291,16 +303,19 @@ export class RedlockClient {
     }
     const isFirst = !job.used.has(nodeId);
     job.used.add(nodeId);
+    job.hasReleased ||= action === 'release';
     const args = this.#argsOf(job, action, `${ttlMs}`);
     connection.ask(args, (reply, span) => {
       this.#inFlight.set(nodeId, (this.#inFlight.get(nodeId) ?? 1) - 1);
       const isDone = outcomeOf(args, reply);
-      if (action === 'release') job.granted.delete(nodeId);
-      if (action === 'acquire' && isDone === false && isFirst) checker.refused(job, span);
+      if (action !== 'acquire') job.granted.delete(nodeId);
+      if (action === 'acquire' && isDone === false && isFirst && !job.hasReleased)
+        checker.refused(job, span);
       if (action === 'acquire' && isDone && job.key !== setKey) {
-        const readAtMicros = job.granted.get(nodeId);
-        if (readAtMicros !== undefined) checker.grantedTwice(job, { ...span, readAtMicros });
-        job.granted.set(nodeId, span.readAtMicros);
+        const { readAtMicros = 0, untilMicros = 0 } = job.granted.get(nodeId) ?? {};
+        if (span.answeredAtMicros < untilMicros)
+          checker.grantedTwice(job, { ...span, readAtMicros });
+        job.granted.set(nodeId, { ...span, untilMicros: untilOf(ttlMs, span.readAtMicros) });
         if (prng.oneIn(strikeOneIn)) strikeNow();
       }
       answered?.(isDone, span);
@@ -342,6 +357,7 @@ function outcomeOf(args: readonly string[], reply: Reply): boolean | undefined {
   if (reply.kind !== 'error') {
     return reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
   }
+  if (reply.text.startsWith('TRYAGAIN the lock was not acquired')) return false;
   answerOfError({ args }, reply.text);
   return undefined;
 }

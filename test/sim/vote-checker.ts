@@ -1,6 +1,7 @@
+import { recordNameOf } from '../../src/commands/locks/vote-record.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import { nodeOfGrant } from '../../src/keyspace/grant.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
-import { recordNameOf } from '../../src/keyspace/votes.ts';
 import { stringsOf } from './collection-request.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { Span } from './reply-checker.ts';
@@ -53,7 +54,7 @@ export class VoteChecker {
         const owner = ownerOf(effect.lease);
         const name = recordNameOf({ key, owner });
         const hasVotes = effects.some((each) => each.kind === 'put' && each.lease.key === name);
-        if (!hasVotes) this.#uncounted.add(owner);
+        if (!hasVotes && nodeOfGrant(effect.lease) === 0) this.#uncounted.add(owner);
       }
     }
   }
@@ -69,6 +70,10 @@ export class VoteChecker {
       return `${owner} has a quorum for ${key}, but the owner is ${this.#ownerOf(key)}`;
     });
     this.#holders.set(key, { owner, untilMicros });
+  }
+
+  shortens({ key, owner }: Claim, untilMicros: number): void {
+    if (this.#holders.get(key)?.owner === owner) this.#holders.set(key, { owner, untilMicros });
   }
 
   /** Records that a client no longer relies on its lock. */

@@ -363,7 +363,8 @@ export class World {
               return `client ${id} at node ${nodeId}: ${request}: ${text}`;
             };
             this.#trace?.tell(describe());
-            if (reply.kind !== 'error' || /^(NOSCRIPT|LOCKED) /.test(reply.text)) return;
+            const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
+            if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             check(
               !this.#wasFlawlessSince(readAtMicros),
               'a healthy cluster gives no error',

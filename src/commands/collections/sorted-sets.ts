@@ -2,8 +2,18 @@ import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import type { Collection, Draft } from '../../keyspace/collections/collection.ts';
 import { array, double, error, integer, NULL, type Reply } from '../../resp/reply.ts';
 import { SYNTAX_ERROR } from '../arguments.ts';
-import { type Command, KEY, MEMBER, MEMBERS, ONE_KEY, optionalChoice, word } from '../command.ts';
+import {
+  type Command,
+  KEY,
+  type KeyCommand,
+  MEMBER,
+  MEMBERS,
+  ONE_KEY,
+  optionalChoice,
+  word,
+} from '../command.ts';
 import type { KeyContext } from '../context.ts';
+import { countingVotes } from '../locks/counting-votes.ts';
 import { changeCollection, readCollection } from './collections.ts';
 import { randomElements, SCAN_ARGUMENTS, scanElements } from './element-sampling.ts';
 import { parseScore, storedScore } from './score-ranges.ts';
@@ -143,7 +153,7 @@ function isAllowed(
 }
 
 /** redis.io/commands/zrem */
-const zrem: Command = {
+const zrem: KeyCommand = {
   name: 'zrem',
   arity: -3,
   flags: ['write', 'fast'],
@@ -281,7 +291,7 @@ const zscan: Command = {
 export const sortedSetCommands: readonly Command[] = [
   zadd,
   zincrby,
-  zrem,
+  countingVotes(zrem),
   zscore,
   zmscore,
   zrank,

@@ -33,7 +33,7 @@ import {
   wrongArity,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { countingVotes } from '../locks/ballot.ts';
+import { countingVotes } from '../locks/counting-votes.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
 import { deleteKey, LOCKED } from './keys.ts';

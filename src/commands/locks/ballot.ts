@@ -1,349 +1,358 @@
-import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { type Meter, stepsPerKey } from '../../base/meter.ts';
-import { votesVersion } from '../../base/versions.ts';
-import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { type Effect, isKeyEffect, keyOf } from '../../keyspace/effect.ts';
-import type { Savepoint } from '../../keyspace/effect-recorder.ts';
-import type { KeyMask, Keyspace } from '../../keyspace/keyspace.ts';
-import { type Lease, leaseOf, tokenOf } from '../../keyspace/lease.ts';
-import {
-  type Claim,
-  hasMajority,
-  isHeldBy,
-  isOutvoted,
-  isVoteRecord,
-  mayBeUnique,
-  NO_VOTES,
-  usedNodesOf,
-  type Votes,
-  votesAfterLease,
-  votesOfNewLease,
-  withoutVote,
-  withVote,
-} from '../../keyspace/votes.ts';
-import type { Reply } from '../../resp/reply.ts';
-import { type KeyCommand, keysOf } from '../command.ts';
+import { stepsPerKey } from '../../base/meter.ts';
+import { firstVoteVersion, votesVersion } from '../../base/versions.ts';
+import { type AppliedKeyEffect, isKeyEffect, keyOf, leaseAfter } from '../../keyspace/effect.ts';
+import type { KeyMask } from '../../keyspace/effect-recorder.ts';
+import { idWithNode, nodeOfGrant } from '../../keyspace/grant.ts';
+import { type Lease, leaseOf } from '../../keyspace/lease.ts';
+import type { Library } from '../../script/known-scripts.ts';
 import type { KeyContext } from '../context.ts';
-
-/*
- * Applies the rule of `keyspace/votes.ts` to commands and scripts that name a unique owner.
- *
- * Each library has its own scripts and replies, so a request is judged by its effects. To get the
- * right reply, it runs against the key as a separate server at its node would show it:
- *
- *   the owner holds the key, but not through this node     the key appears free
- *   the owner has released it, but not through this node   the key appears held
- *
- * If the request then acquires the key that appears free, or releases the one that appears held, it
- * counts. Otherwise it is rolled back, and runs again on the real key.
- *
- * Symfony keeps its owner in a sorted set. Its scripts accept their own owner and ignore the reply
- * to a release, so they run on the real key, and a release that comes too early is rolled back.
- */
+import {
+  findClaimAfter,
+  isHeldBy,
+  levelOf,
+  standInFor,
+  withoutClaim,
+  writeLevel,
+} from './levels.ts';
+import { findRecord, findTally, isVoteRecord, storeTally, type Tally } from './vote-record.ts';
+import {
+  awaitsRelease,
+  cast,
+  confirm,
+  exceeds,
+  hasVote,
+  isHold,
+  isSameLevel,
+  type Level,
+  mayBeLate,
+  mustHaveVote,
+  NO_HOLD,
+  NO_VOTES,
+  type Voter,
+} from './votes.ts';
 
 /** A command or script that may acquire, extend or release locks. */
 export interface LockRequest {
-  /** The keys that it declares. */
-  readonly keys: readonly ByteString[];
-  /** The arguments that may contain the owner. */
-  readonly values: readonly ByteString[];
-  /** Whether its owner is known to be unique, whatever `unique-owners` says. */
-  readonly hasUniqueOwner?: boolean;
+  readonly context: KeyContext;
+  /** The node through which it has come. */
+  readonly nodeId: number;
+  /** The arguments that may be its owner. */
+  readonly owners: readonly ByteString[];
+  readonly library: Library | undefined;
 }
 
 /**
- * Returns the command with the rule applied to it.
+ * How a run sees the keys. Its changes of a key that isn't real go to a copy.
  *
- * @param conditions the options that make it a lock command, if it needs one
+ *   real    as they are
+ *   own     as a separate server at the request's node would have them: without the owner if the
+ *           node has no vote, and with it if the node still awaits the owner's release
+ *   taken   those in `copied` belong to a rival
  */
-export function countingVotes(command: KeyCommand, conditions?: readonly string[]): KeyCommand {
-  const { execute } = command;
-  return {
-    ...command,
-    execute(context, args) {
-      if (!mayCountVotes(context)) return execute(context, args);
-      const isCondition = (arg: ByteString): boolean =>
-        conditions?.some((word) => arg.length === word.length && asciiUpper(arg) === word) ?? true;
-      if (!args.some(isCondition)) return execute(context, args);
-      const request = { keys: keysOf(command, args) ?? [], values: args.slice(2) };
-      return runCountingVotes(context, request, () => execute(context, args));
-    },
-  };
+export interface View {
+  readonly kind: 'real' | 'own' | 'taken';
+  /** These keys are copies even if they appear as they are. */
+  readonly copied?: ReadonlySet<ByteString>;
 }
 
-/** Returns false if the rule applies to no key, unless the request `hasUniqueOwner`. */
-export function mayCountVotes({ nodeId, server, keyspace, db }: KeyContext): boolean {
-  if (!nodeId) return false;
-  return server.uniqueOwners !== undefined || keyspace.mayHaveVotes(db);
+/** How a request behaves on the keys that separate servers would disagree about. */
+export interface Known {
+  readonly acquiresFreeKey: boolean;
+  readonly leavesHeldKey: boolean;
 }
 
-/** @param run runs the request; it may be called up to three times */
-export function runCountingVotes(
-  context: KeyContext,
-  request: LockRequest,
-  run: () => Reply,
-): Reply {
-  const { keyspace, nodeId } = context;
-  const owners = request.values.slice(-limits.ownerArgumentCountMax).filter(mayBeUnique);
-  if (!nodeId || !isAffected(context, request, owners)) return run();
-  const allowed = new Set<Appearance>(['free', 'held']);
-  /** The reply that a separate server gives if the key is free. */
-  let replyIfFree: Reply | undefined;
-  for (;;) {
-    const savepoint = keyspace.savepoint();
-    const ballot = new Ballot({ context, nodeId, request, owners, allowed });
-    const reply = keyspace.withMask(ballot, run);
-    const effects = keyspace.effects.slice(savepoint.effectCount);
-    const unsuitable = ballot.findUnsuitable(effects);
-    if (unsuitable !== undefined) {
-      keyspace.rollback(savepoint);
-      allowed.delete(unsuitable);
-      if (unsuitable === 'free') replyIfFree = reply;
-    } else if (replyIfFree !== undefined && ballot.extendsLostLock(effects)) {
-      keyspace.rollback(savepoint);
-      return replyIfFree;
-    } else {
-      ballot.count(effects, savepoint);
-      return reply;
-    }
-  }
+/** A key that the run has used. */
+interface UsedKey extends Pick<Lease, 'db' | 'key'> {
+  /** The real lease before the run. */
+  readonly real: Lease | undefined;
+  /** Undefined unless votes may matter. */
+  readonly tally: Tally | undefined;
+  /** Whether a separate server would disagree about whether the owner holds the key. */
+  readonly isDisputed: boolean;
+  readonly isCopy: boolean;
+  /** The lease that the run saw first. */
+  readonly shown: Lease | undefined;
+  copy: Lease | undefined;
+  isWritten: boolean;
+}
+
+/** The result of a run for one owner. */
+interface Outcome {
+  readonly used: UsedKey;
+  /** What the run has made of the key, and the owner's level there. */
+  readonly after: Lease | undefined;
+  readonly asked: Level;
+  readonly earlier: Tally;
+  readonly tally: Tally;
+  /** Whether the run has stored something that no level describes. */
+  readonly isReplaced: boolean;
 }
 
 /** Returns whether the owners of a key are unique, and every member knows the rule. */
-function startsVotes(context: KeyContext, request: LockRequest, key: ByteString): boolean {
+export function startsVotes({ context, library }: LockRequest, key: ByteString): boolean {
   if (key.length > limits.uniqueKeyBytesMax) return false;
-  const isUnique = request.hasUniqueOwner || context.server.uniqueOwners?.(key, context.meter);
-  return isUnique === true && (context.protocolVersion ?? 0) >= votesVersion;
+  if ((context.protocolVersion ?? 0) < votesVersion) return false;
+  return library !== undefined || context.server.uniqueOwners?.(key, context.meter) === true;
 }
 
-/**
- * Existing votes count whatever the settings of this leader are. Otherwise, an old release could
- * end a lease while the operator changes `unique-owners` node by node.
- */
-function isAffected(
-  context: KeyContext,
-  request: LockRequest,
-  owners: readonly ByteString[],
-): boolean {
-  const { keyspace, db, meter } = context;
-  if (owners.length === 0) return false;
-  return request.keys.some((key) => {
-    if (startsVotes(context, request, key)) return true;
-    if (!keyspace.mayHaveVotes(db)) return false;
-    meter.step(owners.length);
-    return owners.some((owner) => keyspace.findVotes({ db, key, owner }) !== undefined);
-  });
-}
+/** One run of a request: the keys as it sees them, and the votes that follow from its changes. */
+export class Ballot implements KeyMask {
+  readonly view: View;
+  readonly #request: LockRequest;
+  readonly #voter: Voter;
+  readonly #used: UsedKey[] = [];
+  /** Most requests have one key, and need no index. */
+  #byId: Map<ByteString, UsedKey> | undefined = undefined;
+  #outcomes: readonly Outcome[] = [];
 
-type Appearance = 'free' | 'held';
-
-/** A key that the request has used. */
-interface UsedKey {
-  /** The real lease before the request. */
-  readonly before: Lease | undefined;
-  /** How the key appeared at first; undefined if the request saw the real lease. */
-  readonly appearance: Appearance | undefined;
-  /** The lease that the key appears to have, if it appears held. */
-  readonly shown: Lease | undefined;
-  /** The real lease at the last lookup. */
-  current: Lease | undefined;
-  /** Whether the request has acquired the key that appeared free, or released the held one. */
-  isSettled: boolean;
-}
-
-interface BallotOptions {
-  readonly context: KeyContext;
-  /** The node through which the request came. */
-  readonly nodeId: number;
-  readonly request: LockRequest;
-  readonly owners: readonly ByteString[];
-  readonly allowed: ReadonlySet<Appearance>;
-}
-
-/** One run of a request. */
-class Ballot implements KeyMask {
-  readonly #options: BallotOptions;
-  readonly #keyspace: Keyspace;
-  readonly #used = new Map<ByteString, UsedKey>();
-  hasAlteredKeys = false;
-
-  constructor(options: BallotOptions) {
-    this.#options = options;
-    this.#keyspace = options.context.keyspace;
+  constructor(request: LockRequest, view: View) {
+    this.view = view;
+    this.#request = request;
+    this.#voter = { nodeId: request.nodeId, nowMs: request.context.keyspace.nowMs };
   }
 
   show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined {
-    if (this.#keyspace.committed.isHidden(db)) return lease;
-    const used = this.#used.get(idOf({ db, key })) ?? this.#use(db, key, lease);
-    used.current = lease;
-    return used.appearance === undefined || used.isSettled ? lease : used.shown;
+    const used = this.#find(db, key) ?? this.#use(db, key, lease);
+    return used.isCopy ? used.copy : lease;
   }
 
-  beforePut(db: number, key: ByteString, value: ByteString): void {
-    this.#keyspace.peek(db, key);
-    const used = this.#used.get(idOf({ db, key }));
-    if (used?.appearance !== 'free' || value !== used.before?.value) return;
-    if (used.current?.token === used.before.token) used.isSettled = true;
+  takes(effect: AppliedKeyEffect): boolean {
+    const { db, key } = keyOf(effect);
+    const used = this.#find(db, key);
+    if (used === undefined || effect.kind === 'expire') return false;
+    used.isWritten = true;
+    if (!used.isCopy) return false;
+    const lease = leaseAfter(effect);
+    const { real } = used;
+    // A script may return the token, so a copy must never have one that wasn't granted.
+    used.copy = lease && real ? leaseOf({ ...lease, token: real.token }) : lease;
+    return true;
   }
 
-  absorbsDelete(lease: Lease): boolean {
-    const used = this.#used.get(idOf(lease));
-    if (used === undefined || !this.#isNamed(lease)) return false;
-    const claim = claimOf(lease);
-    const earlier = this.#findVotes(claim);
-    if (earlier === undefined) return false;
-    const votes = withoutVote(earlier, this.#options.nodeId);
-    const isShown = lease === used.shown;
-    if (isShown) used.isSettled = true;
-    const isAbsorbed = isShown || hasMajority(votes);
-    const { nowMs } = this.#keyspace;
-    this.#keyspace.putVotes(claim, isAbsorbed ? votes : votesAfterLease(votes, lease, nowMs));
-    return isAbsorbed;
+  grantIdOf(key: ByteString, value: ByteString, id: ByteString): ByteString {
+    const request = this.#request;
+    if ((request.context.protocolVersion ?? 0) < firstVoteVersion) return id;
+    const isVote = request.owners.includes(value) && startsVotes(request, key);
+    return isVote ? idWithNode(id, request.nodeId) : id;
   }
 
-  /** Returns an appearance that didn't suit the request, which must then run without it. */
-  findUnsuitable(effects: readonly Effect[]): Appearance | undefined {
-    if (!this.hasAlteredKeys) return undefined;
+  /**
+   * Works out the votes, after the run.
+   *
+   * @param known what earlier runs have shown about the request
+   */
+  judge(known: Known): void {
+    const outcomes: Outcome[] = [];
+    for (const used of this.#used) {
+      const outcome = this.#findOutcome(used, known);
+      if (outcome !== undefined) outcomes.push(outcome);
+    }
+    this.#outcomes = outcomes;
+  }
+
+  /** Whether the run stands as it is, and no votes have to be stored. */
+  get isPlain(): boolean {
+    return this.#outcomes.length === 0;
+  }
+
+  /** Whether the reply may differ on a separate server. A release succeeds through any node. */
+  get isDisputed(): boolean {
+    return this.#outcomes.some(({ used, asked }) => {
+      return used.isDisputed && (!used.isWritten || (isHold(asked) && this.#holds(used)));
+    });
+  }
+
+  /** Whether the run has left every disputed key alone. */
+  get isIdle(): boolean {
+    return !this.#used.some(({ isDisputed, isWritten }) => isDisputed && isWritten);
+  }
+
+  /** Whether the run has acquired a key that appeared free although its owner holds it. */
+  get addsVote(): boolean {
+    return this.#outcomes.some(({ used, asked }) => this.#appearsFree(used) && isHold(asked));
+  }
+
+  /** Whether the run has failed on a key that appeared free, and that reply has to stand. */
+  get lacksVote(): boolean {
+    const isStrict = ({ used, earlier }: Outcome): boolean =>
+      this.#appearsFree(used) && mustHaveVote(earlier.votes, this.#voter);
+    const hasWritten = this.#used.some(({ isCopy, isWritten }) => isCopy && isWritten);
+    return !hasWritten && this.#outcomes.some(isStrict);
+  }
+
+  /** Whether the run has left an owner in a key that appeared taken. */
+  get ignoresRival(): boolean {
+    const { owners } = this.#request;
+    return this.#used.some(({ copy }) => owners.some((owner) => isHeldBy(copy, owner)));
+  }
+
+  /** Returns the keys that the run has acquired, if its client may no longer want them. */
+  findLate(): ReadonlySet<ByteString> | undefined {
+    const { context, library } = this.#request;
+    return this.#findIds(({ used, asked, earlier: { owner, votes } }) => {
+      if (!isHold(asked) || isHeldBy(used.shown, owner)) return false;
+      if (context.caller.isAbandoned === true) return true;
+      return library === 'one-hold' ? votes.isReleased : mayBeLate(votes, this.#voter);
+    });
+  }
+
+  /** Returns the keys that the run has weakened by more than a majority allows. */
+  findOverruled(): ReadonlySet<ByteString> | undefined {
+    return this.#findIds(({ used, asked, tally: { votes } }) => {
+      return !used.isCopy && used.isWritten && !isSameLevel(votes.lease, asked);
+    });
+  }
+
+  /**
+   * Returns whether the run has done what its copies are for, so that its reply is right.
+   *
+   * @param firstEffect the position of its first effect in the turn
+   */
+  isValid(firstEffect: number): boolean {
+    const { keyspace } = this.#request.context;
+    const effects = keyspace.effects.slice(firstEffect);
+    // RENAME describes a large collection by its source, which no replica has if that is a copy.
+    const movesCopy = effects.some((effect) => {
+      return effect.kind === 'edit' && this.#find(effect.db, effect.source ?? effect.key)?.isCopy;
+    });
     // A key that only appears held protects nothing, so the request must not write anything.
-    const hasWritten = effects.some((effect) => this.#isWrite(effect));
-    for (const { appearance, isSettled } of this.#used.values()) {
-      if (appearance === undefined) continue;
-      if (!isSettled || (appearance === 'held' && hasWritten)) return appearance;
+    const hasWritten = effects.some((effect) => {
+      if (!isKeyEffect(effect)) return effect.kind === 'flush';
+      return effect.kind !== 'expire' && !isVoteRecord(keyspace.committed, keyOf(effect));
+    });
+    const isSuitable = ({ used, after, asked, tally, isReplaced }: Outcome): boolean => {
+      if (!used.isCopy) return true;
+      if (!this.#holds(used)) return after === undefined && !hasWritten;
+      return !isReplaced && isHold(this.#appearsFree(used) ? asked : tally.votes.lease);
+    };
+    return !movesCopy && this.#outcomes.every(isSuitable);
+  }
+
+  /** Stores the votes, and gives each lease that was copied its level. */
+  count(): void {
+    const { keyspace } = this.#request.context;
+    for (const { used, after, asked, earlier, tally } of this.#outcomes) {
+      const { votes } = tally;
+      if (used.isCopy && isHold(votes.lease)) writeLevel(keyspace, tally, votes.lease, after);
+      if (votes === earlier.votes) continue;
+      // The lease stands for its first vote, unless a request through another node has weakened it.
+      const isImplied =
+        !earlier.isStored &&
+        votes.nodes.length === 1 &&
+        !exceeds(votes.nodes[0]?.level ?? NO_HOLD, asked) &&
+        after !== undefined &&
+        nodeOfGrant(after) === votes.nodes[0]?.nodeId;
+      if (!isImplied) storeTally(keyspace, tally);
+    }
+  }
+
+  #findOutcome(used: UsedKey, known: Known): Outcome | undefined {
+    const { context, library } = this.#request;
+    if (used.tally === undefined && !used.isWritten) return undefined;
+    const after = used.isCopy ? used.copy : context.keyspace.peek(used.db, used.key);
+    const earlier = this.#findEarlier(used, after);
+    if (earlier === undefined) return undefined;
+    const unchanged = { used, after, asked: NO_HOLD, earlier, tally: earlier, isReplaced: false };
+    if (!used.isWritten) {
+      if (used.isCopy || !this.#holds(used)) return unchanged;
+      return { ...unchanged, tally: { ...earlier, votes: confirm(earlier.votes, this.#voter) } };
+    }
+    const wasHeld = isHeldBy(used.shown, earlier.owner);
+    if (!wasHeld && !isHeldBy(after, earlier.owner)) return unchanged;
+    const claim = findClaimAfter(earlier, { before: used.shown, after }, context.meter);
+    const isReplaced = claim === undefined;
+    const asked = levelOf(after, claim ?? earlier);
+    const isAcquisition = isHold(asked) && (!wasHeld || known.acquiresFreeKey);
+    const isFinal = isReplaced || (library === 'one-hold' && !isHold(asked));
+    const onlyAddsVote = known.leavesHeldKey && this.#appearsFree(used);
+    const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal };
+    const votes = cast(earlier.votes, this.#voter, wish);
+    const [askedMs = 0] = asked;
+    const { nowMs } = this.#voter;
+    const isOutvoted = !isAcquisition && askedMs < (votes.lease[0] ?? 0);
+    // A list acquires again through several nodes, and the second request clears this.
+    const followsRelease = isAcquisition && earlier.votes.isList && earlier.votes.isReleased;
+    const outvotedMs = isOutvoted ? Math.max(askedMs, nowMs) : followsRelease ? nowMs : 0;
+    const tally = { ...earlier, markers: (claim ?? earlier).markers, votes, outvotedMs };
+    return { used, after, asked, earlier, tally, isReplaced };
+  }
+
+  /** Returns the votes from before the run. An owner that has just acquired the key has none. */
+  #findEarlier(used: UsedKey, after: Lease | undefined): Tally | undefined {
+    const { db, key, real, tally } = used;
+    const request = this.#request;
+    if (after === undefined || this.#holds(used)) return tally;
+    const owner = request.owners.findLast((each) => isHeldBy(after, each) && !isHeldBy(real, each));
+    if (owner === undefined || owner === tally?.owner) return tally;
+    const isInGrant = nodeOfGrant(after) !== 0 && after.type === 'string';
+    if (isInGrant ? request.context.caller.isAbandoned !== true : !startsVotes(request, key)) {
+      return undefined;
+    }
+    return { db, key, owner, markers: undefined, votes: NO_VOTES, isStored: false, outvotedMs: 0 };
+  }
+
+  #use(db: number, key: ByteString, real: Lease | undefined): UsedKey {
+    const { view } = this;
+    const voter = this.#voter;
+    this.#request.context.meter.step(stepsPerKey);
+    const tally = this.#findTally(db, key, real);
+    const isHeld = tally !== undefined && isHold(tally.votes.lease);
+    const isDisputed =
+      tally !== undefined &&
+      (isHeld ? !hasVote(tally.votes, voter) : awaitsRelease(tally.votes, voter));
+    let isCopy = view.copied?.has(idOf({ db, key })) === true;
+    let shown = real;
+    if (isCopy && view.kind === 'taken') {
+      shown = standInFor({ db, key, owner: '', markers: undefined }, voter.nowMs);
+    } else if (isDisputed && view.kind === 'own') {
+      isCopy = true;
+      shown = isHeld ? real && withoutClaim(real, tally) : standInFor(tally, voter.nowMs);
+    }
+    const copy = isCopy ? shown : undefined;
+    const used = { db, key, real, tally, isDisputed, isCopy, shown, copy, isWritten: false };
+    if (this.#used.length === 1) this.#byId = new Map(this.#used.map((it) => [idOf(it), it]));
+    this.#byId?.set(idOf(used), used);
+    this.#used.push(used);
+    return used;
+  }
+
+  #findTally(db: number, key: ByteString, real: Lease | undefined): Tally | undefined {
+    const { context, owners, nodeId } = this.#request;
+    const { keyspace } = context;
+    const holder = real && owners.findLast((owner) => isHeldBy(real, owner));
+    if (real !== undefined && holder !== undefined) {
+      const subject = { db, key, owner: holder };
+      const isAlone = nodeOfGrant(real) === nodeId && findRecord(keyspace, subject) === undefined;
+      return isAlone ? undefined : findTally(keyspace, subject, real);
+    }
+    context.meter.step(owners.length);
+    for (const owner of owners) {
+      const tally = findTally(keyspace, { db, key, owner }, real);
+      if (tally !== undefined) return tally;
     }
     return undefined;
   }
 
-  extendsLostLock(effects: readonly Effect[]): boolean {
-    return effects.some((effect) => {
-      if (effect.kind !== 'set-expiry' || !this.#isNamed(effect.lease)) return false;
-      const votes = this.#keyspace.findVotes(claimOf(effect.lease)) ?? NO_VOTES;
-      return isOutvoted(votes, this.#options.nodeId);
-    });
+  #find(db: number, key: ByteString): UsedKey | undefined {
+    const last = this.#used.at(-1);
+    return last?.key === key && last.db === db ? last : this.#byId?.get(idOf({ db, key }));
   }
 
-  /** Updates the votes for the keys that the request has changed since the savepoint. */
-  count(effects: readonly Effect[], savepoint: Savepoint): void {
-    for (const effect of effects) {
-      if (!isKeyEffect(effect) || effect.kind === 'expire') continue;
-      const { db, key } = keyOf(effect);
-      const used = this.#used.get(idOf({ db, key }));
-      if (used === undefined) continue;
-      this.#used.delete(idOf({ db, key }));
-      const lease = this.#keyspace.peek(db, key);
-      if (lease !== undefined && this.#isNamed(lease)) this.#countOwner(lease, used);
-      else if (this.#writesOnly(effects, { db, key })) {
-        this.#countMember(used.before, lease, savepoint);
-      }
-    }
+  #findIds(test: (outcome: Outcome) => boolean): ReadonlySet<ByteString> | undefined {
+    const found = this.#outcomes.filter(test);
+    return found.length === 0 ? undefined : new Set(found.map(({ used }) => idOf(used)));
   }
 
-  #countOwner(lease: Lease, { before, appearance }: UsedKey): void {
-    const { nodeId } = this.#options;
-    const keyspace = this.#keyspace;
-    const claim = claimOf(lease);
-    const votes = this.#findVotes(claim);
-    if (votes === undefined) return;
-    if (lease.token !== before?.token) {
-      return keyspace.putVotes(claim, withVote(votesOfNewLease(votes, keyspace.nowMs), nodeId));
-    }
-    const usedNodes = usedNodesOf(votes);
-    // A library counts extensions as it counts acquisitions. But a client with one address sends
-    // only one release, whichever nodes its extensions have passed.
-    const isVote = appearance === 'free' || usedNodes.length > 1;
-    if (isVote && !votes.held.includes(nodeId)) keyspace.putVotes(claim, withVote(votes, nodeId));
-    // Only the requests through one node arrive in order.
-    if (usedNodes.some((each) => each !== nodeId)) keyspace.restoreExpiry(lease, before);
+  /** Whether the owner with the votes really held the key before the run. */
+  #holds({ tally }: UsedKey): boolean {
+    return tally !== undefined && isHold(tally.votes.lease);
   }
 
-  /** The request may be rolled back although it succeeds, so it must have changed no other key. */
-  #countMember(before: Lease | undefined, after: Lease | undefined, savepoint: Savepoint): void {
-    const { nodeId, owners, context } = this.#options;
-    const keyspace = this.#keyspace;
-    const set = after ?? before;
-    if (set?.type !== 'zset') return;
-    const owner = owners.findLast((each) => isHeldBy(before, each) || isHeldBy(after, each));
-    if (owner === undefined) return;
-    const claim = { db: set.db, key: set.key, owner };
-    const votes = this.#findVotes(claim);
-    if (votes === undefined) return;
-    const wasHeld = before !== undefined && isHeldBy(before, owner);
-    if (!wasHeld || isHeldBy(after, owner)) {
-      const earlier = wasHeld ? votes : votesOfNewLease(votes, keyspace.nowMs);
-      return keyspace.putVotes(claim, withVote(earlier, nodeId));
-    }
-    const left = withoutVote(votes, nodeId);
-    const isEarly = hasMajority(left) && hasOnlyShrunk(before, after, context.meter);
-    if (isEarly) keyspace.rollback(savepoint);
-    const ended = { ...votesAfterLease(left, before, keyspace.nowMs), isReleased: false };
-    keyspace.putVotes(claim, isEarly ? left : ended);
+  #appearsFree(used: UsedKey): boolean {
+    return this.view.kind === 'own' && used.isDisputed && this.#holds(used);
   }
-
-  #use(db: number, key: ByteString, lease: Lease | undefined): UsedKey {
-    const { allowed, context } = this.#options;
-    context.meter.step(stepsPerKey);
-    const isOwn = lease !== undefined && this.#isNamed(lease);
-    const appearsFree = isOwn && allowed.has('free') && this.#lacksVote(lease);
-    const shown = !isOwn && allowed.has('held') ? this.#findReleased(db, key) : undefined;
-    const appearance = appearsFree ? 'free' : shown && 'held';
-    const used: UsedKey = { before: lease, appearance, shown, current: lease, isSettled: false };
-    this.#used.set(idOf({ db, key }), used);
-    if (appearance !== undefined) this.hasAlteredKeys = true;
-    return used;
-  }
-
-  /** A lease without any vote wasn't acquired under the rule, so its node is unknown. */
-  #lacksVote(lease: Lease): boolean {
-    const { held } = this.#keyspace.findVotes(claimOf(lease)) ?? NO_VOTES;
-    return held.length > 0 && !held.includes(this.#options.nodeId);
-  }
-
-  /** Returns a stand-in for a lease that its owner has released, but not through this node. */
-  #findReleased(db: number, key: ByteString): Lease | undefined {
-    const { nowMs } = this.#keyspace;
-    const value = this.#options.owners.findLast((owner) => {
-      const votes = this.#keyspace.findVotes({ db, key, owner });
-      return votes?.isReleased === true && !votes.withdrawn.includes(this.#options.nodeId);
-    });
-    if (value === undefined) return undefined;
-    const expiry = { expiresAtMs: nowMs + 1, serverExpiresAtMs: nowMs + 1 };
-    return leaseOf({ db, key, type: 'string', value, token: tokenOf(0), ...expiry, grant: '' });
-  }
-
-  /** Returns undefined if the rule doesn't apply to the key. */
-  #findVotes(claim: Claim): Votes | undefined {
-    const { context, request } = this.#options;
-    const votes = this.#keyspace.findVotes(claim);
-    return votes ?? (startsVotes(context, request, claim.key) ? NO_VOTES : undefined);
-  }
-
-  #isNamed({ type, value }: Lease): boolean {
-    return type === 'string' && this.#options.owners.includes(value);
-  }
-
-  #writesOnly(effects: readonly Effect[], at: Pick<Lease, 'db' | 'key'>): boolean {
-    return effects.every((effect) => {
-      return !this.#isWrite(effect) || (isKeyEffect(effect) && idOf(keyOf(effect)) === idOf(at));
-    });
-  }
-
-  #isWrite(effect: Effect): boolean {
-    if (!isKeyEffect(effect)) return effect.kind === 'flush';
-    return effect.kind !== 'expire' && !isVoteRecord(this.#keyspace.committed, keyOf(effect));
-  }
-}
-
-/** Returns whether a sorted set has only lost members, so that a rollback discards no write. */
-function hasOnlyShrunk(before: Lease, after: Lease | undefined, meter: Meter): boolean {
-  if (after === undefined) return true;
-  const earlier = collectionOf(before);
-  const members = collectionOf(after).slice();
-  meter.step(members.length);
-  return members.every(({ name, score }) => earlier.find(name)?.score === score);
-}
-
-function claimOf({ db, key, value }: Lease): Claim {
-  return { db, key, owner: value };
 }
 
 function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {

@@ -15,8 +15,9 @@ import {
   ZERO,
 } from '../../resp/reply.ts';
 import {
+  type CallCounter,
   findKnownScript,
-  isRedlockScript,
+  findLibrary,
   type KnownScript,
   replacedCommands,
 } from '../../script/known-scripts.ts';
@@ -50,7 +51,7 @@ import {
   stepsOf,
   type WaitingCommand,
 } from '../context.ts';
-import { mayCountVotes, runCountingVotes } from '../locks/ballot.ts';
+import { runCountingVotes } from '../locks/counting-votes.ts';
 import { findMissingName } from '../redis-names.ts';
 import { refuseLongArguments } from '../size-limits.ts';
 import { findDenial } from '../users/acl.ts';
@@ -155,12 +156,10 @@ function evaluate(
   const argvAt = firstKeyAt + Number(keyCount);
   const keys = args.slice(firstKeyAt, argvAt);
   const call = { request: args, keys, argv: args.slice(argvAt), readOnly };
-  const hasUniqueOwner = isRedlockScript(ready.sha1);
-  if (readOnly || !(hasUniqueOwner || mayCountVotes(context))) {
-    return runOverKeyspace(context, ready, call);
-  }
+  if (readOnly || !context.nodeId) return runOverKeyspace(context, ready, call);
   // Some libraries pass the owner as a key.
-  const request = { keys, values: call.argv.length > 0 ? call.argv : keys, hasUniqueOwner };
+  const values = call.argv.length > 0 ? call.argv : keys;
+  const request = { keys, values, library: findLibrary(ready.sha1) };
   return runCountingVotes(context, request, () => runOverKeyspace(context, ready, call));
 }
 
@@ -213,10 +212,9 @@ export function runOverKeyspace(
 ): Reply {
   const writesNothing = script.flags.includes('no-writes');
   if (call.readOnly && script.hasShebang && !writesNothing) return MAY_WRITE;
-  const { observer } = context.server;
   const known = mustInterpret(context, call) ? undefined : findKnown(sha1);
   if (known !== undefined && context.owns(call.keys)) {
-    const reply = known.run(context.keyspace, context.db, call.keys, call.argv, observer);
+    const reply = known.run(context.keyspace, context.db, call.keys, call.argv, counterOf(context));
     if (reply !== undefined) return reply;
   }
   const run = new ScriptRun(context, call.request, call.readOnly || writesNothing);
@@ -235,6 +233,12 @@ export function runOverKeyspace(
     run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
   }
   return outcome.limited ? run.undo(outcome.reply) : run.markError(outcome.reply);
+}
+
+/** A native script ends within its trial, but votes may make it run again. */
+function counterOf({ server: { observer, timeLimit } }: KeyContext): CallCounter {
+  if (!timeLimit.isAttempt) return observer;
+  return { commandReplaced: (name) => timeLimit.whenCounted(() => observer.commandReplaced(name)) };
 }
 
 /**

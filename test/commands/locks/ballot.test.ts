@@ -1,43 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { plainReply } from '../../harness/small-client.ts';
-import { SmallCluster } from '../../harness/small-cluster.ts';
-
-const owner = 'a:random%owner-1';
-const rival = 'a-random-owner-2';
-
-const ifOwner = (then: string, otherwise = '0'): string =>
-  `if redis.call('get', KEYS[1]) == ARGV[1] then ${then} end return ${otherwise}`;
-const releaseScript = ifOwner("return redis.call('del', KEYS[1])");
-const extendScript = ifOwner("return redis.call('pexpire', KEYS[1], ARGV[2])");
-
-/** A cluster on which all keys but `plain` have unique owners. Node 2 leads. */
-function start(nodeCount = 3) {
-  const cluster = new SmallCluster({ nodeCount }).lead(2);
-  cluster.uniqueOwners = (key) => key !== 'plain';
-  const ask = (id: number, ...args: string[]): unknown => {
-    const outcome = cluster
-      .node(id)
-      .open()
-      .run(...args);
-    cluster.settle();
-    return plainReply(outcome);
-  };
-  const through = (ids: readonly number[], ...args: string[]) => ids.map((id) => ask(id, ...args));
-  return {
-    cluster,
-    ask,
-    through,
-    acquire: (ids: readonly number[], { value = owner, ttlMs = 10_000 } = {}) =>
-      through(ids, 'SET', 'k', value, 'NX', 'PX', `${ttlMs}`),
-    extend: (ids: readonly number[], ttlMs = 10_000) =>
-      through(ids, 'EVAL', extendScript, '1', 'k', owner, `${ttlMs}`),
-    release: (ids: readonly number[], value = owner) =>
-      through(ids, 'EVAL', releaseScript, '1', 'k', value),
-    holder: () => ask(1, 'GET', 'k'),
-    recordCount: () => cluster.node(1).partition(1).keyspace.committed.size(limits.databaseCount),
-  };
-}
+import { ifOwner, owner, rival, start } from './voting-cluster.ts';
 
 describe('a list of nodes is one lock', () => {
   test.each([[[1, 2, 3]], [[2, 3, 1]], [[5, 4, 3, 2, 1]]])('through nodes %j', (ids) => {
@@ -263,6 +227,36 @@ describe('a request that is sent again through another node', () => {
     expect(holder()).toBe(rival);
   });
 
+  test('gets the first reply to a release without a record, also from a new leader', () => {
+    const { cluster, recordCount } = start();
+    const client = cluster.node(1).open();
+    const send = (id: number, line: string) => {
+      const outcome = (id === 1 ? client : cluster.node(id).open()).say(line);
+      cluster.settle();
+      return plainReply(outcome);
+    };
+    const release = `DELEX k IFEQ ${owner}`;
+    expect([send(1, `SET k ${owner} NX PX 9000`), recordCount()]).toEqual(['OK', 0]);
+    expect([send(1, release), send(1, release), recordCount()]).toEqual([1, 0, 0]);
+    cluster.lead(3);
+    expect([send(2, release), send(2, release)]).toEqual([1, 0]);
+  });
+
+  test.each([
+    ['has expired', 'PING', 2_000],
+    ['was deleted by another client', 'DEL k', 0],
+  ])('fails if the next lease of the same owner %s', (_, line, waitMs) => {
+    const { cluster, ask, release } = start();
+    const client = cluster.node(1).open();
+    for (const each of [`SET k ${owner} NX`, `DELEX k IFEQ ${owner}`, `SET k ${owner} NX PX 99`]) {
+      client.say(each);
+      cluster.settle();
+    }
+    ask(1, ...line.split(' '));
+    cluster.run(waitMs);
+    expect(release([2])).toEqual([0]);
+  });
+
   test('fails if the lease had expired', () => {
     const { cluster, acquire, extend, release } = start();
     acquire([1, 2, 3], { ttlMs: 500 });
@@ -270,15 +264,6 @@ describe('a request that is sent again through another node', () => {
     expect([...extend([1, 2, 3]), ...release([1, 2, 3])]).toEqual([0, 0, 0, 0, 0, 0]);
     expect(acquire([1, 2, 3])).toEqual(['OK', 'OK', 'OK']);
   });
-});
-
-test('released locks of a client with one address leave nothing if memory is short', () => {
-  const { cluster, acquire, release, recordCount } = start();
-  acquire([1]);
-  cluster.node(2).partition(1).keyspace.setGrowthLimit({ bytes: 100, lockBytes: 10_000 });
-  expect(release([1])).toEqual([1]);
-  cluster.run(500);
-  expect(recordCount()).toBe(0);
 });
 
 describe('expiry', () => {
@@ -304,11 +289,19 @@ describe('expiry', () => {
     expect(ask(1, 'KGET', 'k')).toMatchObject({ token: 1 });
   });
 
-  test('a late acquisition or extension never shortens it', () => {
+  test('a late acquisition or extension through a minority never shortens it', () => {
     const { ask, acquire, extend } = start();
-    acquire([1], { ttlMs: 60_000 });
-    expect([...extend([2], 100), ...acquire([3], { ttlMs: 100 })]).toEqual([1, 'OK']);
-    expect(extend([1], 100)).toEqual([1]);
+    acquire([1, 2], { ttlMs: 60_000 });
+    expect([...acquire([3], { ttlMs: 100 }), ...extend([3], 100)]).toEqual(['OK', 1]);
+    expect(ask(1, 'PTTL', 'k')).toBe(60_000);
+    expect([extend([1], 200), ask(1, 'PTTL', 'k')]).toEqual([[1], 200]);
+  });
+
+  test('a late SET NX never shortens the lease of a client with one address', () => {
+    const { ask, acquire, extend } = start();
+    acquire([1], { ttlMs: 100 });
+    extend([1], 60_000);
+    acquire([2], { ttlMs: 100 });
     expect(ask(1, 'PTTL', 'k')).toBe(60_000);
   });
 
@@ -365,11 +358,11 @@ describe('an owner in a sorted set', () => {
     expect([release([1]), size()]).toEqual([[1], 0]);
   });
 
-  test('is removed at once by a script that also changes another key', () => {
+  test('is outvoted in a script that also changes another key', () => {
     const { ask, acquire, size } = startWithSet();
     acquire([1, 2, 3]);
     ask(3, 'EVAL', `redis.call('incr', 'plain') ${remove}`, '1', 'k', owner);
-    expect([size(), ask(1, 'GET', 'plain')]).toEqual([0, '1']);
+    expect([size(), ask(1, 'GET', 'plain')]).toEqual([2, '1']);
   });
 
   test('is removed at once by a script that also adds a member', () => {
@@ -439,12 +432,12 @@ describe('scripts are judged by their effects', () => {
     expect([holder(), ask(1, 'PTTL', 'k'), ask(1, 'DBSIZE')]).toEqual([rival, 10_000, 1]);
   });
 
-  test('a key that appears free is not given to another value', () => {
+  test('a key that appears free never has another value in between', () => {
     const { ask, acquire, holder } = start();
     acquire([1]);
     const script = `if redis.call('setnx', KEYS[1], 'x') == 0 then return 0 end
       redis.call('set', KEYS[1], ARGV[1]) return 1`;
-    expect(ask(3, 'EVAL', script, '1', 'k', owner)).toBe(0);
+    expect(ask(3, 'EVAL', script, '1', 'k', owner)).toBe(1);
     expect([holder(), ask(1, 'DBSIZE')]).toEqual([owner, 1]);
   });
 

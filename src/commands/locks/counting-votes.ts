@@ -1,0 +1,154 @@
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import { nodeOfGrant } from '../../keyspace/grant.ts';
+import { error, type Reply } from '../../resp/reply.ts';
+import type { Library } from '../../script/known-scripts.ts';
+import { Attempt } from '../attempt.ts';
+import { type KeyCommand, keysOf } from '../command.ts';
+import type { KeyContext } from '../context.ts';
+import { Ballot, type Known, type LockRequest, startsVotes, type View } from './ballot.ts';
+import { mayBeUnique } from './levels.ts';
+import { findRecord } from './vote-record.ts';
+
+/*
+ * Applies the rule of `votes.ts` to commands and scripts that name a unique owner.
+ *
+ * Each library has its own scripts and replies, so a request is judged by its effects, and gets
+ * its reply by running on the right `View` of its keys. It first runs on the real ones. That run
+ * counts, except in three cases:
+ *
+ *   it acquires for a client that may have finished    it runs again on keys that a rival holds
+ *   a separate server might answer differently         it runs again on that server's keys, which
+ *                                                      counts if it acquires or releases them
+ *   it weakens a lease against the majority            it runs again on a copy
+ */
+
+/** The arguments of a request that say which locks it means. */
+export interface LockArguments {
+  /** The keys that it declares. */
+  readonly keys: readonly ByteString[];
+  /** The arguments that may contain the owner. */
+  readonly values: readonly ByteString[];
+  readonly library?: Library | undefined;
+}
+
+const LATE = error(
+  'TRYAGAIN the lock was not acquired, because this request may be older than its release',
+);
+
+const NOTHING_KNOWN: Known = { acquiresFreeKey: false, leavesHeldKey: false };
+const REAL: View = { kind: 'real' };
+const OWN: View = { kind: 'own' };
+
+/**
+ * Returns the command with the rule applied to it.
+ *
+ * @param conditions the options that make it a lock command, if it needs one
+ */
+export function countingVotes(command: KeyCommand, conditions?: readonly string[]): KeyCommand {
+  const { execute } = command;
+  const isCondition = (arg: ByteString): boolean =>
+    conditions?.some((word) => arg.length === word.length && asciiUpper(arg) === word) ?? true;
+  return {
+    ...command,
+    execute(context, args) {
+      if (!context.nodeId || !args.some(isCondition)) return execute(context, args);
+      const lock = { keys: keysOf(command, args) ?? [], values: args.slice(2) };
+      return runCountingVotes(context, lock, () => execute(context, args));
+    },
+  };
+}
+
+/** @param run runs the request; it may be called up to five times */
+export function runCountingVotes(
+  context: KeyContext,
+  { keys, values, library }: LockArguments,
+  run: () => Reply,
+): Reply {
+  const { nodeId = 0 } = context;
+  const owners = values.slice(-limits.ownerArgumentCountMax).filter(mayBeUnique);
+  if (nodeId === 0 || owners.length === 0) return run();
+  const request = { context, nodeId, owners, library };
+  if (!keys.some((key) => startsVotes(request, key) || hasVotes(request, key))) return run();
+  const attempt = new Attempt(context);
+  try {
+    return new Poll(request, attempt, run).decide();
+  } finally {
+    attempt.end();
+  }
+}
+
+/**
+ * Existing votes count whatever the settings of this leader are. Otherwise, an old release could
+ * end a lease while the operator changes `unique-owners` node by node.
+ */
+function hasVotes({ context, owners }: LockRequest, key: ByteString): boolean {
+  const { keyspace, db, meter } = context;
+  meter.step(owners.length);
+  const lease = keyspace.peek(db, key);
+  if (lease !== undefined && nodeOfGrant(lease) !== 0) return true;
+  return owners.some((owner) => findRecord(keyspace, { db, key, owner }) !== undefined);
+}
+
+/** The runs of one request. */
+class Poll {
+  readonly #request: LockRequest;
+  readonly #attempt: Attempt;
+  readonly #run: () => Reply;
+  #reply: Reply = LATE;
+  #known = NOTHING_KNOWN;
+
+  constructor(request: LockRequest, attempt: Attempt, run: () => Reply) {
+    this.#request = request;
+    this.#attempt = attempt;
+    this.#run = run;
+  }
+
+  decide(): Reply {
+    const attempt = this.#attempt;
+    let ballot = this.#runOn(REAL);
+    if (ballot.isPlain) return this.#reply;
+    let late = ballot.findLate();
+    if (late === undefined && ballot.isDisputed) {
+      const { isIdle } = ballot;
+      this.#known = { acquiresFreeKey: false, leavesHeldKey: isIdle };
+      ballot = this.#runAgainOn(OWN);
+      if (ballot.lacksVote) return this.#withoutEffect(this.#reply);
+      late = ballot.findLate();
+      this.#known = { acquiresFreeKey: ballot.addsVote, leavesHeldKey: isIdle };
+      if (!isIdle || !ballot.isValid(attempt.firstEffect)) ballot = this.#runAgainOn(REAL);
+    }
+    if (late !== undefined) return this.#refuse(late);
+    const copied = ballot.findOverruled();
+    if (copied !== undefined) {
+      ballot = this.#runAgainOn({ kind: ballot.view.kind, copied });
+      if (!ballot.isValid(attempt.firstEffect)) ballot = this.#runAgainOn(REAL);
+    }
+    if (ballot.view !== REAL) attempt.forgetObservations();
+    ballot.count();
+    return this.#reply;
+  }
+
+  /** Returns the library's own reply for a lock that is taken, if it has one. */
+  #refuse(copied: ReadonlySet<ByteString>): Reply {
+    const { ignoresRival } = this.#runAgainOn({ kind: 'taken', copied });
+    return this.#withoutEffect(ignoresRival || this.#reply.kind === 'error' ? LATE : this.#reply);
+  }
+
+  #withoutEffect(reply: Reply): Reply {
+    this.#attempt.rollback();
+    return reply;
+  }
+
+  #runAgainOn(view: View): Ballot {
+    this.#attempt.discard();
+    return this.#runOn(view);
+  }
+
+  #runOn(view: View): Ballot {
+    const ballot = new Ballot(this.#request, view);
+    this.#reply = this.#request.context.keyspace.withMask(ballot, this.#run);
+    ballot.judge(this.#known);
+    return ballot;
+  }
+}

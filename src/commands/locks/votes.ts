@@ -1,0 +1,225 @@
+import { limits } from '../../base/limits.ts';
+
+/*
+ * A Redlock library takes each node for a server of its own, and doesn't wait for slow nodes. So an
+ * old release, or an old and shorter time to live, can arrive while the client relies on its lock.
+ *
+ * The rule: each node has the level that the owner last asked for through it. A stronger request
+ * always applies. A weaker one leaves the lease at what a majority of the used nodes still asks
+ * for, but only if the owner has acquired through two nodes, because no list has a smaller quorum.
+ *
+ * design/votes.md has the argument, and `test/commands/locks/vote-model.ts` explores this file.
+ */
+
+/**
+ * The strength of a hold. The first number is the log time at which the server ends it; `levels.ts`
+ * defines the others. A greater number is stronger, and a missing one is the weakest.
+ */
+export type Level = readonly number[];
+
+export const NO_HOLD: Level = [];
+
+/** The state of a node that the owner has used. */
+export interface Vote {
+  readonly nodeId: number;
+  readonly level: Level;
+  /** Whether its last request since the latest lease began was a release. */
+  readonly hasReleased: boolean;
+}
+
+/** The state of one key and one owner. */
+export interface Votes {
+  readonly nodes: readonly Vote[];
+  /** The level of the owner's lease when the votes were last counted. */
+  readonly lease: Level;
+  /** Whether two nodes had a vote for the latest lease, so that a list may have a quorum. */
+  readonly isList: boolean;
+  /** Whether the latest lease has ended because the owner released it. */
+  readonly isReleased: boolean;
+  /** Until this log time, a list may not know that its lease has ended; see `mustHaveVote`. */
+  readonly unawareUntilMs: number;
+}
+
+export const NO_VOTES: Votes = {
+  nodes: [],
+  lease: NO_HOLD,
+  isList: false,
+  isReleased: false,
+  unawareUntilMs: 0,
+};
+
+/** The node through which a request has come, and the log time. */
+export interface Voter {
+  readonly nodeId: number;
+  readonly nowMs: number;
+}
+
+export interface Wish {
+  /** The level that the request would leave on a single server. */
+  readonly level: Level;
+  /** Whether the request would also succeed on a free key. */
+  readonly isAcquisition: boolean;
+  /** Whether a single server would refuse it, because the owner already holds the key. */
+  readonly onlyAddsVote: boolean;
+  /** Whether the request applies whatever other nodes ask for. */
+  readonly isFinal: boolean;
+}
+
+/** Returns the votes of an owner that has used only one node. `NO_HOLD` follows its release. */
+export function firstVote(nodeId: number, level: Level): Votes {
+  const isReleased = !isHold(level);
+  const nodes = [{ nodeId, level, hasReleased: isReleased }];
+  return { ...NO_VOTES, nodes, lease: level, isReleased };
+}
+
+/** Applies the rule to a request. The lease must then get the level `lease` of the result. */
+export function cast(votes: Votes, voter: Voter, wish: Wish): Votes {
+  const { nodeId, nowMs } = voter;
+  const isRelease = !isHold(wish.level);
+  const own = { nodeId, level: wish.level, hasReleased: isRelease };
+  if (!isHold(votes.lease)) {
+    if (isRelease) return { ...votes, nodes: withVote(votes.nodes, own) };
+    const others = votes.nodes.map((vote) => ({ ...vote, hasReleased: false }));
+    const isList = hasOtherVote(votes, voter);
+    return { ...votes, nodes: withVote(others, own), lease: wish.level, isList, isReleased: false };
+  }
+  const isList = votes.isList || (wish.isAcquisition && hasOtherVote(votes, voter));
+  // A client with one address may extend through any node, and must not look like a list then.
+  const isCounted = isList || isRelease || wish.isAcquisition || hasVote(votes, voter);
+  const nodes = isCounted
+    ? withVote(votes.nodes, own)
+    : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
+  const majority = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
+  const lease = combine([votes.lease, wish.level, majority], (current, asked, agreed) => {
+    // SETNX leaves the expiry to a later command, which may already have run.
+    if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
+    return Math.max(asked, wish.onlyAddsVote ? current : Math.min(current, agreed));
+  });
+  const counted = { ...votes, nodes, isList };
+  if (isRelease && !isHold(majority)) return afterLease(counted, nowMs, true);
+  return { ...counted, lease };
+}
+
+/**
+ * Updates the votes for what has happened to the lease since they were counted: an expiry, or a
+ * command that names no owner. That acts on all nodes, so only the levels above the lease remain.
+ */
+export function followLease(votes: Votes, lease: Level, nowMs: number): Votes {
+  if (isSameLevel(votes.lease, lease)) return votes;
+  if (!isHold(lease)) {
+    const nodes = mapHolds(votes.nodes, (level) => (exceeds(level, votes.lease) ? level : NO_HOLD));
+    return afterLease({ ...votes, nodes }, nowMs, false);
+  }
+  const nodes = mapHolds(votes.nodes, (level) =>
+    combine([level, votes.lease, lease], (asked, before, after) => {
+      if (before === after) return asked;
+      return asked > before ? Math.max(asked, after) : after;
+    }),
+  );
+  return { ...votes, nodes, lease };
+}
+
+/**
+ * Counts a request that has found the lease and left it alone. A script may skip an extension
+ * because another node has already made it, and its client counts that reply all the same.
+ */
+export function confirm(votes: Votes, { nodeId }: Voter): Votes {
+  const level = findVote(votes, nodeId)?.level;
+  const isKnown = level !== undefined && !(isHold(level) && exceeds(votes.lease, level));
+  if (!votes.isList || isKnown) return votes;
+  const own = { nodeId, level: strongerOf(level ?? NO_HOLD, votes.lease), hasReleased: false };
+  return { ...votes, nodes: withVote(votes.nodes, own) };
+}
+
+/** Returns whether a separate server at this node would still have the owner's key. */
+export function hasVote(votes: Votes, { nodeId, nowMs }: Voter): boolean {
+  return isLive(findVote(votes, nodeId)?.level ?? NO_HOLD, nowMs);
+}
+
+/** Returns whether the owner has released its lease, but not through this node. */
+export function awaitsRelease(votes: Votes, { nodeId }: Voter): boolean {
+  return votes.isReleased && findVote(votes, nodeId)?.hasReleased !== true;
+}
+
+/**
+ * Returns whether an acquisition may be older than the release with which a list has finished. Only
+ * the requests through one node arrive in order. A client with one address releases only once.
+ */
+export function mayBeLate(votes: Votes, voter: Voter): boolean {
+  const releaseCount = votes.nodes.filter(({ hasReleased }) => hasReleased).length;
+  return votes.isList && releaseCount > 1 && awaitsRelease(votes, voter);
+}
+
+/**
+ * Returns whether an extension needs a vote on its node, as on a separate server. The lease may
+ * come from a late acquisition, and extending it would hide that the owner had lost the lock.
+ */
+export function mustHaveVote({ unawareUntilMs }: Votes, { nowMs }: Voter): boolean {
+  return nowMs < unawareUntilMs;
+}
+
+export function isHold(level: Level): boolean {
+  return level.length > 0;
+}
+
+/** Returns whether a level is stronger than another in any respect. */
+export function exceeds(level: Level, other: Level): boolean {
+  return level.some((value, at) => value > (other[at] ?? -Infinity));
+}
+
+export function isSameLevel(level: Level, other: Level): boolean {
+  return !exceeds(level, other) && !exceeds(other, level);
+}
+
+function afterLease(votes: Votes, nowMs: number, isReleased: boolean): Votes {
+  const unawareUntilMs = votes.isList ? nowMs + limits.votesMsMin : votes.unawareUntilMs;
+  return { ...votes, lease: NO_HOLD, isReleased, unawareUntilMs };
+}
+
+/**
+ * Returns what a majority of the used nodes asks for. These are part of the owner's list, so a
+ * quorum of the list is a majority of them.
+ */
+function majorityOf(nodes: readonly Vote[], nowMs: number): Level {
+  const live = nodes.map(({ level }) => level).filter((level) => isLive(level, nowMs));
+  const rank = nodes.length >> 1;
+  if (live.length <= rank) return NO_HOLD;
+  return combine(live, (...values) => values.sort(descending)[rank] ?? -Infinity);
+}
+
+function descending(one: number, other: number): number {
+  return one === other ? 0 : other - one;
+}
+
+function hasOtherVote({ nodes }: Votes, { nodeId, nowMs }: Voter): boolean {
+  return nodes.some((vote) => vote.nodeId !== nodeId && isLive(vote.level, nowMs));
+}
+
+function isLive([endMs = -Infinity]: Level, nowMs: number): boolean {
+  return endMs >= nowMs;
+}
+
+function findVote({ nodes }: Votes, nodeId: number): Vote | undefined {
+  return nodes.find((vote) => vote.nodeId === nodeId);
+}
+
+function withVote(nodes: readonly Vote[], own: Vote): readonly Vote[] {
+  return [...nodes.filter(({ nodeId }) => nodeId !== own.nodeId), own];
+}
+
+function mapHolds(nodes: readonly Vote[], change: (level: Level) => Level): readonly Vote[] {
+  return nodes.map((vote) => (isHold(vote.level) ? { ...vote, level: change(vote.level) } : vote));
+}
+
+function strongerOf(level: Level, other: Level): Level {
+  return combine([level, other], Math.max);
+}
+
+/** Applies a function to the numbers that the levels have at each position. */
+function combine(levels: readonly Level[], merge: (...values: number[]) => number): Level {
+  const merged: number[] = [];
+  for (let at = 0; levels.some(({ length }) => at < length); at += 1) {
+    merged.push(merge(...levels.map((level) => level[at] ?? -Infinity)));
+  }
+  return merged;
+}
