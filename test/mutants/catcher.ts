@@ -10,6 +10,7 @@ export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs'>;
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'routing') return openRouting();
+  if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
 
@@ -35,6 +36,16 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };
     const { invariant, message } = violation;
     return { invariant: namedInvariant(invariant, message), message, simulatedMs };
+  };
+}
+
+async function openComparison({ nodes }: CatcherOptions): Promise<RunSeed> {
+  const { compare } = await import('../comparison/run.ts');
+  return async (seed) => {
+    const { violations, simulatedMs } = await compare({ seed, nodeCount: nodes });
+    const [first] = violations;
+    if (first === undefined) return { invariant: undefined, message: '', simulatedMs };
+    return { invariant: `${first.kind}: ${first.client}`, message: first.message, simulatedMs };
   };
 }
 

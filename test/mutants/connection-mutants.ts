@@ -8,8 +8,10 @@ function mutant(name: string, breaks: string, nodes: number, edit: Edit): Mutant
 export const connectionMutants: readonly Mutant[] = [
   mutant('half-close-drops', 'a half-close drops the reply of a command that may wait', 3, {
     file: 'src/connection/connection.ts',
-    from: 'this.#inputEnded = true;',
-    to: "this.#inputEnded = true; if (this.share.hasOpenWait) this.close('closed by the client');",
+    from: 'this.share.hasInputEnded = true;',
+    to:
+      'this.share.hasInputEnded = true; ' +
+      "if (this.share.hasOpenWait) this.close('closed by the client');",
   }),
   mutant('half-close-cancels', 'a half-close loses the element that a wait has just got', 3, {
     file: 'src/routing/client-waits.ts',

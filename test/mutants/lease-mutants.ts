@@ -141,9 +141,9 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'a new token is not recorded',
     edits: [
       {
-        file: 'src/keyspace/keyspace.ts',
-        from: "this.lastToken = token;\n        this.add({ kind: 'put'",
-        to: "this.add({ kind: 'put'",
+        file: 'src/keyspace/effect-recorder.ts',
+        from: 'this.#lastToken = effect.lease.token;',
+        to: ';',
       },
     ],
   },

@@ -12,9 +12,19 @@ export interface Edit {
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
  * careless clients or one sick part at a time, or random tests of the Raft core alone, or of
- * routing on nodes whose disks never fail.
+ * routing on nodes whose disks never fail, or the comparison with separate Redis servers.
  */
-export type Catcher = 'simulator' | 'redlock' | 'careless' | 'partial' | 'core' | 'routing';
+export const catchers = [
+  'simulator',
+  'redlock',
+  'careless',
+  'partial',
+  'core',
+  'routing',
+  'comparison',
+] as const;
+
+export type Catcher = (typeof catchers)[number];
 
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util';
-import type { Catcher } from './mutant.ts';
+import { type Catcher, catchers } from './mutant.ts';
 
 export interface MutantOptions {
   /** The classes (`B4`) or mutants (`B4a`) to search for; empty for all. */
@@ -22,7 +22,7 @@ export const usage = `usage: npm run mutants -- [options]
   --seed N       begin with this seed
   --seeds N      try this many seeds for each mutant
   --seconds S    processor time for each mutant (150 without --seeds)
-  --catcher C    simulator, redlock, careless, partial, core or routing, instead of its own
+  --catcher C    instead of its own: ${catchers.join(', ')}
   --jobs N       processes at a time (2)
   --write        write the table into test/README.md
 `;
@@ -55,11 +55,9 @@ export function parseOptions(args: readonly string[]): MutantOptions {
 }
 
 function catcherOf(name: string | undefined): Catcher | undefined {
-  const catcher = (
-    ['simulator', 'redlock', 'careless', 'partial', 'core', 'routing'] as const
-  ).find((each) => each === name);
+  const catcher = catchers.find((each) => each === name);
   if (name === undefined || catcher !== undefined) return catcher;
-  throw new RangeError('--catcher must be simulator, redlock, careless, partial, core or routing');
+  throw new RangeError(`--catcher must be one of ${catchers.join(', ')}`);
 }
 
 function numberOf(text: string, name: string): number {

@@ -1,0 +1,89 @@
+import { describe, expect, test } from 'vitest';
+import { seedOf } from '../seed.ts';
+import { compare, type RunOptions } from './run.ts';
+import { type Answer, SeparateServers, type SocketOptions } from './servers.ts';
+import type { Timeline } from './timeline.ts';
+
+type Fault = (args: readonly string[], run: (args: readonly string[]) => Answer) => Answer;
+
+/** Returns the kinds of violations on separate servers whose clients' commands have a fault. */
+async function kindsWith(client: string, fault: Fault): Promise<readonly string[]> {
+  class FaultyServers extends SeparateServers {
+    override accept(options: SocketOptions) {
+      const read = (args: readonly string[]) =>
+        options.onReply(fault(args, (changed) => this.ask(options, changed)));
+      return { read, endInput: options.onClose };
+    }
+  }
+  const createServers = (timeline: Timeline) => new FaultyServers(timeline);
+  const { violations } = await compare({ seed: 1, nodeCount: 3, client, createServers });
+  return violations.map(({ kind }) => kind);
+}
+
+async function violationsOf(options: RunOptions, seedCount: number): Promise<readonly string[]> {
+  const found: string[] = [];
+  for (let seed = options.seed; seed < options.seed + seedCount; seed += 1) {
+    const { violations, counts } = await compare({ ...options, seed });
+    expect(counts.get('grants and extensions')).toBeGreaterThan(10);
+    found.push(...violations.map(({ kind, message }) => `seed ${seed}, ${kind}: ${message}`));
+  }
+  return found;
+}
+
+const calls = (args: readonly string[], command: string): boolean =>
+  args[0] === 'EVAL' && args[1]?.includes(`redis.call('${command}'`) === true;
+
+describe('the comparison with separate Redis servers', () => {
+  test('the cluster is no worse for any client', async () => {
+    expect(await violationsOf({ seed: seedOf() }, 2)).toEqual([]);
+  });
+
+  test('separate servers cause no violation', async () => {
+    const createServers = (timeline: Timeline) => new SeparateServers(timeline);
+    expect(await violationsOf({ seed: seedOf(), createServers }, 2)).toEqual([]);
+  });
+
+  test('a seed repeats its run', async () => {
+    const options = { seed: seedOf(), nodeCount: 3, client: 'permits' };
+    expect((await compare(options)).trace).toEqual((await compare(options)).trace);
+  });
+
+  test('negative control: an acquisition that ignores its rival is found', async () => {
+    const kinds = await kindsWith('redsync', (args, run) => run(args.filter((a) => a !== 'NX')));
+    expect(kinds).toEqual(expect.arrayContaining(['overlap', 'lost lock']));
+  });
+
+  test('negative control: a release that leaves the lock is found', async () => {
+    const kinds = await kindsWith('redsync', (args, run) => (calls(args, 'del') ? 1 : run(args)));
+    expect(kinds).toEqual(expect.arrayContaining(['lock stays', 'release without effect']));
+  });
+
+  test('negative control: a PERSIST without effect is found', async () => {
+    const kinds = await kindsWith('PERSIST', (args, run) =>
+      run(calls(args, 'persist') ? args.map((a) => a.replace(`'persist'`, `'ttl'`)) : args),
+    );
+    expect(kinds).toContain('change without effect');
+  });
+
+  test('negative control: refusals of a valid holder are found', async () => {
+    const kinds = await kindsWith('redsync', (args, run) => (args[0] === 'EVAL' ? 0 : run(args)));
+    expect(kinds).toEqual(expect.arrayContaining(['failed extend', 'failed release']));
+  });
+
+  test('negative control: a refusal of a free lock is found', async () => {
+    const kinds = await kindsWith('redsync', (args, run) => (args[0] === 'SET' ? null : run(args)));
+    expect(kinds).toContain('failed acquire');
+  });
+
+  test('negative control: a wrong reply to a client with one address is found', async () => {
+    const kinds = await kindsWith('permits', (args, run) => (run(args) === 1 ? 0 : 1));
+    expect(kinds).toContain('wrong reply');
+  });
+
+  test('negative control: a server that throws is found', async () => {
+    const kinds = await kindsWith('redsync', () => {
+      throw new Error('a string has no elements');
+    });
+    expect(kinds).toEqual(['crash']);
+  });
+});

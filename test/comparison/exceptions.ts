@@ -1,0 +1,118 @@
+import { limits } from '../../src/base/limits.ts';
+import { copyOf, type Delivery, mayHaveWritten, type Owner } from './model.ts';
+
+/*
+ * The cases in which the server can't tell a list from one address, and chooses safety. The manual
+ * lists them in docs/clients.md#a-lock-that-stays. They depend only on the requests that the nodes
+ * have read, and each leaves out what the server can know.
+ */
+
+const severalNodes = 'one address has acquired through several nodes';
+
+/**
+ * Returns the name of the case that lets the owner's lock stay until `endMs`, if there is one.
+ *
+ * @param lagMs see `copyOf`
+ */
+export function findException(owner: Owner, endMs: number, lagMs: number): string | undefined {
+  if (owner.group.isBalanced) return isOutvoted(owner, lagMs) ? severalNodes : undefined;
+  // With one address, each of these requests would have to leave such a lease.
+  const causes = owner.deliveries.filter(
+    (each) =>
+      mayHaveWritten(each) && endMs <= each.doneMs + (each.intent.ttlMs ?? 0) + lagMs - each.lagMs,
+  );
+  const isLast = (each: Delivery): boolean => !isFollowedByWeaker(owner, each);
+  const last = causes.filter((each) => isLast(each) && !isKnownToBeLate(owner, each));
+  if (last.length === 0) return undefined;
+  return owner.askedMs > 0
+    ? 'a minority has asked for more'
+    : 'an acquisition follows the releases';
+}
+
+/** Returns the name of the case in which a request that one server accepts is refused. */
+export function findRefusal(owner: Owner, refused: Delivery): string | undefined {
+  const { intent, wire, readAt } = refused;
+  if (refused.outcome !== 'refused' || intent.op === 'release' || !looksLikeList(owner)) return;
+  const earlier = owner.deliveries.filter((each) => each !== refused && mayHaveWritten(each));
+  if (intent.op === 'acquire') {
+    const lastAt = Math.max(...earlier.filter(mayAcquire).map((each) => each.readAt), 0);
+    const releases = earlier.filter((each) => each.intent.op === 'release' && each.doneAt > lastAt);
+    const isMissed = !releases.some((each) => {
+      return (
+        each.wire.nodeId === wire.nodeId && each.outcome === 'succeeded' && each.doneAt < readAt
+      );
+    });
+    const others = nodesOf(earlier.filter((each) => each.intent.op === 'release'));
+    const isLate = isMissed && others.filter((nodeId) => nodeId !== wire.nodeId).length > 1;
+    return isLate ? 'an acquisition looks older than the releases' : undefined;
+  }
+  // The owner's next lease may come from a late acquisition.
+  const hasReleased = earlier.some((each) => each.intent.op === 'release');
+  return owner.group.isBalanced && hasReleased ? severalNodes : undefined;
+}
+
+/** Returns whether most of the nodes that the owner has used have missed its weakening. */
+function isOutvoted(owner: Owner, lagMs: number): boolean {
+  const asked = copyOf(owner.deliveries, lagMs);
+  if (!looksLikeList(owner) || (owner.group.hasOneHold && asked.latestMs === 0)) return false;
+  const stronger = nodesOf(owner.deliveries).filter((nodeId) => {
+    const { latestMs, mayBeAlone } = copyOf(owner.through(nodeId), lagMs);
+    return latestMs > asked.latestMs || (latestMs > 0 && mayBeAlone && !asked.mayBeAlone);
+  });
+  // An acquisition with an unknown outcome may have left no vote.
+  const granted = owner.deliveries.filter(
+    (each) => mayAcquire(each) && each.outcome === 'succeeded',
+  );
+  const used = new Set([...stronger, ...nodesOf(granted)]);
+  return stronger.length >= 2 && 2 * stronger.length > used.size;
+}
+
+function looksLikeList({ group, deliveries }: Owner): boolean {
+  return group.hasVotes && nodesOf(deliveries.filter(mayAcquire)).length > 1;
+}
+
+/** Returns whether a majority of the used nodes has certainly asked for less since a request. */
+function isFollowedByWeaker(owner: Owner, request: Delivery): boolean {
+  const writes = owner.deliveries.filter(mayHaveWritten);
+  const endMs = request.readMs + (request.intent.ttlMs ?? 0);
+  const isWeaker = ({ intent, doneMs }: Delivery): boolean => doneMs + (intent.ttlMs ?? 0) < endMs;
+  const isCertain = (each: Delivery): boolean =>
+    each.readAt > request.doneAt && each.outcome === 'succeeded' && each.intent.op !== 'acquire';
+  const stronger = nodesOf(writes).filter((nodeId) => {
+    const last = writes.findLast(({ wire }) => wire.nodeId === nodeId);
+    return last !== undefined && !isWeaker(last);
+  });
+  const used = nodesOf(writes.filter((each) => each.outcome === 'succeeded'));
+  const isOverruled = 2 * stronger.length <= new Set([...used, ...stronger]).size;
+  return isOverruled && writes.some((each) => isCertain(each) && isWeaker(each));
+}
+
+/** Returns whether the server has all it needs to refuse an acquisition of a finished owner. */
+function isKnownToBeLate(owner: Owner, request: Delivery): boolean {
+  if (owner.askedMs > 0) return false;
+  if (!mayAcquire(request) || request.isAbandoned) return true;
+  const earlier = owner.deliveries.filter(
+    (each) => each.doneAt < request.readAt && each.outcome === 'succeeded',
+  );
+  const last = earlier.findLast(mayAcquire);
+  if (last === undefined || request.doneMs - last.readMs > limits.votesMsMin) return false;
+  const since = earlier.slice(
+    earlier.findLastIndex((each) => each.readAt < last.readAt && each.intent.op === 'release') + 1,
+  );
+  const releases = nodesOf(since.filter((each) => each.intent.op === 'release'));
+  if (nodesOf(since.filter(mayAcquire)).length < 2) return false;
+  if (owner.group.hasOneHold) return releases.length > 0;
+  const isOvertaken = owner
+    .through(request.wire.nodeId)
+    .some(({ intent, readAt }) => intent.op === 'release' && readAt > last.readAt);
+  return releases.length > 1 && !isOvertaken;
+}
+
+function mayAcquire(delivery: Delivery): boolean {
+  const { op, acceptsBoth = false } = delivery.intent;
+  return mayHaveWritten(delivery) && (op === 'acquire' || acceptsBoth);
+}
+
+function nodesOf(deliveries: readonly Delivery[]): readonly number[] {
+  return [...new Set(deliveries.map(({ wire }) => wire.nodeId))];
+}
