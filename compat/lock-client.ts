@@ -71,7 +71,11 @@ export interface HeldLock {
    * library. Returns undefined if the lock was lost.
    */
   readToken?(): Promise<number | undefined>;
+  /** Promotes a reader or demotes a writer, if the library can. Returns false if it is refused. */
+  convert?(mode: LockMode): Promise<boolean>;
 }
+
+export type LockMode = 'read' | 'write';
 
 /** The polling interval, if the library has such an option. */
 export const pollMs = 10;

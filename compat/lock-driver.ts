@@ -15,6 +15,7 @@ import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.
  *   extend   lock, ttlMs                    whether the lock was still held
  *   release  lock                           the same, or null if the library doesn't report it
  *   token    lock                           the token, or null; only for Redlock libraries
+ *   convert  lock, isShared                 whether the lock has the new mode; only for Symfony
  *   settle   session                        null, once no request is in flight; only for pottery
  *   close    session                        null
  *
@@ -65,6 +66,7 @@ interface DriverRequest {
     | 'extend'
     | 'release'
     | 'token'
+    | 'convert'
     | 'settle'
     | 'close'
     | 'pipeline'
@@ -82,6 +84,7 @@ interface DriverRequest {
   readonly name?: string;
   readonly ttlMs?: number;
   readonly waitMs?: number;
+  readonly isShared?: boolean;
   readonly commands?: readonly (readonly string[])[];
   /** The expected values of watched keys. */
   readonly watched?: Readonly<Record<string, string>>;
@@ -175,6 +178,8 @@ function heldLock(driver: LockDriver, lock: number): HeldLock {
       const token = await driver.call({ call: 'token', lock });
       return typeof token === 'number' ? token : undefined;
     },
+    convert: async (mode) =>
+      (await driver.call({ call: 'convert', lock, isShared: mode === 'read' })) === true,
   };
 }
 

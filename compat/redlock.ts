@@ -48,6 +48,11 @@ const redlockSettings = { retryDelay: pollMs, retryJitter: pollMs };
 /** Redlock needs short timeouts, so that a crashed server counts as a refusal. */
 const redisOptions = { lazyConnect: true, maxRetriesPerRequest: 0, retryStrategy: () => 100 };
 
+export interface RetryOptions {
+  /** Unless it is 0, ioredis sends unanswered commands again after it has reconnected. */
+  readonly maxRetriesPerRequest?: number;
+}
+
 type RedisOptions = typeof redisOptions & {
   readonly host: string;
   readonly port: number;

@@ -1,27 +1,16 @@
-import { readFileSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import {
   describeClusterClient,
   describeForwardedClient,
   describeRedlock,
 } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import { buildDriver } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
+import { buildGoDriver, goClient, inClusterMode } from './go-client.ts';
 
 /* Tests lock libraries for Go. */
 
-const program = fileURLToPath(new URL('./bin/driver', import.meta.url));
-const manifest = readFileSync(new URL('./go.mod', import.meta.url), 'utf8');
-
-const isBuilt = buildDriver(
-  { language: 'Go', fetch: ['go', 'mod', 'download'], build: ['go', 'build', '-o', program, '.'] },
-  import.meta.url,
-);
-
-if (isBuilt) {
+if (buildGoDriver()) {
   const goRedis = describeGo('go-redis', 'github.com/redis/go-redis/v9');
   describeClusterClient(inClusterMode(goRedis));
 
@@ -43,15 +32,8 @@ if (isBuilt) {
 
 /** Tests a library with one address: first of a single node, then of a cluster. */
 function describeGo(name: string, module: string, options: Partial<LockClient> = {}): LockClient {
-  const version = new RegExp(`${module} v(\\S+)`).exec(manifest)?.[1] ?? 'unknown';
-  const command = [program, name];
-  const client = drivenClient({ name, version, protocol: 3, command, ...options });
+  const client = goClient(name, module, options);
   describeLockClient(client, import.meta.url, { listing: `${name}.commands.txt` });
   describeForwardedClient(client);
   return client;
-}
-
-function inClusterMode(client: LockClient): LockClient {
-  const command = [program, client.name, '--cluster'];
-  return drivenClient({ ...client, name: `${client.name} (cluster)`, command });
 }

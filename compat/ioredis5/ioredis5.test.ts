@@ -4,6 +4,7 @@ import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../ioredis.ts';
+import { describeNightly } from '../nightly.ts';
 
 const ioredis5: IoredisVersion = {
   version: installedVersion('ioredis5'),
@@ -12,5 +13,7 @@ const ioredis5: IoredisVersion = {
 };
 
 describeLockClient(ioredisLocks(ioredis5), import.meta.url);
-describeForwardedClient(ioredisLocks(ioredis5));
+describeNightly(() => {
+  describeForwardedClient(ioredisLocks(ioredis5));
+});
 describeConnection(ioredisConnection(ioredis5));

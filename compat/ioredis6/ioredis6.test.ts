@@ -4,6 +4,7 @@ import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../ioredis.ts';
+import { describeNightly } from '../nightly.ts';
 
 const ioredis6: IoredisVersion = {
   version: installedVersion('ioredis6'),
@@ -12,5 +13,7 @@ const ioredis6: IoredisVersion = {
 };
 
 describeLockClient(ioredisLocks(ioredis6), import.meta.url);
-describeForwardedClient(ioredisLocks(ioredis6), leaderFaults);
+describeNightly(() => {
+  describeForwardedClient(ioredisLocks(ioredis6), leaderFaults);
+});
 describeConnection(ioredisConnection(ioredis6));

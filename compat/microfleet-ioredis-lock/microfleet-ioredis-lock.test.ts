@@ -16,6 +16,7 @@ import {
   refusedBy,
   triesWithin,
 } from '../lock-client.ts';
+import { describeNightly } from '../nightly.ts';
 
 const microfleetIoredisLock: LockClient = {
   name: '@microfleet/ioredis-lock',
@@ -57,4 +58,6 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(microfleetIoredisLock, import.meta.url);
-describeForwardedClient(microfleetIoredisLock);
+describeNightly(() => {
+  describeForwardedClient(microfleetIoredisLock);
+});

@@ -4,6 +4,7 @@ import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type LockClient, pollMs, triesWithin } from '../lock-client.ts';
+import { describeNightly } from '../nightly.ts';
 
 type Warlock = ReturnType<typeof createWarlock>;
 type Unlock = Parameters<Parameters<Warlock['optimistic']>[4]>[1];
@@ -69,4 +70,6 @@ function release(unlock: Unlock): Promise<boolean> {
 }
 
 describeLockClient(nodeRedisWarlock, import.meta.url);
-describeForwardedClient(nodeRedisWarlock);
+describeNightly(() => {
+  describeForwardedClient(nodeRedisWarlock);
+});

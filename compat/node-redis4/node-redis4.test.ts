@@ -3,6 +3,7 @@ import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
+import { describeNightly } from '../nightly.ts';
 import { type NodeRedisVersion, nodeRedisConnection, nodeRedisLocks } from '../node-redis.ts';
 
 const nodeRedis4: NodeRedisVersion = {
@@ -13,5 +14,7 @@ const nodeRedis4: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis4), import.meta.url);
-describeForwardedClient(nodeRedisLocks(nodeRedis4));
+describeNightly(() => {
+  describeForwardedClient(nodeRedisLocks(nodeRedis4));
+});
 describeConnection(nodeRedisConnection(nodeRedis4));

@@ -3,6 +3,7 @@ import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
+import { describeNightly } from '../nightly.ts';
 import { type NodeRedisVersion, nodeRedisConnection, nodeRedisLocks } from '../node-redis.ts';
 
 const nodeRedis6: NodeRedisVersion = {
@@ -13,5 +14,7 @@ const nodeRedis6: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis6), import.meta.url);
-describeForwardedClient(nodeRedisLocks(nodeRedis6));
+describeNightly(() => {
+  describeForwardedClient(nodeRedisLocks(nodeRedis6));
+});
 describeConnection(nodeRedisConnection(nodeRedis6));

@@ -3,7 +3,10 @@
 /*
  * Runs the locks of PHP libraries. The protocol is described in compat/lock-driver.ts. The first
  * argument selects the library, the second one its Redis client: phpredis or predis. With the
- * argument --cluster, the client runs in cluster mode.
+ * argument --cluster, the client runs in cluster mode. Symfony takes two more arguments:
+ *
+ *   --initial-ttl=SECONDS   each session creates one store, with this initial time to live
+ *   --reuse                 each session keeps one Lock object, and thus one owner, per name
  *
  * PHP runs one request at a time, so each session has its own process. It writes its replies
  * directly to standard output.
@@ -17,6 +20,7 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Redis\RedisManager;
 use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Key;
+use Symfony\Component\Lock\Lock;
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Lock\PersistingStoreInterface;
 use Symfony\Component\Lock\Store\CombinedStore;
@@ -26,6 +30,10 @@ use Symfony\Component\Lock\Strategy\ConsensusStrategy;
 define('LIBRARY', $argv[1]);
 define('CLIENT', $argv[2]);
 define('IS_CLUSTER', in_array('--cluster', $argv, true));
+define('REUSES_LOCKS', in_array('--reuse', $argv, true));
+define('INITIAL_TTL', preg_match('/--initial-ttl=(\d+)/', implode(' ', $argv), $match)
+    ? (float) $match[1]
+    : null);
 
 if (str_starts_with(LIBRARY, 'symfony')) {
     require_once 'Symfony/Component/Lock/autoload.php';
@@ -54,11 +62,13 @@ final class HeldLock
      *                                   reports it
      * @param ?Closure(int): bool $extend
      * @param ?Closure(): ?int $token
+     * @param ?Closure(bool): bool $convert changes between reading and writing
      */
     public function __construct(
         public readonly ?Closure $release = null,
         public readonly ?Closure $extend = null,
         public readonly ?Closure $token = null,
+        public readonly ?Closure $convert = null,
     ) {
     }
 }
@@ -66,6 +76,10 @@ final class HeldLock
 /** Symfony Lock. With several servers, it requests each lock from all of them. */
 final class SymfonySession implements Session
 {
+    private ?PersistingStoreInterface $keptStore = null;
+    /** @var array<string, array{Key, Lock}> */
+    private array $keptLocks = [];
+
     /** @param list<Redis|RedisCluster|Predis\Client> $connections */
     public function __construct(private array $connections, private bool $isShared)
     {
@@ -74,10 +88,9 @@ final class SymfonySession implements Session
     public function acquire(string $name, int $ttlMs, int $waitMs): ?HeldLock
     {
         $ttl = $ttlMs / 1000;
-        $factory = new LockFactory($this->store($ttl));
-        $key = new Key($name);
-        // By default, Symfony releases a lock when the object that represents it is destroyed.
-        $lock = $factory->createLockFromKey($key, $ttl, autoRelease: false);
+        [$key, $lock] = REUSES_LOCKS
+            ? $this->keptLocks[$name] ??= $this->createLock($name, $ttl)
+            : $this->createLock($name, $ttl);
         // Symfony waits without a time limit.
         $acquire = $this->isShared ? $lock->acquireRead(...) : $lock->acquire(...);
         $isAcquired = $acquire(blocking: $waitMs > 0);
@@ -101,17 +114,34 @@ final class SymfonySession implements Session
                 }
             },
             token: fn () => $this->findToken($key),
+            convert: static fn (bool $isShared) =>
+                $isShared ? $lock->acquireRead() : $lock->acquire(),
         );
     }
 
-    /** KGET doesn't know the owners in a sorted set, so a script checks them. Needs Predis. */
+    /** @return array{Key, Lock} */
+    private function createLock(string $name, float $ttl): array
+    {
+        $store = INITIAL_TTL === null
+            ? $this->store($ttl)
+            : $this->keptStore ??= $this->store(INITIAL_TTL);
+        $key = new Key($name);
+
+        // By default, Symfony releases a lock when the object that represents it is destroyed.
+        return [$key, (new LockFactory($store))->createLockFromKey($key, $ttl, autoRelease: false)];
+    }
+
+    /** KGET doesn't know the owners in a sorted set, so a script checks them. */
     private function findToken(Key $key): ?int
     {
         $script = "return redis.call('ZSCORE', KEYS[1], ARGV[1])
             and redis.call('KGET', KEYS[1])[4]";
-        $owner = $key->getState(SymfonyStore::class);
+        $args = [(string) $key, $key->getState(SymfonyStore::class)];
+        $redis = $this->connections[0];
 
-        return $this->connections[0]->eval($script, 1, (string) $key, $owner);
+        return $redis instanceof Predis\Client
+            ? $redis->eval($script, 1, ...$args)
+            : ($redis->eval($script, $args, 1) ?: null);
     }
 
     /**
@@ -293,6 +323,8 @@ function serve(int $sessionId, $requests): void
                 $reply['result'] = ($locks[$request['lock']]->release)();
             } elseif ($request['call'] === 'token') {
                 $reply['result'] = ($locks[$request['lock']]->token)();
+            } elseif ($request['call'] === 'convert') {
+                $reply['result'] = ($locks[$request['lock']]->convert)($request['isShared']);
             }
         } catch (Throwable $error) { // The test decides whether this is a failure.
             $cause = $error->getPrevious()?->getMessage();
@@ -311,6 +343,8 @@ while (($line = fgets(STDIN)) !== false) {
         [$requests, $received] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
         if (pcntl_fork() === 0) {
             fclose($requests);
+            // By default, a read gives up after a minute, which would end an idle session.
+            stream_set_timeout($received, 86_400);
             serve($sessionId, $received);
             exit;
         }

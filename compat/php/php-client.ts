@@ -15,6 +15,8 @@ export interface PhpLock extends Omit<LockClient, 'open' | 'version' | 'protocol
   readonly id: string;
   readonly connection: 'phpredis' | 'predis';
   readonly isCluster?: boolean;
+  /** Further arguments for lock_driver.php. */
+  readonly args?: readonly string[];
 }
 
 const program = fileURLToPath(new URL('./lock_driver.php', import.meta.url));
@@ -38,13 +40,13 @@ export function describePhp(
     return;
   }
   const version = findDebianVersion(debianPackages[0]) ?? 'unknown';
-  describeLocks(({ id, connection, isCluster = false, ...lock }) =>
+  describeLocks(({ id, connection, isCluster = false, args = [], ...lock }) =>
     drivenClient({
       ...lock,
       name: `${lock.name} on ${connection}${isCluster ? ' (cluster)' : ''}`,
       version,
       protocol: 2,
-      command: ['php', program, id, connection, ...(isCluster ? ['--cluster'] : [])],
+      command: ['php', program, id, connection, ...(isCluster ? ['--cluster'] : []), ...args],
     }),
   );
 }

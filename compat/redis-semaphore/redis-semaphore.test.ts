@@ -12,6 +12,7 @@ import {
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
+import { describeNightly } from '../nightly.ts';
 import { connectToAll, quitAll, readToken } from '../redlock.ts';
 import { describeRedlockList, type ListContext } from '../redlock-list-suite.ts';
 
@@ -119,11 +120,15 @@ describeLockClient(redisSemaphore, import.meta.url);
 describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
   listing: 'refreshing-commands.txt',
 });
-describeForwardedClient(redisSemaphore, leaderFaults);
+describeNightly(() => {
+  describeForwardedClient(redisSemaphore, leaderFaults);
+});
 if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 
 const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };
-describeRedlock(redlockMutex);
-describeRedlockList(redlockMutex, {
-  checks: [{ name: 'a mutex that is used again gets a new token each time', run: reusesMutex }],
+describeNightly(() => {
+  describeRedlock(redlockMutex);
+  describeRedlockList(redlockMutex, {
+    checks: [{ name: 'a mutex that is used again gets a new token each time', run: reusesMutex }],
+  });
 });

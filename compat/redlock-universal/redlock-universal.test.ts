@@ -16,6 +16,7 @@ import {
   pollMs,
   triesWithin,
 } from '../lock-client.ts';
+import { describeNightly } from '../nightly.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
 
 /** Uses node-redis 6, so that a lock library is also tested over RESP3. */
@@ -88,6 +89,8 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(redlockUniversal, import.meta.url);
-describeForwardedClient(redlockUniversal);
-describeRedlock(redlockUniversal);
-describeRedlockList(redlockUniversal);
+describeNightly(() => {
+  describeForwardedClient(redlockUniversal);
+  describeRedlock(redlockUniversal);
+  describeRedlockList(redlockUniversal);
+});

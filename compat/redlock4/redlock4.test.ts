@@ -1,58 +1,14 @@
-import { Redis } from 'ioredis5';
-import Redlock from 'redlock4';
 import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import {
-  acquireOnce,
-  type HeldLock,
-  type LockClient,
-  pollMs,
-  refusedBy,
-  triesWithin,
-} from '../lock-client.ts';
-import { connectToAll, quitAll, readToken } from '../redlock.ts';
+import { describeNightly } from '../nightly.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
+import { redlock4Client } from './redlock4-client.ts';
 
-const redlock4: LockClient = {
-  name: 'redlock',
-  version: installedVersion('redlock4'),
-  protocol: 2,
-  open: async (...endpoints) => {
-    const servers = await connectToAll((options) => new Redis(options), endpoints);
-    return {
-      tryAcquire: (name, ttlMs) => acquireOnce(isLockError, () => acquire(servers, name, ttlMs, 0)),
-      tryAcquireAll: (names, ttlMs) =>
-        acquireOnce(isLockError, () => acquire(servers, names, ttlMs, 0)),
-      acquire: (name, { ttlMs, waitMs }) => acquire(servers, name, ttlMs, triesWithin(waitMs)),
-      close: () => quitAll(servers),
-    };
-  },
-};
-
-async function acquire(
-  servers: readonly Redis[],
-  resource: string | readonly string[],
-  ttlMs: number,
-  retryCount: number,
-): Promise<HeldLock> {
-  const redlock = new Redlock(servers, { retryCount, retryDelay: pollMs, retryJitter: pollMs });
-  let lock = await redlock.lock(resource, ttlMs);
-  return {
-    extend: async (newTtlMs) =>
-      !(await refusedBy(isLockError, async () => {
-        lock = await lock.extend(newTtlMs);
-      })),
-    release: async () => !(await refusedBy(isLockError, () => lock.unlock())),
-    readToken: () => readToken(servers, lock.resource[0] ?? '', lock.value),
-  };
-}
-
-function isLockError(error: unknown): boolean {
-  return error instanceof Redlock.LockError;
-}
+const redlock4 = redlock4Client();
 
 describeLockClient(redlock4, import.meta.url);
-describeForwardedClient(redlock4);
-describeRedlock(redlock4);
-describeRedlockList(redlock4, { needsNoSetting: true, takesSeveralKeys: true });
+describeNightly(() => {
+  describeForwardedClient(redlock4);
+  describeRedlock(redlock4);
+  describeRedlockList(redlock4, { needsNoSetting: true, takesSeveralKeys: true });
+});

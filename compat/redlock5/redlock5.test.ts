@@ -1,18 +1,9 @@
-import { Redis } from 'ioredis5';
-import Redlock, { ExecutionError } from 'redlock5';
 import { describeForwardedClient, describeRedlock, leaderFaults } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { redlockClient } from '../redlock.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
+import { redlock5Client } from './redlock5-client.ts';
 
-const redlock5 = redlockClient({
-  name: 'redlock',
-  version: installedVersion('redlock5'),
-  ExecutionError,
-  connect: (options) => new Redis(options),
-  create: (servers, settings) => new Redlock(servers, settings),
-});
+const redlock5 = redlock5Client();
 
 describeLockClient(redlock5, import.meta.url);
 describeForwardedClient(redlock5, leaderFaults);

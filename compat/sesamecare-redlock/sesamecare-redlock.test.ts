@@ -3,6 +3,7 @@ import { Redis } from 'ioredis';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
+import { describeNightly } from '../nightly.ts';
 import { redlockClient } from '../redlock.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
 
@@ -16,9 +17,11 @@ const sesamecareRedlock = redlockClient({
 });
 
 describeLockClient(sesamecareRedlock, import.meta.url);
-describeForwardedClient(sesamecareRedlock);
-describeRedlockList(sesamecareRedlock, {
-  needsNoSetting: true,
-  takesSeveralKeys: true,
-  returnsAtMajority: true,
+describeNightly(() => {
+  describeForwardedClient(sesamecareRedlock);
+  describeRedlockList(sesamecareRedlock, {
+    needsNoSetting: true,
+    takesSeveralKeys: true,
+    returnsAtMajority: true,
+  });
 });

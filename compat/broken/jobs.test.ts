@@ -1,0 +1,26 @@
+import { expect, test } from 'vitest';
+import { causeOf, type Hold, type Job, violationsOf } from '../node-faults/jobs.ts';
+
+function jobOf(hold: Partial<Hold>, isReleased = true): Job {
+  const holds = [{ mode: 'write', fromMs: 0, untilMs: 10, token: 5, ...hold } as const];
+  return { key: 'k', holds, calls: [], outcome: isReleased ? 'released' : 'failed', isReleased };
+}
+
+const later = { fromMs: 20, untilMs: 30 };
+
+test.each<[string, Partial<Hold>, Partial<Hold>, string[]]>([
+  ['writers that take turns', {}, { ...later, token: 6 }, []],
+  ['two readers at once', { mode: 'read' }, { mode: 'read', fromMs: 5 }, []],
+  ['a reader during a write', {}, { mode: 'read', fromMs: 5 }, ['overlap']],
+  ['a repeated token', {}, later, ['smaller token']],
+  ['an owner that the server denies', {}, { ...later, token: 'lost' }, ['lost']],
+])('the check of jobs judges %s', (_name, first, next, kinds) => {
+  expect(violationsOf([jobOf(next), jobOf(first)]).map(({ kind }) => kind)).toEqual(kinds);
+});
+
+test('only a failed call excuses a lock that stays', () => {
+  const [released, failed] = [jobOf({}), jobOf({ token: 4 }, false)];
+  expect(causeOf(5, [released, failed])).toBe('ignored release');
+  expect(causeOf(6, [released])).toBe('late acquisition');
+  expect(causeOf(4, [released, failed])).toBe('error');
+});

@@ -1,0 +1,143 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { messageOf } from '../../src/base/errors.ts';
+import type { HeldLock, LockMode, LockSession } from '../lock-client.ts';
+
+/*
+ * Runs the jobs of an application, and records what it sees. No lease expires during a test, so a
+ * lock that is gone was lost, and a lock that is left after the last job blocks the application.
+ */
+
+export const jobTtlMs = 600_000;
+
+export interface Job {
+  readonly key: string;
+  readonly holds: Hold[];
+  /** The calls with their times and results, to explain a violation. */
+  readonly calls: string[];
+  /** `refused` and `released` mean that the library has reported no error. */
+  outcome: 'refused' | 'released' | 'failed';
+  /** Whether the library has reported a successful release, even after another call failed. */
+  isReleased: boolean;
+}
+
+/** The time between two calls in which a job relies on its lock. */
+export interface Hold {
+  readonly mode: LockMode;
+  readonly fromMs: number;
+  readonly untilMs: number;
+  /** `lost` if the server didn't confirm the owner, and `unknown` if it didn't reply. */
+  readonly token: number | 'lost' | 'unknown';
+}
+
+export interface JobPlan {
+  readonly key: string;
+  /** A reader is promoted and demoted again. A writer extends its lock. */
+  readonly mode: LockMode;
+  /** If set, the library retries for this long, with the same owner. */
+  readonly waitMs?: number | undefined;
+  /** Runs while the job holds the lock for the first time. */
+  readonly work?: (() => Promise<unknown>) | undefined;
+}
+
+const workMs = 200;
+
+export async function runJob(session: LockSession, plan: JobPlan): Promise<Job> {
+  const { key, mode, waitMs } = plan;
+  const job: Job = { key, holds: [], calls: [], outcome: 'refused', isReleased: false };
+  // Libraries throw if they have waited in vain.
+  const acquiring =
+    waitMs === undefined
+      ? session.tryAcquire(key, jobTtlMs)
+      : session.acquire(key, { ttlMs: jobTtlMs, waitMs }).catch(() => undefined);
+  const held = await record(job, 'acquire', acquiring);
+  if (held === undefined) return job;
+  job.outcome = 'released';
+  await hold(job, held, mode, plan.work);
+  await (mode === 'read' ? promoteAndDemote(job, held) : extend(job, held));
+  const releasing = held.release().then((result) => result !== false);
+  job.isReleased = (await record(job, 'release', releasing)) === true;
+  if (!job.isReleased) job.outcome = 'failed';
+  return job;
+}
+
+async function extend(job: Job, held: HeldLock): Promise<void> {
+  if (await record(job, 'extend', held.extend(jobTtlMs))) await hold(job, held, 'write');
+  else job.outcome = 'failed';
+}
+
+/** Other readers may prevent the promotion. Symfony's `CombinedStore` then releases the lock. */
+async function promoteAndDemote(job: Job, held: HeldLock): Promise<void> {
+  if (!(await record(job, 'promote', held.convert?.('write')))) return;
+  await hold(job, held, 'write');
+  if (await record(job, 'demote', held.convert?.('read'))) await hold(job, held, 'read');
+  else job.outcome = 'failed';
+}
+
+async function hold(job: Job, held: HeldLock, mode: LockMode, work?: JobPlan['work']) {
+  const fromMs = performance.now();
+  await (work?.() ?? delay(workMs));
+  const token = await held.readToken?.().catch(() => 'unknown' as const);
+  job.holds.push({ mode, fromMs, untilMs: performance.now(), token: token ?? 'lost' });
+  job.calls.push(`token ${token ?? 'lost'}`);
+}
+
+/** Returns undefined after an error, and marks the job as failed. */
+async function record<T>(job: Job, name: string, call?: Promise<T>): Promise<T | undefined> {
+  const sentAtMs = Date.now();
+  const note = (result: unknown) =>
+    job.calls.push(`${name} at ${sentAtMs} took ${Date.now() - sentAtMs} ms: ${result}`);
+  try {
+    const result = await call;
+    note(Boolean(result));
+    return result;
+  } catch (error) {
+    note(messageOf(error));
+    job.outcome = 'failed';
+    return undefined;
+  }
+}
+
+export interface Violation {
+  readonly kind: 'overlap' | 'lost' | 'smaller token';
+  readonly jobs: readonly Job[];
+}
+
+/** Returns the jobs that lost their lock, and the pairs that overlap or whose token didn't grow. */
+export function violationsOf(jobs: readonly Job[]): readonly Violation[] {
+  const violations: Violation[] = [];
+  for (const job of jobs) {
+    if (job.holds.some(({ token }) => token === 'lost')) {
+      violations.push({ kind: 'lost', jobs: [job] });
+    }
+    for (const later of jobs.filter((other) => other !== job && other.key === job.key)) {
+      const kinds = job.holds.flatMap((first) => later.holds.map((next) => conflict(first, next)));
+      const kind = kinds.find((each) => each !== undefined);
+      if (kind !== undefined) violations.push({ kind, jobs: [job, later] });
+    }
+  }
+  return violations;
+}
+
+function conflict(first: Hold, next: Hold): Violation['kind'] | undefined {
+  if (next.fromMs < first.fromMs || (first.mode === 'read' && next.mode === 'read')) return;
+  if (next.fromMs < first.untilMs) return 'overlap';
+  if (next.mode === 'read' || typeof first.token !== 'number') return;
+  return typeof next.token === 'number' && next.token <= first.token ? 'smaller token' : undefined;
+}
+
+/**
+ * - `ignored release`: the lease of a job whose release succeeded.
+ * - `late acquisition`: a lease that no job has seen, although every holder has released the lock.
+ * - `error`: a job can't know whether it holds the lock, because a call failed.
+ */
+export type LeftoverCause = 'ignored release' | 'late acquisition' | 'error';
+
+/** Explains a lock that is held after all jobs on its key have ended. */
+export function causeOf(token: number | undefined, jobs: readonly Job[]): LeftoverCause {
+  const holders = jobs.filter(({ holds }) => holds.some((each) => each.token === token));
+  if (holders.length > 0) {
+    return holders.every(({ isReleased }) => isReleased) ? 'ignored release' : 'error';
+  }
+  const isInDoubt = jobs.some(({ outcome, isReleased }) => outcome === 'failed' && !isReleased);
+  return isInDoubt ? 'error' : 'late acquisition';
+}

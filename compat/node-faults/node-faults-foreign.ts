@@ -1,0 +1,224 @@
+import { spawnSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { Connection } from '../../test/harness/connection.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { findingsIn } from '../../test/harness/findings.ts';
+import { findFreePort } from '../../test/harness/free-port.ts';
+import { NodeGroup } from '../../test/harness/node-group.ts';
+import { RunningProcess } from '../../test/harness/running-process.ts';
+import { runsAllFaults } from '../cluster-suite.ts';
+import type { Endpoint } from '../lock-client.ts';
+import { openObserver } from '../lock-observer.ts';
+import { targetArgs, targetKind } from '../target.ts';
+import { Application } from './application.ts';
+import { causeOf, type Job, type LeftoverCause, violationsOf } from './jobs.ts';
+import { findSetups, type Setup, shortInitialTtlMs } from './setups.ts';
+
+/*
+ * Runs all setups at once against one cluster, while one node is paused or killed. Node 1 never
+ * fails, because the observer uses it, and lists read their tokens from it.
+ */
+
+interface Fault {
+  readonly role: 'a follower' | 'the leader';
+  readonly kind: 'frozen' | 'killed';
+  readonly seconds: number;
+}
+
+const faults = (['a follower', 'the leader'] as const).flatMap((role): Fault[] => [
+  ...[5, 20, 60].map((seconds) => ({ role, kind: 'frozen' as const, seconds })),
+  { role, kind: 'killed', seconds: 5 },
+]);
+
+const host = '127.0.0.1';
+/** Shorter than every pause, and usually longer than a failover. */
+const timeoutMs = 3_000;
+/** The doctor reports a release without effect after three seconds. */
+const settleMs = 4_000;
+const faultMsMax = 240_000;
+
+const columns = [
+  'jobs',
+  'failed',
+  'overlap',
+  'lost',
+  'smaller token',
+  'ignored release',
+  'late acquisition',
+  'outvoted',
+  'error',
+] as const;
+type Figures = Record<(typeof columns)[number], number>;
+
+interface Balancer {
+  readonly port: number;
+  readonly process: RunningProcess;
+}
+
+const hasHaproxy = spawnSync('haproxy', ['-v']).status === 0;
+if (!hasHaproxy) console.warn('The faults behind HAProxy are skipped: haproxy is not installed');
+const isWanted = targetKind === 'fencepost' && runsAllFaults;
+const setups = (isWanted ? findSetups() : []).filter(
+  ({ addresses }) => hasHaproxy || addresses === 'list',
+);
+const figures = new Map<Setup, Figures>();
+const applications = setups.map((setup) => new Application(setup, prefixOf(setup)));
+let group: NodeGroup;
+/** The second one closes idle connections, so that a holder changes its node. */
+let balancers: readonly Balancer[] = [];
+
+describe.skipIf(!isWanted)('applications with leases of ten minutes', () => {
+  beforeAll(async () => {
+    group = await NodeGroup.start({
+      partitionCount: 1,
+      args: [...targetArgs, '--unique-owners', 'unique:*', '--cluster-enabled', 'no'],
+      flagsOf: (port) => ['--http-port', String(port)],
+    });
+    if (hasHaproxy) balancers = [await startHaproxy('24d'), await startHaproxy('4s')];
+    for (const each of applications) await each.open(endpointsOf(each.setup));
+    await group.ask(1, 'FLUSHALL');
+  });
+
+  afterAll(async () => {
+    await Promise.all(applications.map((each) => each.close()));
+    for (const { process } of balancers) await process.end('SIGKILL');
+    await group?.stop();
+    console.table(Object.fromEntries([...figures].map(([setup, row]) => [titleOf(setup), row])));
+  });
+
+  for (const [at, fault] of faults.entries()) {
+    const name = `keep their locks, and leave none, with ${fault.role} ${fault.kind}`;
+    // Symfony asks its nodes one after the other, so the position of the failing one matters.
+    test(`${name} for ${fault.seconds} s`, () => survive(fault, 2 + (at % 2)), faultMsMax);
+  }
+});
+
+async function survive(fault: Fault, victim: number): Promise<void> {
+  const leader = fault.role === 'the leader' ? victim : 5 - victim;
+  expect(await group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', String(leader))).toBe('OK');
+  const startMs = Date.now();
+  onTestFinished(async () => {
+    await Promise.all(applications.map((each) => each.stop()));
+    await group.ask(1, 'FLUSHALL');
+  });
+  for (const [at, each] of applications.entries()) each.start(at * 80);
+  await delay(3_000);
+
+  await group.inject(fault.kind, victim);
+  console.log(
+    `node ${victim} is ${fault.kind} at ${Date.now()}, and node ${leader} was the leader`,
+  );
+  const recovered = delay(fault.seconds * 1000)
+    .then(() => group.heal())
+    .then(() => delay(shortInitialTtlMs + 1_000));
+  for (const each of applications) each.startKeepers(recovered);
+  await recovered;
+  await Promise.all(applications.map((each) => each.stop()));
+  const [haveRecovered] = await Promise.all([
+    Promise.all(applications.map((each) => each.hasRecovered())),
+    delay(settleMs),
+  ]);
+
+  const problems = (await Promise.all(applications.map((each) => judge(each, startMs)))).flat();
+  const stuck = applications.filter((_, at) => !haveRecovered[at]);
+  problems.push(...stuck.map(({ setup }) => `${titleOf(setup)}: jobs fail after the fault`));
+  expect(problems.join('\n')).toBe('');
+  expect(group.running.filter((id) => group.server(id).hasCrashed)).toEqual([]);
+}
+
+/** Adds up the application's figures, and returns its violations. */
+async function judge(application: Application, startMs: number): Promise<readonly string[]> {
+  const { setup, jobs, failedJobs } = application;
+  const count = (column: keyof Figures, amount = 1) => {
+    const row = figures.get(setup) ?? (Object.fromEntries(columns.map((c) => [c, 0])) as Figures);
+    figures.set(setup, { ...row, [column]: row[column] + amount });
+  };
+  count('jobs', jobs.filter(({ outcome }) => outcome === 'released').length + failedJobs.length);
+  count('failed', failedJobs.length);
+  const problems = violationsOf(jobs).map((violation) => {
+    count(violation.kind);
+    return explain(setup, violation.kind, violation.jobs);
+  });
+  const isOutvoted = findingsIn(await group.ask(1, 'KDOCTOR')).some(
+    ({ kind, key, lastMs }) =>
+      kind === 'outvoted-release' && key.startsWith(application.prefix) && lastMs >= startMs,
+  );
+  for (const { key, token, history } of await readLeftovers(application)) {
+    const own = jobs.filter((job) => job.key === key);
+    const cause = causeOf(token, own);
+    const mayBeOutvoted = setup.addresses !== 'list' && setup.releasesOnce !== true;
+    const column = isOutvoted && mayBeOutvoted && cause !== 'late acquisition' ? 'outvoted' : cause;
+    count(column);
+    const text = `${explain(setup, `${column}, token ${token}`, own)}\n  history: ${history}`;
+    if (column === 'outvoted' || isExcused(setup, cause)) console.log(text);
+    else problems.push(text);
+  }
+  return problems;
+}
+
+/** Returns whether one Redis server could be left with the same lock. */
+function isExcused(setup: Setup, cause: LeftoverCause): boolean {
+  if (setup.addresses === 'list' || cause === 'ignored release') return false;
+  // Without votes, the server can't know that the owner of a delayed request has finished.
+  return cause === 'error' || !(setup.hasUniqueOwners || setup.needsNoSetting === true);
+}
+
+async function readLeftovers({ setup, prefix }: Application) {
+  const observer = await openObserver({ host, port: group.portOf(1), db: setup.db ?? 0 });
+  const leftovers = [];
+  for (const key of [await observer.call('KEYS', `${prefix}*`)].flat().map(String)) {
+    const { token, ttlMs } = await observer.observe(key);
+    if (ttlMs !== -1 && ttlMs <= shortInitialTtlMs) continue;
+    const events = [await observer.call('KHISTORY', key)].flat();
+    leftovers.push({ key, token, history: events.slice(-6).join('\n    ') });
+  }
+  await observer.close();
+  return leftovers;
+}
+
+function explain(setup: Setup, what: string, jobs: readonly Job[]): string {
+  const telling = jobs.filter(({ outcome }) => outcome !== 'refused' || jobs.length <= 2);
+  const calls = telling.slice(-4).map((job) => `\n  job: ${job.calls.join('; ')}`);
+  return `${titleOf(setup)}: ${what} on ${jobs[0]?.key}${calls.join('')}`;
+}
+
+function titleOf({ name, addresses, hasUniqueOwners }: Setup): string {
+  return `${name}, ${addresses}${hasUniqueOwners ? ', unique owners' : ''}`;
+}
+
+/** The doctor groups its findings by key pattern, and would take digits for an ID. */
+function prefixOf(setup: Setup): string {
+  const letter = String.fromCharCode('a'.charCodeAt(0) + setups.indexOf(setup));
+  return `${setup.hasUniqueOwners ? 'unique' : 'plain'}:setup-${letter}:`;
+}
+
+function endpointsOf({ addresses, db, isPhp }: Setup): readonly [Endpoint, ...Endpoint[]] {
+  const at = (port: number): Endpoint => ({ host, port, timeoutMs, ...(db && { db }) });
+  if (addresses === 'list') return [at(group.portOf(1)), at(group.portOf(2)), at(group.portOf(3))];
+  const balanced = at(balancers[isPhp === true ? 0 : 1]?.port ?? 0);
+  return addresses === 'HAProxy' ? [balanced] : [balanced, balanced, balanced];
+}
+
+/** Starts HAProxy with the documented file, but round robin and this limit for idle clients. */
+async function startHaproxy(idleTime: string): Promise<Balancer> {
+  const port = await findFreePort();
+  const text = readFileSync(new URL('../../deploy/haproxy.cfg', import.meta.url), 'utf8')
+    .replace('bind :7379', `bind ${host}:${port}`)
+    .replace('leastconn', 'roundrobin')
+    .replace('timeout client 24d', `timeout client ${idleTime}`)
+    .replace(/10\.0\.0\.(\d):7379 port 8379/g, (_all, id) => {
+      return `${host}:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
+    });
+  expect(text).not.toMatch(/10\.0\.0\.|bind :/);
+  const file = join(group.folder, `haproxy-${port}.cfg`);
+  writeFileSync(file, text);
+  const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '400', '-f', file] });
+  const connection = await eventually('HAProxy listens', 30_000, () =>
+    Connection.open(port).catch(() => undefined),
+  );
+  connection.close();
+  return { port, process };
+}
