@@ -6,6 +6,7 @@ import { eventually } from '../harness/eventually.ts';
 import { commandIn, repositoryFolder } from '../harness/product.ts';
 import { buildRelease, type Release } from '../harness/release-build.ts';
 import { releaseScript, sha1Hex } from '../harness/request.ts';
+import { ListLocks, uniqueOwners } from '../system/list-locks.ts';
 import { type Request, Site, type SiteShape, settleMsMax } from './stored-site.ts';
 
 /*
@@ -34,7 +35,16 @@ export const samples: readonly Sample[] = [
   { release: '08eebd17', nodeCount: 1, partitionCount: 1, signal: 'SIGTERM' },
   { release: '08eebd17', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
   { release: '08eebd17', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
+  { release: 'cbe0c65c', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
+  { release: 'cbe0c65c', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
+  { release: 'cbe0c65c', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
 ];
+
+/** Returns the locks with votes: in a checkpoint, and in the log after it. */
+export function listLocksOf({ release, nodeCount }: Sample, site: Site): readonly ListLocks[] {
+  if (release !== 'cbe0c65c' || nodeCount === 1) return [];
+  return ['early', 'late'].map((name) => new ListLocks(site.group, name));
+}
 
 export function archiveOf({ release, nodeCount, signal }: Sample): URL {
   const name = `${release}-${nodeCount === 1 ? 'single' : 'cluster'}-${signal.toLowerCase()}`;
@@ -93,10 +103,12 @@ export async function writeSample(
   const site = await Site.create(sample);
   site.useBuild(build);
   const needsInit = release !== 'ca9a0cd4' && nodeCount > 1;
-  await Promise.all([site.startAll(), needsInit && site.group.init(1)]);
+  const [early, late] = listLocksOf(sample, site);
+  const flags = early === undefined ? [] : ['--unique-owners', uniqueOwners];
+  await Promise.all([site.startAll(flags), needsInit && site.group.init(1)]);
   const backUp = (id: number): void => {
-    const flags = [path.join(site.group.folder, backupName), '--node', addressOf(site, id)];
-    execFileSync(process.execPath, [commandIn(build), 'backup', ...flags]);
+    const args = [path.join(site.group.folder, backupName), '--node', addressOf(site, id)];
+    execFileSync(process.execPath, [commandIn(build), 'backup', ...args]);
   };
   await site.runMany(
     Array.from({ length: lockCount }, (_, at) => ['KLOCK', `lock:${at}`, `owner-${at}`, day]),
@@ -105,10 +117,12 @@ export async function writeSample(
   if (release === 'ca9a0cd4') {
     await site.run(longKeys.map((key) => ['KLOCK', key, 'long-owner', day]));
   }
+  await early?.acquire();
   const lastTokens = [0, await grantAndRelease(site, `${tags[1]}last`)];
   if (release === 'ca9a0cd4') await fillPartitions(site, sample);
   else for (const id of site.ids) backUp(id);
   await site.run([...writesOf(release, '{a}late'), ...changesOfCheckpoint]);
+  await late?.acquire();
   const keys = await readKeys(site);
   const requests = readsOf(release);
   const replies = await site.run(requests);
@@ -182,8 +196,8 @@ function writesOf(release: Release, prefix: string): readonly Request[] {
       ['KLOCK', `${prefix}:readers`, owner, day, 'SHARED'],
       ['KLOCK', `${prefix}:permits`, owner, day, 'LIMIT', '2'],
     ]),
-    // 08eebd17 stores the elements of a large collection in rows: keyspace format 4, leases 3.
-    ...(release === '08eebd17' ? [['ZADD', `${prefix}:zset`, ...manyMembers]] : []),
+    // Since 08eebd17, a large collection has its elements in rows: keyspace format 4, leases 3.
+    ...(release !== '16c10793' ? [['ZADD', `${prefix}:zset`, ...manyMembers]] : []),
     ['KFENCE', `${prefix}:fence`, '7'],
     ['KWRITE', `${prefix}:value`, 'written'],
     ['ACL', 'SETUSER', userOf(prefix), 'on', '>secret', `~${prefix}:*`, '+@read'],

@@ -59,8 +59,8 @@ export class Site {
     await this.group.start(id, [...cluster, ...partitions, ...moreFlags]);
   }
 
-  async startAll(): Promise<void> {
-    await Promise.all(this.ids.map((id) => this.start(id)));
+  async startAll(moreFlags: readonly string[] = []): Promise<void> {
+    await Promise.all(this.ids.map((id) => this.start(id, moreFlags)));
     if (this.ids.length > 1) await this.group.leaders(settleMsMax);
   }
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { releaseScript } from '../harness/request.ts';
 import { changeAndRestart, open, replaceNode, unpack } from '../store/release-checks.ts';
-import { day, longKeys, partitionsOfTags, samples } from '../store/release-samples.ts';
+import { day, listLocksOf, longKeys, partitionsOfTags, samples } from '../store/release-samples.ts';
 import type { Request, Site } from '../store/stored-site.ts';
 
 test.for(samples.filter(({ nodeCount }) => nodeCount === 3))(
@@ -11,6 +11,10 @@ test.for(samples.filter(({ nodeCount }) => nodeCount === 3))(
   async (sample) => {
     const stored = await unpack(sample);
     await open(stored);
+    for (const locks of listLocksOf(sample, stored.site)) {
+      await locks.surviveOldRelease();
+      await locks.release();
+    }
     if (sample.release !== 'ca9a0cd4') return;
     if (sample.signal === 'SIGKILL') {
       await replaceNode(sample, stored);

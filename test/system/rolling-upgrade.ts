@@ -1,6 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { expect, onTestFinished, type TestContext } from 'vitest';
-import { protocolVersions } from '../../src/base/versions.ts';
+import { protocolVersions, votesVersion } from '../../src/base/versions.ts';
 import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
@@ -12,6 +12,7 @@ import {
   missingHistoryText,
   type Release,
 } from '../harness/release-build.ts';
+import { ListLocks, listVoteRecords, uniqueOwners } from './list-locks.ts';
 import { MixedLoad } from './mixed-load.ts';
 
 const ids = [1, 2, 3];
@@ -20,19 +21,21 @@ const settleMsMax = 60_000;
 const patientNode = new URL('../harness/patient-node.js', import.meta.url);
 
 /**
- * Replaces the nodes of 08eebd17 one by one under load, which must cause no client error. A cluster
- * of an earlier release first goes through 08eebd17.
+ * Replaces the nodes of a release one by one under load, which must cause no client error. A
+ * cluster from before 08eebd17 first goes through 08eebd17.
  */
 export async function upgradeUnderLoad(release: Release, { skip }: TestContext): Promise<void> {
   if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
-  const oldBuild = await buildRelease('08eebd17');
+  const hasVotes = release === 'cbe0c65c';
+  const oldVersion = hasVotes ? votesVersion : protocolVersions.oldest;
+  const oldBuild = await buildRelease(hasVotes ? release : '08eebd17');
   const group = await NodeGroup.start({
     build: await buildRelease(release),
     partitionCount: 2,
     args: ['--command-time-limit', '1000'],
     // On an idle machine, the nodes keep the timeouts that users have.
     env: {
-      FENCEPOST_UNIQUE_OWNERS: 'redlock:*',
+      FENCEPOST_UNIQUE_OWNERS: uniqueOwners,
       ...(!checksRealTime && { NODE_OPTIONS: `--import=${patientNode}` }),
     },
   });
@@ -44,7 +47,8 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
   const stored = await storeLastingData(group);
   for (const id of ids) load.attach(group.place(id).port, { isOld: true });
   await load.progress();
-  if (release !== '08eebd17') {
+  const votes = hasVotes ? await VoteChecks.start(group) : undefined;
+  if (!hasVotes && release !== '08eebd17') {
     for (const id of ids) await restart(group, load, { id, build: oldBuild });
     await awaitVersion(group, protocolVersions.oldest);
   }
@@ -55,11 +59,9 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
     for (const leader of [id, id + 1]) {
       await lead(group, load, leader);
       expect(await readLastingData(group, leader)).toEqual(stored);
-      // An old leader would end the lease with the first release.
-      expect(await sendToAll(group, acquire)).toEqual(['OK', null, null]);
-      expect(await sendToAll(group, unlock)).toEqual([1, 0, 0]);
+      await (votes?.checkLeader() ?? expectNoVotes(group));
     }
-    for (const each of ids) expect(await versionOf(group, each)).toBe(protocolVersions.oldest);
+    for (const each of ids) expect(await versionOf(group, each)).toBe(oldVersion);
   }
 
   // The last old node loses its data, so it has to read the snapshots of this build.
@@ -68,6 +70,7 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
   expect(group.server(3).output).toContain('installed a snapshot');
   await lead(group, load, 3);
   expect(await readLastingData(group, 3)).toEqual(stored);
+  await votes?.checkLeader();
 
   await restart(group, load, { id: 3, build: repositoryFolder() });
   await awaitVersion(group, protocolVersions.current);
@@ -83,10 +86,69 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
     await lead(group, load, id);
     expect(await readLastingData(group, id)).toEqual(stored);
     expect(await versionOf(group, id)).toBe(protocolVersions.current);
+    await votes?.checkLeader();
   }
   expect(await sendToAll(group, unlock)).toEqual([1, 1, 1]);
   await load.stop();
   expect(load.problems).toEqual([]);
+  await votes?.releaseAll();
+}
+
+/** A leader of 08eebd17 would end the lease with the first release, so no leader counts votes. */
+async function expectNoVotes(group: NodeGroup): Promise<void> {
+  expect(await sendToAll(group, acquire)).toEqual(['OK', null, null]);
+  expect(await sendToAll(group, unlock)).toEqual([1, 0, 0]);
+}
+
+/** The number of times that `upgradeUnderLoad` checks a leader. */
+const leaderCount = 8;
+
+/** Each leader gets an old release for votes of the release, and for those of its predecessor. */
+class VoteChecks {
+  readonly #group: NodeGroup;
+  /** Locks that the release has granted, and that have had no request since. */
+  readonly #untouched: ListLocks[] = [];
+  /** Locks that have survived an old release. */
+  readonly #survivors: ListLocks[] = [];
+  #latest: ListLocks | undefined;
+  #count = 0;
+
+  private constructor(group: NodeGroup) {
+    this.#group = group;
+  }
+
+  static async start(group: NodeGroup): Promise<VoteChecks> {
+    const checks = new VoteChecks(group);
+    for (let at = 0; at < leaderCount; at += 1) checks.#untouched.push(await checks.#acquire());
+    checks.#latest = await checks.#acquire();
+    expect(await listVoteRecords(group)).toHaveLength(4 * (leaderCount + 1));
+    return checks;
+  }
+
+  async checkLeader(): Promise<void> {
+    for (const locks of [...this.#untouched, ...this.#survivors]) await locks.expectHeld();
+    for (const locks of [this.#untouched.pop(), this.#latest]) {
+      if (locks === undefined) throw new Error('raise leaderCount');
+      await locks.surviveOldRelease();
+      this.#survivors.push(locks);
+    }
+    this.#latest = await this.#acquire();
+  }
+
+  async releaseAll(): Promise<void> {
+    await this.#latest?.surviveOldRelease();
+    await this.#latest?.release();
+    for (const locks of this.#survivors) await locks.release();
+    await expect
+      .poll(() => listVoteRecords(this.#group), { interval: 3_000, timeout: 2 * settleMsMax })
+      .toEqual([]);
+  }
+
+  async #acquire(): Promise<ListLocks> {
+    const locks = new ListLocks(this.#group, `${this.#count++}`);
+    await locks.acquire();
+    return locks;
+  }
 }
 
 interface Restart {

@@ -1,6 +1,6 @@
 import { test } from 'vitest';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test('replacing the nodes of 08eebd17 one by one causes no client error', async (context) => {
-  await upgradeUnderLoad('08eebd17', context);
+test('an upgrade from cbe0c65c keeps all votes, without a client error', async (context) => {
+  await upgradeUnderLoad('cbe0c65c', context);
 }, 300_000);
