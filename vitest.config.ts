@@ -2,16 +2,19 @@ import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { findTestsThatNeedIsolation } from './test/harness/isolation.ts';
+import { nightlyFiles } from './test/release/nightly-files.ts';
 
-/** Tests that take minutes, or install packages. Only `npm run test:release` runs them. */
+/** Tests that take minutes, or install packages. Only `npm run test:nightly` runs them. */
 const release = ['**/*.release.test.ts'];
+
+const notPerCommit = [...nightlyFiles, ...release];
 
 /** Tests that start clusters. */
 const clusters = ['test/system/**/*.test.ts', 'test/chaos/**/*.test.ts'];
 
 /** Tests that start many processes, inject many faults, or search through many random runs. */
 const slow = [
-  'test/{bench,cli,faults,mutants,sim}/**/*.test.ts',
+  'test/{bench,cli,comparison,faults,mutants,sim}/**/*.test.ts',
   'test/cluster/bootstrap-crashes.test.ts',
   'test/raft/{any-message,randomized}.test.ts',
   'test/routing/order.test.ts',
@@ -44,6 +47,7 @@ function project(name: string, include: string[], exclude: string[]) {
     include,
     exclude: ['**/node_modules/**', ...exclude],
     pool: 'forks' as const,
+    tags: [{ name: 'nightly', description: 'repeats a mechanism that every commit tests' }],
     testTimeout: 120_000,
     hookTimeout: 120_000,
     expect: { poll: { timeout: 30_000 } },
@@ -86,18 +90,19 @@ class InterleavingSequencer extends BaseSequencer {
 /** `.ci/run` adds up the results of its runs from these files. */
 const report = process.env.TEST_REPORT;
 
-/** `npm test` runs the project `quick`; `npm run test:all` adds `long` and `clusters`. */
+/** Each file is in one project. test/README.md explains which level runs which projects. */
 export default defineConfig({
   test: {
     ...(report !== undefined && { reporters: ['default', 'json'], outputFile: report }),
     sequence: { sequencer: InterleavingSequencer },
     projects: [
       {
-        ...project('quick', ['test/**/*.test.ts'], [...long, ...clusters, ...release]),
+        ...project('quick', ['test/**/*.test.ts'], [...long, ...clusters, ...notPerCommit]),
         ...inSharedWorkers,
       },
-      { ...project('long', long, [...clusters, ...release]), ...inOwnWorkers },
-      { ...project('clusters', clusters, release), ...inOwnWorkers },
+      { ...project('long', long, [...clusters, ...notPerCommit]), ...inOwnWorkers },
+      { ...project('clusters', clusters, notPerCommit), ...inOwnWorkers },
+      { ...project('nightly', nightlyFiles, release), ...inOwnWorkers },
       { ...project('release', release, []), ...oneAtATime },
     ].map((test) => ({ test })),
   },

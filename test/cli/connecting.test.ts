@@ -8,6 +8,7 @@ import { FencepostClient } from '../../src/index.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { runFencepost } from '../harness/run-command.ts';
+import { runMain } from '../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 const [authority, stranger] = [new TestAuthority(), new TestAuthority()];
@@ -41,7 +42,7 @@ function runEach(flags: readonly string[]) {
     ['call', ...flags, 'DBSIZE'],
     ['backup', ...flags, join(authority.folder, 'backup')],
   ];
-  return Promise.all(commands.map((args) => runFencepost(args)));
+  return Promise.all(commands.map((args) => runMain(args)));
 }
 
 const secure = (scheme = 'rediss', port = tlsPort) =>
@@ -55,7 +56,7 @@ test('every command that connects has the same flags', async () => {
     ' ',
   );
   for (const command of commands) {
-    const { stdout } = await runFencepost([...command.split(' '), '--help']);
+    const { stdout } = await runMain([...command.split(' '), '--help']);
     for (const flag of flags) expect(stdout, command).toContain(`--${flag} `);
   }
 });
@@ -66,7 +67,7 @@ test('a URL gives the address, login, database and TLS', async () => {
   await runFencepost(['lock', 'second', '--ttl', '1h30m', '--wait', '0', ...flags]);
   const env = { FENCEPOST_REQUIREPASS: password };
   const exists = async (...more: string[]) =>
-    (await runFencepost(['call', ...more, 'EXISTS', 'second'], { env })).stdout;
+    (await runMain(['call', ...more, 'EXISTS', 'second'], { env })).stdout;
   expect(await exists('--node', `127.0.0.1:${server.port}`, '--db', '2')).toBe('(integer) 1\n');
   expect(await exists('--url', `127.0.0.1:${server.port}`, '--db', '2')).toBe('(integer) 1\n');
   expect(await exists('--port', `${server.port}`)).toBe('(integer) 0\n');
@@ -156,7 +157,7 @@ test('errors never repeat a password', async () => {
     [`--password=${password}`],
     [`-a${password}`],
   ]) {
-    const { code, stderr } = await runFencepost(['get', 'a', ...flags], { env });
+    const { code, stderr } = await runMain(['get', 'a', ...flags], { env });
     expect([code, stderr.includes(password)], stderr).toEqual([64, false]);
   }
 });

@@ -49,46 +49,44 @@ afterAll(async () => {
 });
 
 describe('after damage to the log of a stopped server', () => {
-  test(
-    'startup reports the position of the damage, or the state is unchanged',
-    async () => {
-      const prng = new Prng(seedOf());
-      let refused = 0;
-      for (let count = 0; count < damageCount; count += 1) {
-        const { copy, change } = await damagedCopy(prng, [logFile]);
-        const outcome = await startOn(copy);
-        const isFlip = change.includes('flipped');
-        if (outcome.kind === 'refused') {
-          refused += 1;
-          expect(outcome.text, change).toMatch(/\.log\b/);
-          expect(outcome.text, change).toMatch(/\d+/);
-          expect(outcome.text, change).toMatch(/fencepost repair/);
-        } else {
-          expect(outcome.seen, `${change}: ${differenceOf(outcome.seen)}`).toEqual(acknowledged);
-        }
-        if (isFlip) expect(outcome.kind, change).toBe('refused');
-        await rm(copy, { recursive: true });
+  test('startup reports the position of the damage, or the state is unchanged', {
+    tags: 'nightly',
+    timeout: damageCount * damageMsMax,
+  }, async () => {
+    const prng = new Prng(seedOf());
+    let refused = 0;
+    for (let count = 0; count < damageCount; count += 1) {
+      const { copy, change } = await damagedCopy(prng, [logFile]);
+      const outcome = await startOn(copy);
+      const isFlip = change.includes('flipped');
+      if (outcome.kind === 'refused') {
+        refused += 1;
+        expect(outcome.text, change).toMatch(/\.log\b/);
+        expect(outcome.text, change).toMatch(/\d+/);
+        expect(outcome.text, change).toMatch(/fencepost repair/);
+      } else {
+        expect(outcome.seen, `${change}: ${differenceOf(outcome.seen)}`).toEqual(acknowledged);
       }
-      expect(refused).toBeGreaterThan(damageCount / 2);
-    },
-    damageCount * damageMsMax,
-  );
+      if (isFlip) expect(outcome.kind, change).toBe('refused');
+      await rm(copy, { recursive: true });
+    }
+    expect(refused).toBeGreaterThan(damageCount / 2);
+  });
 
-  test(
-    'the same applies to all other files in the data folder',
-    async () => {
-      const prng = new Prng(seedOf());
-      const names = (await filesOf(intact)).map((file) => relative(intact, file));
-      for (let count = 0; count < damageCount; count += 1) {
-        const { copy, change } = await damagedCopy(prng, names);
-        const outcome = await startOn(copy);
-        if (outcome.kind === 'refused') expect(outcome.text, change).toContain(copy);
-        else expect(outcome.seen, `${change}: ${differenceOf(outcome.seen)}`).toEqual(acknowledged);
-        await rm(copy, { recursive: true });
-      }
-    },
-    damageCount * damageMsMax,
-  );
+  test('the same applies to all other files in the data folder', {
+    tags: 'nightly',
+    timeout: damageCount * damageMsMax,
+  }, async () => {
+    const prng = new Prng(seedOf());
+    const names = (await filesOf(intact)).map((file) => relative(intact, file));
+    for (let count = 0; count < damageCount; count += 1) {
+      const { copy, change } = await damagedCopy(prng, names);
+      const outcome = await startOn(copy);
+      if (outcome.kind === 'refused') expect(outcome.text, change).toContain(copy);
+      else expect(outcome.seen, `${change}: ${differenceOf(outcome.seen)}`).toEqual(acknowledged);
+      await rm(copy, { recursive: true });
+    }
+  });
 
   test('`fencepost repair` repairs the log after confirmation', async () => {
     const copy = join(folder, 'to-repair');

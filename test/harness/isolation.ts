@@ -23,6 +23,11 @@ const localImport = /^import (?!type )[^;]*?'(\.[^']+)';$/gm;
 
 /** Returns the paths of the test files that `needsIsolation` selects. */
 export function findTestsThatNeedIsolation(): string[] {
+  return findTestsThatLoad(signs);
+}
+
+/** Returns the test files that contain one of the patterns, or load a test module that does. */
+export function findTestsThatLoad(patterns: readonly RegExp[]): string[] {
   const root = repositoryFolder();
   const sources = new Map<string, string>();
   const read = (folder: string): void => {
@@ -34,16 +39,24 @@ export function findTestsThatNeedIsolation(): string[] {
   };
   read('test');
   return [...sources.keys()].filter(
-    (path) => path.endsWith('.test.ts') && needsIsolation(path, sources),
+    (path) => path.endsWith('.test.ts') && loadsAny(path, sources, patterns),
   );
 }
 
 /** Returns whether a file has one of the `signs`, or loads one of `sources` that does. */
 export function needsIsolation(path: string, sources: ReadonlyMap<string, string>): boolean {
+  return loadsAny(path, sources, signs);
+}
+
+function loadsAny(
+  path: string,
+  sources: ReadonlyMap<string, string>,
+  patterns: readonly RegExp[],
+): boolean {
   const loaded = new Set([path]);
   for (const file of loaded) {
     const text = sources.get(file) ?? '';
-    if (signs.some((sign) => sign.test(text))) return true;
+    if (patterns.some((pattern) => pattern.test(text))) return true;
     for (const [, target = ''] of text.matchAll(localImport)) {
       loaded.add(posix.join(posix.dirname(file), target));
     }

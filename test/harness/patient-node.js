@@ -19,7 +19,7 @@ function change(constants, values) {
 const { limits } = await load('base/limits.js');
 change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
 
-// The releases keep these constants in another file.
+// The earliest releases keep these constants in another file.
 const { timing } = await load('base/timing.js').catch(() => load('node/clock.js'));
 const usualTicks = timing.electionTimeoutTicks;
 const isRelease = 'diskStallTicks' in timing;

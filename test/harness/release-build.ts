@@ -10,6 +10,7 @@ export const releases = {
   ca9a0cd4: 'ca9a0cd4e24f624c2434906475741f2d334b6abc',
   '16c10793': '16c10793bf362d57530ba10e84a036b73552802b',
   '08eebd17': '08eebd17eb2852350f71e6690324d69be841fe64',
+  cbe0c65c: 'cbe0c65cbcfeddb17f8c2c1460fd3f5fd5a35b6c',
 } as const;
 
 export type Release = keyof typeof releases;

@@ -14,7 +14,7 @@ import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { emptyStatus } from '../../src/node/status.ts';
-import type { TurnLoop, TurnLoopOptions } from '../../src/node/turn-loop.ts';
+import { TurnLoop, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, nodeOf, replicaOf, termOf } from '../../src/raft/types.ts';
@@ -41,6 +41,8 @@ export interface SmallNodeOptions {
   readonly commands?: CommandTable;
   /** By default, a turn ends only when the test or the cluster calls `endTurn`. */
   readonly defer?: TurnLoopOptions['defer'];
+  /** Whether a gap of more than a tick is a pause of the process, as in the product. */
+  readonly noticesPauses?: boolean;
 }
 
 const realCommands = createCommandTable(allCommands);
@@ -69,12 +71,16 @@ export class SmallNode {
   readonly #checks = new CheckPhases();
   readonly #loop: TurnLoop;
   readonly #writes: (() => void)[] = [];
+  #isPolling = false;
 
   constructor(cluster: SmallCluster, id: number, options: SmallNodeOptions) {
     const { commands = realCommands } = options;
     this.id = id;
     this.cluster = cluster;
-    const loop = loopBy(this.clock, options.defer ?? this.#checks.defer);
+    const { defer = this.#checks.defer } = options;
+    const loop = options.noticesPauses
+      ? new TurnLoop({ clock: this.clock, defer, tickMs: timing.tickMs })
+      : loopBy(this.clock, defer);
     const { turn } = loop;
     this.#loop = loop;
     this.turn = turn;
@@ -137,10 +143,19 @@ export class SmallNode {
   endTurn(): void {
     if (!this.alive) return;
     this.#loop.requestEnd();
+    if (this.#isPolling) return;
     for (let round = 0; this.#checks.isDue; round += 1) {
       assert(round < 10_000, 'a turn comes to its end');
       this.#checks.run();
     }
+  }
+
+  /** Runs one pass of the event loop: `poll` reads the sockets, and one check phase follows. */
+  runPass(poll: () => void): void {
+    this.#isPolling = true;
+    poll();
+    this.#isPolling = false;
+    this.#checks.run();
   }
 
   /** Completes the write that is in flight, if any. */

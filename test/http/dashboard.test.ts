@@ -166,7 +166,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await client.send('SELECT', '0');
   });
 
-  test('one of 10,000 holders can be found and released', async () => {
+  test('one of 10,000 holders can be found and released', { tags: 'nightly' }, async () => {
     const join = (_: unknown, at: number) => ['KLOCK', 'crowd', `w${at}`, '600000', 'SHARED'];
     await client.sendAll(Array.from({ length: 10_000 }, join));
     await page.goto(http.url);

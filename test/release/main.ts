@@ -2,10 +2,10 @@ import { runProgram } from '../harness/program.ts';
 import { parseOptions, usage } from './options.ts';
 import { runStages } from './run.ts';
 
-/* `npm run test:release` runs the checks that a release needs in addition to `.ci/run`. */
+/* `npm run test:nightly` runs every check. A release needs one run in which all of them pass. */
 
 await runProgram({
-  name: 'test:release',
+  name: 'test:nightly',
   usage,
   parseOptions,
   run: async (options) => runStages(options, '.', (line) => process.stdout.write(`${line}\n`)),

@@ -13,10 +13,11 @@ const searches = stages.filter(({ isGate }) => !isGate);
 const listOf = (some: readonly Stage[]): string =>
   some.map(({ name, summary }) => `  ${name.padEnd(15)}${summary}`).join('\n');
 
-export const usage = `usage: npm run test:release -- [stage ...] [options]
-Without a stage, the gate runs. It skips the steps that have already passed on this commit:
+export const usage = `usage: npm run test:nightly -- [stage ...] [options]
+Without a stage, all stages run.
+The gate (--gate) skips the steps that have already passed on this commit:
 ${listOf(gate)}
-Searches run by name, or all of them with --search:
+The searches (--search) run every time:
 ${listOf(searches)}
 Options:
   --fresh        repeat the steps that have already passed
@@ -31,6 +32,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
     allowPositionals: true,
     options: {
       fresh: { type: 'boolean', default: false },
+      gate: { type: 'boolean', default: false },
       search: { type: 'boolean', default: false },
       minutes: { type: 'string', default: '30' },
       node: { type: 'string', multiple: true, default: [] },
@@ -40,10 +42,11 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   if (!(minutes > 0 && Number.isFinite(minutes))) {
     throw new RangeError('--minutes must be a positive number');
   }
-  if (values.search && positionals.length > 0) {
-    throw new RangeError('--search runs all searches, so it cannot be combined with a stage');
+  if ((values.gate || values.search) && positionals.length > 0) {
+    throw new RangeError('--gate and --search choose the stages, so no stage can be named');
   }
-  const unnamed = values.search ? searches : gate;
+  const flagged = [...(values.gate ? gate : []), ...(values.search ? searches : [])];
+  const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
   return { stages: chosen, isFresh: values.fresh, minutes, nodeFolders: values.node };
 }

@@ -12,9 +12,11 @@ const namesOf = (...args: string[]) => parseOptions(args).stages.map(({ name }) 
 const stepsOf = (name: string) =>
   parseOptions([name]).stages.flatMap(({ steps }) => steps(parseOptions([])));
 
-test('the gate runs, unless stages or the searches are named', () => {
-  expect(namesOf()).toEqual(['slow', 'mutants', 'faults', 'clients', 'node']);
-  expect([...namesOf(), ...namesOf('--search')]).toEqual(stages.map(({ name }) => name));
+test('all stages run, unless some are named', () => {
+  const gate = ['tests', 'fixed-sim', 'slow', 'mutants', 'faults', 'clients', 'node'];
+  expect(namesOf()).toEqual(stages.map(({ name }) => name));
+  expect(namesOf('--gate')).toEqual(gate);
+  expect([...gate, ...namesOf('--search')]).toEqual(namesOf());
   expect(namesOf('sim', 'node')).toEqual(['sim', 'node']);
   expect(() => parseOptions(['smi'])).toThrow("there is no stage 'smi'");
   expect(() => parseOptions(['sim', '--search'])).toThrow('--search');
@@ -23,7 +25,7 @@ test('the gate runs, unless stages or the searches are named', () => {
 
 test('the steps of the gate differ from each other, and do not depend on --minutes', () => {
   const commandsOf = (...args: string[]) => {
-    const options = parseOptions(args);
+    const options = parseOptions(['--gate', ...args]);
     return options.stages.flatMap(({ steps }) => steps(options).map(({ command }) => `${command}`));
   };
   expect(commandsOf('--minutes', '1')).toEqual([...new Set(commandsOf())]);
@@ -36,6 +38,7 @@ test("the gate tests the Dockerfile's version of Node.js", () => {
 
 test('the stage timing finds the tests that bound real durations', () => {
   expect(findTimedTests()).toContain('test/system/failover.test.ts');
+  expect(findTimedTests()).toContain('test/system/upgrade.test.ts');
   expect(findTimedTests()).not.toContain('test/release/release.test.ts');
 });
 

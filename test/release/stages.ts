@@ -1,6 +1,7 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
 import { faults } from '../chaos/faults.ts';
+import { findTestsThatLoad } from '../harness/isolation.ts';
 
 /** One program that a stage runs. */
 export interface Step {
@@ -15,8 +16,8 @@ export interface Stage {
   readonly name: string;
   readonly summary: string;
   /**
-   * The gate has fixed seeds, versions and lengths, so every release must pass it. The other stages
-   * are searches: they may fail on a commit that has passed before.
+   * The gate has fixed seeds, versions and lengths, so its results stay valid for a commit. The
+   * other stages are searches: they may fail on a commit that has passed before.
    */
   readonly isGate: boolean;
   readonly steps: (options: StageOptions) => readonly Step[];
@@ -30,7 +31,8 @@ export interface StageOptions {
 }
 
 const vitest = ['npx', 'vitest', 'run'];
-const everyCommit = ['quick', 'long', 'clusters'].map((name) => `--project=${name}`);
+/** All projects but `release`. Without a filter, the tests with the tag `nightly` run too. */
+const projects = ['quick', 'long', 'clusters', 'nightly'].map((name) => `--project=${name}`);
 const thorough = { FENCEPOST_NEW_SEEDS: '1', FENCEPOST_KILLS: '100' };
 
 /** Tests of the parts that depend most on Node.js: processes, signals, sockets, TLS and modules. */
@@ -47,6 +49,22 @@ const processSample = [
 export const nodeVersions = ['22.22.3', '24.16.0', '26.10.0'];
 
 const gate: readonly Omit<Stage, 'isGate'>[] = [
+  {
+    name: 'tests',
+    summary: 'the checks and tests of every commit, and the tests that a commit leaves out',
+    steps: () => [
+      { command: ['npm', 'run', 'check'] },
+      ...projects.map((project) => ({ command: [...vitest, project] })),
+    ],
+  },
+  {
+    name: 'fixed-sim',
+    summary: 'the simulator on the seeds of every commit, and on 32 more',
+    steps: () =>
+      [['--cover'], ['--cover', '--partial'], ['--seeds=24'], ['--seeds=8', '--partial']].map(
+        (flags) => program('sim', '--seed=1', '--jobs=2', ...flags),
+      ),
+  },
   {
     name: 'slow',
     summary: 'the files named *.release.test.ts',
@@ -66,7 +84,7 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'clients',
-    summary: 'client libraries in other languages, with the faults of every commit',
+    summary: 'client libraries in other languages, without the slower faults',
     steps: () =>
       findForeignClients().map((path) => ({
         command: [...vitest, '--config=compat/vitest.config.ts', path],
@@ -86,8 +104,8 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
 const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
-    summary: 'the tests of every commit, on new seeds',
-    steps: () => [{ command: [...vitest, ...everyCommit], env: thorough }],
+    summary: 'the tests of the stage tests, on new seeds',
+    steps: () => [{ command: [...vitest, ...projects], env: thorough }],
   },
   {
     name: 'timing',
@@ -155,10 +173,9 @@ function program(name: string, ...args: readonly string[]): Step {
   return { command: ['node', `test/dist/test/${name}/main.js`, ...args] };
 }
 
-/** Returns the test files that use `test/harness/real-time.ts`. */
+/** Returns the test files that load `test/harness/real-time.ts`, also through another module. */
 export function findTimedTests(): readonly string[] {
-  const isTimed = /^import .*\/real-time\.ts';$/m;
-  return findTests().filter((path) => isTimed.test(readFileSync(path, 'utf8')));
+  return findTestsThatLoad([/^export const checksRealTime\b/m]).sort();
 }
 
 function findTests(): readonly string[] {
@@ -197,13 +214,13 @@ function micromamba(action: 'create' | 'update', prefix: string, spec: string): 
   return { command: ['micromamba', action, ...flags, spec], isSetup: true };
 }
 
-/** @param filters select the tests of the project `long` */
+/** @param filters select the tests of the projects `long` and `nightly` */
 function testOnNode(folder: string, filters: readonly string[]): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
   const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
     { command: [...run, '--project=quick'], env },
-    { command: [...run, '--project=long', ...filters], env },
+    { command: [...run, '--project=long', '--project=nightly', ...filters], env },
   ];
 }

@@ -1,7 +1,8 @@
 import { runProgram } from '../harness/program.ts';
+import { Cover } from './cover.ts';
 import { measureLatency } from './latency.ts';
 import { parseOptions, type SimOptions, usage } from './options.ts';
-import { runSeeds } from './pool.ts';
+import { runSeeds, type Schedule } from './pool.ts';
 import { describeRun, reportFailure, Totals } from './report.ts';
 import type { RunResult } from './run.ts';
 
@@ -30,28 +31,54 @@ async function run(options: SimOptions): Promise<boolean> {
     print(await measureLatency(options.roundTripsMs, { ...options, nodes: options.nodes ?? 3 }));
     return true;
   }
-  await runSeeds(options, {
-    next: () => {
-      const enough = count >= options.seeds || seconds() >= options.seconds;
-      if (enough || (failed.length > 0 && !options.keepGoing)) return undefined;
-      count += 1;
-      return options.seed + count - 1;
-    },
-    done: (result) => {
-      totals.add(result);
-      if (options.verbose || options.seeds === 1) print(describeRun(result));
-      if (result.violation !== undefined) failed.push(result);
-      return failed.length === 0 || options.keepGoing;
-    },
-  });
+  const mayContinue = (): boolean => failed.length === 0 || options.keepGoing;
+  const done = (result: RunResult): boolean => {
+    totals.add(result);
+    if (options.verbose || options.seeds === 1) print(describeRun(result));
+    if (result.violation !== undefined) failed.push(result);
+    return mayContinue();
+  };
+  const next = (): number | undefined => {
+    if (count >= options.seeds || seconds() >= options.seconds || !mayContinue()) return undefined;
+    count += 1;
+    return options.seed + count - 1;
+  };
+  let missing: readonly string[] = [];
+  if (options.cover) missing = await runCover(options, done);
+  else await runSeeds(options, { next, done });
   const { user, system } = process.cpuUsage();
   const [first] = failed;
   if (first !== undefined) await reportFailure(first, options, print);
   for (const { seed, violation } of failed.slice(1)) {
     print(`seed ${seed} fails: ${violation?.message.slice(0, violationCharsShown)}`);
   }
-  if (failed.length === 0 || options.keepGoing) print(totals.describe((user + system) / 1_000));
-  return totals.proves && failed.length === 0;
+  if (mayContinue()) print(totals.describe((user + system) / 1_000));
+  if (mayContinue() && missing.length > 0) print(`NEVER OCCURRED: ${missing.join(', ')}`);
+  return totals.proves && failed.length === 0 && missing.length === 0;
+}
+
+/** Runs the seeds that `Cover` chooses, and returns the features that none of them showed. */
+async function runCover(options: SimOptions, done: Schedule['done']): Promise<readonly string[]> {
+  const cover = new Cover(options.seed, {
+    nodeCount: options.nodes,
+    isRedlock: options.redlock,
+    isCareless: options.careless,
+    isPartial: options.partial,
+  });
+  let isStopped = false;
+  while (!isStopped) {
+    const seeds = [...cover.planRound()];
+    if (seeds.length === 0) break;
+    await runSeeds(options, {
+      next: () => (isStopped ? undefined : seeds.shift()),
+      done: (result) => {
+        cover.add(result);
+        isStopped = !done(result);
+        return !isStopped;
+      },
+    });
+  }
+  return [...cover.missing];
 }
 
 await runProgram({ name: 'sim', usage, parseOptions, run });

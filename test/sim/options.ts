@@ -13,6 +13,8 @@ export interface SimOptions {
   readonly careless: boolean;
   /** See `ProfileOptions.isPartial`. */
   readonly partial: boolean;
+  /** Whether `Cover` chooses the seeds, from `seed` upwards. */
+  readonly cover: boolean;
   /** The number of threads that run seeds. */
   readonly jobs: number;
   /** Whether to continue after a violation, and list all violations at the end. */
@@ -31,6 +33,7 @@ export const usage = `usage: npm run sim -- [options]
   --redlock     almost all requests come from Redlock clients
   --careless    almost all requests come from careless lock clients, caches and throttles
   --partial     one disk or link at a time is sick, and no holder may lose its lock
+  --cover       run a few short seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
   --verbose     one line for each seed
@@ -55,6 +58,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       redlock: { type: 'boolean', default: false },
       careless: { type: 'boolean', default: false },
       partial: { type: 'boolean', default: false },
+      cover: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
@@ -70,7 +74,9 @@ export function parseOptions(args: readonly string[]): SimOptions {
   }
   if (values.partial && values.nodes === '1') throw new RangeError('--partial needs 3 or 5 nodes');
   const seconds = numberOf(values.seconds, 'seconds');
-  const one = seed !== undefined && seeds === undefined && seconds === undefined;
+  const isUnbounded = seeds === undefined && seconds === undefined;
+  if (values.cover && !isUnbounded) throw new RangeError('--cover decides how many seeds run');
+  const one = seed !== undefined && isUnbounded && !values.cover;
   return {
     seed: seed ?? Math.floor(Math.random() * seedsDrawnFrom),
     seeds: seeds ?? (one ? 1 : unlimited),
@@ -79,6 +85,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     redlock: values.redlock,
     careless: values.careless,
     partial: values.partial,
+    cover: values.cover,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
     verbose: values.verbose,

@@ -1,46 +1,55 @@
 import { describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { Transport } from '../../src/transport/transport.ts';
+import type { TransportOptions } from '../../src/transport/types.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
 import { drawProfile } from './profile.ts';
 import { gapsOf, type RunCounts, runSeed } from './run.ts';
+import { hostOf } from './sim-transport.ts';
 
 /** Short runs with fixed seeds. For long ones, use `npm run sim`. */
 const seed = seedOf(8);
 const runsMsMax = 300_000;
 
 describe('runSeed', () => {
-  test(
-    'returns the same hash for the same seed',
-    async () => {
-      const options = { seed: seed + 4, nodeCount: 3 };
-      const first = await runSeed({ ...options, trace: undefined });
-      const other = await runSeed({ seed: seed + 1, nodeCount: 1, trace: undefined });
-      const lines: string[] = [];
-      const second = await runSeed({ ...options, trace: (line) => void lines.push(line) });
-      expect(first.violation).toBeUndefined();
-      expect(second).toEqual(first);
-      expect(other.hash).not.toBe(first.hash);
-      expect(lines.length).toBeGreaterThan(100);
-    },
-    runsMsMax,
-  );
+  test('returns the same hash for the same seed', {
+    tags: 'nightly',
+    timeout: runsMsMax,
+  }, async () => {
+    const options = { seed: seed + 4, nodeCount: 3 };
+    const first = await runSeed({ ...options, trace: undefined });
+    const other = await runSeed({ seed: seed + 1, nodeCount: 1, trace: undefined });
+    const lines: string[] = [];
+    const second = await runSeed({ ...options, trace: (line) => void lines.push(line) });
+    expect(first.violation).toBeUndefined();
+    expect(second).toEqual(first);
+    expect(other.hash).not.toBe(first.hash);
+    expect(lines.length).toBeGreaterThan(100);
+  });
 
-  test(
-    'finds no violation in clusters of any size',
-    async () => {
-      for (const nodeCount of [1, 3, 5]) {
-        const result = await runSeed({ seed: seed + 4, nodeCount, trace: undefined });
-        expect(result.violation).toBeUndefined();
-        expect(result.counts.grants).toBeGreaterThan(0);
-        expect(result.counts.events).toBeGreaterThan(1_000);
-      }
-    },
-    runsMsMax,
-  );
+  test('finds no violation in clusters of any size', {
+    tags: 'nightly',
+    timeout: runsMsMax,
+  }, async () => {
+    for (const nodeCount of [1, 3, 5]) {
+      const result = await runSeed({ seed: seed + 4, nodeCount, trace: undefined });
+      expect(result.violation).toBeUndefined();
+      expect(result.counts.grants).toBeGreaterThan(0);
+      expect(result.counts.events).toBeGreaterThan(1_000);
+    }
+  });
 });
 
-test('one sick disk or link at a time costs no lock', async () => {
+test('a finished run leaves no transport that would keep its world in memory', async () => {
+  const options = { seed, nodeCount: 1, trace: undefined };
+  await runSeed({ ...options, profile: { ...drawProfile(new Prng(seed), options), safetyMs: 1 } });
+  // The cast is safe: the host is looked up before any other option is used.
+  const events = { listen: { host: hostOf(1) } } as TransportOptions;
+  expect(() => Transport.open(events)).toThrow('no simulated node listens');
+});
+
+test('one sick disk or link at a time costs no lock', { tags: 'nightly' }, async () => {
   const result = await runSeed({ seed, nodeCount: 3, isPartial: true, trace: undefined });
   expect(result.violation).toBeUndefined();
   expect(result.counts.faults).toBeGreaterThan(5);

@@ -1,7 +1,7 @@
 import { forgetCompiledScripts } from '../../src/commands/scripting/script-sources.ts';
 import { probe } from './liveness.ts';
 import type { Profile } from './profile.ts';
-import { replaceTransport } from './sim-transport.ts';
+import { forgetTransports, replaceTransport } from './sim-transport.ts';
 import { Violation } from './violation.ts';
 import { World, type WorldOptions } from './world.ts';
 
@@ -98,6 +98,7 @@ export async function runSeed(options: WorldOptions): Promise<RunResult> {
     violation = violationOf(failure);
   } finally {
     process.off('unhandledRejection', rejected);
+    forgetTransports();
   }
   return resultOf(options.seed, world, violation);
 }
@@ -140,10 +141,11 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
   const { operator, roster, transactions, messages, collections, queues } = world;
   const sum = (values: readonly number[]): number =>
     values.reduce((total, each) => total + each, 0);
+  const faultsByKind = new Map([...nemesis.counts, ...(world.sickParts?.counts ?? [])]);
   const counts: RunCounts = {
     events: scheduler.eventCount,
     simulatedMs: scheduler.nowMs,
-    faults: sum([...nemesis.counts.values(), world.sickParts?.count ?? 0]),
+    faults: sum([...faultsByKind.values()]),
     leaders: sum(groups.map((group) => group.counts.leaders)),
     committed: sum(groups.map((group) => group.counts.committed)),
     cuts: sum(groups.map((group) => group.counts.cuts)),
@@ -181,7 +183,6 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     taken: world.guard.takenCount,
     unguarded: world.guard.unguardedCount,
   };
-  const faultsByKind = nemesis.counts;
   const gaps = gapsOf(counts, groups.length);
   return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, gaps };
 }

@@ -8,7 +8,7 @@ import { SteadyClient } from './steady-client.ts';
 import { check } from './violation.ts';
 import type { World } from './world.ts';
 
-const kinds = [
+export const sicknessKinds = [
   'slow-disk',
   'stalled-disk',
   'equally-slow-disks',
@@ -20,7 +20,7 @@ const kinds = [
   'broken-link',
 ] as const;
 
-type Kind = (typeof kinds)[number];
+type Kind = (typeof sicknessKinds)[number];
 
 /** One fault, and what the cluster owes its users while the fault lasts. */
 interface Sickness {
@@ -47,7 +47,7 @@ const transferMs = timing.electionTimeoutTicks * timing.tickMs;
  * no holder loses its lock, locks are still granted, and the status names the part.
  */
 export class SickParts {
-  count = 0;
+  readonly counts = new Map<`sick:${Kind}`, number>();
   readonly #world: World;
   readonly #prng: Prng;
   readonly #trace: (line: string) => void;
@@ -77,7 +77,9 @@ export class SickParts {
       return;
     }
     for (const client of this.#clients.values()) client.isExcused = false;
-    this.#after(this.#prng.between(1_000, 3_000), () => this.#strike(this.#prng.pick(kinds)));
+    this.#after(this.#prng.between(1_000, 3_000), () =>
+      this.#strike(this.#prng.pick(sicknessKinds)),
+    );
   }
 
   #strike(kind: Kind): void {
@@ -86,7 +88,7 @@ export class SickParts {
     const node = leader !== undefined && prng.oneIn(2) ? leader : prng.pick(this.#nodes);
     const other = prng.pick(this.#nodes.filter((each) => each !== node));
     this.#trace(`${kind}: node ${node.nodeId}, and perhaps node ${other.nodeId}`);
-    this.count += 1;
+    this.counts.set(`sick:${kind}`, (this.counts.get(`sick:${kind}`) ?? 0) + 1);
     const { disturbed, stranded, verify, heal } = this.#begin(kind, node, other);
     this.#excuse([...disturbed, ...stranded]);
     this.#after(bridgeMs, () => this.#excuse(stranded));

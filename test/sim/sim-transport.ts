@@ -167,6 +167,11 @@ export function provideTransport(nodeId: number, open: Opener): void {
   openers.set(hostOf(nodeId), open);
 }
 
+/** Forgets the functions of `provideTransport`, each of which keeps its whole world in memory. */
+export function forgetTransports(): void {
+  openers.clear();
+}
+
 /** Replaces the production transport in this Node.js process with the simulated network. */
 export function replaceTransport(): void {
   Transport.open = (events) => {

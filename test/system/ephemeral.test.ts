@@ -49,7 +49,7 @@ test('ephemeral locks survive kill -9 of their leader', async () => {
   await group.start(leader);
 });
 
-test('ephemeral locks survive kill -9 of all nodes at once', async () => {
+test('ephemeral locks survive kill -9 of all nodes at once', { tags: 'nightly' }, async () => {
   const { token } = await lockAndKill('all', () => [1, 2, 3]);
   await Promise.all([1, 2, 3].map((id) => group.start(id)));
   await expectHeld(1, 'all', token);

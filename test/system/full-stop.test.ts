@@ -9,7 +9,7 @@ const options = { timeout: 300_000, skip: !isInHistory('ca9a0cd4') };
 
 const clusters = samples.filter(
   ({ release, nodeCount, signal }) =>
-    release !== '08eebd17' && nodeCount === 3 && signal === 'SIGKILL',
+    ['ca9a0cd4', '16c10793'].includes(release) && nodeCount === 3 && signal === 'SIGKILL',
 );
 
 test.for(clusters)(

@@ -66,7 +66,9 @@ test('adding, promoting and removing a node under load causes no errors', async 
   });
 });
 
-test('a removed node exits, and can join again with a new data folder', async () => {
+test('a removed node exits, and can join again with a new data folder', {
+  tags: 'nightly',
+}, async () => {
   const { port, peerPort, folder } = group.place(4);
   const ended = await group.runUntilExit({ port, folder });
   expect(ended.stderr).toMatch(/ info +node 4 was removed from the cluster/);
@@ -93,7 +95,10 @@ test('a removed node exits, and can join again with a new data folder', async ()
   });
 });
 
-test('a node is removed only when a majority of the remaining nodes is reachable', async () => {
+test('a node is removed only when a majority of the remaining nodes is reachable', {
+  tags: 'nightly',
+  timeout: 180_000,
+}, async () => {
   await group.end(3, 'SIGKILL');
   const removal = operate(1, 'remove', '2');
   const all = Array.from({ length: group.partitionCount + 1 }, (_, id) => id);
@@ -114,7 +119,7 @@ test('a node is removed only when a majority of the remaining nodes is reachable
   await group.start(2, group.joiningFlags(2, [1, 3]));
   await operate(1, 'add', '2', `127.0.0.1:${peerPort}`);
   await operate(1, 'promote', '2');
-}, 180_000);
+});
 
 test('transfer moves leadership to the given node', async () => {
   await undisturbed([1, 2, 3], async () => {

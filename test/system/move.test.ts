@@ -68,7 +68,10 @@ test('a cluster keeps its locks and tokens when all addresses change', async () 
   expect(await group.ask(3, 'KLOCK', 'next', 'new', '600000')).toBe(2);
 }, 180_000);
 
-test('nodes that have swapped their addresses move with the flags in the warning', async () => {
+test('nodes that have swapped their addresses move with the flags in the warning', {
+  tags: 'nightly',
+  timeout: 120_000,
+}, async () => {
   const group = await stoppedCluster();
   const [one, two] = [group.place(1), group.place(2)];
   group.places.set(1, { ...one, peerPort: two.peerPort });
@@ -78,9 +81,12 @@ test('nodes that have swapped their addresses move with the flags in the warning
   await stopAll(group);
   await startAll(group, () => advised.split(' '));
   await expectMoved(group);
-}, 120_000);
+});
 
-test('copies of all folders at new addresses leave the original nodes alone', async () => {
+test('copies of all folders at new addresses leave the original nodes alone', {
+  tags: 'nightly',
+  timeout: 120_000,
+}, async () => {
   const group = await stoppedCluster();
   const copies = await NodeGroup.choose({ partitionCount: 1 });
   groups.push(copies);
@@ -95,4 +101,4 @@ test('copies of all folders at new addresses leave the original nodes alone', as
   expect(await group.ask(1, 'GET', 'copied')).toBeNull();
   await expectMoved(group);
   for (const id of ids) expect(group.server(id).output).not.toContain('refused a peer');
-}, 120_000);
+});

@@ -73,7 +73,9 @@ test('a node that lost its data folder rejoins with a new incarnation', async ()
   await expectLocksHeldBy(3, 1);
 });
 
-test("a node that lost its data while all were down can't use its old incarnation", async () => {
+test("a node that lost its data while all were down can't use its old incarnation", {
+  tags: 'nightly',
+}, async () => {
   for (const id of [1, 2, 3]) await group.end(id, 'SIGKILL');
   await rm(group.place(1).folder, { recursive: true });
   await Promise.all([1, 2, 3].map((id) => group.start(id)));
@@ -116,7 +118,7 @@ test('a node that has fallen too far behind catches up from a snapshot', async (
   for (const key of held) expect(await group.ask(2, 'GET', key)).toBe('me');
 });
 
-test('a cluster reports that it is degraded if a voter is down', async () => {
+test('a cluster reports that it is degraded if a voter is down', { tags: 'nightly' }, async () => {
   const statusEndsWith = (expected: number) =>
     eventually(`cluster status ends with ${expected}`, 20_000, async () => {
       const { code, stdout } = await group.runClusterCommand(1, 'status');

@@ -91,7 +91,7 @@ test('a killed node rejoins the cluster after a restart', async () => {
   expect(mode & 0o777).toBe(0o600);
 });
 
-describe("node 3 doesn't start with", () => {
+describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
   beforeAll(async () => {
     await group.end(3, 'SIGTERM');
     await group.leaders();
@@ -145,7 +145,7 @@ describe("node 3 doesn't start with", () => {
   });
 });
 
-describe("the ID of a running node can't be used by", () => {
+describe("the ID of a running node can't be used by", { tags: 'nightly' }, () => {
   test('a second node with an empty folder', async () => {
     await undisturbed([1, 2, 3], async () => {
       const { port } = await group.addPlace(9);
@@ -192,7 +192,7 @@ test('a secret is required unless the peer port listens on loopback', async () =
   expectRefusal(ended, /secret/, exitCodes.usage);
 });
 
-test('with one partition, leadership stays where it is', async () => {
+test('with one partition, leadership stays where it is', { tags: 'nightly' }, async () => {
   const small = await NodeGroup.start({ partitionCount: 1 });
   try {
     let [, leader] = await small.leaders();

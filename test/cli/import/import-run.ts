@@ -1,6 +1,7 @@
 import { onTestFinished } from 'vitest';
 import { Connection } from '../../harness/connection.ts';
-import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
+import type { CommandResult } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import {
   type ServerOptions,
   type ServerProcess,
@@ -23,7 +24,7 @@ export interface OpenServer {
 /** Runs `fencepost import --json`, for all keys unless the arguments have a pattern. */
 export async function runImport(...args: readonly string[]): Promise<ImportResult> {
   const match = args.includes('--match') ? [] : ['--match', '*'];
-  const result = await runFencepost(['import', '--json', ...match, ...args]);
+  const result = await runMain(['import', '--json', ...match, ...args]);
   const lines = result.stdout.split('\n').flatMap((line) => (line === '' ? [] : JSON.parse(line)));
   const listed = lines.slice(0, -1).map(({ key, outcome, reason }) => [key, reason ?? outcome]);
   return { ...result, summary: lines.at(-1), listed: Object.fromEntries(listed) };

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test
 import { TestAuthority } from '../../harness/certificates.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { redisIsMissing } from '../../harness/server-process.ts';
 import {
   closeServer,
@@ -146,7 +147,7 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
 
   test('asks for the database if only the URL of Redis has one', async () => {
     const urls = [`redis://${redis.address}/2`, '--url', `redis://${fencepost.address}`];
-    expect(await runFencepost(['import', ...urls, '--match', '*'])).toMatchObject({
+    expect(await runMain(['import', ...urls, '--match', '*'])).toMatchObject({
       code: 64,
       stderr: expect.stringContaining('add --db 0 or --db 2'),
     });
@@ -316,6 +317,6 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     const closed = `127.0.0.1:${await findFreePort()}`;
     expect((await runImport(closed, '--node', fencepost.address)).code).toBe(69);
     expect((await runImport(redis.address, '--node', closed, '--timeout', '1s')).code).toBe(69);
-    expect((await runFencepost(['import', redis.address])).code).toBe(64);
+    expect((await runMain(['import', redis.address])).code).toBe(64);
   });
 });

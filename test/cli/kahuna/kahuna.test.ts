@@ -117,7 +117,7 @@ test.for(['', '--owner fixed'])(
   },
 );
 
-test("a script that didn't get the lock doesn't release it", async () => {
+test("a script that didn't get the lock doesn't release it", { tags: 'nightly' }, async () => {
   await run('--lock job');
   await expire();
   const [holder, loser] = [await startScript(), await startScript()];
@@ -132,7 +132,7 @@ test("a script that didn't get the lock doesn't release it", async () => {
   expect(await ownerOfJob()).toBe(next.owner);
 });
 
-test('--unlock asks for --owner if one script has locked twice', async () => {
+test('--unlock asks for --owner if one script has locked twice', { tags: 'nightly' }, async () => {
   await run('--lock job');
   await expire();
   await run('--lock job --expires 600000');
@@ -152,7 +152,9 @@ test("--unlock doesn't trust a folder that others can write to", async () => {
 
 const lockJob = '--lock job --expires 600000';
 
-test("a refused job doesn't release the lock of a job whose shell has exited", async () => {
+test("a refused job doesn't release the lock of a job whose shell has exited", {
+  tags: 'nightly',
+}, async () => {
   expect([await runStep(lockJob), await runStep(lockJob)]).toEqual([0, 75]);
   const owner = await ownerOfJob();
   expect(await runStep('--unlock job')).toBe(64);
@@ -180,7 +182,9 @@ test.for([
   expect(await client.get('job')).not.toBeNull();
 });
 
-test('a script, and steps in separate shells, can lock and unlock repeatedly', async () => {
+test('a script, and steps in separate shells, can lock and unlock repeatedly', {
+  tags: 'nightly',
+}, async () => {
   const round = `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job`;
   expect(await runShell(`${round} && ${round}`)).toBe(0);
   for (const line of [lockJob, '--unlock job', lockJob, '--unlock job']) {

@@ -12,6 +12,7 @@ import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand } from '../../harness/product.ts';
 import { type RunOptions, runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 
@@ -48,13 +49,13 @@ beforeEach(() => {
 
 /** Runs a command that must succeed, and returns what it prints. */
 async function print(args: readonly string[], options: RunOptions = {}): Promise<string> {
-  const { code, stdout, stderr } = await runFencepost(args, { env, ...options });
+  const { code, stdout, stderr } = await runMain(args, { env, ...options });
   expect({ code, stderr }).toEqual({ code: 0, stderr: '' });
   return stdout;
 }
 
 async function fail(...args: readonly string[]): Promise<readonly [number | null, string]> {
-  const { code, stderr } = await runFencepost(args, { env });
+  const { code, stderr } = await runMain(args, { env });
   expect(stderr).toMatch(/^fencepost: [^\n]+\n$/);
   return [code, stderr];
 }
@@ -264,7 +265,7 @@ test.for([
 
 test.skipIf(redisIsMissing)('a command says that the server may be Redis', async () => {
   const redis = await startServer({ kind: 'redis' });
-  const { stderr } = await runFencepost(['get', name, '--node', `127.0.0.1:${redis.port}`]);
+  const { stderr } = await runMain(['get', name, '--node', `127.0.0.1:${redis.port}`]);
   await redis.stop();
   expect(stderr).toMatch(
     /^fencepost: the server isn't Fencepost, or is older: ERR unknown command/,
@@ -277,7 +278,7 @@ test('commands say how to set the password', async () => {
     ['get', name],
     ['call', 'GET', name],
   ]) {
-    const { stderr } = await runFencepost(args, { env: node });
+    const { stderr } = await runMain(args, { env: node });
     expect(stderr).toMatch(
       /^fencepost: NOAUTH .* with --requirepass-file or FENCEPOST_REQUIREPASS/,
     );
@@ -289,11 +290,11 @@ test('commands recognize an HTTP port', async () => {
   await once(http, 'listening');
   const node = { FENCEPOST_NODES: `127.0.0.1:${(http.address() as AddressInfo).port}` };
   const reason = expect.stringContaining(': this is an HTTP port; use the port for Redis clients');
-  expect(await runFencepost(['get', name], { env: node })).toMatchObject({
+  expect(await runMain(['get', name], { env: node })).toMatchObject({
     code: 64,
     stderr: reason,
   });
-  expect((await runFencepost(['call', 'PING'], { env: node })).stderr).toEqual(reason);
+  expect((await runMain(['call', 'PING'], { env: node })).stderr).toEqual(reason);
   http.close();
 });
 

@@ -229,7 +229,9 @@ test('an interrupted backup leaves no file', async () => {
   expect(await readdir(target)).toEqual([]);
 });
 
-test('a cluster that lost its majority continues from the data folder of one node', async () => {
+test('a cluster that lost its majority continues from the data folder of one node', {
+  tags: 'nightly',
+}, async () => {
   const group = await NodeGroup.start();
   const restored = await NodeGroup.choose({ partitionCount: 2 });
   try {

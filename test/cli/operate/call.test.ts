@@ -8,6 +8,7 @@ import { limits } from '../../../src/base/limits.ts';
 import { Connection } from '../../harness/connection.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 let folder = '';
@@ -32,7 +33,7 @@ afterAll(async () => {
 
 /** Runs `fencepost call`, configured by the same environment variables as the server. */
 function call(words: readonly string[], env: Readonly<Record<string, string>> = {}) {
-  return runFencepost(['call', ...words], {
+  return runMain(['call', ...words], {
     env: {
       FENCEPOST_PORT: String(server.port),
       FENCEPOST_REQUIREPASS_FILE: passwordFile,
@@ -101,7 +102,7 @@ test('call tries the nodes in order until one accepts the connection', async () 
   const ping = (ports: readonly number[]) => {
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join();
     const env = { FENCEPOST_NODES: nodes, FENCEPOST_REQUIREPASS_FILE: passwordFile };
-    return runFencepost(['call', 'PING'], { env });
+    return runMain(['call', 'PING'], { env });
   };
   expect(await ping([closed, server.port, alsoClosed])).toEqual(printed('"PONG"\n'));
   const { code, stderr } = await ping([closed, alsoClosed]);
@@ -164,7 +165,7 @@ describe('call returns exit code 64 and prints one line for', () => {
     [['--port', '7500'], "unknown option '--port': did you mean 'fencepost serve --port'?"],
   ] as const)('%j', async ([args, reason]) => {
     const env = { FENCEPOST_PORT: String(server.port) };
-    const { code, stdout, stderr } = await runFencepost(args, { env });
+    const { code, stdout, stderr } = await runMain(args, { env });
     expect({ code, stdout }).toEqual({ code: 64, stdout: '' });
     expect(stderr).toMatch(/^fencepost: [^\n]+\n$/);
     expect(stderr).toContain(reason);

@@ -8,6 +8,7 @@ import { TestAuthority } from '../../harness/certificates.ts';
 import { Connection } from '../../harness/connection.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 if (redisIsMissing) console.warn('fencepost check is skipped: redis-server is not installed');
@@ -81,11 +82,11 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
   test('missing commands block, also in scripts and if Redis rejected them', async () => {
     const script = "redis.call('pfadd', 'p', 'a') redis.call('pfadd', 'p', 'b')";
     await redis.sendAll([['EVAL', script, '0'], ['XADD']]);
-    const text = await runFencepost(['check', url]);
+    const text = await runMain(['check', url]);
     expect(text.code).toBe(4);
     expect(text.stdout).toMatch(/^XADD +0 \(\+1 rejected\) +Fencepost has no streams$/m);
     expect(text.stdout).toMatch(/^Blocked: Fencepost lacks 2 of /m);
-    const json = await runFencepost(['check', '--json', url]);
+    const json = await runMain(['check', '--json', url]);
     expect(json.code).toBe(4);
     expect(JSON.parse(json.stdout)).toMatchObject({
       verdict: 'blocked',
@@ -98,7 +99,7 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
 
   test('warns of locks that count subscribers', async () => {
     await redis.send('PUBSUB', 'NUMSUB', 'report');
-    const { code, stdout } = await runFencepost(['check', url]);
+    const { code, stdout } = await runMain(['check', url]);
     expect(code).toBe(0);
     expect(stdout).toMatch(/^PUBSUB NUMSUB +1 .*portalocker, gets one holder per node$/m);
     expect(stdout).toMatch(/^No blocker so far, unless a lock counts subscribers/m);
@@ -106,7 +107,7 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
 
   test('warns of counters, and points to import', async () => {
     await redis.send('EVAL', "return redis.call('incr', 'token')", '0');
-    const { code, stdout } = await runFencepost(['check', url]);
+    const { code, stdout } = await runMain(['check', url]);
     expect(code).toBe(0);
     expect(stdout).toMatch(/fencepost import\n.*\nINCR +1 +a fencing counter/);
     expect(stdout).toContain('provided that you import your counters');
@@ -114,12 +115,12 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
 
   test('accepts host:port', async () => {
     const env = { REDISCLI_AUTH: 'admin-secret' };
-    expect((await runFencepost(['check', address], { env })).code).toBe(0);
+    expect((await runMain(['check', address], { env })).code).toBe(0);
   });
 
   test('statistics that were just reset allow no verdict', async () => {
     await redis.send('CONFIG', 'RESETSTAT');
-    const { code, stdout, stderr } = await runFencepost(['check', '--json', url]);
+    const { code, stdout, stderr } = await runMain(['check', '--json', url]);
     expect(code).toBe(5);
     expect(JSON.parse(stdout)).toMatchObject({ verdict: 'unknown', reason: expect.any(String) });
     expect(stderr).toContain("can't check: the statistics show no command that uses a key");
@@ -130,9 +131,9 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     writeFileSync(file, `${password}\r\n`);
     const args = ['check', `redis://${address}`];
     const login = ['--user', 'checker', '--requirepass-file', file];
-    expect((await runFencepost([...args, ...login])).code).toBe(0);
-    expect((await runFencepost(args, { env: { REDISCLI_AUTH: 'admin-secret' } })).code).toBe(0);
-    const own = await runFencepost(args, { env: { FENCEPOST_REQUIREPASS: 'admin-secret' } });
+    expect((await runMain([...args, ...login])).code).toBe(0);
+    expect((await runMain(args, { env: { REDISCLI_AUTH: 'admin-secret' } })).code).toBe(0);
+    const own = await runMain(args, { env: { FENCEPOST_REQUIREPASS: 'admin-secret' } });
     expect(own).toMatchObject({ code: 5, stderr: expect.stringContaining('requires a password') });
   });
 
@@ -140,8 +141,8 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     const { cert, key } = authority.issue('checker');
     const secure = `rediss://checker:${encoded}@127.0.0.1:${tlsPort}`;
     const files = ['--cacert', authority.cert, '--cert', cert, '--key', key];
-    expect((await runFencepost(['check', secure, ...files])).code).toBe(0);
-    const untrusted = await runFencepost(['check', secure]);
+    expect((await runMain(['check', secure, ...files])).code).toBe(0);
+    const untrusted = await runMain(['check', secure]);
     expect(untrusted).toMatchObject({ code: 5, stderr: expect.stringContaining('certificate') });
   });
 
@@ -158,7 +159,7 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
       [[url, `--uri=${url}`], 64, 'unknown option'],
       [[url, `--url=${url}`], 64, 'check needs one server'],
     ] as const) {
-      const result = await runFencepost(['check', ...words]);
+      const result = await runMain(['check', ...words]);
       expect(result).toEqual({ code, stdout: '', stderr: expect.stringContaining(problem) });
       expect(result.stderr).not.toContain('hunter2');
     }
@@ -177,7 +178,7 @@ describe('fencepost check, with a prepared reply to INFO', () => {
     });
     await once(server.listen(port, '127.0.0.1'), 'listening');
     onTestFinished(() => void server.close());
-    return await runFencepost(['check', `127.0.0.1:${port}`]);
+    return await runMain(['check', `127.0.0.1:${port}`]);
   }
 
   test.each([

@@ -60,7 +60,7 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-describe('`serve` prints one line and exits for', () => {
+describe('`serve` prints one line and exits for', { tags: 'nightly' }, () => {
   async function refusal(...args: string[]): Promise<string> {
     return await refusalWithCode(1, args);
   }

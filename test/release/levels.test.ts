@@ -1,0 +1,88 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { relative } from 'node:path';
+import { afterAll, expect, test } from 'vitest';
+import { createVitest, parseCLI, type Vitest } from 'vitest/node';
+import { nightlyFiles } from './nightly-files.ts';
+import { parseOptions } from './options.ts';
+import type { Step } from './stages.ts';
+
+/* Proves that no test is lost between the levels. Vitest itself says what a command selects. */
+
+const defaultConfig = 'vitest.config.ts';
+const testFiles = ['test', 'compat'].flatMap(findTestFiles);
+const instances = new Map<string, Vitest>();
+
+afterAll(() => Promise.all([...instances.values()].map((vitest) => vitest.close())));
+
+test('the nightly level runs every test file, without filtering its tests', async () => {
+  expect(await filesMissedBy(stepsOf())).toEqual([]);
+});
+
+test('it runs every client library under all faults', async () => {
+  const steps = stepsOf().filter(
+    ({ command, env }) =>
+      command.includes('--config=compat/vitest.config.ts') && env?.COMPAT_ALL_FAULTS !== '0',
+  );
+  expect((await filesMissedBy(steps)).filter((path) => path.startsWith('compat/'))).toEqual([]);
+});
+
+test('it enforces the bounds on real time in every file that has one', async () => {
+  const steps = stepsOf().filter(({ env }) => env?.FENCEPOST_REAL_TIME === '1');
+  const isTimed = (path: string) =>
+    /^import .*\/real-time\.ts';$/m.test(readFileSync(path, 'utf8'));
+  expect((await filesMissedBy(steps)).filter(isTimed)).toEqual([]);
+});
+
+test('files are reported if their stage is missing, or filters their tests', async () => {
+  expect(await filesMissedBy(stepsOf('tests'))).toContain('test/client/install.release.test.ts');
+  expect(await filesMissedBy(stepsOf('slow'))).toEqual(expect.arrayContaining(nightlyFiles));
+  for (const filter of ['--tags-filter=!nightly', '--testNamePattern=lock', '--shard=1/2']) {
+    const command = ['npx', 'vitest', 'run', filter];
+    expect(await filesMissedBy([{ command }])).toEqual(testFiles);
+  }
+});
+
+test('each file is in one project', async () => {
+  const files = await filesOf({ command: ['npx', 'vitest', 'run'] });
+  expect(files.sort()).toEqual(testFiles.filter((path) => path.endsWith('.test.ts')).sort());
+});
+
+test('each file in the list of nightly files exists', () => {
+  expect(nightlyFiles.filter((path) => !existsSync(path))).toEqual([]);
+});
+
+function stepsOf(...stageNames: readonly string[]): readonly Step[] {
+  const options = parseOptions(stageNames);
+  return options.stages.flatMap(({ steps }) => steps(options));
+}
+
+async function filesMissedBy(steps: readonly Step[]): Promise<readonly string[]> {
+  const found = new Set<string>();
+  for (const step of steps) for (const path of await filesOf(step)) found.add(path);
+  return testFiles.filter((path) => !found.has(path));
+}
+
+/** Returns the files of which a step runs all tests. */
+async function filesOf({ command }: Step): Promise<string[]> {
+  if (command[1] !== 'vitest') return [];
+  const { filter, options } = parseCLI(command.slice(1));
+  if (options.tagsFilter ?? options.testNamePattern ?? options.shard) return [];
+  const config = options.config || defaultConfig;
+  const vitest = instances.get(config) ?? (await createVitest('test', { config, watch: false }));
+  instances.set(config, vitest);
+  const projects = [options.project ?? []].flat();
+  return (await vitest.globTestSpecifications(filter))
+    .filter(({ project }) => projects.length === 0 || projects.includes(project.name))
+    .map(({ moduleId }) => relative('.', moduleId));
+}
+
+/** Also finds names that no configuration selects, such as `a.spec.ts` and `a-test.ts`. */
+function findTestFiles(folder: string): string[] {
+  return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
+    const path = `${folder}/${entry.name}`;
+    if (!entry.isDirectory())
+      return /([.-](test|spec)|-foreign)\.[cm]?[jt]s$/.test(path) ? path : [];
+    const isGenerated = ['node_modules', 'dist', 'environments', 'target'].includes(entry.name);
+    return isGenerated ? [] : findTestFiles(path);
+  });
+}
