@@ -163,11 +163,18 @@ export class Keyspace extends EffectRecorder {
 
   /** Stores a record of the server itself in a hidden database. A new one uses up a token. */
   putInternal(db: number, key: ByteString, value: ByteString, dueMs: number): void {
-    const expiry = { expiresAtMs: dueMs, serverExpiresAtMs: dueMs };
-    const fields = { db, key, type: 'string', value, ...expiry } as const;
-    const token = this.overlay.find(db, key)?.token;
-    if (token === undefined) return void this.#grant(fields, undefined, '');
-    this.add({ kind: 'put', lease: leaseOf({ ...fields, token, grant: '' }), minted: false }, true);
+    const kept = this.overlay.find(db, key)?.token;
+    const lease = leaseOf({
+      db,
+      key,
+      type: 'string',
+      value,
+      token: kept ?? tokenOf(this.lastToken + 1),
+      expiresAtMs: dueMs,
+      serverExpiresAtMs: dueMs,
+      grant: '',
+    });
+    this.add({ kind: 'put', lease, minted: kept === undefined }, kept !== undefined);
   }
 
   deleteInternal(db: number, key: ByteString): void {
@@ -302,7 +309,8 @@ export class Keyspace extends EffectRecorder {
 
   /** Like `setExpiry`, for an expiry that already has its margin. */
   setExactExpiry(lease: Lease, expiry: Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>): void {
-    this.#setTerms(lease, { ...expiry, grant: lease.grant });
+    const { expiresAtMs, serverExpiresAtMs } = expiry;
+    this.#setTerms(lease, { expiresAtMs, serverExpiresAtMs, grant: lease.grant });
   }
 
   /**

@@ -106,9 +106,12 @@ export class Ballot implements KeyMask {
   /** Most requests have one key, and need no index. */
   #byId: Map<ByteString, UsedKey> | undefined = undefined;
   #outcomes: readonly Outcome[] = [];
+  readonly #first: Ballot | undefined;
 
-  constructor(request: LockRequest, view: View) {
+  /** @param first the request's first run, which has already read the votes of its keys */
+  constructor(request: LockRequest, view: View, first?: Ballot) {
     this.view = view;
+    this.#first = first;
     this.#request = request;
     this.#voter = { nodeId: request.nodeId, nowMs: request.context.keyspace.nowMs };
   }
@@ -275,7 +278,9 @@ export class Ballot implements KeyMask {
     // A list acquires again through several nodes, and the second request clears this.
     const followsRelease = isAcquisition && earlier.votes.isList && earlier.votes.isReleased;
     const outvotedMs = isOutvoted ? Math.max(askedMs, nowMs) : followsRelease ? nowMs : 0;
-    const tally = { ...earlier, markers: (claim ?? earlier).markers, votes, outvotedMs };
+    const { db, key, owner, isStored } = earlier;
+    const { markers } = claim ?? earlier;
+    const tally = { db, key, owner, markers, votes, isStored, outvotedMs };
     return { used, after, asked, earlier, tally, isReplaced };
   }
 
@@ -297,7 +302,9 @@ export class Ballot implements KeyMask {
     const { view } = this;
     const voter = this.#voter;
     this.#request.context.meter.step(stepsPerKey);
-    const tally = this.#findTally(db, key, real);
+    const seen = this.#first && this.#first.#find(db, key);
+    const isSame = seen !== undefined && seen.real?.token === real?.token;
+    const tally = isSame ? seen.tally : this.#findTally(db, key, real);
     const isHeld = tally !== undefined && isHold(tally.votes.lease);
     const isDisputed =
       tally !== undefined &&

@@ -97,6 +97,7 @@ class Poll {
   readonly #run: () => Reply;
   #reply: Reply = LATE;
   #known = NOTHING_KNOWN;
+  #first: Ballot | undefined;
 
   constructor(request: LockRequest, attempt: Attempt, run: () => Reply) {
     this.#request = request;
@@ -146,7 +147,8 @@ class Poll {
   }
 
   #runOn(view: View): Ballot {
-    const ballot = new Ballot(this.#request, view);
+    const ballot = new Ballot(this.#request, view, this.#first);
+    this.#first ??= ballot;
     this.#reply = this.#request.context.keyspace.withMask(ballot, this.#run);
     ballot.judge(this.#known);
     return ballot;

@@ -122,12 +122,21 @@ export function withoutClaim(lease: Lease, { owner, markers = [] }: Claim): Leas
 
 /** Returns a lease that exists only for one request, and that has no token. */
 export function standInFor({ db, key, owner, markers }: Claim, nowMs: number): Lease {
-  const expiry = { expiresAtMs: nowMs + 1, serverExpiresAtMs: nowMs + 1 };
-  const fields = { db, key, token: tokenOf(0), ...expiry, grant: '' } as const;
-  if (markers === undefined) return leaseOf({ ...fields, type: 'string', value: owner });
+  const isSet = markers !== undefined;
+  const lease = leaseOf({
+    db,
+    key,
+    type: isSet ? 'zset' : 'string',
+    value: isSet ? '' : owner,
+    token: tokenOf(0),
+    expiresAtMs: nowMs + 1,
+    serverExpiresAtMs: nowMs + 1,
+    grant: '',
+  });
+  if (!isSet) return lease;
   const draft = new Draft('zset');
   draft.setScore(owner, Number.MAX_SAFE_INTEGER);
-  return leaseOfDraft(draft, leaseOf({ ...fields, type: 'zset', value: '' }), undefined);
+  return leaseOfDraft(draft, lease, undefined);
 }
 
 function expiryLevelOf({ serverExpiresAtMs, expiresAtMs }: Lease): Level {

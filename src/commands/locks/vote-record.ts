@@ -71,9 +71,8 @@ export function findTally(
     ? nodeOfGrant(lease)
     : keyspace.history.releases.nodeOf({ db, key, value: owner }, sinceMs);
   if (nodeId === 0 || (isHeld && lease.type !== 'string')) return undefined;
-  const claim = { db, key, owner, markers: undefined };
-  const votes = firstVote(nodeId, levelOf(lease, claim));
-  return { ...claim, votes, isStored: false, outvotedMs: 0 };
+  const votes = firstVote(nodeId, levelOf(lease, { db, key, owner, markers: undefined }));
+  return { db, key, owner, markers: undefined, votes, isStored: false, outvotedMs: 0 };
 }
 
 /** @param ageMs how long the owner has held the lock; renewals become rarer with it */
@@ -226,11 +225,12 @@ function idsOf(nodes: readonly Vote[]): ByteString {
 }
 
 function numbersOf(text: ByteString = ''): readonly number[] {
-  return text === '' ? [] : text.split(',').map(Number);
+  if (text === '') return [];
+  return text.includes(',') ? text.split(',').map(Number) : [Number(text)];
 }
 
 function escapeName(name: ByteString, special: RegExp): ByteString {
-  return name.replace(special, encodeURIComponent);
+  return name.search(special) < 0 ? name : name.replace(special, encodeURIComponent);
 }
 
 function unescapeName(text: ByteString): ByteString {
