@@ -302,7 +302,7 @@ export class Ballot implements KeyMask {
     const { view } = this;
     const voter = this.#voter;
     this.#request.context.meter.step(stepsPerKey);
-    const seen = this.#first && this.#first.#find(db, key);
+    const seen = this.#first === undefined ? undefined : this.#first.#find(db, key);
     const isSame = seen !== undefined && seen.real?.token === real?.token;
     const tally = isSame ? seen.tally : this.#findTally(db, key, real);
     const isHeld = tally !== undefined && isHold(tally.votes.lease);
