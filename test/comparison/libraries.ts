@@ -88,7 +88,8 @@ export class Job {
     const { checker, owner, timeline } = this;
     const intentOf = typeof request === 'function' ? request : () => request;
     const { op, ttlMs = Infinity } = intentOf();
-    const reliesUntilMs = Math.min(owner.reliesUntilMs, timeline.nowMs + ttlMs);
+    const askedUntilMs = op === 'release' ? Infinity : timeline.nowMs + ttlMs;
+    const reliesUntilMs = Math.min(owner.reliesUntilMs, askedUntilMs);
     const quorum = (this.#addresses.length + 1) / 2;
     const round: Round = [];
     const votes = { for: 0, against: 0 };
