@@ -4,7 +4,7 @@
  *
  * Replicas give a silent leader 5 s instead of half a second, so leadership only changes when it is
  * transferred. A transfer to a node that has just stopped now takes as long to be aborted, so
- * requests wait longer for a leader, too.
+ * requests wait longer for a leader, too, and their node keeps their connections open.
  */
 import assert from 'node:assert';
 import { pathToFileURL } from 'node:url';
@@ -18,6 +18,7 @@ function change(constants, values) {
 
 const { limits } = await load('base/limits.js');
 change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
+if ('strandedMs' in limits) limits.strandedMs = 25_000;
 
 // The earliest releases keep these constants in another file.
 const { timing } = await load('base/timing.js').catch(() => load('node/clock.js'));
