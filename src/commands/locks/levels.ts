@@ -16,8 +16,8 @@ import { type Level, NO_HOLD } from './votes.ts';
  *   the owner's score                   in a sorted set; libraries store a deadline there
  *   the score of each marker            -Infinity if it is absent
  *
- * Markers are the other members that the owner's requests have written. Symfony has one that tells
- * a writer from a reader.
+ * Markers are the other members that the owner's requests have written. Symfony uses one to
+ * distinguish a writer from a reader.
  */
 
 /** The part of a key that belongs to one owner. */
