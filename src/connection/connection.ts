@@ -131,7 +131,9 @@ export class Connection implements ConnectionPort, Client, Backlog {
     });
     this.followLogin();
     registry.add(session);
-    if (session.authenticated && !session.isInternal) services.turn.horizon.noteAccepted();
+    // Without a password, a flood of connections can hold the horizon back only after a pause.
+    const isAwaited = session.authenticated || services.router?.isSettling === true;
+    if (isAwaited && !session.isInternal) services.turn.horizon.noteAccepted();
     observer.sessionOpened(session);
   }
 
@@ -152,7 +154,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     const incompleteBytesMax = this.session.authenticated ? limits.parser.argumentBytesMax : 0;
     if (pendingBytes > this.#queryBytesMax() + incompleteBytesMax) {
       this.close('query buffer limit exceeded');
-    } else if (this.#isBlocked() && pendingBytes > limits.readAheadBytesMax && !this.isWaiting) {
+    } else if (this.#isBlocked() && pendingBytes > this.#readAheadBytesMax() && !this.isWaiting) {
       this.#pauseReading();
     }
     if (!this.#isBlocked()) return;
@@ -552,6 +554,13 @@ export class Connection implements ConnectionPort, Client, Backlog {
     if (!this.#isReadingPaused) return;
     this.#isReadingPaused = false;
     this.#socket.resume();
+  }
+
+  /** After a pause, the end of the input may follow everything that the socket holds. */
+  #readAheadBytesMax(): number {
+    const { router, limits: own } = this.#services;
+    const mayHaveLeft = this.session.authenticated && router?.isSettling === true;
+    return own.readAheadBytesMax + (mayHaveLeft ? limits.unreadBytesMax : 0);
   }
 
   #queryBytesMax(): number {

@@ -104,7 +104,7 @@ export class ForwardQueue {
   mayRunAtOnce(share: Share | undefined): boolean {
     const { id, ready } = this.context.partition;
     const { pauses, turn } = this.#options;
-    if (pauses.isSettling(turn.nowMicros)) return false;
+    if (share?.isAbandoned === true || pauses.isSettling(turn.nowMicros)) return false;
     return ready && !this.#isStalled && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 

@@ -4,27 +4,32 @@ import type { Share } from './share.ts';
 
 const pauseMicros = 1_000 * timing.pauseMs;
 
-/** The first tick is overdue, so it may precede any poll. Two polls follow before the third. */
-const settleTicks = 3;
+/** A flood of new connections delays requests by at most this many ticks. */
+const settleTicksMax = 30;
 
 /**
  * Finds the requests that this node has delayed for so long that their client may have given up.
  * A Redlock library then closes its connection, and never releases what such a request acquires.
  *
- * After a pause of the process, the node reads a connection's requests one pass of the event loop
- * before it sees the end of its input. So those requests wait until it has.
+ * After a pause of the process, the node reads a connection's requests before it sees the end of
+ * its input. So it *settles* first: requests wait until it has accepted and read everything that
+ * arrived during the pause, and for one more tick.
  */
 export class Pauses {
   #tickMicros = Number.POSITIVE_INFINITY;
   #ticksLeft = 0;
-  /** The requests that have arrived until then may have waited for the last pause. */
+  /** The time of the first tick after the pause. */
+  #resumedMs: number | undefined;
+  /** Everything that was read until then may have waited for the last pause. */
   #settledMicros = Number.NEGATIVE_INFINITY;
 
-  tick(nowMicros: number): void {
+  tick({ nowMicros, nowMs, readMs }: TickTimes): void {
     this.#notePause(nowMicros);
     this.#tickMicros = nowMicros;
     if (this.#ticksLeft === 0) return;
-    this.#ticksLeft -= 1;
+    const isRead = this.#resumedMs !== undefined && readMs >= this.#resumedMs;
+    this.#resumedMs ??= nowMs;
+    this.#ticksLeft = Math.min(this.#ticksLeft - 1, isRead ? 1 : settleTicksMax);
     if (this.#ticksLeft === 0) this.#settledMicros = nowMicros;
   }
 
@@ -34,18 +39,29 @@ export class Pauses {
   }
 
   /** Returns false if the request has to wait. Otherwise marks it, if its client has given up. */
-  admit(request: Request, { hasInputEnded, isClosed }: Share, nowMicros: number): boolean {
+  admit(request: Request, share: Share, nowMicros: number): boolean {
     const { arrivalMicros } = request;
     const hasWaited = arrivalMicros <= this.#settledMicros;
     // A request waits only once, so a node that keeps pausing still makes progress.
     if (!hasWaited && this.isSettling(nowMicros)) return false;
+    if (!share.hasInputEnded && !share.isClosed) return true;
     const isDelayed = hasWaited || nowMicros - arrivalMicros > pauseMicros;
-    if (isDelayed && (hasInputEnded || isClosed)) request.abandon();
+    // The rest of a pipeline enters the router later, but is just as old.
+    share.isAbandoned ||= isDelayed;
+    if (share.isAbandoned) request.abandon();
     return true;
   }
 
   #notePause(nowMicros: number): void {
     if (this.#ticksLeft > 0 || nowMicros - this.#tickMicros <= pauseMicros) return;
-    this.#ticksLeft = settleTicks;
+    this.#ticksLeft = settleTicksMax;
+    this.#resumedMs = undefined;
   }
+}
+
+interface TickTimes {
+  readonly nowMicros: number;
+  readonly nowMs: number;
+  /** See `Horizon.arrivalMs`. */
+  readonly readMs: number;
 }

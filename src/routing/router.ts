@@ -334,6 +334,11 @@ export class Router {
     return Number.isFinite(micros) ? micros : undefined;
   }
 
+  /** Whether requests wait because this process was paused; see `Pauses`. */
+  get isSettling(): boolean {
+    return this.#pauses.isSettling(this.#options.turn.nowMicros);
+  }
+
   /** Runs the waiting commands whose keys have changed. Called before a turn ends. */
   serveWaiters(): void {
     this.#execution.waiting.serve();
@@ -345,7 +350,8 @@ export class Router {
     this.waits.endLate();
     this.#connectionLocks.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
-    this.#pauses.tick(this.#options.turn.nowMicros);
+    const { nowMicros, horizon } = this.#options.turn;
+    this.#pauses.tick({ nowMicros, nowMs, readMs: horizon.arrivalMs });
     for (const queue of this.#queues) queue.tick();
     this.#receiver.tick();
     this.#execution.tick();
