@@ -12,11 +12,19 @@ import {
   findClaimAfter,
   isHeldBy,
   levelOf,
+  removeMembers,
   standInFor,
   withoutClaim,
   writeLevel,
 } from './levels.ts';
-import { findRecord, findTally, isVoteRecord, storeTally, type Tally } from './vote-record.ts';
+import {
+  findRecord,
+  findTally,
+  isVoteRecord,
+  mayHaveRecords,
+  storeTally,
+  type Tally,
+} from './vote-record.ts';
 import {
   awaitsRelease,
   cast,
@@ -38,7 +46,8 @@ export interface LockRequest {
   readonly context: KeyContext;
   /** The node through which it has come. */
   readonly nodeId: number;
-  /** The arguments that may be its owner. */
+  readonly values: readonly ByteString[];
+  /** The last values that may be its owner. */
   readonly owners: readonly ByteString[];
   readonly library: Library | undefined;
 }
@@ -62,6 +71,8 @@ export interface Known {
   readonly acquiresFreeKey: boolean;
   readonly leavesHeldKey: boolean;
 }
+
+export const NOTHING_KNOWN: Known = { acquiresFreeKey: false, leavesHeldKey: false };
 
 /** A key that the run has used. */
 interface UsedKey extends Pick<Lease, 'db' | 'key'> {
@@ -151,6 +162,7 @@ export class Ballot implements KeyMask {
     for (const used of this.#used) {
       const outcome = this.#findOutcome(used, known);
       if (outcome !== undefined) outcomes.push(outcome);
+      if (used.isWritten && used.real?.type === 'zset') this.#judgeOtherOwners(used, outcomes);
     }
     this.#outcomes = outcomes;
   }
@@ -225,10 +237,11 @@ export class Ballot implements KeyMask {
       if (!isKeyEffect(effect)) return effect.kind === 'flush';
       return effect.kind !== 'expire' && !isVoteRecord(keyspace.committed, keyOf(effect));
     });
-    const isSuitable = ({ used, after, asked, tally, isReplaced }: Outcome): boolean => {
+    const held = new Set(this.#findHolding().map(({ used }) => used.real));
+    const isSuitable = ({ used, after, asked, isReplaced }: Outcome): boolean => {
       if (!used.isCopy) return true;
       if (!this.#holds(used)) return after === undefined && !hasWritten;
-      return !isReplaced && isHold(this.#appearsFree(used) ? asked : tally.votes.lease);
+      return !isReplaced && (this.#appearsFree(used) ? isHold(asked) : held.has(used.real));
     };
     return !movesCopy && this.#outcomes.every(isSuitable);
   }
@@ -236,9 +249,9 @@ export class Ballot implements KeyMask {
   /** Stores the votes, and gives each lease that was copied its level. */
   count(): void {
     const { keyspace } = this.#request.context;
-    for (const { used, after, asked, earlier, tally } of this.#outcomes) {
+    if (this.view.kind !== 'real' || this.view.copied !== undefined) this.#writeCopies();
+    for (const { after, asked, earlier, tally } of this.#outcomes) {
       const { votes } = tally;
-      if (used.isCopy && isHold(votes.lease)) writeLevel(keyspace, tally, votes.lease, after);
       if (votes === earlier.votes) continue;
       // The lease stands for its first vote, unless a request through another node has weakened it.
       const isImplied =
@@ -248,6 +261,58 @@ export class Ballot implements KeyMask {
         after !== undefined &&
         nodeOfGrant(after) === votes.nodes[0]?.nodeId;
       if (!isImplied) storeTally(keyspace, tally);
+    }
+  }
+
+  /** Gives the owners of copied keys their levels, and removes the other members that it names. */
+  #writeCopies(): void {
+    const { context, values } = this.#request;
+    const holding = this.#findHolding();
+    const kept = new Map<Lease | undefined, Set<ByteString>>();
+    for (const { used, tally } of holding) {
+      const names = kept.get(used.real) ?? new Set();
+      for (const name of [tally.owner, ...(tally.markers ?? [])]) names.add(name);
+      kept.set(used.real, names);
+    }
+    for (const { real, shown, copy } of this.#used) {
+      const names = real?.type === 'zset' ? kept.get(real) : undefined;
+      if (real === undefined || names === undefined) continue;
+      context.meter.step(values.length);
+      const gone = values.filter((it) => isHeldBy(shown, it) && !isHeldBy(copy, it));
+      removeMembers(
+        context.keyspace,
+        real,
+        gone.filter((name) => !names.has(name)),
+      );
+    }
+    // The owners of one set share its expiry, so the latest one is written last.
+    const endOf = ({ tally }: Outcome): number => Math.min(tally.votes.lease[0] ?? 0, 2 ** 53);
+    for (const { tally, after } of holding.sort((one, other) => endOf(one) - endOf(other))) {
+      writeLevel(context.keyspace, tally, tally.votes.lease, after);
+    }
+  }
+
+  /** Returns the outcomes of the owners that keep a key which the run saw as a copy. */
+  #findHolding(): Outcome[] {
+    return this.#outcomes.filter(({ used, tally }) => used.isCopy && isHold(tally.votes.lease));
+  }
+
+  /** Counts the request for every further member with votes that it names and has changed. */
+  #judgeOtherOwners(used: UsedKey, outcomes: Outcome[]): void {
+    const { context, values } = this.#request;
+    const { keyspace, meter } = context;
+    const { db, key, real, shown } = used;
+    if (!mayHaveRecords(keyspace, db)) return;
+    const after = used.isCopy ? used.copy : keyspace.peek(db, key);
+    meter.step(values.length);
+    for (const owner of new Set(values)) {
+      if (owner === used.tally?.owner || !isHeldBy(shown, owner)) continue;
+      const tally = findTally(keyspace, { db, key, owner }, real);
+      if (tally === undefined || isSameLevel(levelOf(shown, tally), levelOf(after, tally)))
+        continue;
+      meter.step(stepsPerKey);
+      const outcome = this.#findOutcome({ ...used, tally, isDisputed: false }, NOTHING_KNOWN);
+      if (outcome !== undefined) outcomes.push(outcome);
     }
   }
 

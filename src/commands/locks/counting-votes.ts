@@ -6,7 +6,7 @@ import type { Library } from '../../script/known-scripts.ts';
 import { Attempt } from '../attempt.ts';
 import { type KeyCommand, keysOf } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { Ballot, type Known, type LockRequest, startsVotes, type View } from './ballot.ts';
+import { Ballot, type LockRequest, NOTHING_KNOWN, startsVotes, type View } from './ballot.ts';
 import { mayBeUnique } from './levels.ts';
 import { findRecord } from './vote-record.ts';
 
@@ -36,7 +36,6 @@ const LATE = error(
   'TRYAGAIN the lock was not acquired, because this request may be older than its release',
 );
 
-const NOTHING_KNOWN: Known = { acquiresFreeKey: false, leavesHeldKey: false };
 const REAL: View = { kind: 'real' };
 const OWN: View = { kind: 'own' };
 
@@ -66,9 +65,10 @@ export function runCountingVotes(
   run: () => Reply,
 ): Reply {
   const { nodeId = 0 } = context;
-  const owners = values.slice(-limits.ownerArgumentCountMax).filter(mayBeUnique);
-  if (nodeId === 0 || owners.length === 0) return run();
-  const request = { context, nodeId, owners, library };
+  const owners =
+    nodeId === 0 ? [] : values.filter(mayBeUnique).slice(-limits.ownerArgumentCountMax);
+  if (owners.length === 0) return run();
+  const request = { context, nodeId, values, owners, library };
   if (!keys.some((key) => startsVotes(request, key) || hasVotes(request, key))) return run();
   const attempt = new Attempt(context);
   try {

@@ -112,6 +112,12 @@ export function writeLevel(keyspace: Keyspace, claim: Claim, level: Level, asked
   keyspace.setExactExpiry(keyspace.peek(db, key) ?? current, { expiresAtMs, serverExpiresAtMs });
 }
 
+export function removeMembers(keyspace: Keyspace, set: Lease, names: readonly ByteString[]): void {
+  const draft = collectionOf(set).draft();
+  for (const name of names) draft.delete(name);
+  if (draft.isChanged) keyspace.putCollection(set.db, set.key, draft, set);
+}
+
 /** Returns the key as it would be if the owner didn't hold it. */
 export function withoutClaim(lease: Lease, { owner, markers = [] }: Claim): Lease | undefined {
   if (lease.type !== 'zset') return undefined;

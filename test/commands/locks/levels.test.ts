@@ -80,6 +80,46 @@ describe('a list with the scripts of Symfony', () => {
   });
 });
 
+describe('a request that names several members', () => {
+  function startSet() {
+    const voting = start();
+    const add = "return redis.call('zadd', KEYS[1], 1, ARGV[1])";
+    const join = (ids: readonly number[], member: string) =>
+      voting.through(ids, 'EVAL', add, '1', 'k', member);
+    return { ...voting, join, members: () => voting.ask(1, 'ZRANGE', 'k', '0', '-1') };
+  }
+  const strangers = Array.from({ length: 200 }, (_, at) => `a-random-stranger-${at}`);
+  const script = "for _, each in ipairs(ARGV) do redis.call('zrem', KEYS[1], each) end return 2";
+
+  test.each([
+    ['the owner first', ['ZREM', 'k', owner, rival]],
+    ['the owner last', ['ZREM', 'k', rival, owner]],
+    ['among many', ['ZREM', 'k', owner, ...strangers, rival]],
+    ['in a script', ['EVAL', script, '1', 'k', owner, rival]],
+  ])('removes each one by its own votes: %s', (_, request) => {
+    const { ask, join, members } = startSet();
+    join([1, 2], owner);
+    join([3], rival);
+    expect([ask(3, ...request), members()]).toEqual([2, [owner]]);
+    ask(1, ...request);
+    expect(members()).toEqual([]);
+  });
+
+  test('needs a majority for two lists', () => {
+    const { ask, join, members } = startSet();
+    for (const member of [owner, rival]) join([1, 2, 3], member);
+    expect([ask(3, 'ZREM', 'k', owner, rival), members()]).toEqual([2, [rival, owner]]);
+    expect([ask(1, 'ZREM', 'k', owner, rival), members()]).toEqual([2, []]);
+  });
+
+  test('removes a member without votes at once', () => {
+    const { ask, join, members } = startSet();
+    ask(1, 'ZADD', 'k', '1', 'plain');
+    join([1, 2, 3], owner);
+    expect([ask(1, 'ZREM', 'k', owner, 'plain'), members()]).toEqual([2, [owner]]);
+  });
+});
+
 describe('a late acquisition', () => {
   test('takes no lock after its list has released, until the release through its node', () => {
     const { acquire, release, holder } = start();
@@ -112,6 +152,18 @@ describe('a late acquisition', () => {
     if (isClosed) client.connection.endInput();
     cluster.run(1_000);
     expect(holder()).toBe(expected);
+  });
+
+  test('takes no lock at the end of a long pipeline that a paused node has kept', () => {
+    const { cluster, ask } = start();
+    const node = cluster.node(3);
+    const client = node.open();
+    cluster.run(100);
+    node.clock.micros += 120_000_000;
+    for (let at = 0; at < 1_500; at += 1) client.say(`SET k${at} ${owner} NX PX 600000`);
+    client.connection.endInput();
+    cluster.run(1_000);
+    expect(ask(1, 'KEYS', '*')).toEqual([]);
   });
 
   test('is not assumed of a client that only ends its input', () => {
