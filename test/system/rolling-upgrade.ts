@@ -29,24 +29,7 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
   const hasVotes = release === 'cbe0c65c';
   const oldVersion = hasVotes ? votesVersion : protocolVersions.oldest;
   const oldBuild = await buildRelease(hasVotes ? release : '08eebd17');
-  const group = await NodeGroup.start({
-    build: await buildRelease(release),
-    partitionCount: 2,
-    args: ['--command-time-limit', '1000'],
-    // On an idle machine, the nodes keep the timeouts that users have.
-    env: {
-      FENCEPOST_UNIQUE_OWNERS: uniqueOwners,
-      ...(!checksRealTime && { NODE_OPTIONS: `--import=${patientNode}` }),
-    },
-  });
-  const load = new MixedLoad();
-  onTestFinished(async ({ task }) => {
-    if (task.result?.state === 'fail') console.error(await group.diagnostics());
-    await Promise.all([load.stop(), group.stop()]);
-  });
-  const stored = await storeLastingData(group);
-  for (const id of ids) load.attach(group.place(id).port, { isOld: true });
-  await load.progress();
+  const { group, load, stored } = await startUnderLoad(release);
   const votes = hasVotes ? await VoteChecks.start(group) : undefined;
   if (!hasVotes && release !== '08eebd17') {
     for (const id of ids) await restart(group, load, { id, build: oldBuild });
@@ -92,6 +75,39 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
   await load.stop();
   expect(load.problems).toEqual([]);
   await votes?.releaseAll();
+}
+
+/** Replaces each node of a release once. The cluster must keep its data and serve its clients. */
+export async function upgradeOnce(release: Release, { skip }: TestContext): Promise<void> {
+  if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
+  const { group, load, stored } = await startUnderLoad(release);
+  for (const id of ids) await restart(group, load, { id, build: repositoryFolder() });
+  await awaitVersion(group, protocolVersions.current);
+  expect(await readLastingData(group, 1)).toEqual(stored);
+  await load.stop();
+  expect(load.problems).toEqual([]);
+}
+
+async function startUnderLoad(release: Release) {
+  const group = await NodeGroup.start({
+    build: await buildRelease(release),
+    partitionCount: 2,
+    args: ['--command-time-limit', '1000'],
+    // On an idle machine, the nodes keep the timeouts that users have.
+    env: {
+      FENCEPOST_UNIQUE_OWNERS: uniqueOwners,
+      ...(!checksRealTime && { NODE_OPTIONS: `--import=${patientNode}` }),
+    },
+  });
+  const load = new MixedLoad();
+  onTestFinished(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error(await group.diagnostics());
+    await Promise.all([load.stop(), group.stop()]);
+  });
+  const stored = await storeLastingData(group);
+  for (const id of ids) load.attach(group.place(id).port, { isOld: true });
+  await load.progress();
+  return { group, load, stored };
 }
 
 /** A leader of 08eebd17 would end the lease with the first release, so no leader counts votes. */
