@@ -26,7 +26,9 @@ test('the build has every export, command, flag, setting and route of all releas
   expect(await findMissing(root)).toEqual([]);
 });
 
-test('negative control: names that were removed from a copy of the build are found', async () => {
+test('negative control: names that were removed from a copy of the build are found', {
+  tags: 'nightly',
+}, async () => {
   const copy = mkdtempSync(join(tmpdir(), 'fencepost-surface-'));
   onTestFinished(() => rmSync(copy, { recursive: true, force: true }));
   for (const name of ['package.json', 'bin', 'dashboard', 'dist']) {

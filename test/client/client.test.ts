@@ -111,7 +111,7 @@ test('a lock with a time to live of 90 days is not lost', async () => {
   expect(await lock.release()).toBe(true);
 });
 
-test('the signal aborts after maxHoldMs, and the lock expires', async () => {
+test('the signal aborts after maxHoldMs, and the lock expires', { tags: 'nightly' }, async () => {
   const lock = await client.acquire(key, { ttlMs: 500, maxHoldMs: 700 });
   expect(await lossOf(lock)).toMatchObject({ name: 'LockLostError', reason: 'expired' });
   expect(await other.tryAcquire(key, { ttlMs: 500, waitMs: 2_000 })).not.toBeNull();
@@ -189,7 +189,9 @@ test('list returns the locks whose names match', async () => {
   expect(stuck).toEqual([`${key}:c`]);
 });
 
-test('elect leads until it is lost, and then runs for election again', async () => {
+test('elect leads until it is lost, and then runs for election again', {
+  tags: 'nightly',
+}, async () => {
   const terms: number[] = [];
   const losses: unknown[] = [];
   const canceller = new AbortController();
@@ -238,7 +240,7 @@ test('elect resigns and rejects if onElected throws', async () => {
   expect(await client.get(key)).toBeNull();
 });
 
-test('diagnostics channels report every step', async () => {
+test('diagnostics channels report every step', { tags: 'nightly' }, async () => {
   const seen: string[] = [];
   const kinds = ['wait', 'acquire', 'extend', 'lose', 'release'];
   const listeners = kinds.map((kind) => () => void seen.push(kind));
@@ -309,7 +311,7 @@ test('a new client can wait for a few milliseconds', async () => {
   }
 });
 
-test('waitMs limits the call if no node can be reached', async () => {
+test('waitMs limits the call if no node can be reached', { tags: 'nightly' }, async () => {
   const lost = new FencepostClient({ nodes: [`127.0.0.1:${await findFreePort()}`] });
   const acquired = lost.acquire(key, { ttlMs: 1_000, waitMs: 300 });
   await expect(acquired).rejects.toMatchObject({

@@ -130,7 +130,9 @@ test('a client that is cancelled before it gets the reply releases the lock', as
   await expect.poll(() => witness.get(key)).toBeNull();
 });
 
-test('a client that was suspended during a grant ignores the expired lease', async ({ skip }) => {
+test('a client that was suspended during a grant ignores the expired lease', {
+  tags: 'nightly',
+}, async ({ skip }) => {
   const first = Number(await witness.call('KLOCK', key, 'first', 600_000));
   const waiting = client.acquire(key, { ttlMs: 1_000, waitMs: 100_000 });
   await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
@@ -148,30 +150,38 @@ test('a client that was suspended during a grant ignores the expired lease', asy
   expect(trustedMs).toBeGreaterThan(0);
 });
 
-test('a client whose waiting connection is dead gets the lock elsewhere', (context) =>
-  unlessStalled(context, 300, async () => {
-    const first = await witness.acquire(key, { ttlMs: 10_000 });
-    const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
-    await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
-    cut(proxies[0], 'replies');
-    await first.release();
-    const second = await waiting;
-    expect(second.token).toBe(first.token + 1);
-    expect(second.trustedMs).toBeGreaterThan(2_000);
-  }));
+test(
+  'a client whose waiting connection is dead gets the lock elsewhere',
+  { tags: 'nightly' },
+  (context) =>
+    unlessStalled(context, 300, async () => {
+      const first = await witness.acquire(key, { ttlMs: 10_000 });
+      const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
+      await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
+      cut(proxies[0], 'replies');
+      await first.release();
+      const second = await waiting;
+      expect(second.token).toBe(first.token + 1);
+      expect(second.trustedMs).toBeGreaterThan(2_000);
+    }),
+);
 
-test('a lock is kept if extensions fail through one node, and lost if through all', (context) =>
-  unlessStalled(context, 150, async () => {
-    const lock = await client.acquire(key, { ttlMs: 1_500 });
-    cut(proxies[0], 'requests');
-    expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();
-    expect(lock.signal.aborted).toBe(false);
-    cut(proxies[1], 'replies');
-    await new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
-    expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
-    // The server had not granted the lock to anybody else.
-    expect((await witness.get(key))?.token).toBe(lock.token);
-  }));
+test(
+  'a lock is kept if extensions fail through one node, and lost if through all',
+  { tags: 'nightly' },
+  (context) =>
+    unlessStalled(context, 150, async () => {
+      const lock = await client.acquire(key, { ttlMs: 1_500 });
+      cut(proxies[0], 'requests');
+      expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();
+      expect(lock.signal.aborted).toBe(false);
+      cut(proxies[1], 'replies');
+      await new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
+      expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
+      // The server had not granted the lock to anybody else.
+      expect((await witness.get(key))?.token).toBe(lock.token);
+    }),
+);
 
 test('waitMs limits the call even if every grant arrives too late to be trusted', async () => {
   await client.call('PING');
@@ -184,7 +194,7 @@ test('waitMs limits the call even if every grant arrives too late to be trusted'
   }
 }, 10_000);
 
-test('waitMs limits the call while all connections are dead', async () => {
+test('waitMs limits the call while all connections are dead', { tags: 'nightly' }, async () => {
   for (const proxy of proxies) cut(proxy, 'replies');
   const startMs = performance.now();
   const acquired = client.acquire(key, { ttlMs: 10_000, waitMs: 1_500 });
@@ -192,7 +202,7 @@ test('waitMs limits the call while all connections are dead', async () => {
   expectRealTimeBelow(performance.now() - startMs, 2_000);
 });
 
-test('close ends all connections, even while no node replies', async () => {
+test('close ends all connections, even while no node replies', { tags: 'nightly' }, async () => {
   const name = 'unanswered';
   const lost = new FencepostClient({ nodes: proxies.map(({ port }) => `127.0.0.1:${port}`), name });
   await lost.get(key);
@@ -203,7 +213,9 @@ test('close ends all connections, even while no node replies', async () => {
   await expect.poll(() => witness.call('CLIENT', 'LIST')).not.toContain(name);
 });
 
-test("using returns the result even if the lock can't be released", async () => {
+test("using returns the result even if the lock can't be released", {
+  tags: 'nightly',
+}, async () => {
   const result = client.using(key, { ttlMs: 20_000 }, () => {
     for (const proxy of proxies) cut(proxy, 'replies');
     return 'done';

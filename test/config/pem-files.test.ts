@@ -60,7 +60,9 @@ test.each([
   expect(() => parse(changes)).toThrow(message);
 });
 
-test('an emptied certificate is refused at the start, on reload and by CONFIG SET', async () => {
+test('an emptied certificate is refused at the start, on reload and by CONFIG SET', {
+  tags: 'nightly',
+}, async () => {
   const own = authority.issue('emptied');
   const lines: string[] = [];
   const log = pino({}, { write: (line: string) => void lines.push(line) });

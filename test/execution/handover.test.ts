@@ -64,7 +64,7 @@ const contests: Readonly<Record<string, Contest>> = {
   },
 };
 
-describe('the number of checks', () => {
+describe('the number of checks', { tags: 'nightly' }, () => {
   test.for(Object.entries(contests))(
     'in a handover is the same with 10 and 10,000 waiting clients: %s',
     ([, { acquire, release }]) => {

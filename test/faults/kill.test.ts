@@ -43,7 +43,9 @@ test(
   killCount * cycleMsMax,
 );
 
-test('negative control: resetting the data folder to an earlier state is detected', async () => {
+test('negative control: resetting the data folder to an earlier state is detected', {
+  tags: 'nightly',
+}, async () => {
   const prng = new Prng(seedOf());
   const checker = new HistoryChecker();
   const folder = join(root, 'control');

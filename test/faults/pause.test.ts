@@ -26,25 +26,29 @@ test.for<[string, (key: string) => string[]]>([
   ['KEXTEND', (key: string) => ['KEXTEND', key, 'holder', '60000']],
   ['PEXPIRE', (key: string) => ['PEXPIRE', key, '60000']],
   ['KLOCK by its owner', (key: string) => ['KLOCK', key, 'holder', '60000']],
-])('a renewal with %s during a pause prevents the expiry', async ([name, renewal], { skip }) => {
-  const rivals = await open(holderCount);
-  const holders = await open(holderCount);
-  const keys = holders.map((_, number) => `${name}:${number}`);
-  const startMs = monotonicMs();
-  const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${ttlMs}`]);
-  server.signal('SIGSTOP');
-  const renewed = sendEach(holders, keys, renewal);
-  const isInTime = monotonicMs() - startMs < ttlMs;
-  const tried = sendEach(rivals, keys, (key) => ['SET', key, 'rival', 'NX', 'PX', '60000']);
-  await elapse(pauseMs);
-  server.signal('SIGCONT');
-  const expected = name === 'PEXPIRE' ? keys.map(() => 1) : tokens;
-  const [renewals, attempts] = await Promise.all([renewed, tried]);
-  for (const client of [...rivals, ...holders]) client.close();
-  skip(!isInTime, 'the machine was too slow to send the renewals in time');
-  expect(renewals).toEqual(expected);
-  expect(attempts).toEqual(keys.map(() => null));
-});
+])(
+  'a renewal with %s during a pause prevents the expiry',
+  { tags: 'nightly' },
+  async ([name, renewal], { skip }) => {
+    const rivals = await open(holderCount);
+    const holders = await open(holderCount);
+    const keys = holders.map((_, number) => `${name}:${number}`);
+    const startMs = monotonicMs();
+    const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${ttlMs}`]);
+    server.signal('SIGSTOP');
+    const renewed = sendEach(holders, keys, renewal);
+    const isInTime = monotonicMs() - startMs < ttlMs;
+    const tried = sendEach(rivals, keys, (key) => ['SET', key, 'rival', 'NX', 'PX', '60000']);
+    await elapse(pauseMs);
+    server.signal('SIGCONT');
+    const expected = name === 'PEXPIRE' ? keys.map(() => 1) : tokens;
+    const [renewals, attempts] = await Promise.all([renewed, tried]);
+    for (const client of [...rivals, ...holders]) client.close();
+    skip(!isInTime, 'the machine was too slow to send the renewals in time');
+    expect(renewals).toEqual(expected);
+    expect(attempts).toEqual(keys.map(() => null));
+  },
+);
 
 test('renewals that take several turns after a pause prevent the expiry', async ({ skip }) => {
   const client = await Connection.open(server.port);
@@ -65,7 +69,7 @@ test('renewals that take several turns after a pause prevent the expiry', async 
   expect(lostCount).toBe(0);
 });
 
-test("a lease that wasn't renewed expires after the pause", async () => {
+test("a lease that wasn't renewed expires after the pause", { tags: 'nightly' }, async () => {
   const [client] = await open(1);
   expect(await client?.send('SET', 'left', 'holder', 'NX', 'PX', `${ttlMs}`)).toBe('OK');
   server.signal('SIGSTOP');

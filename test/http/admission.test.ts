@@ -21,7 +21,7 @@ async function statusOf(method: string, path: string, body?: object): Promise<nu
   return (await http.ask(method, path, { body, headers })).status;
 }
 
-test('with the most waiters, only further waiters are refused', async () => {
+test('with the most waiters, only further waiters are refused', { tags: 'nightly' }, async () => {
   expect(await statusOf('PUT', '/v1/locks/a', holder)).toBe(201);
   const waiter = (at: number) => ({ owner: `w${at}`, ttlMs: 600_000, waitMs: 600_000 });
   for (let count = 1; count <= limits.httpWaiterCountMax; count += 1) {

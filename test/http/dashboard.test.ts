@@ -113,7 +113,9 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await page.reload();
   });
 
-  test('the command for a free lock has its database, and works in a shell', async () => {
+  test('the command for a free lock has its database, and works in a shell', {
+    tags: 'nightly',
+  }, async () => {
     await page.goto(`${http.url}/?db=1#/locks/job's (1)`);
     await see(`curl -X PUT '${http.url}/v1/locks/job%27s%20(1)?db=1' --json`);
     await page.goto(http.url);
@@ -145,26 +147,30 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     ['..', '..', '..'],
     ['', '""', '""'],
     ['App\\Jobs[1]', 'App\\Jobs[1', 'App\\Jobs[1]'],
-  ])('the lock %j is found, shown and released', async (name, search, shown) => {
-    await client.sendAll([
-      ['SELECT', '2'],
-      ['KLOCK', name, '\xfe\xe2\x80\xae', '60000'],
-      ['KLOCK', 'id:\xfe\x80', 'ann', '60000'],
-    ]);
-    await page.goto('about:blank');
-    await page.goto(`${http.url}/?db=2`);
-    await page.locator('input[type=search]').fill(search);
-    await page.waitForFunction(`document.querySelectorAll('table.locks a').length === 1`);
-    await page.locator('table.locks a').click();
-    await page.locator('::-p-text(Force release)').click();
-    expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
-    expect(await page.$eval('dialog b', (b) => b.textContent)).toBe('"\\xfe\\xe2\\x80\\xae"');
-    await page.locator('dialog input').fill('stuck');
-    await page.locator('::-p-text(Release the lock)').click();
-    await see('The lock is free');
-    expect(await client.send('KEYS', '*')).toHaveLength(1);
-    await client.send('SELECT', '0');
-  });
+  ])(
+    'the lock %j is found, shown and released',
+    { tags: 'nightly' },
+    async (name, search, shown) => {
+      await client.sendAll([
+        ['SELECT', '2'],
+        ['KLOCK', name, '\xfe\xe2\x80\xae', '60000'],
+        ['KLOCK', 'id:\xfe\x80', 'ann', '60000'],
+      ]);
+      await page.goto('about:blank');
+      await page.goto(`${http.url}/?db=2`);
+      await page.locator('input[type=search]').fill(search);
+      await page.waitForFunction(`document.querySelectorAll('table.locks a').length === 1`);
+      await page.locator('table.locks a').click();
+      await page.locator('::-p-text(Force release)').click();
+      expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
+      expect(await page.$eval('dialog b', (b) => b.textContent)).toBe('"\\xfe\\xe2\\x80\\xae"');
+      await page.locator('dialog input').fill('stuck');
+      await page.locator('::-p-text(Release the lock)').click();
+      await see('The lock is free');
+      expect(await client.send('KEYS', '*')).toHaveLength(1);
+      await client.send('SELECT', '0');
+    },
+  );
 
   test('one of 10,000 holders can be found and released', { tags: 'nightly' }, async () => {
     const join = (_: unknown, at: number) => ['KLOCK', 'crowd', `w${at}`, '600000', 'SHARED'];
@@ -189,7 +195,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await page.goto(http.url);
   });
 
-  test('a restricted user sees its own locks', async () => {
+  test('a restricted user sees its own locks', { tags: 'nightly' }, async () => {
     await client.send('ACL', 'SETUSER', 'bob', 'on', '>pw', '+@lock', '~app:*');
     await client.send('KLOCK', 'app:1', 'bob', '60000');
     const own = await (await browser.createBrowserContext()).newPage();
@@ -216,30 +222,36 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     ['<img src=x onerror=alert(1)>"\'#?%', '<img src=x onerror=alert(1)>"\'#?%'],
     ['id:\xff\xe2\x80\xae\n', '"id:\\xff\\xe2\\x80\\xae\\n"'],
     ['w'.repeat(200), 'w'.repeat(200)],
-  ])('the finding for %j fits a phone, and leads to its timeline', async (name, shown) => {
-    const careless = await CarelessClients.open(http.process.port, ...inDatabase5);
-    await careless.deleteLate(name);
-    careless.close();
-    await page.goto('about:blank');
-    await page.goto(http.url);
-    await page.locator('.finding').wait();
-    await page.evaluate(`document.querySelector('.doctor button')?.click()`);
-    const link = await page.waitForFunction(
-      `[...document.querySelectorAll('.finding a')].find((link) =>
+  ])(
+    'the finding for %j fits a phone, and leads to its timeline',
+    { tags: 'nightly' },
+    async (name, shown) => {
+      const careless = await CarelessClients.open(http.process.port, ...inDatabase5);
+      await careless.deleteLate(name);
+      careless.close();
+      await page.goto('about:blank');
+      await page.goto(http.url);
+      await page.locator('.finding').wait();
+      await page.evaluate(`document.querySelector('.doctor button')?.click()`);
+      const link = await page.waitForFunction(
+        `[...document.querySelectorAll('.finding a')].find((link) =>
         link.textContent === ${JSON.stringify(shown)})`,
-    );
-    const text = await page.$eval('.doctor', (panel) => panel.textContent);
-    expect(text).toContain('Lock taken away serious');
-    expect(text).not.toMatch(/[\p{Cf}\p{Cs}]/u);
-    expect(await page.$('.doctor img')).toBeNull();
-    expect(await pageWidth()).toBe(390);
-    await Promise.all([page.waitForNavigation(), link.evaluate((each) => Object(each).click())]);
-    await page.locator('.grant.expired').wait();
-    await see('All locks of database 5');
-    expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
-  });
+      );
+      const text = await page.$eval('.doctor', (panel) => panel.textContent);
+      expect(text).toContain('Lock taken away serious');
+      expect(text).not.toMatch(/[\p{Cf}\p{Cs}]/u);
+      expect(await page.$('.doctor img')).toBeNull();
+      expect(await pageWidth()).toBe(390);
+      await Promise.all([page.waitForNavigation(), link.evaluate((each) => Object(each).click())]);
+      await page.locator('.grant.expired').wait();
+      await see('All locks of database 5');
+      expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
+    },
+  );
 
-  test('many groups of findings are shown on request, also from another database', async () => {
+  test('many groups of findings are shown on request, also from another database', {
+    tags: 'nightly',
+  }, async () => {
     const letterOf = (at: number) => String.fromCharCode(103 + (at % 20));
     const names = Array.from({ length: 40 }, (_, at) => `job${letterOf(at / 20)}${letterOf(at)}`);
     const careless = await CarelessClients.open(http.process.port, ['AUTH', 'secret']);
@@ -254,7 +266,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     expect(page.url()).toBe(`${http.url}/?db=0#/locks/jobhz`);
   });
 
-  test('a lost connection is shown', async () => {
+  test('a lost connection is shown', { tags: 'nightly' }, async () => {
     expect(failures).toEqual([]);
     await http.stop();
     await see('No connection to this node');

@@ -113,7 +113,9 @@ test('a flush, and more events than the history keeps, are reported as missed', 
   end.abort();
 });
 
-test('with more locks than a stream remembers, every grant is sent or counted', async () => {
+test('with more locks than a stream remembers, every grant is sent or counted', {
+  tags: 'nightly',
+}, async () => {
   const end = new AbortController();
   const events = readEvents(`${http.url}/v1/events?pattern=many:*`, end.signal);
   expect((await events.next()).value).toBe(': connected');

@@ -45,7 +45,9 @@ test('a node that waits for its cluster is live, but not ready', async () => {
   rmSync(dataFolder, { recursive: true, force: true });
 });
 
-test('the server starts without HTTP only if the port in use is the default one', async () => {
+test('the server starts without HTTP only if the port in use is the default one', {
+  tags: 'nightly',
+}, async () => {
   const port = await reservePorts(1);
   const other = createServer().listen(port + 1000, '127.0.0.1');
   await once(other, 'listening');
@@ -57,7 +59,9 @@ test('the server starts without HTTP only if the port in use is the default one'
   other.close();
 });
 
-test('the default HTTP port is the client port plus 1000, and can be turned off', async () => {
+test('the default HTTP port is the client port plus 1000, and can be turned off', {
+  tags: 'nightly',
+}, async () => {
   const port = await reservePorts(1);
   const server = await startServer({ port, env: { FENCEPOST_HTTP_PORT: '-1' } });
   const http = new HttpServer(server, port + 1000);
@@ -68,7 +72,9 @@ test('the default HTTP port is the client port plus 1000, and can be turned off'
   await without.stop();
 });
 
-test('a connection without a request does not delay a graceful stop', async () => {
+test('a connection without a request does not delay a graceful stop', {
+  tags: 'nightly',
+}, async () => {
   const http = await HttpServer.start();
   const open = () => connect(http.port, '127.0.0.1').on('error', () => {});
   const unused = open();

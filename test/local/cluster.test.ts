@@ -54,7 +54,9 @@ test('servers that start together have their own data, and stop leaves nothing',
   expect(nodes.list()).toEqual(noNodes);
 });
 
-test("settings apply, but the application's variables and fake timers don't", async () => {
+test("settings apply, but the application's variables and fake timers don't", {
+  tags: 'nightly',
+}, async () => {
   vi.stubEnv('FENCEPOST_TOKENS_ABOVE', '500');
   vi.stubEnv('NODE_OPTIONS', '--require ./missing-loader.js');
   vi.useFakeTimers();
@@ -64,7 +66,9 @@ test("settings apply, but the application's variables and fake timers don't", as
   expect((await fetch(`${server.httpUrl}/v1/locks/report`)).status).toBe(401);
 });
 
-test('a cluster starts again on other ports if a free one is taken first', async () => {
+test('a cluster starts again on other ports if a free one is taken first', {
+  tags: 'nightly',
+}, async () => {
   const taken = await takePort();
   const { address } = Server.prototype;
   let count = 0;
@@ -79,7 +83,7 @@ test('a cluster starts again on other ports if a free one is taken first', async
   expect(await Promise.all(server.nodes.map((node) => lockAt(`redis://${node}`)))).toEqual([1, 1]);
 });
 
-test('a chosen port that is taken is reported', async () => {
+test('a chosen port that is taken is reported', { tags: 'nightly' }, async () => {
   const { port } = await takePort();
   const message = expect.stringContaining(`port ${port} `);
   await expect(start({ port })).rejects.toMatchObject({ code: 'ADDRESS_IN_USE', message });
@@ -119,10 +123,14 @@ test.each([
     setInterval(() => fs.readdirSync(os.tmpdir()).length && process.kill(process.pid, 'SIGKILL'))`,
     null,
   ],
-])('the server and its folder disappear if the parent %s', async (_, code, exitCode) => {
-  const script = `const { startServer } = require('fencepost/server'); ${code}`;
-  const options = { cwd: root, detached: true, stdio: 'ignore' } as const;
-  const [ended] = await once(spawn(process.execPath, ['-e', script], options), 'exit');
-  expect(ended).toBe(exitCode);
-  await expect.poll(() => nodes.list()).toEqual(noNodes);
-});
+])(
+  'the server and its folder disappear if the parent %s',
+  { tags: 'nightly' },
+  async (_, code, exitCode) => {
+    const script = `const { startServer } = require('fencepost/server'); ${code}`;
+    const options = { cwd: root, detached: true, stdio: 'ignore' } as const;
+    const [ended] = await once(spawn(process.execPath, ['-e', script], options), 'exit');
+    expect(ended).toBe(exitCode);
+    await expect.poll(() => nodes.list()).toEqual(noNodes);
+  },
+);

@@ -19,16 +19,25 @@ beforeAll(() => {
   execFileSync('npx', ['tsc', '-p', 'test'], { stdio: 'inherit' });
 });
 
-test('the simulator catches the quick mutants and reports the violated invariant', () => {
-  console.log(`mutants ${quick} from seed ${firstSeed}`);
-  const args = [program, '--only', quick, '--seed', firstSeed, '--seeds', '20'];
+function expectCaught(names: string, seed: string): void {
+  console.log(`mutants ${names} from seed ${seed}`);
+  const args = [program, '--only', names, '--seed', seed, '--seeds', '20'];
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
   console.log(stdout, stderr);
   expect(status).toBe(0);
-  for (const name of quick.split(',')) {
+  for (const name of names.split(',')) {
     expect(stdout).toMatch(new RegExp(`^${name}.*: caught by the .* at seed \\d+: .+`, 'm'));
   }
-}, 240_000);
+}
+
+test('the simulator catches a mutant and reports the violated invariant', () => {
+  // The original code must pass the whole seed, and this seed is short.
+  expectCaught('B22', '182');
+});
+
+test('the simulator catches the quick mutants', { tags: 'nightly', timeout: 240_000 }, () => {
+  expectCaught(quick, firstSeed);
+});
 
 test('a search without seeds fails and reports that the mutant survived', () => {
   const args = [program, '--only', 'B11', '--seeds', '0'];

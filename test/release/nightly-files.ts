@@ -3,17 +3,38 @@
  * each commit; the comments name it. To move a part of a file, use the tag `nightly`.
  */
 export const nightlyFiles = [
+  // Further libraries: `ioredis6`, `redlock5` and `redis-semaphore/semaphores`.
+  'compat/fencepost-commands/fencepost-commands.test.ts',
+  'compat/ioredis5/ioredis5.test.ts',
+  'compat/microfleet-ioredis-lock/microfleet-ioredis-lock.test.ts',
+  'compat/node-redis-warlock/node-redis-warlock.test.ts',
+  'compat/node-redis4/node-redis4.test.ts',
+  'compat/node-redis5/node-redis5.test.ts',
+  'compat/node-redis6/node-redis6.test.ts',
+  'compat/redis-semaphore/redis-semaphore.test.ts',
+  'compat/redlock-universal/redlock-universal.test.ts',
+  'compat/redlock4/redlock4.test.ts',
+  'compat/sesamecare-redlock/sesamecare-redlock.test.ts',
+  'compat/stackexchange-redis/careless.test.ts',
+  // The negative controls of the libraries' contract, and of the doctor: `cli/operate/doctor`.
+  'compat/broken/broken.test.ts',
+  'compat/broken/doctor.test.ts',
   // Cluster clients: `ioredis-cluster` runs for each commit.
   'compat/node-redis-cluster/node-redis-cluster.test.ts',
   'compat/redis-cli/redis-cli-cluster.test.ts',
   'compat/stackexchange-redis/cluster-wire.test.ts',
   // Failovers under load: `system/failover`, `system/membership` and the simulator.
+  'compat/ioredis6/own-node-dies.test.ts',
   'test/chaos/campaign.test.ts',
   'test/system/client.test.ts',
   'test/system/http.test.ts',
   'test/system/pipeline-order.test.ts',
   'test/system/standalone.test.ts',
+  'test/system/start.test.ts',
+  'test/node/stop.test.ts',
   'test/cli/operate/cluster-members.test.ts',
+  // Sick nodes: `system/cut-off-node`, and the simulator with `--partial`.
+  'test/system/sick-disk.test.ts',
   // Lost and outdated data folders: `system/recovery` and `cli/operate/backup`.
   'test/system/incarnation.test.ts',
   'test/system/rollback.test.ts',
@@ -29,19 +50,40 @@ export const nightlyFiles = [
   // The same features are tested on one node, or on one transport.
   'test/system/client-reports.test.ts',
   'test/system/key-events.test.ts',
+  'test/system/memory.test.ts',
   'test/system/session-locks.test.ts',
   'test/system/strangers.test.ts',
   'test/system/tracking.test.ts',
+  'test/http/tls.test.ts',
   // Further cases of `import`, `run`, local clusters and binary names.
+  'compat/redlock5/migration.test.ts',
   'test/cli/import/topologies.test.ts',
   'test/cli/recipes.test.ts',
   'test/cli/run/windows.test.ts',
   'test/cli/demo/dev.test.ts',
+  'test/cli/locks/binary-names.test.ts',
   'test/http/names.test.ts',
-  // Random runs, in addition to the simulator and `script/differential`.
+  // Slow name lookups: `client/slow-connect` and `transport/dialler`.
+  'test/cli/slow-dns.test.ts',
+  // The packed archives: `surface` and `client/deprecated` check the exports of the build.
+  'test/client/package.test.ts',
+  // Collections compared with Redis: `commands/redis-differential`, `lists-differential`, and the
+  // tests of each type in memory.
+  'test/commands/collections/hashes-differential.test.ts',
+  'test/commands/collections/large-lists-and-hashes-differential.test.ts',
+  'test/commands/collections/large-sets-differential.test.ts',
+  'test/commands/collections/sets-differential.test.ts',
+  'test/commands/collections/sorted-sets-differential.test.ts',
+  'test/commands/collections/waiting-differential.test.ts',
+  // Random runs, in addition to the simulator and `commands/locks/vote-model`.
+  'test/comparison/comparison.test.ts',
+  'test/fuzz/fuzz.test.ts',
+  'test/raft/any-message.test.ts',
   'test/raft/randomized.test.ts',
   'test/routing/order.test.ts',
   'test/script/known-scripts.test.ts',
+  'test/server/fuzz.test.ts',
+  'test/server/tracking-races.test.ts',
   // Measurements and long waits in real time: `faults/pause` and the tests in virtual time.
   'test/system/idle.test.ts',
   'test/faults/dead-machine.test.ts',

@@ -134,7 +134,7 @@ describe.skipIf(redisIsMissing)(
       );
     });
 
-    it('random tokens', async () => {
+    it('random tokens', { tags: 'nightly' }, async () => {
       let validCount = 0;
       for (let index = 0; index < count; index += 1) {
         const script = generateTokens(new Prng(seed + index));
@@ -153,7 +153,7 @@ describe.skipIf(redisIsMissing)(
     it.each([
       ['struct', structScript],
       ['cmsgpack', messagePackScript],
-    ])('random calls of %s', async (_, generate) => {
+    ])('random calls of %s', { tags: 'nightly' }, async (_, generate) => {
       let failedCount = 0;
       for (let index = 0; index < count; index += 1) {
         const test = { seed: seed + index, script: generate(new Prng(seed + index)) };
@@ -165,7 +165,7 @@ describe.skipIf(redisIsMissing)(
       expect(failedCount / count).toBeLessThan(0.7);
     });
 
-    it('random scripts', async () => {
+    it('random scripts', { tags: 'nightly', timeout: 120_000 }, async () => {
       for (let index = 0; index < count; index += 1) {
         const script = generateScript(new Prng(seed + index));
         const test = { script, keys: ['k1', 'k2'], argv: ['v1', '7'] };
@@ -179,6 +179,6 @@ describe.skipIf(redisIsMissing)(
           expect({ seed: seed + index, ...test, ...ours }).toEqual({ ...test, ...theirs });
         }
       }
-    }, 120_000);
+    });
   },
 );

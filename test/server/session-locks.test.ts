@@ -70,7 +70,9 @@ test('a server that stops gracefully releases the locks of its connections first
   expect(await other.send('MGET', 'a', 'b')).toEqual([null, 'me']);
 });
 
-test('with HEARTBEAT, a holder keeps its lock while it waits, but not while silent', async () => {
+test('with HEARTBEAT, a holder keeps its lock while it waits, but not while silent', {
+  tags: 'nightly',
+}, async () => {
   const [holder, observer] = [
     await Connection.open(server.port),
     await Connection.open(server.port),

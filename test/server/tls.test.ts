@@ -175,7 +175,7 @@ describe('a TLS port', () => {
 });
 
 describe('changed certificate files', () => {
-  test('are used for new connections, unless they are broken', async () => {
+  test('are used for new connections, unless they are broken', { tags: 'nightly' }, async () => {
     const paths = {
       cert: join(authority.folder, 'current.crt'),
       key: join(authority.folder, 'current.key'),

@@ -130,7 +130,9 @@ test('requirepass is the password of the default user until that user gets its o
   expect(refusal).toContain('ACL SETUSER default');
 });
 
-test('an administrator who has lost the password replaces the users at a restart', async () => {
+test('an administrator who has lost the password replaces the users at a restart', {
+  tags: 'nightly',
+}, async () => {
   expect(await admin.send('ACL', 'SETUSER', 'default', 'resetpass', '>forgotten')).toBe('OK');
   await server.stop();
   await writeFile(aclFile, 'user root on >new +@all ~* &*\nuser default off\n');

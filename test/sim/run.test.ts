@@ -55,21 +55,20 @@ test('one sick disk or link at a time costs no lock', { tags: 'nightly' }, async
   expect(result.counts.faults).toBeGreaterThan(5);
 });
 
-test(
-  'careless clients cause findings, and a seed with scripts repeats within one process',
-  async () => {
-    const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
-    const drawn = drawProfile(new Prng(seed), options);
-    const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };
-    const profile = { ...drawn, knobs, isGuarded: true };
-    const first = await runSeed({ ...options, profile });
-    expect(first.violation).toBeUndefined();
-    expect(first.counts.findings).toBeGreaterThan(0);
-    expect(first.counts.withheld).toBeGreaterThan(0);
-    expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
-  },
-  runsMsMax,
-);
+test('careless clients cause findings, and a seed with scripts repeats within one process', {
+  tags: 'nightly',
+  timeout: runsMsMax,
+}, async () => {
+  const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
+  const drawn = drawProfile(new Prng(seed), options);
+  const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };
+  const profile = { ...drawn, knobs, isGuarded: true };
+  const first = await runSeed({ ...options, profile });
+  expect(first.violation).toBeUndefined();
+  expect(first.counts.findings).toBeGreaterThan(0);
+  expect(first.counts.withheld).toBeGreaterThan(0);
+  expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
+});
 
 test('the simulator starts with a random seed, unless one is given', () => {
   const seeds = Array.from({ length: 10 }, () => parseOptions(['--seconds', '1']).seed);

@@ -53,7 +53,9 @@ function endOf(folder: string, sequence: number): number {
 }
 
 describe('in a cleanly closed log', () => {
-  test('a flipped bit is reported, unless it is after the last record', async () => {
+  test('a flipped bit is reported, unless it is after the last record', {
+    tags: 'nightly',
+  }, async () => {
     const folder = temporaryFolder();
     await writeLog(folder);
     const whole = await look(folder);
@@ -79,7 +81,9 @@ describe('in a cleanly closed log', () => {
     }
   });
 
-  test('truncating the file at any byte is reported, unless it removes only zeros', async () => {
+  test('truncating the file at any byte is reported, unless it removes only zeros', {
+    tags: 'nightly',
+  }, async () => {
     const folder = temporaryFolder();
     await writeLog(folder);
     const whole = await look(folder);

@@ -43,7 +43,7 @@ test('kill -9 of a leader causes no errors for clients of other nodes', async ()
   await group.leaders();
 });
 
-test('fencepost run keeps its lock after kill -9 of the leader', async () => {
+test('fencepost run keeps its lock after kill -9 of the leader', { tags: 'nightly' }, async () => {
   const { code, stdout } = await group.runClusterCommand(1, 'transfer', 'all', '3');
   expect(code, stdout).toBe(0);
   const key = 'lock:run';
@@ -150,7 +150,9 @@ async function expectRejections(afterMs: number, allowed: RegExp): Promise<void>
   }
 }
 
-test('a node without a majority returns CLUSTERDOWN, grants no locks, and recovers', async () => {
+test('a node without a majority returns CLUSTERDOWN, grants no locks, and recovers', {
+  tags: 'nightly',
+}, async () => {
   expect(await group.ask(3, 'SET', 'lock:held', 'you', 'NX', 'PX', '60000')).toBe('OK');
   await Promise.all([group.end(1, 'SIGKILL'), group.end(2, 'SIGKILL')]);
   // At first, node 3 may still be a leader. Later, it must have stepped down.

@@ -121,7 +121,7 @@ test('a node is removed only when a majority of the remaining nodes is reachable
   await operate(1, 'promote', '2');
 });
 
-test('transfer moves leadership to the given node', async () => {
+test('transfer moves leadership to the given node', { tags: 'nightly' }, async () => {
   await undisturbed([1, 2, 3], async () => {
     const target = ((await group.leaders())[3] ?? 0) === 2 ? 3 : 2;
     await operate(1, 'transfer', '3', String(target));
@@ -129,7 +129,9 @@ test('transfer moves leadership to the given node', async () => {
   });
 });
 
-test('SIGTERM of a leader causes no errors for clients of other nodes', async () => {
+test('SIGTERM of a leader causes no errors for clients of other nodes', {
+  tags: 'nightly',
+}, async () => {
   await undisturbed([1, 2], async () => {
     await operate(1, 'transfer', 'all', '3');
     const server = await group.end(3, 'SIGTERM');

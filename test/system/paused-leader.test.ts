@@ -82,7 +82,10 @@ test("a resumed leader doesn't confirm a lock that has a new owner", async ({ sk
   skip(hasTimedOut, 'the machine was too slow for the resumed node to reach the new leader');
 }, 120_000);
 
-test('negative control: without majority checks, the leader confirms the lock', async () => {
+test('negative control: without majority checks, the leader confirms the lock', {
+  tags: 'nightly',
+  timeout: 120_000,
+}, async () => {
   const named = mutants.filter(({ name }) => name === 'B24b' || name === 'unasked-reads');
   const build = await buildWith([...named.flatMap(({ edits }) => edits), ignoreNewTerm]);
   try {
@@ -97,7 +100,7 @@ test('negative control: without majority checks, the leader confirms the lock', 
   } finally {
     await rm(build, { recursive: true });
   }
-}, 120_000);
+});
 
 /**
  * Ignores the new leader's messages. They often arrive before the requests, and would make the

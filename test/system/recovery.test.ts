@@ -50,7 +50,9 @@ async function expectLocksHeldBy(id: number, other: number): Promise<void> {
   await group.leaders();
 }
 
-test('a node with a damaged log recovers automatically and votes again', async () => {
+test('a node with a damaged log recovers automatically and votes again', {
+  tags: 'nightly',
+}, async () => {
   const { folder } = group.place(2);
   await group.end(2, 'SIGKILL');
   const log = join(folder, 'log');
@@ -83,7 +85,9 @@ test("a node that lost its data while all were down can't use its old incarnatio
   await expectLocksHeldBy(1, 2);
 });
 
-test('a node that has fallen too far behind catches up from a snapshot', async () => {
+test('a node that has fallen too far behind catches up from a snapshot', {
+  tags: 'nightly',
+}, async () => {
   await group.end(2, 'SIGTERM');
   await group.leaders();
   const keyCount = 20_000;

@@ -123,7 +123,7 @@ describe('a queue', () => {
     expect(sink.packets()).toHaveLength(count);
   });
 
-  test('limits the number of empty packets as well', () => {
+  test('limits the number of empty packets as well', { tags: 'nightly' }, () => {
     let count = 0;
     while (queue.offer(opaque('request', ''))) count += 1;
     expect(count).toBeLessThan(1_000_000);

@@ -106,6 +106,7 @@ test.for([
 
 test.for(['', '--owner fixed'])(
   "a script whose lease has expired doesn't release that of the next run (%s)",
+  { tags: 'nightly' },
   async (flags) => {
     const first = await startScript(flags);
     await expire();
@@ -164,7 +165,9 @@ test("a refused job doesn't release the lock of a job whose shell has exited", {
   expect([await runStep(lockJob), await runStep('--unlock job')]).toEqual([0, 0]);
 });
 
-test('--unlock asks for --owner if the holder and a refused caller have one parent', async () => {
+test('--unlock asks for --owner if the holder and a refused caller have one parent', {
+  tags: 'nightly',
+}, async () => {
   await run(lockJob);
   expect(await run(lockJob)).toMatchObject({ code: 75, stdout: 'f0 not acquired\n' });
   expect((await run('--unlock job')).stderr).toMatch(/add --owner.*whose --lock failed/);
@@ -173,14 +176,18 @@ test('--unlock asks for --owner if the holder and a refused caller have one pare
 test.for([
   ['one script', async (line: string) => (await run(line)).code],
   ['separate shells', runStep],
-] as const)("a second --unlock doesn't release a later lease: %s", async ([, step]) => {
-  await step(lockJob);
-  await expire();
-  expect(await step('--unlock job')).toBe(1);
-  await runStep(lockJob);
-  expect(await step('--unlock job')).toBe(64);
-  expect(await client.get('job')).not.toBeNull();
-});
+] as const)(
+  "a second --unlock doesn't release a later lease: %s",
+  { tags: 'nightly' },
+  async ([, step]) => {
+    await step(lockJob);
+    await expire();
+    expect(await step('--unlock job')).toBe(1);
+    await runStep(lockJob);
+    expect(await step('--unlock job')).toBe(64);
+    expect(await client.get('job')).not.toBeNull();
+  },
+);
 
 test('a script, and steps in separate shells, can lock and unlock repeatedly', {
   tags: 'nightly',

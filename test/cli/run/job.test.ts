@@ -69,7 +69,7 @@ async function expectEndedAtNextGrant(job: { name: string; worker: number }): Pr
 describe.skipIf(process.platform !== 'linux').each([
   ['without a terminal', false],
   ['in a terminal', true],
-])('%s', (_name, isTerminal) => {
+])('%s', { tags: 'nightly' }, (_name, isTerminal) => {
   const terminal = isTerminal && hasTerminal;
 
   test.each(['WORK &', 'setsid -f WORK;'])('a failed command stops %s', async (started) => {
@@ -117,15 +117,20 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     await expectEndedAtNextGrant(job);
   });
 
-  test.each([0, 3])('--allow-daemons leaves a daemon alone after exit code %i', async (code) => {
-    const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
-    const job = await start(script, { flag: '--allow-daemons' });
-    expect((await job.running.ended()).code).toBe(code);
-    expect([await client.send('EXISTS', job.name), isRunning(job.worker)]).toEqual([0, true]);
-  });
+  test.each([0, 3])(
+    '--allow-daemons leaves a daemon alone after exit code %i',
+    { tags: 'nightly' },
+    async (code) => {
+      const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
+      const job = await start(script, { flag: '--allow-daemons' });
+      expect((await job.running.ended()).code).toBe(code);
+      expect([await client.send('EXISTS', job.name), isRunning(job.worker)]).toEqual([0, true]);
+    },
+  );
 
   test.each(['SIGTERM', 'SIGKILL', 'KFORCE'] as const)(
     '--allow-daemons still stops all processes after %s',
+    { tags: 'nightly' },
     async (end) => {
       const job = await start('setsid -f WORK; sleep 60', { ttl: '3s', flag: '--allow-daemons' });
       if (end === 'KFORCE') {
@@ -136,35 +141,47 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     },
   );
 
-  test('leaves a service alone that is started as the reference says', async () => {
+  test('leaves a service alone that is started as the reference says', {
+    tags: 'nightly',
+  }, async () => {
     const job = await start('env -u FENCEPOST_JOB setsid -f WORK >/dev/null 2>&1; $READY');
     expect((await job.running.ended()).code).toBe(0);
     expect(isRunning(job.worker)).toBe(true);
   });
 
-  test('leaves a service without an environment alone if it closes the marker', async () => {
+  test('leaves a service without an environment alone if it closes the marker', {
+    tags: 'nightly',
+  }, async () => {
     const service = `bash -c 'env -i setsid -f "$@" {FENCEPOST_JOB_FD}<&-' bash WORK`;
     const job = await start(`${service} >/dev/null 2>&1; $READY`);
     expect((await job.running.ended()).code).toBe(0);
     expect(isRunning(job.worker)).toBe(true);
   });
 
-  test.each(['SIGKILL', 'SIGSTOP'] as const)('replaces a dead guard before %s', async (signal) => {
-    const job = await start('WORK; true', { ttl: '3s' });
-    const findGuard = () =>
-      readFileSync(`/proc/${job.pid}/task/${job.pid}/children`, 'latin1')
-        .split(' ')
-        .map(Number)
-        .find((pid) => pid > 0 && readFileSync(`/proc/${pid}/cmdline`).includes('job-guard'));
-    process.kill(findGuard() ?? Number.NaN, 'SIGKILL');
-    const notice = 'the guard process has died';
-    await eventually('run notices', msMax, () => job.running.output.includes(notice) || undefined);
-    await eventually('another guard runs', msMax, findGuard);
-    job.signal(signal);
-    await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);
-  });
+  test.each(['SIGKILL', 'SIGSTOP'] as const)(
+    'replaces a dead guard before %s',
+    { tags: 'nightly' },
+    async (signal) => {
+      const job = await start('WORK; true', { ttl: '3s' });
+      const findGuard = () =>
+        readFileSync(`/proc/${job.pid}/task/${job.pid}/children`, 'latin1')
+          .split(' ')
+          .map(Number)
+          .find((pid) => pid > 0 && readFileSync(`/proc/${pid}/cmdline`).includes('job-guard'));
+      process.kill(findGuard() ?? Number.NaN, 'SIGKILL');
+      const notice = 'the guard process has died';
+      await eventually(
+        'run notices',
+        msMax,
+        () => job.running.output.includes(notice) || undefined,
+      );
+      await eventually('another guard runs', msMax, findGuard);
+      job.signal(signal);
+      await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);
+    },
+  );
 
-  test('that is stopped has its job stopped by the guard', async () => {
+  test('that is stopped has its job stopped by the guard', { tags: 'nightly' }, async () => {
     const job = await start('WORK; true', { ttl: '3s' });
     job.signal('SIGSTOP');
     await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);

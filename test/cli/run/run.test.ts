@@ -101,7 +101,7 @@ test("run doesn't start the command while another client holds the lock", async 
   expect(stderr).toMatch(`fencepost: lock '${name}' not acquired: held by '${owner}'`);
 });
 
-test("run doesn't start the command if the server is down", async () => {
+test("run doesn't start the command if the server is down", { tags: 'nightly' }, async () => {
   const port = await findFreePort();
   const { code, stdout, stderr } = await run('echo started', '--node', `127.0.0.1:${port}`);
   expect({ code, stdout }).toEqual({ code: 69, stdout: '' });
@@ -161,21 +161,25 @@ test('run stops the command and all its processes if the lock is lost', async ()
   expectNoProcess(/ready (\d+)/.exec(process.output)?.[1]);
 });
 
-test("run doesn't return 0 if the lock was lost", async () => {
+test("run doesn't return 0 if the lock was lost", { tags: 'nightly' }, async () => {
   const trap = "trap 'exit 0' TERM";
   const process = await start(`${trap}; echo ready; while :; do sleep 0.05; done`, ['--ttl', '6s']);
   await client.force(name);
   expect(await process.ended()).toEqual({ code: 1, signal: null });
 });
 
-test('run reports a lock that was lost just before the command ended', async () => {
+test('run reports a lock that was lost just before the command ended', {
+  tags: 'nightly',
+}, async () => {
   const process = await start('echo ready; sleep 1');
   await client.force(name);
   expect(await process.ended()).toEqual({ code: 1, signal: null });
   expect(process.output).toContain(`lock '${name}' was lost before the command ended`);
 });
 
-test('run kills a command that ignores SIGTERM before the lease expires', async () => {
+test('run kills a command that ignores SIGTERM before the lease expires', {
+  tags: 'nightly',
+}, async () => {
   const other = await startServer();
   try {
     const process = await start(
@@ -223,7 +227,7 @@ test('run reports a file that is not executable', async () => {
   });
 });
 
-test('run --limit 2 lets two commands run at the same time', async () => {
+test('run --limit 2 lets two commands run at the same time', { tags: 'nightly' }, async () => {
   await start('echo ready; sleep 300', ['--limit', '2']);
   expect((await run('true', '--limit', '2')).code).toBe(0);
   await start('echo ready; sleep 300', ['--limit', '2']);

@@ -87,7 +87,9 @@ test.each([
   expect(callCount).toBeGreaterThan(10);
 });
 
-test('a full destination refuses SMOVE and stored results, and nothing changes', () => {
+test('a full destination refuses SMOVE and stored results, and nothing changes', {
+  tags: 'nightly',
+}, () => {
   const partition = filled(limits.elementCountMax);
   partition.runLine('SADD t extra');
   partition.runLine('SET d before');
@@ -179,7 +181,9 @@ test('numkeys and options do not count as keys when a command is client', () => 
   expect(shownReply(client.exec('ZRANGE {a}d 2 2 BYSCORE'))).toEqual([['m']]);
 });
 
-test('a command on two collections of the largest size finishes on any machine', () => {
+test('a command on two collections of the largest size finishes on any machine', {
+  tags: 'nightly',
+}, () => {
   const client = openSingle({ server: { timeLimit: timeLimitOf(0) } });
   const ask = (...args: string[]): string => {
     const outcome = client.run(...args);

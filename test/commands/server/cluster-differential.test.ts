@@ -107,6 +107,7 @@ describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', ()
 
   test.for([2, 3])(
     'a node with a replica returns replies with the same structure in RESP%i',
+    { tags: 'nightly' },
     async (protocol) => {
       const [master, replica] = servers;
       const [, second] = connections;
