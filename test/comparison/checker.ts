@@ -97,7 +97,7 @@ export class Checker {
     return { args: intent.args, onSend, onRead };
   }
 
-  /** Called when a library tells its program that it holds the lock. */
+  /** Records that the library has reported the lock as held. */
   rely(owner: Owner, untilMs: number, isAlone = true): void {
     Object.assign(owner, { reliesUntilMs: untilMs, reliesAlone: isAlone });
     this.#note(owner, `relies on the lock until ${untilMs}${isAlone ? '' : ', shared'}`);

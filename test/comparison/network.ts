@@ -25,7 +25,7 @@ export interface NetworkOptions {
   readonly stallOdds: number;
   /** One in so many requests has its connection reset at about the same time. */
   readonly resetOdds: number;
-  /** The same behind the load balancer. */
+  /** Like `resetOdds`, for connections through the load balancer. */
   readonly balancedResetOdds: number;
 }
 
