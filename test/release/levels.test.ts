@@ -42,6 +42,12 @@ test('files are reported if their stage is missing, or filters their tests', asy
   }
 });
 
+test('the nightly workflow has a job for every stage', () => {
+  const workflow = readFileSync('.github/workflows/nightly.yml', 'utf8');
+  const [, list = ''] = /^ +stage:\n((?: +- .+\n)+)/m.exec(workflow) ?? [];
+  expect(list.match(/\w[\w-]*/g)).toEqual(parseOptions([]).stages.map(({ name }) => name));
+});
+
 test('each file is in one project', async () => {
   const files = await filesOf({ command: ['npx', 'vitest', 'run'] });
   expect(files.sort()).toEqual(testFiles.filter((path) => path.endsWith('.test.ts')).sort());
