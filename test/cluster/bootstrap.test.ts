@@ -13,7 +13,7 @@ import {
   storeFounding,
 } from '../../src/cluster/bootstrap.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
-import { CrashDisk } from '../store/crash-disk.ts';
+import { FailingDisk } from '../store/failing-disk.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
 
 const allPeers = new Map([1, 2, 3].map((nodeId) => [nodeId, `host${nodeId}:1`]));
@@ -359,18 +359,18 @@ describe('the founding record', () => {
 
   test('is either complete or absent after a power loss', () => {
     const found = seeds.map((seed) => {
-      const folder = temporaryFolder();
-      mkdirSync(folder);
-      const disk = new CrashDisk(new Prng(seed));
-      disk.failCall = 1 + (seed % 7);
+      const machine = new FailingDisk(new Prng(seed));
+      const { folder, disk } = machine.start();
+      disk.mkdirSync(folder);
+      machine.failCall = machine.calls + 1 + (seed % 7);
       let isStored = true;
       try {
         storeFounding(folder, founding, disk);
       } catch {
         isStored = false;
       }
-      disk.crash();
-      const after = findFounding(folder);
+      machine.crash();
+      const after = findFounding(folder, disk);
       if (isStored || after !== undefined) expect(after).toEqual(founding);
       return after !== undefined;
     });
@@ -379,13 +379,13 @@ describe('the founding record', () => {
 
   test('does not reappear after it was deleted', () => {
     for (const seed of seeds) {
-      const folder = temporaryFolder();
-      mkdirSync(folder);
-      const disk = new CrashDisk(new Prng(seed));
+      const machine = new FailingDisk(new Prng(seed));
+      const { folder, disk } = machine.start();
+      disk.mkdirSync(folder);
       storeFounding(folder, founding, disk);
       deleteFounding(folder, disk);
-      disk.crash();
-      expect(findFounding(folder)).toBeUndefined();
+      machine.crash();
+      expect(findFounding(folder, disk)).toBeUndefined();
     }
   });
 });

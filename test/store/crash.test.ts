@@ -6,9 +6,8 @@ import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { StoreMode } from '../../src/store/types.ts';
 import { seedOf } from '../seed.ts';
-import { CrashDisk } from './crash-disk.ts';
+import { FailingDisk } from './failing-disk.ts';
 import { describeEntry, entry, openStore, rowsOf } from './sample-log.ts';
-import { temporaryFolder } from './temporary-folder.ts';
 
 /*
  * Compares a store with a model during random appends, checkpoints, crashes and restarts. The
@@ -249,18 +248,16 @@ interface Lives {
  */
 async function liveOften({ mode, seed: start, lies = false }: Lives): Promise<number> {
   const prng = new Prng(start);
-  const folder = temporaryFolder();
+  const disk = new FailingDisk(prng);
   const model = new Model();
   let torn = 0;
   for (let round = 0; round < rounds || (torn === 0 && round < 20 * rounds); round += 1) {
-    const disk = new CrashDisk(prng);
-    disk.canWriteThrough = !prng.oneIn(4);
     let ends: 'stop' | 'crash' | 'fault' = 'stop';
     let failures = 0;
+    disk.ignoredSyncs = undefined;
     const store = await openStore({
-      folder,
+      ...disk.start({ canWriteThrough: !prng.oneIn(4) }),
       mode,
-      disk,
       segmentBytes: prng.pick([1024, 4096, 20_000]),
       log: (message) => {
         if (message.startsWith('removing an unfinished write')) torn += 1;
@@ -271,7 +268,7 @@ async function liveOften({ mode, seed: start, lies = false }: Lives): Promise<nu
         expect(ends, error.message).not.toBe('stop');
       },
     });
-    disk.ignoresSyncs = lies;
+    if (lies) disk.ignoredSyncs = 'files';
     try {
       await verify(store, model, `seed ${start}, round ${round}`);
       ends = prng.pick(['stop', 'crash', 'crash', 'fault', 'fault', 'fault']);

@@ -7,7 +7,7 @@ import { Prng } from '../../src/base/prng.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { type Disk, nodeDisk } from '../../src/store/platform.ts';
 import type { StoreMode } from '../../src/store/types.ts';
-import { CrashDisk } from './crash-disk.ts';
+import { FailingDisk } from './failing-disk.ts';
 import { append, appended, openStore, segmentPath, summarize } from './sample-log.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
@@ -22,15 +22,20 @@ describe.each(modes)('a disk failure while the log is written %s', (mode) => {
     '%s stops the store once with %s, and nothing becomes durable afterwards',
     async (code, name) => {
       for (let call = 1; call <= 12; call += 1) {
-        const folder = temporaryFolder();
-        const disk = new CrashDisk(new Prng(call));
+        const disk = new FailingDisk(new Prng(call));
         const failures: FencepostError[] = [];
         const onFailure = (error: FencepostError): number => failures.push(error);
         const warnings: string[] = [];
         const log = (message: string, _details: object, level?: string): void => {
           if (level === 'warn') warnings.push(message);
         };
-        const store = await openStore({ folder, mode, disk, segmentBytes: 1024, onFailure, log });
+        const store = await openStore({
+          ...disk.start(),
+          mode,
+          segmentBytes: 1024,
+          onFailure,
+          log,
+        });
         disk.failCall = disk.calls + call;
         disk.failCode = code;
         let durable = 0;
@@ -49,7 +54,7 @@ describe.each(modes)('a disk failure while the log is written %s', (mode) => {
         expect(failures.map((error) => error.code)).toEqual(spared ? [] : [name]);
         if (spared) expect(durable).toBe(30);
         else if (mode === 'on-loop') expect(durable).toBe(durableAtFailure);
-        const reopened = await openStore({ folder });
+        const reopened = await openStore(disk.start());
         expect(reopened.recovered.get(0)?.entries.length ?? 0).toBeGreaterThanOrEqual(durable);
         await reopened.close();
       }
@@ -58,29 +63,28 @@ describe.each(modes)('a disk failure while the log is written %s', (mode) => {
 });
 
 test('a failed sync is never repeated', async () => {
-  const disk = new CrashDisk(new Prng(1));
+  const disk = new FailingDisk(new Prng(1));
   let failures = 0;
   const onFailure = (): void => {
     failures += 1;
   };
-  const folder = temporaryFolder();
-  const store = await openStore({ folder, mode: 'on-loop', disk, onFailure });
+  const store = await openStore({ ...disk.start(), mode: 'on-loop', onFailure });
   await appended(store, append({ first: 1, last: 1 }));
-  const { fdatasyncs } = disk;
+  const { syncCount } = disk;
   disk.failCall = disk.calls + 2;
   for (let index = 2; index < 9; index += 1) {
     store.append([append({ first: index, last: index })], () => expect.unreachable());
   }
   await store.close();
   expect(failures).toBe(1);
-  expect(disk.fdatasyncs).toBe(fdatasyncs);
+  expect(disk.syncCount).toBe(syncCount);
 });
 
 test('records after the floor are written and synced again at the next start', async () => {
   // After a failed sync, the kernel may keep the pages in memory and mark them as clean. Then
   // another sync would succeed without writing them.
   const folder = temporaryFolder();
-  const store = await openStore({ folder, disk: new CrashDisk(new Prng(1)), mode: 'on-loop' });
+  const store = await openStore({ folder, mode: 'on-loop' });
   await appended(store, append({ first: 1, last: 9 }));
   const copy = temporaryFolder();
   fs.cpSync(folder, copy, { recursive: true });
@@ -104,11 +108,10 @@ test('records after the floor are written and synced again at the next start', a
 });
 
 test('a checkpoint on a failing disk is rejected, and the failure is reported once', async () => {
-  const folder = temporaryFolder();
-  const disk = new CrashDisk(new Prng(1));
+  const disk = new FailingDisk(new Prng(1));
   const failures: string[] = [];
   const onFailure = (error: FencepostError): number => failures.push(error.code);
-  const store = await openStore({ folder, mode: 'on-loop', disk, onFailure });
+  const store = await openStore({ ...disk.start(), mode: 'on-loop', onFailure });
   await appended(store, append({ first: 1, last: 2 }));
   disk.failCall = disk.calls + 1;
   // A single failure could hit the preparation of the next segment instead.
@@ -128,9 +131,9 @@ test('a checkpoint on a failing disk is rejected, and the failure is reported on
 });
 
 test('installing a snapshot fails if the log fails, and the store can then be closed', async () => {
-  const disk = new CrashDisk(new Prng(1));
+  const disk = new FailingDisk(new Prng(1));
   const onFailure = (): void => undefined;
-  const store = await openStore({ folder: temporaryFolder(), mode: 'on-loop', disk, onFailure });
+  const store = await openStore({ ...disk.start(), mode: 'on-loop', onFailure });
   await appended(store, append({ first: 1, last: 2 }));
   const stage = await store.stageSnapshot(0);
   await stage.add([[Buffer.from('k'), Buffer.from('v')]]);
@@ -145,22 +148,21 @@ test('installing a snapshot fails if the log fails, and the store can then be cl
 });
 
 test('the reserved space is released when the disk is full, and reserved again later', async () => {
-  const folder = temporaryFolder();
-  const disk = new CrashDisk(new Prng(1));
+  const disk = new FailingDisk(new Prng(1));
   const onFailure = (): void => undefined;
   const ballastBytes = 100_000;
-  await (await openStore({ folder, ballastBytes })).close();
-  const ballast = path.join(folder, 'ballast');
-  expect(fs.statSync(ballast).size).toBe(ballastBytes);
-  const store = await openStore({ folder, disk, ballastBytes, onFailure, mode: 'on-loop' });
+  await (await openStore({ ...disk.start(), ballastBytes })).close();
+  const ballast = '/data/ballast';
+  expect(disk.sizeOf(ballast)).toBe(ballastBytes);
+  const store = await openStore({ ...disk.start(), ballastBytes, onFailure, mode: 'on-loop' });
   disk.failCall = disk.calls + 1;
   disk.failCode = 'ENOSPC';
   store.append([append({ first: 1, last: 1 })], () => expect.unreachable());
-  expect(fs.existsSync(ballast)).toBe(false);
+  expect(disk.hasName(ballast)).toBe(false);
   await store.close();
-  const reopened = await openStore({ folder, ballastBytes });
+  const reopened = await openStore({ ...disk.start(), ballastBytes });
   await reopened.close();
-  expect(fs.statSync(ballast).size).toBe(ballastBytes);
+  expect(disk.sizeOf(ballast)).toBe(ballastBytes);
 });
 
 describe('a full file system', () => {
@@ -269,8 +271,8 @@ test('an invalid record counts as damage if a later record proves it was durable
 });
 
 test('records need no separate sync where writes can go through, until one is early', async () => {
-  const disk = new CrashDisk(new Prng(1));
-  const store = await openStore({ folder: temporaryFolder(), mode: 'asynchronous', disk });
+  const disk = new FailingDisk(new Prng(1));
+  const store = await openStore({ ...disk.start(), mode: 'asynchronous' });
   const events: string[] = [];
   const write = (index: number, isEarly: boolean): Promise<void> =>
     new Promise((resolve) => {

@@ -4,8 +4,9 @@ import { describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { slotBytes } from '../../src/store/identity.ts';
+import { nodeDisk, writeFileSync } from '../../src/store/platform.ts';
 import { Store } from '../../src/store/store.ts';
-import { CrashDisk } from './crash-disk.ts';
+import { FailingDisk, type Platform } from './failing-disk.ts';
 import { append, appended, openStore, segmentPath } from './sample-log.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
@@ -26,25 +27,25 @@ const checkpoint = {
 };
 
 /** Creates the data folder of a cluster node, with a log and a state database. */
-async function makeNode(folder: string): Promise<void> {
-  const store = await openStore({ folder, create, mode: 'on-loop' });
+async function makeNode(folder: string, platform?: Platform): Promise<void> {
+  const store = await openStore({ ...platform, folder, create, mode: 'on-loop' });
   await appended(store, append({ first: 1, last: 5 }));
   await store.checkpoint(checkpoint);
   await store.close();
 }
 
-function damageLog(folder: string): void {
+function damageLog(folder: string, disk = nodeDisk): void {
   const file = segmentPath(folder, 1);
-  const bytes = fs.readFileSync(file);
+  const bytes = disk.readFileSync(file);
   bytes[bytes.indexOf('payload 1')] = 0x51;
-  fs.writeFileSync(file, bytes);
+  writeFileSync(disk, file, bytes);
 }
 
-function damageIdentity(folder: string): void {
+function damageIdentity(folder: string, disk = nodeDisk): void {
   const file = path.join(folder, 'identity');
-  const bytes = fs.readFileSync(file);
+  const bytes = disk.readFileSync(file);
   for (const start of [0, slotBytes]) bytes.fill(0xff, start + 8, start + 12);
-  fs.writeFileSync(file, bytes);
+  writeFileSync(disk, file, bytes);
 }
 
 describe('the identity of a node', () => {
@@ -156,22 +157,27 @@ describe('a damaged folder that is set aside', () => {
     'preserves the last incarnation, even if setting the folder aside is interrupted (%o)',
     async (damage) => {
       for (let call = 1; ; call += 1) {
-        const folder = temporaryFolder();
-        await makeNode(folder);
-        damage(folder);
-        const disk = new CrashDisk(new Prng(call));
-        disk.failCall = call;
+        const disk = new FailingDisk(new Prng(call));
+        const before = disk.start();
+        const { folder } = before;
+        await makeNode(folder, before);
+        damage(folder, before.disk);
+        disk.failCall = disk.calls + call;
         try {
-          Store.setAside(folder, disk);
+          Store.setAside(folder, before.disk);
           expect(call).toBeGreaterThan(6);
           return;
         } catch (error) {
           expect(error).toMatchObject({ code: 'DISK_FAILED' });
         }
         disk.crash();
-        await expect(openStore({ folder })).rejects.toMatchObject({ code: 'DATA_DAMAGED' });
-        expect(Store.setAside(folder).identity).toMatchObject({ nodeId: 2, incarnation: 4 });
-        const store = await openStore({ folder, create: { ...create, incarnation: 5 } });
+        const after = disk.start();
+        await expect(openStore(after)).rejects.toMatchObject({ code: 'DATA_DAMAGED' });
+        expect(Store.setAside(folder, after.disk).identity).toMatchObject({
+          nodeId: 2,
+          incarnation: 4,
+        });
+        const store = await openStore({ ...after, create: { ...create, incarnation: 5 } });
         await store.close();
       }
     },

@@ -5,10 +5,8 @@ import type { KeyAndValue } from '../../src/store/platform.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { StoreMode } from '../../src/store/types.ts';
 import { seedOf } from '../seed.ts';
-import { CrashDisk } from './crash-disk.ts';
-import { MemoryState } from './memory-state.ts';
+import { FailingDisk } from './failing-disk.ts';
 import { append, appended, openStore, rowsOf, summarize } from './sample-log.ts';
-import { temporaryFolder } from './temporary-folder.ts';
 
 /*
  * Simulates a power loss at every disk and database call while a snapshot is staged and installed.
@@ -25,8 +23,7 @@ const rowsBefore = { a: '1', b: '2', c: '3' };
 const rowsAfter = { b: 'two', d: 'four', e: 'five', f: 'six' };
 
 interface World {
-  readonly folder: string;
-  readonly state: MemoryState;
+  readonly disk: FailingDisk;
   readonly prng: Prng;
   readonly mode: StoreMode;
   /** Index of the snapshot. */
@@ -41,21 +38,20 @@ function texts(rows: Record<string, string>): string[] {
   return Object.entries(rows).map(([key, value]) => `${key}=${value}`);
 }
 
-function open(world: World, disk: CrashDisk): Promise<Store> {
-  const { folder, mode, state } = world;
+function open({ disk, mode }: World, failCall = 0): Promise<Store> {
+  const platform = disk.start();
+  disk.failCall = failCall;
   return openStore({
-    folder,
+    ...platform,
     mode,
-    disk,
     // Segments have room for one or two records, so the log's restart is often the first in one.
     segmentBytes: 700,
-    openState: () => state.open(() => disk.touch()),
     onFailure: () => undefined,
   });
 }
 
 async function prepare(world: World): Promise<void> {
-  const store = await open(world, new CrashDisk(world.prng));
+  const store = await open(world);
   await appended(store, append({ first: 1, last: 6 }), append({ partition: 1, first: 1, last: 3 }));
   await store.checkpoint({
     partition: 0,
@@ -136,20 +132,17 @@ async function verify(world: World, store: Store, progress: Progress): Promise<b
 
 /** Simulates another power loss, at a random call while the store is being opened. */
 async function crashAgain(world: World): Promise<void> {
-  const disk = new CrashDisk(world.prng);
-  disk.failCall = world.prng.between(1, 25);
-  const opened = await open(world, disk).catch((error) => {
+  const opened = await open(world, world.prng.between(1, 25)).catch((error) => {
     expect(error).toMatchObject({ code: 'DISK_FAILED' });
   });
-  disk.crash();
-  world.state.crash(world.prng);
+  world.disk.crash();
   await opened?.close();
 }
 
 /** Checks that the store continues normally after the crash. */
 async function goOn(world: World, progress: Progress): Promise<void> {
   const { index } = world;
-  const store = await open(world, new CrashDisk(world.prng));
+  const store = await open(world);
   const installed = await verify(world, store, progress);
   if (!installed) await stageAndInstall(store, index);
   const next = (store.recovered.get(0)?.entries.at(-1)?.index ?? index) + 1;
@@ -165,19 +158,19 @@ async function goOn(world: World, progress: Progress): Promise<void> {
     changes,
   });
   await store.close();
-  const again = await open(world, new CrashDisk(world.prng));
+  const again = await open(world);
   expect(await rowsOf(again.recovered.get(0))).toEqual(texts({ ...rowsAfter, g: 'seven' }));
   expect(summarize(again.recovered.get(0))).toMatchObject({ checkpoint: first, entries: [] });
   await again.close();
   // Only one checkpoint and its rows are left.
-  expect(world.state.rows.size).toBe(1 + Object.keys(rowsAfter).length + 1);
+  expect(world.disk.state.rows.size).toBe(1 + Object.keys(rowsAfter).length + 1);
 }
 
 /** Returns the progress at the power loss, or undefined if everything was complete before it. */
 async function crashAt(world: World, call: number): Promise<Progress | undefined> {
   await prepare(world);
-  const disk = new CrashDisk(world.prng);
-  const store = await open(world, disk);
+  const { disk } = world;
+  const store = await open(world);
   disk.failCall = disk.calls + call;
   const progress = { voted: false, installed: false, appendedAfter: false, neighbour: 3 };
   await live(store, world.index, progress).catch((error) => {
@@ -185,14 +178,13 @@ async function crashAt(world: World, call: number): Promise<Progress | undefined
   });
   const done = disk.calls < disk.failCall;
   disk.crash();
-  world.state.crash(world.prng);
   await store.close();
   return done ? undefined : progress;
 }
 
 function worldOf(parts: Pick<World, 'mode' | 'index'>, start: number): World {
-  const state = new MemoryState();
-  return { folder: temporaryFolder(), state, prng: new Prng(start), ...parts };
+  const prng = new Prng(start);
+  return { disk: new FailingDisk(prng), prng, ...parts };
 }
 
 describe.each(Object.entries(places))('a snapshot %s', (_, index) => {
@@ -222,19 +214,18 @@ test('a database that ignores syncs is detected (negative control)', async () =>
   for (let call = 1; call < 60; call += 1) {
     const world = worldOf({ mode: 'on-loop', index: 20 }, seed + call);
     await prepare(world);
-    world.state.ignoresSyncs = true;
-    const disk = new CrashDisk(world.prng);
-    const store = await open(world, disk);
+    world.disk.ignoredSyncs = 'database';
+    const { disk } = world;
+    const store = await open(world);
     disk.failCall = disk.calls + call;
     const progress = { voted: false, installed: false, appendedAfter: false, neighbour: 3 };
     await live(store, world.index, progress).catch(() => undefined);
     disk.crash();
-    world.state.crash(world.prng);
     await store.close();
+    disk.ignoredSyncs = undefined;
     await goOn(world, progress).catch(() => {
       found += 1;
     });
-    if (progress.appendedAfter) break;
   }
   expect(found).toBeGreaterThan(0);
 });
