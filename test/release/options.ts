@@ -3,8 +3,6 @@ import { type Stage, type StageOptions, stages } from './stages.ts';
 
 export interface ReleaseOptions extends StageOptions {
   readonly stages: readonly Stage[];
-  /** Whether to repeat the steps that have already passed on this commit. */
-  readonly isFresh: boolean;
 }
 
 const gate = stages.filter(({ isGate }) => isGate);
@@ -15,12 +13,11 @@ const listOf = (some: readonly Stage[]): string =>
 
 export const usage = `usage: npm run test:nightly -- [stage ...] [options]
 Without a stage, all stages run.
-The gate (--gate) skips the steps that have already passed on this commit:
+The gate (--gate) has fixed seeds and versions:
 ${listOf(gate)}
-The searches (--search) run every time:
+The searches (--search) can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
-  --fresh        repeat the steps that have already passed
   --minutes M    the length of the stages sim, fuzz, chaos and porcupine (30)
   --node FOLDER  in the stage node, test the program in this folder instead of installing
                  versions from conda-forge with micromamba; can be repeated
@@ -31,7 +28,6 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
     args: [...args],
     allowPositionals: true,
     options: {
-      fresh: { type: 'boolean', default: false },
       gate: { type: 'boolean', default: false },
       search: { type: 'boolean', default: false },
       minutes: { type: 'string', default: '30' },
@@ -48,7 +44,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   const flagged = [...(values.gate ? gate : []), ...(values.search ? searches : [])];
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
-  return { stages: chosen, isFresh: values.fresh, minutes, nodeFolders: values.node };
+  return { stages: chosen, minutes, nodeFolders: values.node };
 }
 
 function getStage(name: string): Stage {

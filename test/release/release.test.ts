@@ -1,11 +1,8 @@
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { readFileSync } from 'node:fs';
+import { afterEach, describe, expect, test, vi } from 'vitest';
 import { parseOptions } from './options.ts';
 import { runStages } from './run.ts';
-import { findTimedTests, nodeVersions, type Stage, type Step, stages } from './stages.ts';
+import { findTimedTests, nodeVersions, stages } from './stages.ts';
 
 const namesOf = (...args: string[]) => parseOptions(args).stages.map(({ name }) => name);
 
@@ -48,114 +45,31 @@ test('the stage timing also enforces the bounds of the client libraries', () => 
   expect(step?.env).toEqual({ FENCEPOST_REAL_TIME: '1' });
 });
 
-describe('in a checkout', () => {
-  let folder: string;
-  let checkout: string;
+describe('a run', () => {
+  afterEach(() => void vi.unstubAllEnvs());
 
-  beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), 'fencepost-release-'));
-    checkout = join(folder, 'checkout');
-    mkdirSync(checkout);
-    git('init');
-    commit();
-  });
-
-  afterEach(() => {
-    vi.unstubAllEnvs();
-    rmSync(folder, { recursive: true });
-  });
-
-  function git(...args: string[]): void {
-    const settings = ['user.name=test', 'user.email=test@example.com', 'commit.gpgSign=false'];
-    const flags = settings.flatMap((setting) => ['-c', setting]);
-    execFileSync('git', [...flags, ...args], { cwd: checkout, stdio: 'pipe' });
-  }
-
-  const commit = (): void => git('commit', '--allow-empty', '--message', 'a change');
-
-  /** Returns a step that logs its name, and then runs `script` in the temporary folder. */
-  const stepOf = (name: string, script = ''): Step => ({
-    command: ['sh', '-c', `cd "$0"; printf ${name} >> log; ${script}`, folder],
-  });
-
-  const gateOf = (...steps: Step[]): Stage => ({
-    name: 'gate',
-    summary: '',
-    isGate: true,
-    steps: () => steps,
-  });
-
-  function run(stage: Stage, ...args: string[]) {
+  function run(isGate: boolean, ...commands: (readonly string[])[]) {
     const lines: string[] = [];
-    writeFileSync(join(folder, 'log'), '');
-    const options = { ...parseOptions(args), stages: [stage] };
-    const hasPassed = runStages(options, checkout, (line) => lines.push(line));
-    return { hasPassed, ran: readFileSync(join(folder, 'log'), 'utf8'), summary: lines.slice(-2) };
+    const steps = () => commands.map((command) => ({ command }));
+    const options = { ...parseOptions([]), stages: [{ name: 'a', summary: '', isGate, steps }] };
+    const hasPassed = runStages(options, (line) => lines.push(line));
+    return { hasPassed, summary: lines.slice(lines.indexOf('') + 1) };
   }
 
-  test('a step that fails or cannot start fails the run, and later steps still run', () => {
-    for (const bad of [{ command: ['false'] }, { command: ['no-such-program'] }]) {
-      const { hasPassed, ran, summary } = run(gateOf(bad, stepOf('a')), '--fresh');
-      expect([hasPassed, ran]).toEqual([false, 'a']);
-      expect(summary[1]).toMatch(/^gate: FAILED in \d+ s$/);
-    }
-  });
-
-  test('a second run repeats only the steps that failed, and reports their failures', () => {
-    const gate = gateOf(stepOf('a'), stepOf('b', 'test -e fixed'), stepOf('c'));
-    expect(run(gate)).toMatchObject({ hasPassed: false, ran: 'abc' });
-    writeFileSync(join(folder, 'fixed'), '');
-    const { hasPassed, ran, summary } = run(gate);
-    expect([hasPassed, ran]).toEqual([true, 'b']);
-    expect(summary[1]).toMatch(/^gate: passed .* 2 of 3 steps in an .*, failed attempts: 1$/);
-    expect(run(gate)).toMatchObject({ hasPassed: true, ran: '' });
-  });
-
-  test('--fresh repeats every step, and a failure replaces an earlier pass', () => {
-    const gate = gateOf(stepOf('a', 'test ! -e broken'));
-    run(gate);
-    writeFileSync(join(folder, 'broken'), '');
-    expect(run(gate, '--fresh')).toMatchObject({ hasPassed: false, ran: 'a' });
-    expect(run(gate)).toMatchObject({ hasPassed: false, ran: 'a' });
-  });
-
-  test('results count only for their commit', () => {
-    const gate = gateOf(stepOf('a'));
-    run(gate);
-    commit();
-    expect(run(gate).ran).toBe('a');
-    git('checkout', 'HEAD~');
-    expect(run(gate).ran).toBe('');
-  });
-
-  test('with uncommitted changes, results are neither reused nor recorded', () => {
-    run(gateOf(stepOf('a')));
-    const gate = gateOf(stepOf('a'), stepOf('b'));
-    writeFileSync(join(checkout, 'new'), '');
-    expect(run(gate)).toMatchObject({
-      ran: 'ab',
-      summary: [expect.stringContaining('not a clean commit'), expect.any(String)],
+  test('continues after a step that fails or cannot start, and names these steps', () => {
+    expect(run(true, ['false'], ['true'], ['no-such-program'])).toEqual({
+      hasPassed: false,
+      summary: [
+        expect.stringMatching(/^a: FAILED in \d+ s$/),
+        '  failed: false',
+        '  failed: no-such-program',
+      ],
     });
-    git('clean', '--force');
-    expect(run(gate).ran).toBe('b');
   });
 
-  test('a change during a run ends the recording, even if it is undone', () => {
-    const [change, undo] = [stepOf('b', 'touch checkout/new'), stepOf('c', 'rm checkout/new')];
-    const gate = gateOf(stepOf('a'), change, undo, stepOf('d'));
-    run(gate);
-    expect(run(gate).ran).toBe('bcd');
-  });
-
-  test('searches and setup steps run every time', () => {
-    const search = { ...gateOf(stepOf('a')), isGate: false };
-    const setup = gateOf({ ...stepOf('b'), isSetup: true });
-    expect([search, search, setup, setup].map((stage) => run(stage).ran).join('')).toBe('aabb');
-  });
-
-  test('variables that change the tests reach searches, but not the gate', () => {
+  test('passes the variables that change the tests to searches, but not to the gate', () => {
     vi.stubEnv('FENCEPOST_SEED', '7');
-    const gate = gateOf(stepOf('"seed:$FENCEPOST_SEED"'));
-    expect([run(gate).ran, run({ ...gate, isGate: false }).ran]).toEqual(['seed:', 'seed:7']);
+    const hasSeed = ['sh', '-c', 'test "$FENCEPOST_SEED" = 7'];
+    expect([run(true, hasSeed).hasPassed, run(false, hasSeed).hasPassed]).toEqual([false, true]);
   });
 });

@@ -7,8 +7,6 @@ import { findTestsThatLoad } from '../harness/isolation.ts';
 export interface Step {
   readonly command: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
-  /** Installs something that later steps need, so an earlier pass doesn't count. */
-  readonly isSetup?: boolean;
 }
 
 /** A check that takes too long for every commit, or whose result depends on the machine. */
@@ -211,7 +209,7 @@ function testOnNewestNode(): readonly Step[] {
 
 function micromamba(action: 'create' | 'update', prefix: string, spec: string): Step {
   const flags = ['--yes', '--quiet', '-p', prefix, '-c', 'conda-forge'];
-  return { command: ['micromamba', action, ...flags, spec], isSetup: true };
+  return { command: ['micromamba', action, ...flags, spec] };
 }
 
 /** @param filters select the tests of the projects `long` and `nightly` */
