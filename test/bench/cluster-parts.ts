@@ -18,22 +18,21 @@ export interface ClusterResult {
 
 export interface ClusterPartsContext {
   readonly folder: string;
-  readonly hasRedis: boolean;
   readonly client: LoadClient;
   readonly print: (text: string) => void;
   readonly progress: (line: string) => void;
 }
 
-/** Compares a three-node cluster with Redlock and etcd, then measures failover and idle cost. */
+/** Compares a three-node cluster with etcd, then measures failover and idle cost. */
 export async function runClusterParts(
   options: BenchOptions,
-  { folder, hasRedis, client, print, progress }: ClusterPartsContext,
+  { folder, client, print, progress }: ClusterPartsContext,
 ): Promise<ClusterResult> {
-  const rows = await measureClusters(options, { folder, hasRedis }, client, progress);
+  const rows = await measureClusters(options, folder, client, progress);
   const { rounds, seconds } = options;
   print(
     `\nthree servers each, on one machine: medians of ${rounds} rounds of ${seconds} s; ` +
-      'ratios to a bare\nRedlock loop in the same round; server CPU is that of all three\n\n' +
+      'ratios to KLOCK\nwith one partition in the same round; server CPU is that of all three\n\n' +
       `${throughputTable(rows, clusterReferenceName)}\n`,
   );
   const { idleSeconds } = options;

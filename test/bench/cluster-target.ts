@@ -6,10 +6,9 @@ import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { RunningProcess } from '../harness/running-process.ts';
-import type { ServerProcess } from '../harness/server-process.ts';
-import { loadScripts, startTarget, type Target } from './target.ts';
+import { loadScripts, type Target } from './target.ts';
 
-/** Servers that are benchmarked as a unit: the nodes of a cluster, or independent servers. */
+/** Servers that are benchmarked as a unit, such as the nodes of a cluster. */
 export interface TargetGroup {
   readonly members: readonly Target[];
   stop(): Promise<void>;
@@ -20,17 +19,6 @@ const startMsMax = 120_000;
 
 export function portsOf({ members }: Pick<TargetGroup, 'members'>): readonly number[] {
   return members.map(({ port }) => port);
-}
-
-/** Starts three independent Redis servers for Redlock. They fsync every write. */
-export async function startRedisGroup(folder: string): Promise<TargetGroup> {
-  const members: ServerProcess[] = [];
-  for (let number = 1; number <= memberCount; number += 1) {
-    const member = await startTarget({ kind: 'redis-always', folder: join(folder, `r${number}`) });
-    await loadScripts(member);
-    members.push(member);
-  }
-  return { members, stop: () => endAll(members) };
 }
 
 /** Starts a Fencepost cluster and loads the release script. */

@@ -25,7 +25,6 @@ export interface Times {
 export interface Scenario {
   readonly name: string;
   readonly connections: number;
-  readonly depth: number;
 }
 
 export interface Measurement extends LoadResult {
@@ -55,9 +54,9 @@ export function pairContender(
   return {
     name,
     members,
-    requestOf: async ({ connections, depth }, times) => {
+    requestOf: async ({ connections }, times) => {
       const ports = await findPorts();
-      const job = { port: ports[0] ?? 0, ports, dialect, connections, depth, ...times };
+      const job = { port: ports[0] ?? 0, ports, dialect, connections, ...times };
       return { kind: 'load', job };
     },
   };

@@ -180,7 +180,7 @@ async function measurePair(
   client: LoadClient,
 ): Promise<PairCost> {
   const times = { warmupMs: 0, measureMs: seconds * 1_000 };
-  const job = { port: ports[0] ?? 0, ports, usesTls, dialect, connections, depth: 1, ...times };
+  const job = { port: ports[0] ?? 0, ports, usesTls, dialect, connections, ...times };
   const readLogBytes = async (): Promise<number> =>
     metricsPort === undefined
       ? Number.NaN

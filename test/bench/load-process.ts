@@ -4,7 +4,6 @@ import { type FillJob, runFill } from './fill.ts';
 import { type LoadJob, runLoad } from './load.ts';
 import type { LoadResult } from './load-result.ts';
 import { type QuorumJob, runQuorum } from './quorum-load.ts';
-import { type RedlockJob, runRedlock } from './redlock-load.ts';
 
 /*
  * The load generator. It is a separate process, apart from the servers and the one that prints the
@@ -16,7 +15,6 @@ import { type RedlockJob, runRedlock } from './redlock-load.ts';
 export type LoadRequest =
   | { readonly kind: 'load'; readonly job: LoadJob }
   | { readonly kind: 'quorum'; readonly job: QuorumJob }
-  | { readonly kind: 'redlock'; readonly job: RedlockJob }
   | { readonly kind: 'etcd'; readonly job: EtcdJob };
 
 export type Request = LoadRequest | { readonly kind: 'fill'; readonly job: FillJob };
@@ -48,8 +46,6 @@ async function measure(request: LoadRequest): Promise<LoadResult> {
       return await runLoad(request.job);
     case 'quorum':
       return await runQuorum(request.job);
-    case 'redlock':
-      return await runRedlock(request.job);
     case 'etcd':
       return await runEtcd(request.job);
   }

@@ -10,7 +10,7 @@ const { ok, one, token } = expectations;
 
 describe('a request batch', () => {
   test('acquires and releases a lock as Redis clients do', () => {
-    const texts = batchesOf('set', 7, 1).map(({ bytes }) => bytes.toString('latin1'));
+    const texts = batchesOf('set', 7).map(({ bytes }) => bytes.toString('latin1'));
     expect(texts[0]).toMatch(
       /^\*6\r\n\$3\r\nSET\r\n.*\$2\r\nNX\r\n\$2\r\nPX\r\n\$5\r\n30000\r\n$/s,
     );
@@ -20,12 +20,12 @@ describe('a request batch', () => {
   test('releases with a script that the server recognizes, or with a custom one', () => {
     expect(findKnownScript(releaseSha1)).toBeDefined();
     expect(findKnownScript(customSha1)).toBeUndefined();
-    const [, release] = batchesOf('custom', 7, 1);
+    const [, release] = batchesOf('custom', 7);
     expect(release?.bytes.toString('latin1')).toContain(customSha1);
   });
 
   test('uses new owners each time, and the same key and owner for acquire and release', () => {
-    const [acquire, release] = batchesOf('set', 0, 1);
+    const [acquire, release] = batchesOf('set', 0);
     const owners = new Set<string | undefined>();
     for (let round = 0; round < 1_100; round += 1) {
       if (acquire === undefined || release === undefined) break;
@@ -40,16 +40,6 @@ describe('a request batch', () => {
       owners.add(ofAcquire);
     }
     expect(owners.size).toBe(1_100);
-  });
-
-  test('contains `depth` pairs with different keys', () => {
-    const [batch, ...rest] = batchesOf('klock', 3, 16);
-    expect(rest).toEqual([]);
-    expect([...(batch?.expected ?? [])]).toEqual(
-      Array.from({ length: 16 }, () => [token, one]).flat(),
-    );
-    const text = batch?.bytes.toString('latin1') ?? '';
-    expect(new Set(text.match(/bench:\S+/g)).size).toBe(16);
   });
 });
 
@@ -112,7 +102,7 @@ describe('the load', () => {
     });
   }
 
-  const job = { dialect: 'set', connections: 4, depth: 1, warmupMs: 20, measureMs: 100 } as const;
+  const job = { dialect: 'set', connections: 4, warmupMs: 20, measureMs: 100 } as const;
 
   test('measures throughput and latency', async () => {
     const port = await serve((name) => (name === 'SET' ? '+OK\r\n' : ':1\r\n'));

@@ -13,8 +13,6 @@ export interface LoadJob {
   readonly usesTls?: boolean;
   readonly dialect: Dialect;
   readonly connections: number;
-  /** Number of pairs that a connection sends in one write. 1 disables pipelining. */
-  readonly depth: number;
   readonly warmupMs: number;
   readonly measureMs: number;
 }
@@ -52,7 +50,7 @@ class Load {
   async open(): Promise<void> {
     const { port, ports = [port], usesTls = false } = this.#job;
     for (let number = 0; number < this.#job.connections; number += 1) {
-      const batches = batchesOf(this.#job.dialect, number, this.#job.depth);
+      const batches = batchesOf(this.#job.dialect, number);
       const fail = (error: Error): void => this.#fail(error);
       const lane = new Lane(batches, this.#latencies, fail);
       await lane.open(ports[number % ports.length] ?? port, usesTls);

@@ -75,7 +75,7 @@ async function run(options: BenchOptions): Promise<boolean> {
       return true;
     }
     if (options.parts === 'waiting') {
-      const result = await measureWaiting(options, { folder, hasRedis }, progress);
+      const result = await measureWaiting(options, folder, progress);
       print(`\n${waitingTable(result)}\n`);
       return true;
     }
@@ -86,7 +86,7 @@ async function run(options: BenchOptions): Promise<boolean> {
     const cluster =
       options.parts === 'single'
         ? undefined
-        : await runClusterParts(options, { folder, hasRedis, client, print, progress });
+        : await runClusterParts(options, { folder, client, print, progress });
     await save({ ratios: ratiosOf(single.rows), ...single, cluster });
     return true;
   } finally {

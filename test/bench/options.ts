@@ -7,8 +7,6 @@ export interface BenchOptions {
   /** The length of each measurement. The warm-up before it takes a fifth of this time. */
   readonly seconds: number;
   readonly connections: readonly number[];
-  /** The pipelined scenario: the number of connections, and of pairs in one write. */
-  readonly pipelined: { readonly connections: number; readonly depth: number };
   readonly rounds: number;
   /** Number of leases in the recovery measurement; 0 skips it. */
   readonly leases: number;
@@ -121,7 +119,6 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     connections: (values.connections ?? fallback.connections)
       .split(',')
       .map((text) => numberOf('connections', text, 0, 1)),
-    pipelined: { connections: 50, depth: 16 },
     rounds: numberOf('rounds', values.rounds, rounds, 1),
     leases: numberOf('leases', values.leases, fallback.leases, 0),
     holds: numberOf('holds', values.holds, fallback.holds, 0),

@@ -6,7 +6,7 @@ import { parseOptions } from './options.ts';
 import { ratiosOf, throughputTable } from './report.ts';
 import { referenceName } from './throughput.ts';
 
-const scenario = { name: '50 connections', connections: 50, depth: 1 };
+const scenario = { name: '50 connections', connections: 50 };
 
 function measured(pairsPerSecond: number): Measurement {
   const times = { p50Ms: 1, p99Ms: 2, p999Ms: 3, maxMs: 4 };

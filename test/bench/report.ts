@@ -6,7 +6,7 @@ import type { FailoverResult } from './failover.ts';
 import type { IdleResult } from './idle.ts';
 import type { RecoveryResult } from './recovery.ts';
 import { ratioOf, referenceName } from './throughput.ts';
-import type { WaitingResult } from './waiting.ts';
+import type { WaitingCost } from './waiting.ts';
 
 export interface Ratios {
   readonly scenario: string;
@@ -126,15 +126,9 @@ export function idleTable(idle: IdleResult): string {
   return table([[label, `${seconds} s after the load`, `${seconds} s later`], ...nodes]);
 }
 
-export function waitingTable({ handovers, costs }: WaitingResult): string {
-  const times = handovers.map(({ name, medianMs, p99Ms }) => [
-    name,
-    medianMs.toFixed(3),
-    p99Ms.toFixed(3),
-  ]);
-  const cpu = costs.map((cost) => [cost.name, coreText(cost.cpu)]);
-  const header = ["from one client's release to the next one's grant", 'median ms', 'p99 ms'];
-  return `${table([header, ...times])}\n\n${table([['50 clients wait', 'server CPU'], ...cpu])}`;
+export function waitingTable(costs: readonly WaitingCost[]): string {
+  const rows = costs.map(({ name, cpu }) => [name, coreText(cpu)]);
+  return table([['50 clients wait', 'server CPU'], ...rows]);
 }
 
 export function costTable(costs: readonly CostResult[]): string {

@@ -44,7 +44,7 @@ export interface Batch {
   readonly counterEnds: Uint32Array;
 }
 
-/** Each pipeline position of each connection uses 1,000 different keys. */
+/** Each connection uses 1,000 different keys. */
 const keyDigits = 3;
 const ownerDigits = 10;
 
@@ -55,14 +55,9 @@ const ownerDigits = 10;
 const ownerCounter = '\u0001'.repeat(ownerDigits);
 const keyCounter = '\u0001'.repeat(keyDigits);
 
-/**
- * Returns the batches that a connection sends: alternately one that acquires and one that releases
- * a lock, or a single batch of `depth` pairs if `depth` is above 1.
- */
-export function batchesOf(dialect: Dialect, connection: number, depth: number): readonly Batch[] {
-  const pairs = Array.from({ length: depth }, (_, place) => pairOf(dialect, connection, place));
-  if (depth > 1) return [batchOf(pairs.flat())];
-  return (pairs[0] ?? []).map((request) => batchOf([request]));
+/** Returns the batches that a connection sends in turn: one acquires a lock, one releases it. */
+export function batchesOf(dialect: Dialect, connection: number): readonly Batch[] {
+  return pairOf(dialect, connection).map((request) => batchOf([request]));
 }
 
 /** Increments all counters of the batch. They wrap around to zero. */
@@ -83,13 +78,13 @@ interface Request {
   readonly expected: number;
 }
 
-/** Returns the hash tag for the keys at one pipeline position of a connection. */
-export function laneOf(connection: number, place: number): string {
-  return `${String(connection).padStart(4, '0')}-${String(place).padStart(2, '0')}`;
+/** Returns the hash tag for the keys of a connection. */
+export function laneOf(connection: number): string {
+  return `${String(connection).padStart(4, '0')}-00`;
 }
 
-function pairOf(dialect: Dialect, connection: number, place: number): readonly Request[] {
-  const lane = laneOf(connection, place);
+function pairOf(dialect: Dialect, connection: number): readonly Request[] {
+  const lane = laneOf(connection);
   const key = `bench:{${lane}}:${keyCounter}`;
   const owner = `owner-${lane}-${ownerCounter}`;
   if (dialect === 'klock' || dialect === 'ephemeral') {

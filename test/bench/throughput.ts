@@ -55,14 +55,11 @@ export function ratioOf(
   return median(ratios);
 }
 
-function scenariosOf({ connections, pipelined }: BenchOptions): readonly Scenario[] {
-  const plain = connections.map((count) => ({
+export function scenariosOf({ connections }: BenchOptions): readonly Scenario[] {
+  return connections.map((count) => ({
     name: `${count} connection${count === 1 ? '' : 's'}`,
     connections: count,
-    depth: 1,
   }));
-  const name = `${pipelined.connections} connections x ${pipelined.depth} pairs`;
-  return [...plain, { name, ...pipelined }];
 }
 
 async function startContenders({
