@@ -103,6 +103,8 @@ export class Campaign {
       prng,
       name,
       lanes,
+      queuingLanes: 4,
+      pauses: true,
       wasStoppedSince: (nodeId, sinceMs) => cluster.wasStoppedSince(nodeId, sinceMs),
     });
     const keepsMajority = chosen.every((fault) => fault.keepsMajority);

@@ -1,15 +1,28 @@
 import { messageOf } from '../../src/base/errors.ts';
 import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent, Operation } from '../checker/history.ts';
-import { Connection, NoReply } from '../harness/connection.ts';
+import { Connection, NoReply, type ServerAddress } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
-import type { NodePlace } from './cluster.ts';
 import type { KeyPool } from './key-pool.ts';
 
+export interface NodeAddress extends ServerAddress {
+  readonly nodeId: number;
+}
+
+/** How the lanes of a workload behave. */
+export interface LaneHabits {
+  /** The first lanes wait in a queue for one lock. Over four would take the checker too long. */
+  readonly queuingLanes: number;
+  /** Whether a lane pauses for some milliseconds after each operation. */
+  readonly pauses: boolean;
+  /** On average, one in this many owners is long, so that the log grows until a checkpoint. */
+  readonly longOwnerOneIn?: number;
+}
+
 /** Objects and callbacks that all lanes of a workload share. */
-export interface LaneContext {
-  readonly places: readonly NodePlace[];
+export interface LaneContext extends LaneHabits {
+  readonly places: readonly NodeAddress[];
   readonly prng: Prng;
   readonly keys: KeyPool;
   readonly name: string;
@@ -30,8 +43,7 @@ const replyMsMax = 20_000;
 const pauseAfterRefusalMs = 50;
 const commandSets: readonly CommandSet[] = ['own', 'redis'];
 const minuteMs = 60_000;
-/** The first lanes wait in a queue for one lock. More would take the checker too long. */
-const queuingLaneCount = 4;
+const longOwnerBytes = 20_000;
 /** Others hold the lock for milliseconds, so a client waits longer than this only after a bug. */
 const queueMsMax = 60_000;
 
@@ -52,7 +64,7 @@ export class Lane {
   readonly #own: string[];
   readonly #holds = new Map<string, string>();
   #connection: Connection | undefined;
-  #place: NodePlace;
+  #place: NodeAddress;
   #count = 0;
   #stopping = false;
   #turn: Turn | undefined;
@@ -94,7 +106,7 @@ export class Lane {
       const connection = await this.#connect();
       if (connection === undefined) continue;
       await this.#step(connection);
-      await elapse(this.#context.prng.between(2, 20));
+      if (this.#context.pauses) await elapse(this.#context.prng.between(2, 20));
     }
     this.#connection?.close();
   }
@@ -150,10 +162,11 @@ export class Lane {
   }
 
   #nextOperation(): Operation {
-    const { prng, keys, name } = this.#context;
+    const { prng, keys, name, queuingLanes, longOwnerOneIn } = this.#context;
     this.#count += 1;
-    const owner = `${name}.${this.#number}.${this.#count}`;
-    if (this.#number < queuingLaneCount) return this.#nextInQueue(owner);
+    const isLong = longOwnerOneIn !== undefined && prng.oneIn(longOwnerOneIn);
+    const owner = `${name}.${this.#number}.${this.#count}`.padEnd(isLong ? longOwnerBytes : 0, 'x');
+    if (this.#number < queuingLanes) return this.#nextInQueue(owner);
     const key = prng.oneIn(3) ? keys.contended(prng) : prng.pick(this.#own);
     return chooseOperation({ prng, key, owner, held: this.#holds.get(key) });
   }

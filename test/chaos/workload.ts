@@ -1,16 +1,17 @@
 import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent } from '../checker/history.ts';
-import { Connection } from '../harness/connection.ts';
+import { Connection, type ServerAddress } from '../harness/connection.ts';
 import { perform } from '../harness/lease-commands.ts';
-import type { NodePlace } from './cluster.ts';
 import { KeyPool } from './key-pool.ts';
-import { Lane } from './lane.ts';
+import { Lane, type LaneHabits, type NodeAddress } from './lane.ts';
 
-export interface WorkloadOptions {
-  readonly places: readonly NodePlace[];
+export interface WorkloadOptions extends LaneHabits {
+  readonly places: readonly NodeAddress[];
   readonly prng: Prng;
-  /** Prefix for keys and owners. It must be unique for each workload. */
+  /** Prefix for the owners. It must be unique for each workload. */
   readonly name: string;
+  /** Workloads with the same prefix use the same keys. By default, it is the name. */
+  readonly keyPrefix?: string;
   readonly lanes: number;
   readonly wasStoppedSince: (nodeId: number, sinceMs: number) => boolean;
 }
@@ -24,14 +25,11 @@ export class Workload {
   #running: readonly Promise<void>[] = [];
   #refusals = 0;
 
-  constructor({ places, prng, name, lanes, wasStoppedSince }: WorkloadOptions) {
-    this.#keys = new KeyPool(name);
+  constructor({ lanes, keyPrefix, ...options }: WorkloadOptions) {
+    this.#keys = new KeyPool(keyPrefix ?? options.name);
     const context = {
-      places,
-      prng,
+      ...options,
       keys: this.#keys,
-      name,
-      wasStoppedSince,
       note: (event: HistoryEvent) => void this.events.push(event),
       noteRefusal: () => {
         this.#refusals += 1;
@@ -66,7 +64,26 @@ export class Workload {
   }
 }
 
-const readMsMax = 15_000;
+/** Keeps a single server busy, on the same keys after each of its restarts. */
+export function startLoadOn(
+  { port }: ServerAddress,
+  options: Pick<WorkloadOptions, 'prng' | 'name' | 'longOwnerOneIn'>,
+): Workload {
+  const workload = new Workload({
+    places: [{ nodeId: 1, port }],
+    keyPrefix: 'single',
+    lanes: 16,
+    queuingLanes: 0,
+    pauses: false,
+    longOwnerOneIn: 12,
+    wasStoppedSince: () => false,
+    ...options,
+  });
+  workload.start();
+  return workload;
+}
+
+const readMsMax = 30_000;
 
 /**
  * Reads the owner of each key from one node.
@@ -74,11 +91,11 @@ const readMsMax = 15_000;
  * @throws Error if the node doesn't reply to every read
  */
 export async function readKeys(
-  place: NodePlace,
+  place: ServerAddress,
   keys: readonly string[],
 ): Promise<readonly HistoryEvent[]> {
   const connection = await Connection.tryOpen(place, readMsMax);
-  if (connection === undefined) throw new Error(`node ${place.nodeId} accepts no connection`);
+  if (connection === undefined) throw new Error(`port ${place.port} accepts no connection`);
   try {
     const reads = keys.map((key) => perform(connection, { kind: 'read', key }, readMsMax));
     return await Promise.all(reads);

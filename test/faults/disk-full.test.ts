@@ -5,16 +5,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { readKeys, startLoadOn } from '../chaos/workload.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { Connection } from '../harness/connection.ts';
+import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
-import { keysOf, readKeys, Workload } from './workload.ts';
 
 /* Fills up a real file system: a small tmpfs, which only root can mount. */
 
-const connections = 4;
 const smallSize = 'size=64m';
 const largeSize = 'size=512m';
 
@@ -33,12 +33,10 @@ describe.skipIf(!mounted)('a full disk', () => {
     const prng = new Prng(seedOf());
     const checker = new HistoryChecker();
     const dataFolder = join(folder, 'data');
-    const keys = keysOf(connections);
 
     const first = await startServer({ dataFolder });
-    const options = { prng, connections, longOwnerOneIn: 1 };
-    const workload = new Workload({ ...options, port: first.port, name: 'full', before: [] });
-    await workload.start();
+    const options = { prng, longOwnerOneIn: 1 };
+    const workload = startLoadOn(first, { ...options, name: 'full' });
     await eventually('leases are granted', 60_000, () => workload.events.length > 500 || undefined);
     // Checkpoints can keep the log short forever, so another file takes all space that they free.
     const chunk = Buffer.alloc(256 * 1024);
@@ -46,27 +44,27 @@ describe.skipIf(!mounted)('a full disk', () => {
       await appendFile(join(folder, 'other'), chunk).catch(() => undefined);
     }
     const { code } = await first.ended();
-    await workload.ended();
+    await workload.stop();
+    const { keys } = workload;
     expect(code).toBe(1);
     expect(first.output).toMatch(/no space left|disk is full/i);
     checker.addSegment(workload.events);
 
     const onBallast = await startServer({ dataFolder });
-    checker.addSegment(await readKeys(onBallast.port, keys));
+    checker.addSegment(await readKeys(onBallast, keys));
     expect(checker.violations).toEqual([]);
     await onBallast.stop();
 
     expect(spawnSync('mount', ['-o', `remount,${largeSize}`, folder]).status).toBe(0);
     const withSpace = await startServer({ dataFolder });
-    const events = await readKeys(withSpace.port, keys);
-    const { port } = withSpace;
-    const more = new Workload({ ...options, port, name: 'space', before: events });
-    await more.start();
-    await more.until(500);
+    const events = await readKeys(withSpace, keys);
+    const more = startLoadOn(withSpace, { ...options, name: 'space' });
+    await elapse(500);
+    await more.stop();
     withSpace.signal('SIGTERM');
     expect(await withSpace.ended(), withSpace.output).toEqual({ code: 0, signal: null });
     checker.addSegment([...events, ...more.events]);
-    expect(checker.violations).toEqual([]);
+    expect([...workload.violations, ...more.violations, ...checker.violations]).toEqual([]);
   });
 });
 

@@ -3,17 +3,19 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { readKeys, startLoadOn } from '../chaos/workload.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { elapse } from '../harness/elapse.ts';
 import { startServer } from '../harness/server-process.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';
-import { keysOf, readKeys, Workload } from './workload.ts';
 
 const killCount = numberFromEnvironment('FENCEPOST_KILLS', 20);
-const connections = 8;
 const cycleMsMax = 10_000;
 /** Each start of the server uses a random one of these modes. */
 const fsyncModes = ['auto', 'on-loop', 'asynchronous'];
+
+/** The keys that any load has used. */
+const keys = new Set<string>();
 
 let root = '';
 beforeAll(async () => {
@@ -71,15 +73,16 @@ async function killUnderLoad({
   readonly name: string;
 }): Promise<number> {
   const server = await startServer({ dataFolder, args: ['--fsync', prng.pick(fsyncModes)] });
-  const before = await readKeys(server.port, keysOf(connections));
-  const workload = new Workload({ port: server.port, prng, connections, before, name });
-  await workload.start();
+  const before = await readKeys(server, [...keys]);
+  const workload = startLoadOn(server, { prng, name });
   // On a busy machine, the kill could otherwise precede the first change.
   await expect.poll(() => workload.events.length).toBeGreaterThan(50);
   await elapse(prng.between(20, 200));
   server.signal('SIGKILL');
   expect(await server.ended()).toEqual({ code: null, signal: 'SIGKILL' });
-  await workload.ended();
+  await workload.stop();
+  expect(workload.violations).toEqual([]);
+  for (const key of workload.keys) keys.add(key);
   expect(server.output).not.toMatch(/damaged|assertion|unhandled/i);
   const events = [...before, ...workload.events];
   checker.addSegment(events);
@@ -91,7 +94,7 @@ async function killUnderLoad({
  */
 async function expectCleanStop(dataFolder: string, checker: HistoryChecker): Promise<void> {
   const server = await startServer({ dataFolder });
-  checker.addSegment(await readKeys(server.port, keysOf(connections)));
+  checker.addSegment(await readKeys(server, [...keys]));
   expect(checker.violations).toEqual([]);
   server.signal('SIGTERM');
   expect(await server.ended()).toEqual({ code: 0, signal: null });

@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { exitCodes } from '../../src/cli/exit-codes.ts';
+import { readKeys, startLoadOn } from '../chaos/workload.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { elapse } from '../harness/elapse.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { type CommandResult, type RunOptions, runFencepost } from '../harness/run-command.ts';
 import { startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
-import { keysOf, readKeys, Workload } from './workload.ts';
 
 let folder = '';
 beforeEach(async () => {
@@ -22,20 +22,19 @@ afterEach(async () => {
 
 test('on SIGTERM under load, the server sends pending replies and loses no data', async () => {
   const prng = new Prng(seedOf());
-  const connections = 8;
+  let keys: readonly string[] = [];
   const checker = new HistoryChecker();
   for (let stop = 0; stop < 5; stop += 1) {
     const server = await startServer({ dataFolder: folder });
-    const events = await readKeys(server.port, keysOf(connections));
-    const options = { port: server.port, prng, connections, before: events };
-    const workload = new Workload({ ...options, name: `s${stop}` });
-    await workload.start();
+    const events = await readKeys(server, keys);
+    const workload = startLoadOn(server, { prng, name: `s${stop}` });
     await elapse(prng.between(50, 300));
     server.signal('SIGTERM');
     expect(await server.ended(), server.output).toEqual({ code: 0, signal: null });
-    await workload.ended();
+    await workload.stop();
+    keys = workload.keys;
     checker.addSegment([...events, ...workload.events]);
-    expect(checker.violations).toEqual([]);
+    expect([...workload.violations, ...checker.violations]).toEqual([]);
   }
 });
 
@@ -56,7 +55,7 @@ describe('the server prints one line and exits for', { tags: 'nightly' }, () => 
   test('a data folder in use, without affecting the other server', async () => {
     const server = await startServer({ dataFolder: folder });
     const ended = await serve(['--port', String(await findFreePort()), '--data', folder]);
-    const events = await readKeys(server.port, ['key']);
+    const events = await readKeys(server, ['key']);
     await server.stop();
     expectOneLine(ended, /another process|in use/);
     expect(events[0]?.outcome).toEqual({ kind: 'no' });

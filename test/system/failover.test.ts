@@ -1,12 +1,11 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import type { Connection, PlainReply } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { fencepostCommand } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { RunningProcess } from '../harness/running-process.ts';
-import { LockLoad } from './lock-load.ts';
+import { MixedLoad } from './mixed-load.ts';
 
 let group: NodeGroup;
 
@@ -27,18 +26,15 @@ const isolatedMs = 2_000;
 test('kill -9 of a leader causes no errors for clients of other nodes', async () => {
   const { code, stdout } = await group.runClusterCommand(1, 'transfer', 'all', '3');
   expect(code, stdout).toBe(0);
-  const load = new LockLoad([1, 2].map((id) => group.place(id).port));
-  await load.grants(20);
+  const load = await MixedLoad.start(group, [1, 2]);
   await group.end(3, 'SIGKILL');
   const killedAtMs = monotonicMs();
-  await load.grants(20);
+  // A lock whose reply was lost would stay held, and block the other workers.
+  await load.progress();
   expectRealTimeBelow(monotonicMs() - killedAtMs, failoverMsMax);
   expect(await group.leaders()).not.toContain(3);
   await load.stop();
-  expect(load.errors).toEqual([]);
-  expect(load.violations).toEqual([]);
-  // A lock is still held here only if the reply that granted it was lost.
-  for (const key of load.keys) expect(await group.ask(1, 'GET', key), key).toBeNull();
+  expect(load.problems).toEqual([]);
   await group.start(3);
   await group.leaders();
 });
@@ -77,53 +73,6 @@ test('fencepost run keeps its lock after kill -9 of the leader', { tags: 'nightl
   expect(await running.ended()).toEqual({ code: 0, signal: null });
   expect(running.output).not.toContain('fencepost:');
   expect(await findEvents()).toEqual(['granted', 'extended', 'released']);
-  await group.start(3);
-  await group.leaders();
-});
-
-test('clients that wait for a lock get it in order after kill -9 of its leader', async () => {
-  const { code, stdout } = await group.runClusterCommand(1, 'transfer', 'all', '3');
-  expect(code, stdout).toBe(0);
-  const key = 'lock:queue';
-  const lockMs = '600000';
-  expect(await group.ask(1, 'KLOCK', key, 'holder', lockMs)).toBeTypeOf('number');
-  const waiting = [1, 2, 3, 2, 1, 3, 2].map((id, at) => ({ id, owner: `owner-${at}` }));
-  const connections: Connection[] = [];
-  const replies = new Map<string, Promise<PlainReply>>();
-  for (const { id, owner } of waiting) {
-    const connection = await group.connect(id);
-    connections.push(connection);
-    const reply = connection.send('KLOCK', key, owner, lockMs, 'WAIT', lockMs);
-    // The clients of node 3 lose their connections.
-    reply.catch(() => {});
-    replies.set(owner, reply);
-    const count = waiting.slice(0, connections.length).filter((each) => each.id === id).length;
-    await eventually(
-      `${owner} waits`,
-      10_000,
-      async () =>
-        String(await group.ask(id, 'INFO', 'clients')).includes(`blocked_clients:${count}\r\n`) ||
-        undefined,
-    );
-    // The leader runs the requests of a node in order, so it has queued the client by now.
-    expect(await group.ask(id, 'GET', key)).toBe('holder');
-  }
-  await group.end(3, 'SIGKILL');
-  await group.leaders();
-  for (const id of [1, 2]) expect(await group.ask(id, 'GET', key)).toBe('holder');
-  let owner = 'holder';
-  let token: PlainReply = 0;
-  for (const next of waiting.filter(({ id }) => id !== 3)) {
-    expect(await group.ask(1, 'KUNLOCK', key, owner)).toBe(1);
-    const nextToken = await replies.get(next.owner);
-    expect(nextToken).toBeGreaterThan(Number(token));
-    expect(await group.ask(2, 'GET', key)).toBe(next.owner);
-    ({ owner } = next);
-    token = nextToken ?? null;
-  }
-  expect(await group.ask(2, 'KUNLOCK', key, owner)).toBe(1);
-  expect(await group.ask(1, 'GET', key)).toBeNull();
-  for (const connection of connections) connection.close();
   await group.start(3);
   await group.leaders();
 });

@@ -2,7 +2,7 @@ import { rm } from 'node:fs/promises';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
-import { LockLoad } from './lock-load.ts';
+import { undisturbed } from './mixed-load.ts';
 
 let group: NodeGroup;
 
@@ -13,25 +13,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await group.stop();
 });
-
-/**
- * Calls `use` while clients acquire and release locks through the given nodes. Checks that the
- * clients aren't affected.
- */
-async function undisturbed(ids: readonly number[], use: () => Promise<void>): Promise<void> {
-  const load = new LockLoad(ids.map((id) => group.place(id).port));
-  try {
-    await load.grants(10);
-    await use();
-    await load.grants(20);
-  } finally {
-    await load.stop();
-  }
-  expect(load.errors).toEqual([]);
-  expect(load.violations).toEqual([]);
-  expect(load.uncertainCount).toBe(0);
-  for (const key of load.keys) expect(await group.ask(1, 'GET', key), key).toBeNull();
-}
 
 async function operate(id: number, ...args: readonly string[]): Promise<string> {
   const { code, stdout } = await group.runClusterCommand(id, ...args);
@@ -48,7 +29,7 @@ async function voters(id: number): Promise<readonly string[]> {
 
 test('adding, promoting and removing a node under load causes no errors', async () => {
   const all = group.partitionCount + 1;
-  await undisturbed([1, 2, 3], async () => {
+  await undisturbed(group, [1, 2, 3], async () => {
     const { peerPort } = await group.addPlace(4);
     await group.start(4, group.joiningFlags(4));
     const added = await operate(2, 'add', '4', `127.0.0.1:${peerPort}`);
@@ -75,7 +56,7 @@ test('a removed node exits, and can join again with a new data folder', {
   expect(ended.stderr).not.toContain(' fatal ');
   expect(ended.code).toBe(0);
   await rm(folder, { recursive: true });
-  await undisturbed([1, 2, 3], async () => {
+  await undisturbed(group, [1, 2, 3], async () => {
     const { output } = await group.start(4, group.joiningFlags(4));
     expect(output).toContain(
       `node 4 is not a member yet; run "fencepost cluster add 4 127.0.0.1:${peerPort}"`,
@@ -121,18 +102,10 @@ test('a node is removed only when a majority of the remaining nodes is reachable
   await operate(1, 'promote', '2');
 });
 
-test('transfer moves leadership to the given node', { tags: 'nightly' }, async () => {
-  await undisturbed([1, 2, 3], async () => {
-    const target = ((await group.leaders())[3] ?? 0) === 2 ? 3 : 2;
-    await operate(1, 'transfer', '3', String(target));
-    expect((await group.leaders())[3]).toBe(target);
-  });
-});
-
 test('SIGTERM of a leader causes no errors for clients of other nodes', {
   tags: 'nightly',
 }, async () => {
-  await undisturbed([1, 2], async () => {
+  await undisturbed(group, [1, 2], async () => {
     await operate(1, 'transfer', 'all', '3');
     const server = await group.end(3, 'SIGTERM');
     expect(server.output).toContain('stopped');

@@ -3,6 +3,7 @@ import { CriticalSection } from '../checker/critical-section.ts';
 import { Connection, type PlainReply } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
+import type { NodeGroup } from '../harness/node-group.ts';
 import { releaseScript, sha1Hex } from '../harness/request.ts';
 
 /** Long enough that no lease expires, and no client gives up waiting, during a test. */
@@ -138,6 +139,15 @@ export class MixedLoad {
   /** The scripts that the server must know before the load starts. */
   static readonly scripts: readonly string[] = [releaseScript];
 
+  /** Starts a load through the given nodes, and waits until every worker has had its lock. */
+  static async start(group: NodeGroup, ids: readonly number[]): Promise<MixedLoad> {
+    for (const source of MixedLoad.scripts) await group.ask(ids[0] ?? 1, 'SCRIPT', 'LOAD', source);
+    const load = new MixedLoad();
+    for (const id of ids) load.attach(group.place(id).port, { isOld: false });
+    await load.progress();
+    return load;
+  }
+
   get problems(): readonly string[] {
     const violations = [...this.#sections].flatMap(([key, section]) =>
       section.violations.map((violation) => `${key}: ${violation}`),
@@ -230,12 +240,30 @@ export class MixedLoad {
         section.leave(owner);
       },
       count: (name, value) => {
-        const expected = (this.#counters.get(name) ?? 0) + 1;
+        // An earlier load may have used the counter.
+        const last = this.#counters.get(name);
+        const expected = last === undefined ? Number(value) : last + 1;
         if (value !== expected) throw new Error(`${name} counted ${value} instead of ${expected}`);
         this.#counters.set(name, expected);
       },
     };
   }
+}
+
+/** Calls `use` under a load through the given nodes. Rejects if that load has a problem. */
+export async function undisturbed(
+  group: NodeGroup,
+  ids: readonly number[],
+  use: () => Promise<void>,
+): Promise<void> {
+  const load = await MixedLoad.start(group, ids);
+  try {
+    await use();
+    await load.progress();
+  } finally {
+    await load.stop();
+  }
+  if (load.problems.length > 0) throw new Error(load.problems.join('\n'));
 }
 
 async function tokenOf(send: Client['send'], key: string): Promise<PlainReply> {

@@ -11,7 +11,7 @@ import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import type { CommandResult } from '../harness/run-command.ts';
-import { LockLoad } from './lock-load.ts';
+import { undisturbed } from './mixed-load.ts';
 
 /** Checks that the command failed and printed the reason in a single line. */
 function expectRefusal(
@@ -51,24 +51,6 @@ beforeAll(async () => {
 afterAll(async () => {
   await group.stop();
 });
-
-/**
- * Calls `use` while clients acquire and release locks through the given nodes. Checks that the
- * clients aren't affected.
- */
-async function undisturbed(ids: readonly number[], use: () => Promise<void>): Promise<void> {
-  const load = new LockLoad(ids.map((id) => group.place(id).port));
-  try {
-    await load.grants(1);
-    await use();
-    await load.grants(10);
-  } finally {
-    await load.stop();
-  }
-  expect(load.errors).toEqual([]);
-  expect(load.violations).toEqual([]);
-  expect(load.uncertainCount).toBe(0);
-}
 
 test('a killed node rejoins the cluster after a restart', async () => {
   await group.end(2, 'SIGKILL');
@@ -116,7 +98,7 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
   });
 
   test('a peer list or partition count that differs from that of the other nodes', async () => {
-    await undisturbed([1, 2], async () => {
+    await undisturbed(group, [1, 2], async () => {
       const { port, peerPort } = group.place(3);
       const spare = await group.addPlace(9);
       group.places.delete(9);
@@ -132,7 +114,7 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
   });
 
   test('the data folder of another cluster', async () => {
-    await undisturbed([1, 2], async () => {
+    await undisturbed(group, [1, 2], async () => {
       const { port } = group.place(3);
       const secret = ['--cluster-secret-file', group.secretFile];
       const ended = await group.runUntilExit({ port, folder: otherCluster }, secret);
@@ -147,7 +129,7 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
 
 describe("the ID of a running node can't be used by", { tags: 'nightly' }, () => {
   test('a second node with an empty folder', async () => {
-    await undisturbed([1, 2, 3], async () => {
+    await undisturbed(group, [1, 2, 3], async () => {
       const { port } = await group.addPlace(9);
       group.places.delete(9);
       const ended = await group.runUntilExit({ port, folder: join(group.folder, 'new-c') }, [
@@ -165,7 +147,7 @@ describe("the ID of a running node can't be used by", { tags: 'nightly' }, () =>
     await cp(folder, copy, { recursive: true });
     await group.start(2);
     await group.leaders();
-    await undisturbed([1, 2, 3], async () => {
+    await undisturbed(group, [1, 2, 3], async () => {
       const { port } = await group.addPlace(9);
       group.places.delete(9);
       const samePort = await group.runUntilExit({ port, folder: copy });

@@ -6,15 +6,14 @@ import { frameOf } from '../../src/transport/peer-connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { Stranger } from '../transport/stranger.ts';
-import { LockLoad } from './lock-load.ts';
+import { MixedLoad } from './mixed-load.ts';
 
 let group: NodeGroup;
-let load: LockLoad;
+let load: MixedLoad;
 
 beforeAll(async () => {
   group = await NodeGroup.start();
-  load = new LockLoad([1, 2, 3].map((id) => group.place(id).port));
-  await load.grants(1);
+  load = await MixedLoad.start(group, [1, 2, 3]);
 });
 
 afterAll(async () => {
@@ -32,10 +31,8 @@ const patient = { retry: 2 };
 async function undisturbed(use: () => Promise<void>): Promise<void> {
   const termsBefore = (await group.replicas(1)).map(({ term }) => term);
   await use();
-  await load.grants(10);
+  await load.progress();
   expect((await group.replicas(1)).map(({ term }) => term)).toEqual(termsBefore);
-  expect(load.errors).toEqual([]);
-  expect(load.violations).toEqual([]);
 }
 
 async function dial(id: number): Promise<Stranger> {
