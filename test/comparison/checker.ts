@@ -285,9 +285,10 @@ export class Checker {
   /** Returns until when the owner relies on the lock, and surely has a quorum in the model. */
   #promiseOf(owner: Owner, isAlone: boolean): number {
     if (isAlone && !owner.reliesAlone) return 0;
-    const ends = this.#copiesOf(owner).map((copy) =>
-      isAlone && copy.mayBeShared ? 0 : copy.earliestMs,
-    );
+    const copies = owner.group.isBalanced
+      ? [copyOf(withoutRepeatedAcquisitions(owner.deliveries), this.#lagMax())]
+      : this.#copiesOf(owner);
+    const ends = copies.map((copy) => (isAlone && copy.mayBeShared ? 0 : copy.earliestMs));
     return Math.min(medianOf(ends), owner.reliesUntilMs);
   }
 
@@ -355,4 +356,14 @@ export function isSuccess(answer: Answer): boolean {
 /** Of an odd number of times, a majority is no earlier than the median, and one is no later. */
 function medianOf(times: readonly number[]): number {
   return times.toSorted((one, other) => one - other)[(times.length - 1) / 2] ?? 0;
+}
+
+/** One server refuses a `SET NX` that arrives after an extension, whatever the cluster replies. */
+function withoutRepeatedAcquisitions(deliveries: readonly Delivery[]): readonly Delivery[] {
+  const extension = deliveries.find(({ intent, outcome }) => {
+    return intent.op === 'extend' && outcome === 'succeeded';
+  });
+  return deliveries.filter(({ intent, readAt }) => {
+    return !intent.args.includes('NX') || readAt < (extension?.doneAt ?? Infinity);
+  });
 }

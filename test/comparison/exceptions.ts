@@ -1,5 +1,5 @@
 import { limits } from '../../src/base/limits.ts';
-import { copyOf, type Delivery, mayHaveWritten, type Owner } from './model.ts';
+import { copyOf, type Delivery, lagSince, mayHaveWritten, type Owner } from './model.ts';
 
 /*
  * The cases in which the server can't tell a list from one address, and chooses safety. The manual
@@ -19,7 +19,8 @@ export function findException(owner: Owner, endMs: number, lagMs: number): strin
   // With one address, each of these requests would have to leave such a lease.
   const causes = owner.deliveries.filter(
     (each) =>
-      mayHaveWritten(each) && endMs <= each.doneMs + (each.intent.ttlMs ?? 0) + lagMs - each.lagMs,
+      mayHaveWritten(each) &&
+      endMs <= each.doneMs + (each.intent.ttlMs ?? 0) + lagSince(each, lagMs),
   );
   const isLast = (each: Delivery): boolean => !isFollowedByWeaker(owner, each);
   const last = causes.filter((each) => isLast(each) && !isKnownToBeLate(owner, each));
@@ -90,7 +91,16 @@ function isFollowedByWeaker(owner: Owner, request: Delivery): boolean {
 /** Returns whether the server has all it needs to refuse an acquisition of a finished owner. */
 function isKnownToBeLate(owner: Owner, request: Delivery): boolean {
   if (owner.askedMs > 0) return false;
-  if (!mayAcquire(request) || request.isAbandoned) return true;
+  if (!mayAcquire(request) || (request.isAbandoned && request.intent.acceptsBoth === true)) {
+    // An extension may have found the lease of an acquisition that couldn't be refused.
+    const before = owner.deliveries.filter((each) => each.readAt < request.readAt);
+    const cause = before.findLast((each) => mayAcquire(each) && !each.isAbandoned);
+    const isRelease = (each: Delivery): boolean => each.intent.op === 'release';
+    if (cause === undefined || !before.some((it) => isRelease(it) && it.readAt < cause.readAt))
+      return true;
+    return isKnownToBeLate(owner, cause);
+  }
+  if (request.isAbandoned) return true;
   const earlier = owner.deliveries.filter(
     (each) => each.doneAt < request.readAt && each.outcome === 'succeeded',
   );

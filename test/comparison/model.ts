@@ -103,7 +103,7 @@ export function copyOf(deliveries: readonly Delivery[], lagMs: number, before?: 
   ).map((each) => each?.intent.isShared);
   const earliest = last.map((each) => (each?.intent.ttlMs ? each.readMs + each.intent.ttlMs : 0));
   const latest = last.map((each) =>
-    each?.intent.ttlMs ? each.doneMs + each.intent.ttlMs + lagMs - each.lagMs : 0,
+    each?.intent.ttlMs ? each.doneMs + each.intent.ttlMs + lagSince(each, lagMs) : 0,
   );
   return {
     earliestMs: Math.min(...earliest),
@@ -111,6 +111,11 @@ export function copyOf(deliveries: readonly Delivery[], lagMs: number, before?: 
     mayBeShared: modes.includes(true),
     mayBeAlone: modes.some((isShared) => isShared !== true),
   };
+}
+
+/** A reading of the log time that a pause has delayed shows too large a lag. */
+export function lagSince(delivery: Delivery, lagMs: number): number {
+  return Math.max(lagMs - delivery.lagMs, 0);
 }
 
 export function mayHaveWritten({ intent, outcome }: Delivery): boolean {

@@ -23,6 +23,8 @@ export interface NetworkOptions {
   readonly nodeCount: number;
   /** One in so many packets is delayed by up to seconds. */
   readonly stallOdds: number;
+  /** A third of the packets to this node are delayed by up to seconds. */
+  readonly slowNodeId?: number | undefined;
   /** One in so many requests has its connection reset at about the same time. */
   readonly resetOdds: number;
   /** Like `resetOdds`, for connections through the load balancer. */
@@ -181,7 +183,12 @@ export class Wire {
   #carry(to: 'node' | 'client', arrive: () => void): void {
     const { timeline, options } = this.#network;
     const { prng, nowMs } = timeline;
-    const delayMsMax = prng.oneIn(options.stallOdds) ? prng.pick([50, 500, 4_000]) : 3;
+    const isSlow = to === 'node' && this.nodeId === options.slowNodeId && prng.oneIn(3);
+    const delayMsMax = isSlow
+      ? 4_000
+      : prng.oneIn(options.stallOdds)
+        ? prng.pick([50, 500, 4_000])
+        : 3;
     const arrivalMs = Math.max(this.#lastArrivalMs[to], nowMs + prng.between(1, delayMsMax));
     this.#lastArrivalMs[to] = arrivalMs;
     timeline.after(arrivalMs - nowMs, () => {
@@ -255,6 +262,7 @@ export class Pool implements Address {
   readonly #nodeId: number | undefined;
   readonly #options: PoolOptions;
   #idle: Wire[] = [];
+  #exitCount = 0;
 
   constructor(network: Network, nodeId: number | undefined, options: PoolOptions) {
     this.#network = network;
@@ -265,12 +273,14 @@ export class Pool implements Address {
   async send(message: Message, deadlineMs = Number.POSITIVE_INFINITY): Promise<Answer> {
     const { timeline } = this.#network;
     const { size, timeoutMs, retryCount, hasHandshake } = this.#options;
+    const exitCount = this.#exitCount;
     for (let retry = 0; ; retry += 1) {
       // Other threads of the program use the pool too, so a request may get any connection.
       this.#idle = this.#idle.filter(({ isOpen }) => isOpen);
       const [idle] = this.#idle.splice(timeline.prng.below(size), 1);
       const wire = idle ?? new Wire(this.#network, this.#nodeId);
       if (idle === undefined && hasHandshake) await wire.send(HANDSHAKE, timeoutMs);
+      if (exitCount !== this.#exitCount) wire.close();
       const answer = await wire.send(message, timeoutMs);
       this.#idle.push(wire);
       const isDown = answer instanceof Error && answer.message.startsWith('CLUSTERDOWN');
@@ -278,5 +288,10 @@ export class Pool implements Address {
       await timeline.sleep(timeline.prng.between(8, 16 << retry));
       if (timeline.nowMs > deadlineMs) return answer;
     }
+  }
+
+  /** The process ends, so the requests that it hasn't written yet are lost. Another one starts. */
+  exit(): void {
+    this.#exitCount += 1;
   }
 }

@@ -42,6 +42,7 @@ export async function compare(options: RunOptions): Promise<RunResult> {
     stallOdds: prng.pick([15, 60, 1_000]),
     resetOdds: prng.pick([8, 40, 1e6, 1e6]),
     balancedResetOdds: prng.pick([3, 8, 1e6]),
+    slowNodeId: prng.oneIn(3) ? 1 : undefined,
   };
   timeline.note(JSON.stringify({ nodeCount, hasSetting, hopMs, ...odds }));
   const servers =
@@ -127,6 +128,7 @@ async function runProgram(program: Program): Promise<void> {
       if (await call(library.change)) await work();
     }
     if (!prng.oneIn(10)) await call(library.release);
+    if (prng.oneIn(2)) for (const each of addresses) if (each instanceof Pool) each.exit();
   }
 }
 

@@ -5,7 +5,7 @@ import type { Mutant } from './mutant.ts';
 /** Runs one seed. Returns undefined if the seed lacks a fault or client that the bug needs. */
 export type RunSeed = (seed: number) => Promise<SeedRun | undefined>;
 
-export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs'>;
+export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs' | 'client'>;
 
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
@@ -39,10 +39,10 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
   };
 }
 
-async function openComparison({ nodes }: CatcherOptions): Promise<RunSeed> {
+async function openComparison({ nodes, client }: CatcherOptions): Promise<RunSeed> {
   const { compare } = await import('../comparison/run.ts');
   return async (seed) => {
-    const { violations, simulatedMs } = await compare({ seed, nodeCount: nodes });
+    const { violations, simulatedMs } = await compare({ seed, nodeCount: nodes, client });
     const [first] = violations;
     if (first === undefined) return { invariant: undefined, message: '', simulatedMs };
     return { invariant: `${first.kind}: ${first.client}`, message: first.message, simulatedMs };

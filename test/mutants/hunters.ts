@@ -61,7 +61,7 @@ export class Hunters {
 
   /** Returns whether the original code passes the seed. */
   #passes(options: CatcherOptions, seed: number): Promise<boolean> {
-    const name = `${options.catcher} ${options.nodes} ${seed}`;
+    const name = `${options.catcher} ${options.nodes} ${options.client} ${seed}`;
     const known = this.#controls.get(name);
     if (known !== undefined) return known;
     const limits = { firstSeed: seed, seeds: 1, seconds: 60 };

@@ -44,6 +44,8 @@ export interface Mutant {
   readonly catcher?: Catcher;
   /** The number of simulated nodes. By default, it depends on the seed. */
   readonly nodes?: number;
+  /** For the comparison: runs only the libraries whose name contains this text. */
+  readonly client?: string;
   /** Faults and clients that the bug needs. Seeds without them are skipped. */
   readonly needs?: readonly (FaultKind | `${'batch' | 'ephemeral' | 'transaction'}-clients`)[];
   /** The first seed to try. For a rare bug, this is a seed that is known to catch it. */

@@ -10,8 +10,8 @@ function simulated(name: string, breaks: string, edit: Edit, nodes = 3): Mutant 
 }
 
 /** These need the habits of a real library, or a comparison with one server. */
-function compared(name: string, breaks: string, edit: Edit): Mutant {
-  return { name, breaks, edits: [edit], catcher: 'comparison' };
+function compared(name: string, breaks: string, edit: Edit, client = ''): Mutant {
+  return { name, breaks, edits: [edit], catcher: 'comparison', client };
 }
 
 const majority = 'isList && !wish.isFinal ?';
@@ -95,11 +95,16 @@ export const voteMutants: readonly Mutant[] = [
     from: '(wish.isAcquisition && hasOtherVote(votes, voter))',
     to: 'hasOtherVote(votes, voter)',
   }),
-  compared('late-acquisition-locks', 'an acquisition takes the lock after its list has released', {
-    file: ballot,
-    from: 'mayBeLate(votes, this.#voter)',
-    to: 'false',
-  }),
+  compared(
+    'late-acquisition-locks',
+    'an acquisition takes the lock after its list has released',
+    {
+      file: ballot,
+      from: 'mayBeLate(votes, this.#voter)',
+      to: 'false',
+    },
+    'redsync',
+  ),
   compared('abandoned-request-locks', 'an acquisition takes the lock after its client has left', {
     file: 'src/routing/pauses.ts',
     from: 'request.abandon();',
@@ -115,9 +120,14 @@ export const voteMutants: readonly Mutant[] = [
     from: 'isHeld && fits ? { ...claim, markers: all }',
     to: 'isHeld && fits ? { ...claim, markers }',
   }),
-  compared('late-vote-shortens', 'a late SET NX shortens the lease of one address', {
-    file: votes,
-    from: 'wish.onlyAddsVote ? current',
-    to: 'false ? current',
-  }),
+  compared(
+    'late-vote-shortens',
+    'a late SET NX shortens the lease of one address',
+    {
+      file: votes,
+      from: 'wish.onlyAddsVote ? current',
+      to: 'false ? current',
+    },
+    'PERSIST',
+  ),
 ];

@@ -221,7 +221,9 @@ export class RedlockClient {
     for (const nodeId of job.list) {
       this.#send(job, nodeId, 'release', 0, (isDone) => {
         if (isDone === undefined) return;
-        const isValid = scheduler.nowMicros < job.untilMicros;
+        // The other releases may have ended the lease, and its record doesn't last forever.
+        const untilMicros = Math.min(job.untilMicros, untilOf(limits.votesMsMin, sentAtMicros));
+        const isValid = scheduler.nowMicros < untilMicros;
         if (isValid && voters.has(nodeId)) checker.released(job, isDone, sentAtMicros);
         answerCount += 1;
         const isEnough = isUnanimous && 2 * answerCount > job.list.length;
