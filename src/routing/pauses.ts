@@ -7,6 +7,9 @@ const pauseMicros = 1_000 * timing.pauseMs;
 /** A flood of new connections delays requests by at most this many ticks. */
 const settleTicksMax = 30;
 
+/** A node that keeps pausing begins to settle again only so often, and then runs its requests. */
+const pausesInARowMax = 4;
+
 /**
  * Finds the requests that this node has delayed for so long that their client may have given up.
  * A Redlock library then closes its connection, and never releases what such a request acquires.
@@ -18,6 +21,7 @@ const settleTicksMax = 30;
 export class Pauses {
   #tickMicros = Number.POSITIVE_INFINITY;
   #ticksLeft = 0;
+  #pausesInARow = 0;
   /** The time of the first tick after the pause. */
   #resumedMs: number | undefined;
   /** Everything that was read until then may have waited for the last pause. */
@@ -27,7 +31,9 @@ export class Pauses {
     this.#notePause(nowMicros);
     this.#tickMicros = nowMicros;
     if (this.#ticksLeft === 0) return;
-    const isRead = this.#resumedMs !== undefined && readMs >= this.#resumedMs;
+    const isRead =
+      this.#pausesInARow > pausesInARowMax ||
+      readMs >= (this.#resumedMs ?? Number.POSITIVE_INFINITY);
     this.#resumedMs ??= nowMs;
     this.#ticksLeft = Math.min(this.#ticksLeft - 1, isRead ? 1 : settleTicksMax);
     if (this.#ticksLeft === 0) this.#settledMicros = nowMicros;
@@ -53,7 +59,10 @@ export class Pauses {
   }
 
   #notePause(nowMicros: number): void {
-    if (this.#ticksLeft > 0 || nowMicros - this.#tickMicros <= pauseMicros) return;
+    if (nowMicros - this.#tickMicros <= pauseMicros) return;
+    this.#tickMicros = nowMicros;
+    this.#pausesInARow = this.#ticksLeft > 0 ? this.#pausesInARow + 1 : 1;
+    if (this.#pausesInARow > pausesInARowMax) return;
     this.#ticksLeft = settleTicksMax;
     this.#resumedMs = undefined;
   }

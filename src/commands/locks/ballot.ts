@@ -9,10 +9,11 @@ import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import type { Library } from '../../script/known-scripts.ts';
 import type { KeyContext } from '../context.ts';
 import {
+  copyMembers,
   findClaimAfter,
   isHeldBy,
   levelOf,
-  removeMembers,
+  scoreIn,
   standInFor,
   withoutClaim,
   writeLevel,
@@ -264,7 +265,7 @@ export class Ballot implements KeyMask {
     }
   }
 
-  /** Gives the owners of copied keys their levels, and removes the other members that it names. */
+  /** Gives the owners of copied keys their levels, and applies changes of other named members. */
   #writeCopies(): void {
     const { context, values } = this.#request;
     const holding = this.#findHolding();
@@ -278,12 +279,10 @@ export class Ballot implements KeyMask {
       const names = real?.type === 'zset' ? kept.get(real) : undefined;
       if (real === undefined || names === undefined) continue;
       context.meter.step(values.length);
-      const gone = values.filter((it) => isHeldBy(shown, it) && !isHeldBy(copy, it));
-      removeMembers(
-        context.keyspace,
-        real,
-        gone.filter((name) => !names.has(name)),
+      const changed = values.filter(
+        (it) => !names.has(it) && scoreIn(shown, it) !== scoreIn(copy, it),
       );
+      copyMembers(context.keyspace, { real, copy }, changed);
     }
     // The owners of one set share its expiry, so the latest one is written last.
     const endOf = ({ tally }: Outcome): number => Math.min(tally.votes.lease[0] ?? 0, 2 ** 53);
@@ -317,7 +316,7 @@ export class Ballot implements KeyMask {
   }
 
   #findOutcome(used: UsedKey, known: Known): Outcome | undefined {
-    const { context, library } = this.#request;
+    const { context, library, values } = this.#request;
     if (used.tally === undefined && !used.isWritten) return undefined;
     const after = used.isCopy ? used.copy : context.keyspace.peek(used.db, used.key);
     const earlier = this.#findEarlier(used, after);
@@ -329,7 +328,7 @@ export class Ballot implements KeyMask {
     }
     const wasHeld = isHeldBy(used.shown, earlier.owner);
     if (!wasHeld && !isHeldBy(after, earlier.owner)) return unchanged;
-    const claim = findClaimAfter(earlier, { before: used.shown, after }, context.meter);
+    const claim = findClaimAfter(earlier, { before: used.shown, after, values }, context.meter);
     const isReplaced = claim === undefined;
     const asked = levelOf(after, claim ?? earlier);
     const isAcquisition = isHold(asked) && (!wasHeld || known.acquiresFreeKey);

@@ -53,6 +53,8 @@ export function levelOf(lease: Lease | undefined, { owner, markers = [] }: Claim
 }
 
 export interface Change {
+  /** The arguments of the request. A unique one among them is an owner, and never a marker. */
+  readonly values: readonly ByteString[];
   readonly before: Lease | undefined;
   readonly after: Lease | undefined;
 }
@@ -62,7 +64,7 @@ export interface Change {
  * has stored something that no level describes, such as another owner or another type.
  */
 export function findClaimAfter(claim: Claim, change: Change, meter: Meter): Claim | undefined {
-  const { before, after } = change;
+  const { before, after, values } = change;
   if (after === undefined) return claim;
   const isHeld = isHeldBy(after, claim.owner);
   if (after.type !== before?.type && isHeldBy(before, claim.owner)) return undefined;
@@ -74,7 +76,10 @@ export function findClaimAfter(claim: Claim, change: Change, meter: Meter): Clai
   const written = changed
     .filter(({ name, score }) => earlier.find(name)?.score !== score && name !== claim.owner)
     .map(({ name }) => name);
-  const all = [...new Set([...markers, ...written])];
+  const named = new Set(written.length === 0 ? [] : values.filter(mayBeUnique));
+  const all = [...new Set([...markers, ...written.filter((name) => !named.has(name))])];
+  const isHandedOn = !isHeld && written.some((name) => named.has(name) && !earlier.find(name));
+  if (isHandedOn) return undefined;
   if (all.length === markers.length) return { ...claim, markers };
   const fits =
     all.length <= limits.markerCountMax &&
@@ -112,10 +117,23 @@ export function writeLevel(keyspace: Keyspace, claim: Claim, level: Level, asked
   keyspace.setExactExpiry(keyspace.peek(db, key) ?? current, { expiresAtMs, serverExpiresAtMs });
 }
 
-export function removeMembers(keyspace: Keyspace, set: Lease, names: readonly ByteString[]): void {
-  const draft = collectionOf(set).draft();
-  for (const name of names) draft.delete(name);
-  if (draft.isChanged) keyspace.putCollection(set.db, set.key, draft, set);
+/** Gives these members of a sorted set the state that they have in its copy. */
+export function copyMembers(
+  keyspace: Keyspace,
+  { real, copy }: { readonly real: Lease; readonly copy: Lease | undefined },
+  names: readonly ByteString[],
+): void {
+  const draft = collectionOf(real).draft();
+  for (const name of names) {
+    const score = scoreIn(copy, name);
+    if (score === undefined) draft.delete(name);
+    else draft.setScore(name, score);
+  }
+  if (draft.isChanged) keyspace.putCollection(real.db, real.key, draft, real);
+}
+
+export function scoreIn(lease: Lease | undefined, name: ByteString): number | undefined {
+  return lease?.type === 'zset' ? collectionOf(lease).find(name)?.score : undefined;
 }
 
 /** Returns the key as it would be if the owner didn't hold it. */

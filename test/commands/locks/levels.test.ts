@@ -112,6 +112,18 @@ describe('a request that names several members', () => {
     expect([ask(1, 'ZREM', 'k', owner, rival), members()]).toEqual([2, []]);
   });
 
+  test.each([
+    ['raised through all nodes', [1, 2, 3], 20, '20'],
+    ['lowered through one', [3], 0, '1'],
+  ])('keeps their votes apart if both scores are %s', (_, ids, score, expected) => {
+    const { ask, through, join, members } = startSet();
+    for (const member of [owner, rival]) join([1, 2, 3], member);
+    const extend = `for _, it in ipairs(ARGV) do redis.call('zadd', KEYS[1], 'XX', ${score}, it) end`;
+    through(ids, 'EVAL', extend, '1', 'k', owner, rival);
+    through([1, 2, 3], 'ZREM', 'k', owner);
+    expect([members(), `${ask(1, 'ZSCORE', 'k', rival)}`]).toEqual([[rival], expected]);
+  });
+
   test('removes a member without votes at once', () => {
     const { ask, join, members } = startSet();
     ask(1, 'ZADD', 'k', '1', 'plain');
@@ -164,6 +176,21 @@ describe('a late acquisition', () => {
     client.connection.endInput();
     cluster.run(1_000);
     expect(ask(1, 'KEYS', '*')).toEqual([]);
+  });
+
+  test('takes no lock if the node was paused again while it settled', () => {
+    const { cluster, holder } = start();
+    const node = cluster.node(3);
+    const client = node.open();
+    cluster.run(100);
+    node.clock.micros += 600_000;
+    cluster.run(100);
+    node.clock.micros += 120_000_000;
+    cluster.run(50);
+    client.say(`SET k ${owner} NX PX 600000`);
+    client.connection.endInput();
+    cluster.run(1_000);
+    expect(holder()).toBe(null);
   });
 
   test('is not assumed of a client that only ends its input', () => {
