@@ -493,16 +493,25 @@ export const limits = {
   randomOwnerBytesMax: 128,
   /** Maximum memory of a node for the leases that ended without a release (`doctor/lapses.ts`). */
   lapseBytesMax: 32 * 1024 * 1024,
-  /** After a burst, a group of unguarded keys gets only so many new lapses per second. */
+  /** After a burst, a group of keys gets only so many new lapses per second. */
   lapseBurstCount: 10_000,
   lapsesPerSecondMax: 200,
   /** Maximum number of lapses for one key. */
   lapsesPerKeyMax: 64,
   /** A lapse is remembered for three times the length of its lease, and at least for this long. */
   lapseMsMin: 600_000,
-  /** The guard doubts the next release of the same client for twice that length, or this long. */
-  doubtMsMin: 10_000,
-  /** A shorter lease causes no close call, nor a lapse without NX. Symfony's probe is one. */
+  /** The doctor looks for locks among this many keys of a database that is flushed. */
+  flushedKeyCountMax: 50_000,
+  /** The doctor and the guard tell this many key patterns apart (`doctor/habits.ts`). */
+  keyPatternCountMax: 16_384,
+  /** The guard remembers for this long that the leases of a pattern are handed over. */
+  habitMs: 40 * 86_400_000,
+  /** The guard remembers so many expired leases of similar keys in `lapseMsMin`, and of one key. */
+  suspectCountMax: 20_000,
+  suspectsPerKeyMax: 16,
+  /** The doctor relates a request to a GET of the same client for this long. */
+  readingMs: 10_000,
+  /** A shorter lease causes no close call. */
   lockMsMin: 20,
   /** For this long after a failover, a late request may be a retry, and is no finding. */
   retryMsMax: 60_000,

@@ -11,7 +11,6 @@ export class Attempt {
   readonly #hitCount: number;
   readonly #missCount: number;
   readonly #refusalCount: number;
-  readonly #observationCount: number;
   readonly #postponedCount: number;
 
   constructor(context: KeyContext) {
@@ -21,7 +20,6 @@ export class Attempt {
     this.#hitCount = keyspace.counts.hitCount;
     this.#missCount = keyspace.counts.missCount;
     this.#refusalCount = keyspace.history.counts.refusalCount;
-    this.#observationCount = keyspace.watcher?.observationCount ?? 0;
     this.#postponedCount = server.timeLimit.beginAttempt();
   }
 
@@ -30,15 +28,9 @@ export class Attempt {
     return this.#savepoint.effectCount;
   }
 
-  /** Hides the run from the doctor. */
-  forgetObservations(): void {
-    this.#context.keyspace.watcher?.forgetObservations(this.#observationCount);
-  }
-
   /** Undoes the changes of the run. It still counts in the statistics. */
   rollback(): void {
     this.#context.keyspace.rollback(this.#savepoint);
-    this.forgetObservations();
   }
 
   /** Removes every trace of the run, before the next one. */

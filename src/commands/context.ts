@@ -9,6 +9,7 @@ import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { Session } from './connection/session.ts';
+import type { Guard } from './locks/guard.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { ClientRoute, DiscoveryPort } from './server/discovery.ts';
 import type { Handshake, RedisMode } from './server/presentation.ts';
@@ -78,6 +79,10 @@ export interface KeyContext extends CommandContext {
   readonly protocolVersion?: number;
   /** Undefined for the commands of a script. */
   readonly doctor?: Doctor;
+  /** Undefined in the doctor's dry runs. */
+  readonly guard?: Guard | undefined;
+  /** For the commands of a script: all arguments of its EVAL. */
+  readonly scriptRequest?: readonly ByteString[];
   /** Returns whether all keys belong to this partition. */
   owns(keys: readonly string[]): boolean;
   /** Returns the requests that wait for a key, or only those of a command, in order. */

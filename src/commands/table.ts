@@ -16,6 +16,7 @@ import { expiryCommands } from './keys/expiry.ts';
 import { keyCommands } from './keys/keys.ts';
 import { stringCommands } from './keys/strings.ts';
 import { kfence } from './locks/fence.ts';
+import { guarding } from './locks/guard.ts';
 import { guardedValueCommands } from './locks/guarded-values.ts';
 import { kdoctor } from './locks/kdoctor.ts';
 import { lockInspectionCommands } from './locks/lock-inspection.ts';
@@ -60,4 +61,4 @@ export const allCommands: readonly Command[] = [
   ...clusterCommands,
   createSentinel(0),
   fencepost,
-];
+].map(guarding);

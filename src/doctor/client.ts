@@ -44,6 +44,7 @@ export function hasOwnName({ name }: Pick<Client, 'name'>): boolean {
   return name !== '' && !name.includes('(SE.Redis-v');
 }
 
-export function idOfClient({ host, user, name }: Client): ByteString {
-  return `${host} ${user} ${name}`;
+/** Sharing a host proves nothing: without a name, only the connection identifies a process. */
+export function isSameProcess(one: Sender, other: Sender | undefined): boolean {
+  return isSameClient(one, other) && (hasOwnName(one) || one.address === other?.address);
 }

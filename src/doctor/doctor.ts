@@ -1,32 +1,39 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { grantedAtMs, isClaimed, packedGrantOf } from '../keyspace/grant.ts';
+import type { CommittedState } from '../keyspace/committed-state.ts';
+import { isClaimed, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Holder, type Lease, leaseOfHold, tokenOf } from '../keyspace/lease.ts';
-import type { LockEvent } from '../keyspace/lock-history.ts';
-import type { Change, LockWatcher, Observation, SetCondition } from '../keyspace/lock-watcher.ts';
-import { clientOf, findAcquirer } from './client.ts';
-import { type Call, ClientRequest, type DoctorState } from './client-request.ts';
 import {
-  type CommandRunner,
-  examineObservation,
-  examineOwners,
-  isRoutine,
-  noteExpiry,
-} from './examination.ts';
-import type { DoctorEvent, Finding } from './finding.ts';
+  type Holder,
+  type Lease,
+  leaseOf,
+  leaseOfHold,
+  NEVER,
+  splitAddress,
+  tokenOf,
+} from '../keyspace/lease.ts';
+import type { Cause } from '../keyspace/lock-history.ts';
+import { endsEarlier, type LeaseChange, type LockWatcher } from '../keyspace/lock-watcher.ts';
+import { type Client, clientOf, findAcquirer, type Sender, senderOf } from './client.ts';
+import { type Call, type CommandRunner, type DoctorState, Examination } from './examination.ts';
+import { type DoctorEvent, type FindingKind, findingOf } from './finding.ts';
 import { Groups } from './groups.ts';
-import { guardChange, guardSet, type Withheld } from './guard.ts';
-import { Lapses } from './lapses.ts';
+import {
+  afterRelease,
+  findHandover,
+  type Habits,
+  NO_HABITS,
+  patternIdOf,
+  withHandovers,
+} from './habits.ts';
+import { Lapses, type NewLapse } from './lapses.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
-import { isExclusive, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
-import { Reporter } from './reporter.ts';
-import { messageOf, outvotedSentence, type RedlockProblem } from './wording.ts';
+import type { RedlockProblem } from './wording.ts';
 
 /** The parts of the server that a doctor uses. */
 export interface DoctorHost {
-  readonly guardedLocks?: ((key: ByteString) => boolean) | undefined;
   readonly observer: { doctorEvent(event: DoctorEvent): void };
   wallMicros(): number;
 }
@@ -41,12 +48,12 @@ export type RedlockReport = readonly [Lease, RedlockProblem];
 const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMicros: () => 0 };
 
 /**
- * Finds the locking faults of clients in one partition, and guards locks against them.
+ * Finds the locking faults of clients in one partition. It changes neither a lease nor a reply.
  *
  * Every replica follows the lock history, and remembers the leases that ended without a release
- * (`lapses.ts`). The leader compares each request with them (`client-request.ts`): while it runs,
- * to withhold changes (`guard.ts`), and afterwards (`examination.ts`). Its conclusions reach all
- * replicas through the log (`note.ts`), and each of them counts the findings (`groups.ts`).
+ * (`lapses.ts`) and who releases the others (`habits.ts`). The leader compares each finished request
+ * with them (`examination.ts`). Its conclusions reach all replicas through the log (`note.ts`), and
+ * each of them counts the findings (`groups.ts`).
  */
 export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
@@ -55,17 +62,13 @@ export class Doctor implements LockWatcher, DoctorState {
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
   #host = NO_HOST;
-  readonly #wallMs = (): number => this.#host.wallMicros() / 1_000;
-  #keyspace: Keyspace | undefined = undefined;
-  /** The running request; undefined if it isn't a client's. */
-  #work: ClientWork | undefined = undefined;
-  #request: ClientRequest | undefined = undefined;
-  #observations: (Observation | Withheld)[] = [];
+  /** By `patternIdOf`; only those that have any weight. */
+  readonly #habits = new Map<number, Habits>();
 
   /** @param partitionCount the partitions of a node share the limits */
   constructor(partitionCount = 1) {
     const shareOf = (limit: number): number => limit / Math.min(partitionCount, 32);
-    this.lapses = new Lapses(shareOf(limits.lapseBytesMax), (key) => this.guards(key));
+    this.lapses = new Lapses(shareOf(limits.lapseBytesMax));
     this.recent = new RecentRequests(shareOf(limits.recalledRequestCountMax));
     this.groups = new Groups(Math.max(32, shareOf(limits.findingGroupCountMax)));
   }
@@ -77,179 +80,127 @@ export class Doctor implements LockWatcher, DoctorState {
 
   /** Called if this replica has missed entries, and so perhaps findings. */
   resetSince(): void {
-    this.sinceMs = Math.floor(this.#wallMs());
+    this.sinceMs = this.wallMs;
   }
 
-  guards(key: ByteString): boolean {
-    return this.#host.guardedLocks?.(key) === true;
+  get wallMs(): number {
+    return Math.floor(this.#host.wallMicros() / 1_000);
   }
 
-  isLock(lease: Lease): boolean {
-    const isAcquired = isClaimed(lease) && !looksLikeData(lease.value);
-    return isAcquired || lease.type === 'holders' || this.guards(lease.key);
+  habitsOf(key: ByteString): Habits {
+    return this.#habits.size === 0 ? NO_HABITS : (this.#habits.get(patternIdOf(key)) ?? NO_HABITS);
   }
 
-  /** Starts to watch a request. Call `end` or `cancel` after it has run. */
-  begin(keyspace: Keyspace, work: ClientWork): void {
-    this.#keyspace = keyspace;
-    this.#work = work.caller.peerAddress === '' ? undefined : work;
+  /** Examines a request that has just run, and adds the notes about it to the turn's effects. */
+  examine(
+    keyspace: Keyspace,
+    work: ClientWork,
+    runner: CommandRunner,
+    redlock?: RedlockReport,
+  ): void {
+    if (work.caller.peerAddress === '') return;
+    const calls = work.kind === 'command' ? [work] : work.queue;
+    const examination = new Examination(this, keyspace, work.caller, calls);
+    if (redlock !== undefined) examination.reportRedlock(...redlock);
+    examination.run(runner);
   }
 
-  /**
-   * Examines the request, and adds the notes about it to the effects of the turn.
-   *
-   * @param keys its keys, unless it is a transaction
-   */
-  end(runner: CommandRunner, keys?: readonly ByteString[], redlock?: RedlockReport): void {
-    const observations = this.#observations;
-    const mayBeLate = keys === undefined ? !this.lapses.isEmpty : this.lapses.hasAny(keys);
-    const isPlain = observations.length === 0 && !mayBeLate && redlock === undefined;
-    const request = isPlain ? undefined : this.#findRequest();
-    // The dry runs of the examination are neither observed nor guarded.
-    this.cancel();
-    if (request === undefined) return;
-    const report = new Reporter(request, observations, this.#wallMs, (note) => {
-      request.keyspace.publish(noteChannel, encodeNote(note), 'spublish');
-      this.#applyNote(note);
-    });
-    if (redlock !== undefined) report.redlock(...redlock);
-    for (const seen of withoutRepeats(observations)) examineObservation(report, seen);
-    if (!mayBeLate || observations.length === limits.observationCountMax) return;
-    for (const call of request.calls) examineOwners(report, call, runner);
+  /** Publishes a finding that the votes or the guard have made. It is rolled back with the request. */
+  report(
+    keyspace: Keyspace,
+    kind: FindingKind,
+    { db, key, lateMs = 0 }: Pick<Lease, 'db' | 'key'> & { readonly lateMs?: number },
+    client: Client,
+    sentence: string,
+  ): void {
+    const finding = findingOf({ kind, db, key, client, atMs: this.wallMs, lateMs }, [sentence]);
+    const note = { db, key, client: clientOf(client), isWithheld: false, finding };
+    keyspace.publish(noteChannel, encodeNote(note), 'spublish');
   }
 
-  /** Forgets the current request without examining it, for example after a rollback. */
-  cancel(): void {
-    this.#work = undefined;
-    this.#request = undefined;
-    if (this.#observations.length > 0) this.#observations = [];
+  publish(keyspace: Keyspace, note: Note): void {
+    keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+    this.#applyToLapses(note);
   }
 
   /** Applies a committed note. */
   commit(message: ByteString, isOwn: boolean): void {
     const note = decodeNote(message);
     if (note === undefined) return;
-    this.#applyNote(note);
-    const { db, key, client, finding, isWithheld } = note;
+    this.#applyToLapses(note);
+    const { db, key, client, finding, isWithheld, handovers } = note;
+    if (handovers !== undefined) {
+      this.#setHabits(key, withHandovers(this.habitsOf(key), handovers.kind, handovers.count));
+    }
     if (finding !== undefined) this.groups.add(finding);
     if (!isOwn || (finding === undefined && !isWithheld)) return;
     const withheld = isWithheld ? { db, key, client } : undefined;
     this.#host.observer.doctorEvent({ finding, withheld });
   }
 
-  leaseEnded(lease: Lease, kind: LockEvent['kind'], isShared: boolean): void {
-    if (!this.lapses.isEmpty) this.lapses.noteEnd(lease, kind === 'released');
-    if (kind === 'expired') this.leaseExpired(lease, isShared);
+  leaseChanged({ lease, next, kind, cause, isShared }: LeaseChange): void {
+    if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
+    if (kind === 'expired') return this.leaseExpired(lease, isShared);
+    if (!isClaimed(lease) || isShared || cause?.kind === 'force') return;
+    const { key } = lease;
+    if (next !== undefined) {
+      if (endsEarlier(next, lease)) this.recent.mark(next, 'shortened');
+      if (isCount(lease, next))
+        this.#setHabits(key, withHandovers(this.habitsOf(key), 'clients', 2));
+    } else if (cause !== undefined || this.#habits.size > 0) {
+      const handover = cause && findHandover(findAcquirer(lease), senderOfCause(cause));
+      const habits = this.habitsOf(key);
+      if (handover || habits !== NO_HABITS) this.#setHabits(key, afterRelease(habits, handover));
+    }
   }
 
+  /** The leader also calls this before the expiry is committed. */
   leaseExpired(lease: Lease, isShared = false): void {
-    if (!this.lapses.hasRoomFor(lease) || this.#isProbe(lease)) return;
-    const isLock = this.isLock(lease);
-    const owners = ownersOf(lease);
-    if (!isLock && !isClaimed(lease) && !owners.some(looksRandom)) return;
     const mark = this.recent.findMark(lease);
-    this.lapses.add({
-      lease,
-      owners,
+    this.#addLapse(lease, {
       ending: 'expired',
       endedBy: undefined,
-      isLock,
+      // A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`.
+      isLock: isClaimed(lease) && mark !== 'shortened',
       isShared: isShared || !isExclusive(lease),
-      isWaived: mark === 'waived',
+      reported: mark === 'cut' ? 'proven' : undefined,
       isRetried: mark === 'unaware' || mark === 'no-quorum',
     });
   }
 
-  observe(seen: Observation | Withheld): void {
-    if (this.#work === undefined || this.#keyspace === undefined) return;
-    const { nowMs } = this.#keyspace;
-    if (seen.kind === 'change' && isRoutine(this, this.#work.caller, seen, nowMs)) {
-      noteExpiry(this, seen, nowMs);
-    } else if (this.#observations.length < limits.observationCountMax) {
-      this.#observations.push(seen);
+  flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void {
+    if (cause === undefined) return;
+    const endedBy = senderOfCause(cause);
+    let left = limits.flushedKeyCountMax;
+    for (const lease of committed.list(db)) {
+      left -= 1;
+      if (left < 0) return;
+      if (!isClaimed(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
+      if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
+      const ended = leaseOf({ ...lease, expiresAtMs: atMs });
+      const isShared = !isExclusive(lease);
+      const rest = { isLock: true, isShared, reported: undefined, isRetried: false };
+      this.#addLapse(ended, { ending: 'flushed', endedBy, ...rest });
     }
   }
 
-  get observationCount(): number {
-    return this.#observations.length;
+  #addLapse(lease: Lease, fields: Omit<NewLapse, 'lease' | 'owners'>): void {
+    if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
+    const owners = ownersOf(lease);
+    if (isClaimed(lease) || owners.some(looksRandom)) this.lapses.add({ lease, owners, ...fields });
   }
 
-  forgetObservations(count: number): void {
-    this.#observations.length = count;
+  #setHabits(key: ByteString, habits: Habits): void {
+    if (habits.clients + habits.connections === 0) this.#habits.delete(patternIdOf(key));
+    else this.#habits.set(patternIdOf(key), habits);
   }
 
-  /** Reports a lease that votes have kept past the log time at which its owner wanted it to end. */
-  reportOutvoted(keyspace: Keyspace, lease: Lease, sinceMs: number): void {
-    const acquirer = findAcquirer(lease);
-    if (acquirer === undefined) return;
-    const { db, key } = lease;
-    const client = clientOf(acquirer);
-    const lateMs = Math.round(keyspace.nowMs - sinceMs);
-    const finding: Finding = {
-      kind: 'outvoted-release',
-      db,
-      key,
-      client,
-      atMs: Math.floor(this.#wallMs()),
-      lateMs,
-      isOverlap: false,
-      isGuarded: false,
-      message: messageOf(key, [outvotedSentence(acquirer, lateMs)]),
-    };
-    const note = { db, key, client, isWithheld: false, finding };
-    keyspace.publish(noteChannel, encodeNote(note), 'spublish');
-  }
-
-  isCacheFill(key: ByteString): boolean {
-    if (this.#work === undefined || this.#keyspace === undefined) return false;
-    return this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs);
-  }
-
-  get isGuarding(): boolean {
-    return this.#host.guardedLocks !== undefined && this.#work !== undefined;
-  }
-
-  withholds(lease: Lease, change: Change): boolean {
-    const request = this.lapses.has(lease.key) ? this.#findRequest() : undefined;
-    return this.#isWithheld(request && guardChange(request, lease, change));
-  }
-
-  refusesSet(lease: Lease, value: ByteString, condition: SetCondition): boolean {
-    const request = this.#findRequest();
-    return this.#isWithheld(request && guardSet(request, lease, value, condition));
-  }
-
-  mayWithhold(key: ByteString): boolean {
-    const lapses = this.lapses.of(key, this.#keyspace?.nowMs ?? 0);
-    return lapses.some(({ owners }) => !owners.some(looksRandom)) && this.guards(key);
-  }
-
-  /** All clients of Symfony write the same short-lived key, and none of them is a late holder. */
-  #isProbe(lease: Lease): boolean {
-    if (lease.type !== 'string' || isClaimed(lease)) return false;
-    const ttlMs = this.recent.findTtlMs(lease) ?? lease.expiresAtMs - grantedAtMs(lease);
-    return ttlMs < limits.lockMsMin;
-  }
-
-  /** Most requests need no `ClientRequest`, so it is created on demand. */
-  #findRequest(): ClientRequest | undefined {
-    const work = this.#work;
-    if (work === undefined || this.#keyspace === undefined) return undefined;
-    const calls = work.kind === 'command' ? [work] : work.queue;
-    this.#request ??= new ClientRequest(this, this.#keyspace, work.caller, calls);
-    return this.#request;
-  }
-
-  #isWithheld(withheld: Withheld | undefined): boolean {
-    if (withheld !== undefined) this.observe(withheld);
-    return withheld !== undefined;
-  }
-
-  #applyNote({ db, key, client, finding, update, victim }: Note): void {
-    if (update !== undefined) this.lapses.update(key, update, finding !== undefined);
+  #applyToLapses({ db, key, client, update, victim, cutToken }: Note): void {
+    if (update !== undefined) this.lapses.update(key, update);
+    if (cutToken !== undefined) this.recent.mark({ token: cutToken }, 'cut');
     if (victim === undefined) return;
-    const { owner: value, atMs, ending } = victim;
-    const lease = leaseOfHold({ db, key }, value, {
+    const { owner, atMs, ending, reported, address = client.host } = victim;
+    const lease = leaseOfHold({ db, key }, owner, {
       token: tokenOf(victim.token),
       expiresAtMs: atMs,
       serverExpiresAtMs: atMs,
@@ -257,31 +208,18 @@ export class Doctor implements LockWatcher, DoctorState {
     });
     this.lapses.add({
       lease,
-      owners: value === '' ? [] : [value],
+      owners: owner === '' ? [] : [owner],
       ending,
-      endedBy: client,
-      // A cache may be filled with NX, and updated without it.
-      isLock: ending !== 'overwritten',
+      endedBy: { ...client, address },
+      // A worker may release what another process took, and a cache may be filled with NX.
+      isLock: ending !== 'overwritten' && ending !== 'released',
       isShared: false,
-      isWaived: false,
+      reported,
       isRetried: false,
     });
   }
 }
 
-/** A request may change a lease several times. The first time counts. */
-function withoutRepeats<Seen extends Observation | Withheld>(
-  all: readonly Seen[],
-): readonly Seen[] {
-  if (all.length < 2) return all;
-  const known = new Set<ByteString>();
-  return all.filter((seen) => {
-    const { db, key } = seen.kind === 'miss' || seen.kind === 'read' ? seen : seen.lease;
-    // These precede or follow a change, which then needs no examination.
-    const kind = ['force', 'count', 'miss'].includes(seen.kind) ? 'change' : seen.kind;
-    const id = `${kind} ${db} ${key}`;
-    const isFirst = !known.has(id);
-    known.add(id);
-    return isFirst;
-  });
+function senderOfCause({ peerAddress, name }: Cause): Sender {
+  return senderOf({ ...splitAddress(peerAddress), name });
 }

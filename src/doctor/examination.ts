@@ -1,35 +1,39 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import {
-  grantedAtMs,
-  isClaimed,
-  isForSession,
-  isGrantTo,
-  peerAddressOf,
-} from '../keyspace/grant.ts';
+import { grantedAtMs, isClaimed, isForSession, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
-import { type Holder, type Lease, NEVER } from '../keyspace/lease.ts';
-import { type Change, changeOfExpiry, type Observation } from '../keyspace/lock-watcher.ts';
-import { findAcquirer, isSameClient } from './client.ts';
-import {
-  type Call,
-  type ClientRequest,
-  type DoctorState,
-  isScript,
-  valuesOf,
-} from './client-request.ts';
-import type { Withheld } from './guard.ts';
-import { isReleasedInDoubt, type Lapse } from './lapses.ts';
-import { looksLikeData, looksRandom, ownersOf } from './owners.ts';
-import type { Reporter } from './reporter.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
+import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
+import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
+import { type Habits, isRegular } from './habits.ts';
+import type { Lapse, Lapses } from './lapses.ts';
+import type { Note } from './note.ts';
+import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import type { RecentRequests } from './recent-requests.ts';
+import { Reporter } from './reporter.ts';
+import { findSuspicion, type Suspicion } from './suspicion.ts';
+import type { RedlockProblem } from './wording.ts';
 
-/*
- * Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules.
- */
+/** A command of a request. */
+export interface Call {
+  readonly db: number;
+  readonly args: readonly ByteString[];
+}
+
+/** What a doctor knows before a request. */
+export interface DoctorState {
+  readonly lapses: Lapses;
+  readonly recent: RecentRequests;
+  readonly wallMs: number;
+  habitsOf(key: ByteString): Habits;
+  publish(keyspace: Keyspace, note: Note): void;
+}
 
 /** The functions of the examination that need the commands themselves. */
 export interface CommandRunner {
+  /** Returns the name of a call's command, in lower case. */
+  nameOf(call: Call): string;
   /** Returns the keys of a call; none if it can't change them. */
   keysOf(call: Call): readonly ByteString[];
   /** Finds out what the call would have done to these leases; see `execution/dry-run.ts`. */
@@ -38,273 +42,311 @@ export interface CommandRunner {
 
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 
-/** Returns whether no rule applies to a change. That is true of most releases and renewals. */
-export function isRoutine(
-  { lapses, recent }: DoctorState,
-  caller: Holder,
-  { lease, change }: ObservedChange,
-  nowMs: number,
-): boolean {
-  const { key, token } = lease;
-  if (change === 'replace' || change === 'shorten') return false;
-  if (mayBeClose(lease, nowMs) || lapses.has(key)) return false;
-  const isKnown =
-    change === 'extend' ||
-    isGrantTo(lease, caller) ||
-    recent.areRelated(peerAddressOf(lease), caller.peerAddress);
-  return isKnown && !recent.hasRead(caller, key, token, nowMs);
-}
+/** What the commands mean that name no owner. */
+const blindIntents: ReadonlyMap<string, Intent> = new Map([
+  ...['del', 'unlink', 'getdel'].map((name) => [name, 'release'] as const),
+  ...['expire', 'pexpire', 'expireat', 'pexpireat'].map((name) => [name, 'extend'] as const),
+]);
 
-/** Remembers the new expiry of a lease that stays, unless a script is still creating it. */
-export function noteExpiry({ recent }: DoctorState, seen: ObservedChange, nowMs: number): void {
-  const { lease, expiresAtMs } = seen;
-  if (expiresAtMs === NEVER || (lease.expiresAtMs === NEVER && grantedAtMs(lease) === nowMs))
-    return;
-  recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs });
-}
+/** Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules. */
+export class Examination {
+  readonly state: DoctorState;
+  readonly keyspace: Keyspace;
+  readonly #caller: Holder;
+  readonly #calls: readonly Call[];
+  #sender: Sender | undefined = undefined;
+  #reporter: Reporter | undefined = undefined;
+  #values: ReadonlySet<ByteString> | undefined = undefined;
+  #dryRunCount = 0;
 
-type ObservedChange = Extract<Observation, { kind: 'change' }>;
+  constructor(state: DoctorState, keyspace: Keyspace, caller: Holder, calls: readonly Call[]) {
+    this.state = state;
+    this.keyspace = keyspace;
+    this.#caller = caller;
+    this.#calls = calls;
+  }
 
-/** No time to live is longer than the whole lease. */
-function mayBeClose(lease: Lease, nowMs: number): boolean {
-  const { expiresAtMs } = lease;
-  return expiresAtMs !== NEVER && 10 * (expiresAtMs - nowMs) < expiresAtMs - grantedAtMs(lease);
-}
+  get sender(): Sender {
+    this.#sender ??= senderOf(this.#caller);
+    return this.#sender;
+  }
 
-/** Examines one thing that the request did to a key. */
-export function examineObservation(report: Reporter, seen: Observation | Withheld): void {
-  switch (seen.kind) {
-    case 'change':
-      return examineChange(report, seen);
-    case 'force':
-      if (report.request.state.isLock(seen.lease)) report.victim(seen.lease, 'forced');
+  get hasScript(): boolean {
+    return this.#calls.some(isScript);
+  }
+
+  /** Returns whether one of the owners is an argument of the request. */
+  names(owners: readonly ByteString[]): boolean {
+    const values = this.#values ?? new Set(this.#calls.flatMap(valuesOf));
+    this.#values = values;
+    return owners.some((owner) => values.has(owner));
+  }
+
+  run(runner: CommandRunner): void {
+    const { encounters } = this.keyspace;
+    for (const encounter of withoutRepeats(encounters)) {
+      const { kind, lease } = encounter;
+      if (encounter.kind === 'blocked') this.#examineBlock(lease, encounter.change);
+      else if (kind === 'refusal') this.#examineRefusal(lease);
+      else if (lease.type === 'holders') this.#examineHolders(lease);
+      else this.#examineChange(lease, this.keyspace.findStored(lease.db, lease.key));
+    }
+    const isComplete = encounters.length < limits.observationCountMax;
+    for (const call of this.#calls) {
+      const name = runner.nameOf(call);
+      if (name === 'get' || name === 'mget' || name === 'getex') this.#examineRead(call, name);
+      else if (name === 'set' || name === 'setnx') this.#examineFill(call);
+      if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, name, runner);
+    }
+  }
+
+  reportRedlock(lease: Lease, problem: RedlockProblem): void {
+    this.#report.redlock(lease, problem);
+  }
+
+  get #report(): Reporter {
+    this.#reporter ??= new Reporter(this);
+    return this.#reporter;
+  }
+
+  #examineHolders(lease: Lease): void {
+    const after = this.keyspace.findStored(lease.db, lease.key);
+    for (const owner of this.#calls.flatMap(valuesOf).slice(0, limits.ownerArgumentCountMax)) {
+      const [before, kept] = [lease, after].map((each) => {
+        const hold = each && findHold(each, owner);
+        return hold && leaseOfHold(lease, owner, hold);
+      });
+      if (before !== undefined) this.#examineChange(before, kept);
+    }
+  }
+
+  #examineChange(lease: Lease, after: Lease | undefined): void {
+    const { recent } = this.state;
+    const { nowMs } = this.keyspace;
+    const change = changeBetween(lease, after);
+    if (change === undefined || (after !== undefined && isCount(lease, after))) return;
+    const isOwn = isGrantTo(lease, this.#caller) && !this.#isForce();
+    if (isOwn || !this.#examineIntrusion(lease, change, after)) {
+      if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
+      if (recent.hasRead(this.#caller, lease.key, lease.token, nowMs) && looksRandom(lease.value)) {
+        recent.noteChecker(this.sender, lease.key);
+      }
+    }
+    if (after === undefined || after.expiresAtMs === NEVER || change === 'replace') return;
+    // A script may still be creating the lease.
+    if (lease.expiresAtMs === NEVER && grantedAtMs(lease) === nowMs) return;
+    recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs: after.expiresAtMs });
+  }
+
+  /** Examines a change through another connection. Returns false if it may be the holder's own. */
+  #examineIntrusion(lease: Lease, change: Change, after: Lease | undefined): boolean {
+    const { state, sender, keyspace } = this;
+    const report = this.#report;
+    if (this.#isForce()) {
+      if (isClaimed(lease)) report.victim(lease, 'forced');
+      return true;
+    }
+    const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
+    // Throttles may set the expiry again after each attempt, whether or not it succeeded.
+    if (isRefused && after?.token === lease.token) return false;
+    const suspicion = this.#suspect(lease, change);
+    if (suspicion !== undefined) {
+      report.taken(suspicion, lease, change);
+      return true;
+    }
+    const holder = findAcquirer(lease);
+    if (holder === undefined || isSameProcess(sender, holder) || lease.expiresAtMs === NEVER) {
+      return false;
+    }
+    // A script can compare the owner, or keep its holders in another key.
+    if (after?.token === lease.token || this.hasScript || this.names(ownersOf(lease))) return false;
+    const habits = state.habitsOf(lease.key);
+    const isOwnClient = isSameClient(sender, holder);
+    if (isRegular(habits.clients) || (isOwnClient && isRegular(habits.connections))) return false;
+    if (after === undefined) {
+      if (isClaimed(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
+    } else {
+      // A cache may use NX, or hold random values. Only both together suggest a lock.
+      const areOwners =
+        after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
+      if (areOwners && isClaimed(lease) && !isClaimed(after)) report.overwritten(lease);
+      else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
+    }
+    return !isOwnClient;
+  }
+
+  /** Returns the lapse to which a change of this lease seems to belong. */
+  #suspect(lease: Lease, change: Change): Suspicion | undefined {
+    if (this.state.lapses.find(lease.key) === undefined || !isClaimed(lease)) return undefined;
+    // A script may have removed its owner from a collection before it deletes the rest.
+    if (lease.type !== 'string' && this.hasScript) return undefined;
+    return findSuspicion(this, lease, lease, change);
+  }
+
+  #examineBlock(lease: Lease, change: Change): void {
+    this.#report.blocked(this.#suspect(lease, change), lease, change);
+  }
+
+  #examineCloseCall(lease: Lease, change: Change): void {
+    const { recent } = this.state;
+    const { nowMs } = this.keyspace;
+    const leftMs = lease.expiresAtMs - nowMs;
+    // No time to live is longer than the whole lease.
+    if (lease.expiresAtMs === NEVER || 10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease))
       return;
-    case 'count':
-      return disregard(report.request, seen.lease);
-    case 'refusal':
-      return examineRefusal(report, seen.lease);
-    case 'miss':
-      return examineMiss(report, seen);
-    case 'read':
-      return examineRead(report, seen);
-    case 'withheld':
-      return report.withheld(seen);
-    default:
-      return assertNever(seen);
+    // A node renews the locks of its sessions, and the doctor doesn't see those extensions.
+    const lengthMs = isForSession(lease) ? undefined : recent.findTtlMs(lease);
+    if (lengthMs === undefined || lengthMs < limits.lockMsMin || 10 * leftMs >= lengthMs) return;
+    if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
+    const owners = ownersOf(lease);
+    // A waiter of Symfony removes an owner whose time is over, while the key still has its margin.
+    const mayBeBlind = lease.type === 'string' || !this.hasScript;
+    const isHolder = this.#isLock(lease)
+      ? this.names(owners) || (mayBeBlind && isSameClient(this.sender, findAcquirer(lease)))
+      : this.hasScript && this.names(owners) && owners.some(looksRandom);
+    if (!isHolder || recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
+    this.#report.closeCall(lease, change, { leftMs, lengthMs });
   }
-}
 
-/** Finds late holders that name their owner, as correct libraries do, and so change nothing. */
-export function examineOwners(report: Reporter, call: Call, runner: CommandRunner): void {
-  const { request } = report;
-  const { keyspace, state } = request;
-  const named: Lapse[] = [];
-  for (const key of runner.keysOf(call)) {
-    for (const lapse of state.lapses.of(key, keyspace.nowMs)) {
-      if (isNamedBy(request, call, lapse) && !report.hasJudged(lapse)) named.push(lapse);
+  #examineRefusal(lease: Lease): void {
+    const { recent } = this.state;
+    const { key, value } = lease;
+    recent.noteRefusal(this.#caller, key, this.keyspace.nowMs);
+    if (lease.type !== 'string') return;
+    if (lease.expiresAtMs === NEVER) {
+      // Counters are created with SETNX key 0.
+      if (value === '0' || isGrantTo(lease, this.#caller) || !this.#isLock(lease)) return;
+      const mark = recent.findMark(lease);
+      if (mark !== 'no-expiry' && mark !== 'no-quorum') this.#report.noExpiry(lease);
+    } else if (this.#calls.some(({ args }) => args.includes(value, 2))) {
+      if (recent.findMark(lease) !== undefined) return;
+      const isOwn = looksRandom(value) || isSameProcess(this.sender, findAcquirer(lease));
+      if (isOwn) recent.mark(lease, 'unaware');
     }
   }
-  if (named.length === 0 || !report.mayRunDry()) return;
-  const leases = named.map(({ lease }) => lease);
-  const intents = runner.runDry(call, leases);
-  for (const [at, lapse] of named.entries()) {
-    const intent = intents[at] ?? 'nothing';
-    if (intent === 'acquire' || (intent !== 'nothing' && report.hasUsedOwner(lapse))) {
-      lapse.isRetried = true;
-    } else if (intent !== 'nothing' && !report.hasJudged(lapse)) {
-      if (intent === 'release' && isReleasedInDoubt(lapse)) endDoubt(report, lapse);
-      report.late(lapse, intent);
+
+  /** Some clients compare the owner themselves, so a GET is all that the server sees of a release. */
+  #examineRead({ db, args }: Call, name: string): void {
+    const { keyspace, state } = this;
+    for (const key of args.slice(1, name === 'mget' ? limits.observationCountMax : 2)) {
+      const lease = keyspace.findStored(db, key);
+      state.recent.noteReading(this.#caller, key, {
+        token: lease?.token ?? 0,
+        atMs: keyspace.nowMs,
+      });
+      if (state.lapses.find(key) === undefined) continue;
+      const isWatched = keyspace.isWatched(db, key);
+      if (!isWatched && !state.recent.isChecker(this.sender, key)) continue;
+      const suspicion = findSuspicion(this, { db, key }, lease, 'check');
+      if (suspicion?.isProven !== true || suspicion.lapse.reported !== undefined) continue;
+      if (isWatched || suspicion.lapse.owners.some(looksRandom))
+        this.#report.late(suspicion, 'check');
     }
   }
-}
 
-/** The late holder has released only now, so the withheld release came from the next one. */
-function endDoubt(report: Reporter, { lease: { key }, conflict }: Lapse): void {
-  if (conflict === undefined) return;
-  const { state, keyspace } = report.request;
-  const next = state.lapses.of(key, keyspace.nowMs).find((it) => it.lease.token === conflict.token);
-  if (next === undefined) state.recent.mark(conflict, 'waived');
-  else if (isReleasedInDoubt(next)) endDoubt(report, next);
-  else report.settled(next);
-}
-
-function isNamedBy(request: ClientRequest, call: Call, lapse: Lapse): boolean {
-  const { isRetried, isReleased, isLock, owners, holder } = lapse;
-  if (isRetried || (isReleased && !isReleasedInDoubt(lapse)) || !request.names(owners))
-    return false;
-  // A plain command with a random value may as well update a cache.
-  const isKnown = isLock || isClaimed(lapse.lease) || lapse.ending !== 'expired';
-  if (!isKnown && !isScript(call)) return false;
-  if (request.calls.length > 1 && !valuesOf(call).some((each) => owners.includes(each)))
-    return false;
-  return isSameClient(holder, request.sender) || owners.some(looksRandom);
-}
-
-function examineChange(report: Reporter, seen: ObservedChange): void {
-  const { request } = report;
-  const { lease, change } = seen;
-  const suspicion = request.suspect(lease);
-  if (suspicion === undefined) examineOrdinary(report, lease, change);
-  else if (suspicion.isCertain) examineTaking(report, lease, suspicion.lapse);
-  noteExpiry(request.state, seen, request.keyspace.nowMs);
-}
-
-function examineTaking(report: Reporter, lease: Lease, lapse: Lapse): void {
-  const change = findNetChange(report.request, lease);
-  // Throttles may set the expiry again after each attempt, whether or not it succeeded.
-  if (change === undefined || (change === 'extend' && lapse.wasRefused)) return;
-  report.taken(lapse, lease, change);
-}
-
-/** Examines a change that comes from no late holder. */
-function examineOrdinary(report: Reporter, lease: Lease, change: Change): void {
-  const { request } = report;
-  const { recent } = request.state;
-  if (change === 'replace') return examineOverwrite(report, lease);
-  if (change === 'shorten') return waive(request, lease);
-  if (lease.expiresAtMs === NEVER) return;
-  examineCloseCall(report, lease, change);
-  if (!request.state.isLock(lease)) return;
-  if (request.hasChecked(lease) && looksRandom(lease.value)) {
-    recent.noteChecker(request.sender, lease.key);
+  /** A client that acquires a key directly after it has missed it fills a cache. */
+  #examineFill({ db, args: [, key = ''] }: Call): void {
+    if (!this.state.recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) return;
+    const lease = this.keyspace.findStored(db, key);
+    if (lease !== undefined && isClaimed(lease)) this.#report.fill(lease);
   }
-  if (change !== 'release') return;
-  for (const lapse of request.ownLapses(lease)) {
-    // The second release proves that the one in doubt came from a late holder.
-    const isSecond = isReleasedInDoubt(lapse) && lapse.conflict?.token === lease.token;
-    if (isSecond) report.confirmed(lapse, lease);
+
+  /** Finds late holders whose request has changed nothing. */
+  #examineLapses(call: Call, name: string, runner: CommandRunner): void {
+    const { keyspace, state } = this;
+    const { db, args } = call;
+    const named: Lapse[] = [];
+    for (const key of runner.keysOf(call)) {
+      const known = state.lapses.find(key);
+      if (known === undefined || this.#reporter?.hasJudged(key) === true) continue;
+      const intent = blindIntents.get(name);
+      if (intent !== undefined) this.#examineMiss({ db, key }, intent);
+      else if (args.some((arg, at) => at > 1 && known.owners.includes(arg))) {
+        const lapses = state.lapses.of({ db, key }, keyspace.nowMs);
+        named.push(...lapses.filter((lapse) => this.#isNamedBy(call, lapse)));
+      }
+    }
+    // Dry runs are outside the time limit, so a transaction gets only a few.
+    if (named.length === 0 || this.#dryRunCount === limits.dryRunCountMax) return;
+    this.#dryRunCount += 1;
+    const intents = runner.runDry(
+      call,
+      named.map(({ lease }) => lease),
+    );
+    for (const [at, lapse] of named.entries()) {
+      const intent = intents[at] ?? 'nothing';
+      if (intent === 'nothing') continue;
+      if (intent === 'acquire' || this.#hasUsedOwner(lapse)) lapse.isRetried = true;
+      else if (!this.#report.hasJudged(lapse.lease.key)) {
+        this.#report.late({ lapse, isProven: true }, intent);
+      }
+    }
   }
-  if (!isGrantTo(lease, request.caller)) examineHandover(request, lease);
-}
 
-/** Learns from a release through another connection than that of the grant. */
-function examineHandover(request: ClientRequest, lease: Lease): void {
-  const { state, caller } = request;
-  const holder = findAcquirer(lease);
-  if (holder !== undefined && isSameClient(holder, request.sender)) {
-    state.recent.notePool(holder.address, caller.peerAddress);
-  } else if (!request.names(ownersOf(lease))) {
-    // Clients delete this key for each other, so a DEL doesn't show whose lease it means.
-    disregard(request, lease);
+  /** Examines a DEL or EXPIRE of a free key. It may reset a throttle, which has no release. */
+  #examineMiss(subject: Pick<Lease, 'db' | 'key'>, intent: Intent): void {
+    const { keyspace, state } = this;
+    const { db, key } = subject;
+    if (keyspace.findStored(db, key) !== undefined || this.#findBefore(subject) !== undefined)
+      return;
+    const action = intent === 'release' ? intent : 'extend';
+    const suspicion = findSuspicion(this, subject, undefined, action);
+    if (suspicion === undefined) return;
+    const { lapse } = suspicion;
+    const releasedToken = state.lapses.find(key)?.lastReleased?.token ?? 0;
+    const isLeftOver = releasedToken > lapse.lease.token && action === 'release';
+    const isEvident = lapse.ending !== 'expired' || isLeftOver || lapse.owners.some(looksRandom);
+    // Threads with one constant owner seem to retry, but then no release would be left over.
+    if (isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
+    const isResent = state.recent.mayBeRetry(keyspace.nowMs);
+    if (isEvident && !isResent) this.#report.late(suspicion, action);
+    else if (action === 'release') this.#report.settled(lapse);
   }
-}
 
-/** Closes the lapses of a key that isn't used as a lock after all, unless it is guarded. */
-function disregard({ state, keyspace }: ClientRequest, { db, key }: Lease): void {
-  if (state.guards(key)) return;
-  for (const lapse of state.lapses.of(key, keyspace.nowMs)) {
-    lapse.isReleased ||= lapse.lease.db === db;
+  #isNamedBy(call: Call, { isRetried, isReleased, owners, holder, lease, ending }: Lapse): boolean {
+    if (isRetried || isReleased || !valuesOf(call).some((it) => owners.includes(it))) return false;
+    // A plain command with a random value may as well update a cache.
+    if (!isClaimed(lease) && ending === 'expired' && !isScript(call)) return false;
+    return isSameClient(holder, this.sender) || owners.some(looksRandom);
   }
-}
 
-function examineOverwrite(report: Reporter, lease: Lease): void {
-  const { request } = report;
-  if (lease.expiresAtMs === NEVER || !(request.state.isLock(lease) || looksRandom(lease.value)))
-    return;
-  const after = request.keyspace.peek(lease.db, lease.key);
-  if (after === undefined || after.token === lease.token) return;
-  const isOwn = request.state.recent.isSameProgram(request.sender, findAcquirer(lease));
-  if (isOwn || request.names(ownersOf(lease))) {
-    if (changeOfExpiry(lease, after.expiresAtMs) === 'shorten') waive(request, after);
-    return;
+  /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */
+  #hasUsedOwner({ lease, owners }: Lapse): boolean {
+    const later = this.#findBefore(lease) ?? this.keyspace.findStored(lease.db, lease.key);
+    return owners.some((owner) => hasOwner(later, owner));
   }
-  // A cache may use NX, or hold random values. Only both together show a lock at once.
-  const areOwners = after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
-  if (areOwners && isClaimed(lease)) report.overwritten(lease);
-  else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
-}
 
-/** A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`. */
-function waive({ state }: ClientRequest, lease: Lease): void {
-  state.recent.mark(lease, 'waived');
-}
-
-function examineCloseCall(report: Reporter, lease: Lease, change: Change): void {
-  const { request } = report;
-  const { recent } = request.state;
-  const { nowMs } = request.keyspace;
-  // A node renews the locks of its sessions, and the doctor doesn't see those extensions.
-  if (!mayBeClose(lease, nowMs) || isForSession(lease)) return;
-  const leftMs = lease.expiresAtMs - nowMs;
-  const lengthMs = recent.findTtlMs(lease);
-  if (lengthMs === undefined || lengthMs < limits.lockMsMin || 10 * leftMs >= lengthMs) return;
-  if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
-  const owners = ownersOf(lease);
-  const isNamed = request.names(owners);
-  // A waiter of Symfony removes an owner whose time is over, while the key still has its margin.
-  const mustName = lease.type !== 'string' && request.hasScript && owners.length > 0;
-  const isHolder = request.state.isLock(lease)
-    ? isNamed || (!mustName && isSameClient(request.sender, findAcquirer(lease)))
-    : isNamed && request.hasScript && owners.some(looksRandom);
-  if (!isHolder || report.wasRefused(lease) || findNetChange(request, lease) === undefined) return;
-  report.closeCall(lease, change, { leftMs, lengthMs });
-}
-
-function examineRefusal(report: Reporter, lease: Lease): void {
-  const { request } = report;
-  const { recent } = request.state;
-  const { value } = lease;
-  for (const lapse of request.ownLapses(lease)) {
-    lapse.wasRefused = true;
-    lapse.isRetried ||= request.names(lapse.owners);
+  /** Returns the lease that the request has changed. */
+  #findBefore({ db, key }: Pick<Lease, 'db' | 'key'>): Lease | undefined {
+    return this.keyspace.encounters.find(({ kind, lease }) => {
+      return kind === 'change' && lease.key === key && lease.db === db;
+    })?.lease;
   }
-  if (lease.type !== 'string') return;
-  if (lease.expiresAtMs === NEVER) {
-    // Counters are created with SETNX key 0.
-    const isLock = isClaimed(lease) && value !== '0' && !looksLikeData(value);
-    const isContended = isLock && !isGrantTo(lease, request.caller);
-    const mark = recent.findMark(lease);
-    if (isContended && mark !== 'no-expiry' && mark !== 'no-quorum') report.noExpiry(lease);
-  } else if (request.names([value])) {
-    if (recent.findMark(lease) !== undefined) return;
-    const isOwn = looksRandom(value) || recent.isSameProgram(request.sender, findAcquirer(lease));
-    if (isOwn) recent.mark(lease, 'unaware');
+
+  #isLock(lease: Lease): boolean {
+    if (!isClaimed(lease) || looksLikeData(lease.value)) return false;
+    return !isRegular(this.state.habitsOf(lease.key).clients);
+  }
+
+  #isForce(): boolean {
+    return this.#calls.some(({ args: [name = ''] }) => name.length === 6 && /kforce/i.test(name));
   }
 }
 
-/** Examines a DEL of a free key. It may reset a throttle, which has no owner and no release. */
-function examineMiss(report: Reporter, at: Pick<Lease, 'db' | 'key'>): void {
-  const { request } = report;
-  const { recent } = request.state;
-  const lapse = request.likeliest(request.ownLapses(at));
-  if (lapse === undefined || lapse.isReleased) return;
-  const isEvident =
-    (lapse.next?.isReleased === true || lapse.owners.some(looksRandom)) &&
-    lapse.ending === 'expired' &&
-    recent.isSameProgram(request.sender, lapse.holder) &&
-    !recent.mayBeRetry(request.keyspace.nowMs);
-  // Threads with one constant owner seem to retry, but then no release would be left over.
-  const isLeftOver =
-    lapse.next?.isReleased === true && lapse.doubtUntilMs >= request.keyspace.nowMs;
-  if (isEvident && isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
-  if (isEvident) report.late(lapse, 'release');
-  else report.settled(lapse);
+/** A request may change a lease several times. The first time counts. */
+function withoutRepeats(all: readonly Encounter[]): readonly Encounter[] {
+  if (all.length < 2) return all;
+  const known = new Set<ByteString>();
+  return all.filter(
+    ({ kind, lease }) => known.size < known.add(`${kind} ${lease.db} ${lease.key}`).size,
+  );
 }
 
-/** Some clients compare the owner themselves, so a GET is all that the server sees of a release. */
-function examineRead(report: Reporter, seen: Extract<Observation, { kind: 'read' }>): void {
-  const { request } = report;
-  const { keyspace, state, caller } = request;
-  const { recent } = state;
-  const { db, key, lease } = seen;
-  recent.noteReading(caller, key, { token: lease?.token ?? 0, atMs: keyspace.nowMs });
-  const lapse = request.ownLapses(seen).findLast(({ isReported, isReleased, holder }) => {
-    return !isReported && !isReleased && recent.isSameProgram(request.sender, holder);
-  });
-  if (lapse === undefined) return;
-  // The client may be about to release a later lease of its own.
-  if (lease !== undefined && recent.isSameProgram(request.sender, findAcquirer(lease))) return;
-  const isChecker = lapse.owners.some(looksRandom) && recent.isChecker(request.sender, key);
-  if (isChecker || keyspace.isWatched(db, key)) report.late(lapse, 'check');
+/** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
+function valuesOf(call: Call): readonly ByteString[] {
+  return call.args.slice(isScript(call) ? 4 : 2);
 }
 
-/** Returns how the lease has changed after all, because a request may be partly rolled back. */
-function findNetChange({ keyspace }: ClientRequest, before: Lease): Change | undefined {
-  const lease = keyspace.peek(before.db, before.key);
-  const isHold = lease?.type === 'holders' && before.type === 'string';
-  const after = isHold ? findHold(lease, before.value) : lease;
-  if (after === undefined) return 'release';
-  if (after.token !== before.token) return 'replace';
-  if (after.expiresAtMs === before.expiresAtMs) return undefined;
-  return changeOfExpiry(before, after.expiresAtMs);
+function isScript({ args }: Call): boolean {
+  return /^eval/i.test(args[0] ?? '');
 }

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import type { Client } from './client.ts';
+import { type Client, clientOf } from './client.ts';
 
 export const findingKinds = [
   'lock-taken-away',
@@ -9,6 +9,7 @@ export const findingKinds = [
   'redlock-without-quorum',
   'close-call',
   'outvoted-release',
+  'guard-does-not-fit',
 ] as const;
 
 export type FindingKind = (typeof findingKinds)[number];
@@ -23,23 +24,46 @@ export interface Finding {
   readonly atMs: number;
   /** How late the client was; negative if it was just in time. Orders the findings of a group. */
   readonly lateMs: number;
-  /** Whether two clients relied on the lock at the same time. */
+  /** Whether it is proven that two clients relied on the lock at the same time. */
   readonly isOverlap: boolean;
-  /** Whether the guard withheld the change. */
+  /** Whether the guard blocked the change. */
   readonly isGuarded: boolean;
+  /** Set if a correct program could have sent the same requests. */
+  readonly isPossible?: boolean;
+  /** Set if it proves an earlier finding that was only possible, so that it isn't counted again. */
+  readonly isRepeated?: boolean;
+  /** Set if the guard would have prevented it, on keys that suit the guard. */
+  readonly fitsGuard?: boolean;
   readonly message: ByteString;
+}
+
+export type FindingFields = Pick<Finding, 'kind' | 'db' | 'key' | 'client' | 'atMs'> &
+  Partial<Omit<Finding, 'message'>>;
+
+/** @param sentences the message, after the key; they may be empty */
+export function findingOf(fields: FindingFields, sentences: readonly ByteString[]): Finding {
+  const { key, client, lateMs = 0, isPossible } = fields;
+  const message = messageOf(key, [isPossible ? 'Possible, not proven:' : '', ...sentences]);
+  const rest = { client: clientOf(client), lateMs: Math.round(lateMs), message };
+  return { isOverlap: false, isGuarded: false, ...fields, ...rest };
+}
+
+export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
+  const isLong = key.length > limits.keyPatternBytesMax;
+  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
+  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
 }
 
 /** Reported once in the cluster, by the leader that ran the request, after the commit. */
 export interface DoctorEvent {
   readonly finding: Finding | undefined;
-  /** Set if the guard withheld a change. If it only suspects the client, there is no finding. */
+  /** Set if the guard blocked a change. That isn't always a finding. */
   readonly withheld: Pick<Finding, 'db' | 'key' | 'client'> | undefined;
 }
 
-/** Returns whether two holders overlapped, or a lock was taken away. */
-export function isSerious({ kind, isOverlap, isGuarded }: Finding): boolean {
-  return isOverlap || (kind === 'lock-taken-away' && !isGuarded);
+/** Returns whether it is proven that two holders overlapped, or that a lock was taken away. */
+export function isSerious({ kind, isOverlap, isGuarded, isPossible }: Finding): boolean {
+  return isOverlap || (kind === 'lock-taken-away' && !isGuarded && isPossible !== true);
 }
 
 /** The characters that separate the parts of a key, and the parts that vary between keys. */

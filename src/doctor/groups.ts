@@ -1,9 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { idOfClient } from './client.ts';
 import { type Finding, findingKinds, isSerious, patternOf } from './finding.ts';
 
-/** Findings of the same kind, client and key pattern. */
+/** Findings of the same kind, user, pattern of client names and key pattern. */
 export interface Group {
   readonly count: number;
   readonly overlapCount: number;
@@ -11,10 +10,15 @@ export interface Group {
   readonly firstMs: number;
   readonly lastMs: number;
   readonly worst: Finding;
+  /** Whether its findings have several client names, and several hosts. */
+  readonly hasNames?: boolean;
+  readonly hasHosts?: boolean;
 }
 
 /** The first keys of a group are counted separately, because a user may read only some of them. */
 interface StoredGroup {
+  /** See `sourceOf`. */
+  readonly source: ByteString;
   total: Group;
   readonly byKey: Map<ByteString, Group>;
   keyBytes: number;
@@ -35,7 +39,7 @@ export class Groups {
   add(finding: Finding): void {
     const { key, atMs } = finding;
     const added: Group = {
-      count: 1,
+      count: finding.isRepeated ? 0 : 1,
       overlapCount: Number(finding.isOverlap),
       guardedCount: Number(finding.isGuarded),
       firstMs: atMs,
@@ -44,13 +48,20 @@ export class Groups {
     };
     const id = idOfGroup(finding);
     const known = this.#groups.get(id);
-    const stored = known ?? { total: added, byKey: new Map<ByteString, Group>(), keyBytes: 0 };
+    const first = { ...added, count: 1 };
+    const source = sourceOf(finding);
+    const stored = known ?? {
+      source,
+      total: first,
+      byKey: new Map<ByteString, Group>(),
+      keyBytes: 0,
+    };
     if (known !== undefined) known.total = sumOf(known.total, added);
     const ofKey = stored.byKey.get(key);
     if (ofKey !== undefined) {
       stored.byKey.set(key, sumOf(ofKey, added));
     } else if (stored.keyBytes < limits.findingKeyBytesMax) {
-      stored.byKey.set(key, added);
+      stored.byKey.set(key, first);
       stored.keyBytes += key.length + findingBytes;
     }
     this.#groups.delete(id);
@@ -68,15 +79,22 @@ export class Groups {
     });
   }
 
-  /** Evicts the oldest of the least serious groups, if possible one that hasn't recurred. */
+  /**
+   * Evicts one of the least serious groups: of the program that has the most, so that one bug can't
+   * displace another, and if possible the oldest one that hasn't recurred.
+   */
   #evict(): void {
-    const weightOf = ({ total }: StoredGroup): number =>
-      2 * rankOf(total.worst) + Number(total.count > 1);
-    const [id, { total }] = [...this.#groups].reduce((least, entry) =>
-      weightOf(entry[1]) < weightOf(least[1]) ? entry : least,
-    );
-    this.#groups.delete(id);
-    this.omittedCount += total.count;
+    const counts = new Map<ByteString, number>();
+    for (const { source } of this.#groups.values())
+      counts.set(source, (counts.get(source) ?? 0) + 1);
+    let least: { id: ByteString; count: number; weight: number } | undefined;
+    for (const [id, { source, total }] of this.#groups) {
+      const place = (rankOf(total.worst) + 1) * (this.#countMax + 2) - (counts.get(source) ?? 0);
+      const weight = 2 * place + Number(total.count > 1);
+      if (least === undefined || weight < least.weight) least = { id, count: total.count, weight };
+    }
+    this.#groups.delete(least?.id ?? '');
+    this.omittedCount += least?.count ?? 0;
   }
 }
 
@@ -96,9 +114,13 @@ export function mergeGroups(groups: readonly Group[]): readonly Group[] {
 /** Estimated memory use of a finding, excluding its key. */
 const findingBytes = 512;
 
-function idOfGroup({ kind, client, key }: Finding): ByteString {
-  const pattern = patternOf(key);
-  return `${kind} ${pattern.length} ${pattern} ${idOfClient(client)}`;
+function idOfGroup(finding: Finding): ByteString {
+  return `${sourceOf(finding)} ${patternOf(finding.key)}`;
+}
+
+/** The processes of a program have different hosts, and IDs in their names. No name has a space. */
+function sourceOf({ kind, client }: Finding): ByteString {
+  return `${kind} ${client.user} ${patternOf(client.name)}`;
 }
 
 function sumOf(one: Group, other: Group): Group {
@@ -110,6 +132,8 @@ function sumOf(one: Group, other: Group): Group {
     firstMs: Math.min(one.firstMs, other.firstMs),
     lastMs: Math.max(one.lastMs, other.lastMs),
     worst: order > 0 ? one.worst : other.worst,
+    hasNames: one.hasNames || other.hasNames || one.worst.client.name !== other.worst.client.name,
+    hasHosts: one.hasHosts || other.hasHosts || one.worst.client.host !== other.worst.client.host,
   };
 }
 

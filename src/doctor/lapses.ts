@@ -3,10 +3,10 @@ import { limits } from '../base/limits.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { hashKey } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
-import { type Client, findAcquirer, isSameClient, type Sender } from './client.ts';
+import { findAcquirer, isSameClient, type Sender } from './client.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
-import type { Conflict, LapseUpdate, Victim } from './note.ts';
-import { hasOwner, looksRandom } from './owners.ts';
+import type { Ending, LapseUpdate } from './note.ts';
+import { looksRandom, ownersOf } from './owners.ts';
 
 /** A lease that has ended without a release, so that its holder may still rely on it. */
 export interface Lapse {
@@ -14,49 +14,48 @@ export interface Lapse {
   readonly lease: Lease;
   readonly owners: readonly ByteString[];
   readonly holder: Sender;
-  readonly ending: 'expired' | Victim['ending'];
+  readonly ending: 'expired' | Ending;
   /** The client that ended it, unless it expired. */
-  readonly endedBy: Client | undefined;
-  /** Whether it is known to be a lock, so that requests count even if they name no owner. */
+  readonly endedBy: Sender | undefined;
+  /** Whether a request that names no owner may belong to it. */
   readonly isLock: boolean;
   /** Whether others may have held the lock legitimately at the same time. */
   readonly isShared: boolean;
-  /** Whether its holder has shortened it, and so probably lets it expire on purpose. */
-  readonly isWaived: boolean;
   /** The log time until which it is remembered. */
   readonly untilMs: number;
-  /** Until then, it casts doubt on the release of a later lease of the same client. */
-  readonly doubtUntilMs: number;
-  isReported: boolean;
+  /** How certain the finding about its end is, if there is one. */
+  reported: 'possible' | 'proven' | undefined;
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
   isRetried: boolean;
-  /** Whether its client has been refused the lock since. Only the leader learns of refusals. */
-  wasRefused: boolean;
-  conflict: Conflict | undefined;
-  /** The latest lease that has begun and ended since. */
-  next: (Pick<Lease, 'grant'> & { readonly isReleased: boolean }) | undefined;
+  /** The token of the last later lease that its holder has changed, or tried to. */
+  metToken: number;
 }
 
-export type NewLapse = Pick<
-  Lapse,
-  'lease' | 'owners' | 'ending' | 'endedBy' | 'isLock' | 'isShared' | 'isWaived' | 'isRetried'
->;
+export type NewLapse = Omit<Lapse, 'holder' | 'untilMs' | 'isReleased' | 'metToken'>;
 
-interface KeyLapses {
-  /** The keys of a group share a part of the memory. */
-  readonly group: number;
-  /** Oldest first, of all databases. */
-  readonly lapses: readonly Lapse[];
+/** A lease that has begun and ended since a lapse. */
+export type Successor = Pick<Lease, 'db' | 'token' | 'grant'>;
+
+/** The lapses of one key, in all databases. */
+export interface KeyLapses {
+  /** Oldest first. */
+  readonly all: readonly Lapse[];
+  /** Those of all lapses. Most requests name none of them, and need no look at the lapses. */
+  readonly owners: readonly ByteString[];
   readonly bytes: number;
+  lastEnded: Successor | undefined;
+  lastReleased: Successor | undefined;
 }
-
-const GUARDED = -1;
-
-const NONE: readonly Lapse[] = [];
 
 /** Estimated memory use of a lapse, excluding its key and value. */
 const lapseBytes = 800;
+
+/** Returns the log time until which the holder of an ended lease may be late. */
+export function rememberedUntilMs(lease: Lease): number {
+  const endMs = lease.expiresAtMs;
+  return endMs + Math.max(limits.lapseMsMin, 3 * (endMs - grantedAtMs(lease)));
+}
 
 /**
  * The recent lapses of one partition, in bounded memory.
@@ -66,7 +65,6 @@ const lapseBytes = 800;
  */
 export class Lapses {
   readonly #bytesMax: number;
-  readonly #guards: (key: ByteString) => boolean;
   /** The key with the oldest last lapse comes first. */
   readonly #byKey = new Map<ByteString, KeyLapses>();
   /** 0 for the hashes of keys without lapses. A miss in a large `Map` would take much longer. */
@@ -74,8 +72,7 @@ export class Lapses {
   readonly #rates = new GroupRates();
   #bytes = 0;
 
-  constructor(bytesMax: number, guards: (key: ByteString) => boolean) {
-    this.#guards = guards;
+  constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
     this.#filter = new Uint8Array(2 ** Math.floor(Math.log2(bytesMax / 128)));
   }
@@ -84,139 +81,109 @@ export class Lapses {
     return this.#byKey.size === 0;
   }
 
-  has(key: ByteString): boolean {
-    return this.#find(key) !== undefined;
+  find(key: ByteString): KeyLapses | undefined {
+    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] !== 1) return undefined;
+    return this.#byKey.get(key);
   }
 
-  hasAny(keys: readonly ByteString[]): boolean {
-    for (const key of keys) if (this.has(key)) return true;
-    return false;
+  /** Returns the lapses of a key that are still remembered, oldest first. */
+  of({ db, key }: Pick<Lease, 'db' | 'key'>, nowMs: number): readonly Lapse[] {
+    const all = this.find(key)?.all ?? [];
+    return all.filter(({ lease, untilMs }) => lease.db === db && untilMs >= nowMs);
   }
 
-  /** Returns the lapses of a key in all databases, oldest first. */
-  of(key: ByteString, nowMs: number): readonly Lapse[] {
-    const lapses = this.#find(key) ?? NONE;
-    if (lapses.every(({ untilMs }) => untilMs >= nowMs)) return lapses;
-    const kept = lapses.filter(({ untilMs }) => untilMs >= nowMs);
-    this.#store(key, kept);
-    return kept;
-  }
-
-  /** Returns false if keys like this one expire too often for a further lapse. */
-  hasRoomFor({ key, expiresAtMs }: Lease): boolean {
-    return this.#rates.hasRoom(groupOf(key), expiresAtMs) || this.#guards(key);
+  /** Returns false if keys like this one lapse too often for a further lapse. */
+  hasRoomFor(key: ByteString, nowMs: number): boolean {
+    return this.#rates.hasRoom(groupOf(key), nowMs);
   }
 
   add(added: NewLapse): void {
-    const { lease, owners, ending, endedBy, isLock, isShared, isWaived, isRetried } = added;
-    const { key, token, grant, expiresAtMs: endMs } = lease;
-    const earlier = this.of(key, endMs);
+    const { lease, owners } = added;
+    const { key, expiresAtMs: endMs } = lease;
+    const earlier = this.find(key)?.all ?? [];
     if (earlier.some((each) => isOf(each, lease) && each.lease.expiresAtMs >= endMs)) return;
-    const holder = findAcquirer({ grant });
+    const holder = findAcquirer(lease);
     if (holder === undefined) return;
-    const lengthMs = endMs - grantedAtMs(lease);
-    const cause = earlier.findLast(({ conflict }) => conflict?.token === token);
-    const result = cause?.conflict?.result;
-    const isShortened = ending === 'expired' && result === 'shortened';
     const lapse: Lapse = {
+      ...added,
       lease: owners.length === 0 ? leaseOf({ ...lease, value: '', elements: undefined }) : lease,
-      owners,
       holder,
-      ending: isShortened ? 'taken' : ending,
-      endedBy: isShortened ? cause?.holder : endedBy,
-      isLock,
-      isShared,
-      isWaived,
-      untilMs: endMs + Math.max(limits.lapseMsMin, 3 * lengthMs),
-      // If the guard was wrong about the last release, it would be wrong about each further one.
-      doubtUntilMs:
-        cause !== undefined && result === 'doubted'
-          ? cause.doubtUntilMs
-          : endMs + Math.max(limits.doubtMsMin, 2 * lengthMs),
-      isReported: false,
+      untilMs: rememberedUntilMs(lease),
       isReleased: false,
-      isRetried,
-      wasRefused: false,
-      conflict: undefined,
-      next: undefined,
+      metToken: 0,
     };
-    const kept = earlier.filter((each) => !isOf(each, lease) && !isObsolete(each, lease));
+    const kept = earlier.filter(
+      (each) => !isOf(each, lease) && !each.isReleased && each.untilMs >= endMs,
+    );
     this.#store(key, [...kept.slice(1 - limits.lapsesPerKeyMax), lapse]);
-    if (!this.#guards(key)) this.#rates.count(groupOf(key), endMs);
+    this.#rates.count(groupOf(key), endMs);
     if (this.#bytes > this.#bytesMax) this.#evict(endMs);
   }
 
   /** Records the end of a lease, which concerns the earlier lapses of its key. */
   noteEnd(lease: Lease, isReleased: boolean): void {
+    const known = this.find(lease.key);
+    if (known === undefined) return;
     const { db, key, token, grant } = lease;
-    const lapses = this.#find(key);
-    if (lapses === undefined) return;
-    const next = { grant, isReleased };
-    for (const lapse of lapses) {
-      if (lapse.lease.db !== db || lapse.lease.token >= token) continue;
-      if (isReleased || lapse.next?.isReleased !== true) lapse.next = next;
-      const owner = lapse.owners.find((each) => hasOwner(lease, each));
-      if (lapse.isRetried || owner === undefined) continue;
-      lapse.isRetried = looksRandom(owner) || isSameClient(lapse.holder, findAcquirer(lease));
+    known.lastEnded = { db, token, grant };
+    if (isReleased) known.lastReleased = known.lastEnded;
+    for (const owner of ownersOf(lease)) {
+      if (!known.owners.includes(owner)) continue;
+      const holder = findAcquirer(lease);
+      for (const lapse of known.all) {
+        if (lapse.isRetried || lapse.lease.db !== db || lapse.lease.token >= token) continue;
+        if (!lapse.owners.includes(owner)) continue;
+        lapse.isRetried = looksRandom(owner) || isSameClient(lapse.holder, holder);
+      }
     }
     // This replica expired the lease as a leader, but lost that change.
-    const isVoid = (lapse: Lapse): boolean => lapse.ending === 'expired' && isOf(lapse, lease);
-    if (!isReleased || !lapses.some(isVoid)) return;
-    const kept = lapses.filter((lapse) => !isVoid(lapse));
-    this.#store(key, kept);
+    const last = known.all.at(-1);
+    const isVoid = isReleased && last?.ending === 'expired' && isOf(last, lease);
+    if (isVoid) this.#store(key, known.all.slice(0, -1));
   }
 
-  update(key: ByteString, update: LapseUpdate, isReported: boolean): void {
-    const lapse = this.#find(key)?.find((each) => isOf(each, update));
+  update(key: ByteString, update: LapseUpdate): void {
+    const lapse = this.find(key)?.all.find((each) => isOf(each, update));
     if (lapse === undefined) return;
-    lapse.isReported ||= isReported;
+    if (lapse.reported !== 'proven') lapse.reported = update.reported ?? lapse.reported;
     lapse.isReleased ||= update.isReleased;
-    const { conflict } = update;
-    if (conflict !== undefined && conflict.atMs >= (lapse.conflict?.atMs ?? 0)) {
-      lapse.conflict = conflict;
-    }
-  }
-
-  #find(key: ByteString): readonly Lapse[] | undefined {
-    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] !== 1) return undefined;
-    return this.#byKey.get(key)?.lapses;
+    lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);
   }
 
   #slotOf(key: ByteString): number {
     return hashKey(key, 0) & (this.#filter.length - 1);
   }
 
-  #store(key: ByteString, lapses: readonly Lapse[]): void {
+  #store(key: ByteString, all: readonly Lapse[]): void {
     const known = this.#byKey.get(key);
     this.#byKey.delete(key);
     this.#bytes -= known?.bytes ?? 0;
-    if (lapses.length === 0) return;
-    const bytes = lapses.reduce(
+    if (all.length === 0) return;
+    const bytes = all.reduce(
       (sum, { lease }) => sum + lapseBytes + key.length + 2 * lease.value.length,
       0,
     );
-    this.#byKey.set(key, { group: known?.group ?? this.#groupOf(key), lapses, bytes });
+    const owners = all.flatMap((lapse) => lapse.owners);
+    const { lastEnded, lastReleased } = known ?? {};
+    this.#byKey.set(key, { all, owners, bytes, lastEnded, lastReleased });
     this.#filter[this.#slotOf(key)] = 1;
     this.#bytes += bytes;
   }
 
   /**
-   * Frees at least a quarter of the memory. Guarded keys may keep half of it, and no other group of
-   * keys more than a quarter, so a flood of throttles doesn't displace the lapses of locks.
+   * Frees at least a quarter of the memory. No group of keys keeps more than a quarter, so a flood
+   * of throttles doesn't displace the lapses of locks.
    */
   #evict(nowMs: number): void {
     const quarter = this.#bytesMax / 4;
-    const newestFirst = [...this.#byKey].reverse();
-    const guarded = newestFirst.filter(([, { group }]) => group === GUARDED);
-    const others = newestFirst.filter(([, { group }]) => group !== GUARDED);
     const byGroup = new Map<number, number>();
     this.#bytes = 0;
     this.#filter.fill(0);
-    for (const [key, { group, lapses, bytes }] of [...guarded, ...others]) {
+    for (const [key, { all, bytes }] of [...this.#byKey].reverse()) {
+      const group = groupOf(key);
       const used = byGroup.get(group) ?? 0;
-      const hasRoom = used < (group === GUARDED ? 2 : 1) * quarter;
-      const isOpen = lapses.some(({ untilMs, isReleased }) => untilMs >= nowMs && !isReleased);
-      if (isOpen && hasRoom && this.#bytes + bytes <= 3 * quarter) {
+      const isOpen = all.some(({ untilMs, isReleased }) => untilMs >= nowMs && !isReleased);
+      if (isOpen && used < quarter && this.#bytes + bytes <= 3 * quarter) {
         byGroup.set(group, used + bytes);
         this.#filter[this.#slotOf(key)] = 1;
         this.#bytes += bytes;
@@ -225,24 +192,9 @@ export class Lapses {
       }
     }
   }
-
-  #groupOf(key: ByteString): number {
-    return this.#guards(key) ? GUARDED : groupOf(key);
-  }
-}
-
-/** Returns whether the release that closed the lapse may have come from the next holder. */
-export function isReleasedInDoubt({ isReleased, conflict }: Lapse): boolean {
-  return isReleased && conflict?.result === 'doubted';
 }
 
 /** The readers of a lock share a token. */
 function isOf({ lease }: Lapse, { token, grant }: Pick<LapseUpdate, 'token' | 'grant'>): boolean {
   return lease.token === token && lease.grant === grant;
-}
-
-/** A released lapse only protects the lease that was current at the time from a repetition. */
-function isObsolete(lapse: Lapse, ended: Lease): boolean {
-  if (isReleasedInDoubt(lapse) && lapse.doubtUntilMs >= ended.expiresAtMs) return false;
-  return lapse.isReleased && (lapse.conflict?.token ?? 0) <= ended.token;
 }

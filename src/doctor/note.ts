@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import type { AppliedEffect, PublishEffect } from '../keyspace/effect.ts';
 import type { Client } from './client.ts';
 import { type Finding, findingKinds } from './finding.ts';
+import type { Habits } from './habits.ts';
 
 /*
  * Only the leader sees requests that change nothing, such as a refused release. It passes its
@@ -23,10 +24,15 @@ export interface Note {
   readonly key: ByteString;
   /** The client of the request. */
   readonly client: Client;
+  /** Whether the guard has blocked a change. */
   readonly isWithheld: boolean;
   readonly finding?: Finding | undefined;
   readonly update?: LapseUpdate | undefined;
   readonly victim?: Victim | undefined;
+  /** Corrects the habits of the key's pattern; see `withHandovers`. */
+  readonly handovers?: { readonly kind: keyof Habits; readonly count: number } | undefined;
+  /** The token of a lease that a late holder has shortened, so that its holder isn't to blame. */
+  readonly cutToken?: number | undefined;
 }
 
 /** A request of a late holder. `token` and `grant` identify its lapse. */
@@ -34,17 +40,11 @@ export interface LapseUpdate {
   readonly token: number;
   readonly grant: ByteString;
   readonly isReleased: boolean;
-  readonly conflict?: Conflict | undefined;
+  readonly reported?: Certainty | undefined;
+  readonly metToken?: number | undefined;
 }
 
-/** What a late request did to the current lease, which has this token. */
-export interface Conflict {
-  readonly token: number;
-  /** `doubted`: withheld, although the request may have come from the holder. */
-  readonly result: (typeof results)[number];
-  /** Log time. */
-  readonly atMs: number;
-}
+type Certainty = (typeof certainties)[number];
 
 /** A lease that the request has ended without the knowledge of its holder. */
 export interface Victim {
@@ -53,12 +53,33 @@ export interface Victim {
   readonly owner: ByteString;
   /** Log time. */
   readonly atMs: number;
-  /** `taken` has been reported. `overwritten` is a fault only if the holder still used the lock. */
-  readonly ending: (typeof endings)[number];
+  readonly ending: Ending;
+  readonly reported?: Certainty | undefined;
+  /** The connection of the request. */
+  readonly address?: string | undefined;
 }
 
-const results = ['refused', 'withheld', 'doubted', 'changed', 'shortened'] as const;
-const endings = ['taken', 'overwritten', 'forced'] as const;
+/**
+ * How another client has ended a lease.
+ *
+ *   taken         it was late; `suspected` if that isn't proven
+ *   unowned       it had just been refused the lock
+ *   released      it deleted the key for no known reason, as a worker does after a unique job
+ *   overwritten   it stored another value
+ *   flushed       FLUSHDB or FLUSHALL; `forced`: KFORCE
+ */
+export type Ending = (typeof endings)[number];
+
+const endings = [
+  'taken',
+  'suspected',
+  'unowned',
+  'released',
+  'overwritten',
+  'flushed',
+  'forced',
+] as const;
+const certainties = ['possible', 'proven'] as const;
 
 export function encodeNote(note: Note): ByteString {
   return JSON.stringify(note);
@@ -115,10 +136,21 @@ const hasNoteShape = shape({
       token: number,
       grant: text,
       isReleased: flag,
-      conflict: optional(shape({ token: number, result: oneOf(results), atMs: number })),
+      reported: optional(oneOf(certainties)),
+      metToken: optional(number),
     }),
   ),
   victim: optional(
-    shape({ token: number, grant: text, owner: text, atMs: number, ending: oneOf(endings) }),
+    shape({
+      token: number,
+      grant: text,
+      owner: text,
+      atMs: number,
+      ending: oneOf(endings),
+      reported: optional(oneOf(certainties)),
+      address: optional(text),
+    }),
   ),
+  handovers: optional(shape({ kind: oneOf(['clients', 'connections']), count: number })),
+  cutToken: optional(number),
 });

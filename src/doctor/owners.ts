@@ -31,6 +31,12 @@ export function looksLikeData(value: ByteString): boolean {
   return start !== undefined && (!start.endsWith(':') || /^.:\d+:["{]/.test(value));
 }
 
+/** Returns whether a change has incremented or decremented the value. */
+export function isCount(before: Lease, after: Lease): boolean {
+  if (after.token === before.token || after.expiresAtMs !== before.expiresAtMs) return false;
+  return [before, after].every(({ value }) => /^-?[0-9.]{1,20}$/.test(value));
+}
+
 /**
  * Returns the possible owners of a lease: its value, or the random names in a small collection, as
  * Redisson and Symfony keep them.

@@ -3,8 +3,8 @@ import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
-import { type Client, hasOwnName, idOfClient, isSameClient, type Sender } from './client.ts';
-import { patternOf } from './finding.ts';
+import { type Client, hasOwnName } from './client.ts';
+import { patternIdOf } from './habits.ts';
 
 /** The result of a GET: the token of the lease that it found, or 0. */
 interface Reading {
@@ -13,20 +13,16 @@ interface Reading {
 }
 
 /**
- * `unaware`: its owner was refused the lock, so it doesn't know that it holds it. `waived`: its
- * holder has shortened it instead of releasing it. `no-expiry` and `no-quorum`: it has that finding
- * already. Without a quorum, its owner is unaware too.
+ * `unaware`: its owner was refused the lock, so it doesn't know that it holds it. `shortened`: its
+ * expiry has been moved forward; `cut`: a late holder has done that. `no-expiry` and `no-quorum`:
+ * it has that finding already. Without a quorum, its owner is unaware too.
  */
-export type LeaseMark = 'unaware' | 'waived' | 'no-expiry' | 'no-quorum';
+export type LeaseMark = 'unaware' | 'shortened' | 'cut' | 'no-expiry' | 'no-quorum';
 
 /** A time in which requests may have been delayed or sent again, in log time. */
 export interface Failover {
   readonly fromMs: number;
   readonly untilMs: number;
-}
-
-interface Pool {
-  mergedInto?: Pool;
 }
 
 interface Extension {
@@ -41,9 +37,8 @@ interface Extension {
 export class RecentRequests {
   readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
-  readonly #pools: RecentMap<string, Pool>;
-  /** The log time at which each connection closed. */
-  readonly #closed: RecentMap<string, number>;
+  /** The last key that each process was refused. */
+  readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
   #hasReadings = false;
@@ -56,8 +51,7 @@ export class RecentRequests {
   constructor(countMax: number) {
     this.#countMax = countMax;
     this.#readings = new RecentMap(countMax);
-    this.#pools = new RecentMap(countMax);
-    this.#closed = new RecentMap(countMax);
+    this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
   }
@@ -71,56 +65,32 @@ export class RecentRequests {
   /** Returns whether the client's last GET, a moment ago, found this token. */
   hasRead(reader: Holder, key: ByteString, token: number, nowMs: number): boolean {
     const reading = this.#hasReadings ? this.#readings.find(idOfReading(reader, key)) : undefined;
-    return reading?.token === token && nowMs - reading.atMs <= limits.doubtMsMin;
+    return reading?.token === token && nowMs - reading.atMs <= limits.readingMs;
   }
 
   /** Records that the client compares the owner after GET, before it changes such a lock. */
   noteChecker(client: Client, key: ByteString): void {
-    this.#checkers.set(`${patternOf(key)} ${idOfClient(client)}`, true, 1);
+    this.#checkers.set(idOfChecker(client, key), true, 1);
   }
 
   isChecker(client: Client, key: ByteString): boolean {
-    return this.#checkers.find(`${patternOf(key)} ${idOfClient(client)}`) !== undefined;
+    return this.#checkers.find(idOfChecker(client, key)) !== undefined;
   }
 
-  /** Records that a lease has passed from one connection of a client to another. */
-  notePool(one: string, other: string): void {
-    const pool = this.#findPool(one) ?? {};
-    const otherPool = this.#findPool(other);
-    if (otherPool !== undefined && otherPool !== pool) otherPool.mergedInto = pool;
-    this.#pools.set(one, pool, 1);
-    this.#pools.set(other, pool, 1);
+  noteRefusal(caller: Holder, key: ByteString, atMs: number): void {
+    if (key.length <= limits.lockBytesMax)
+      this.#refusals.set(idOfProcess(caller), { key, atMs }, 1);
   }
 
-  isPooled(address: string): boolean {
-    return this.#pools.find(address) !== undefined;
-  }
-
-  /** Returns whether the addresses are those of one connection, or of one pool. */
-  areRelated(one: string, other: string): boolean {
-    if (one === other) return true;
-    const pool = this.#findPool(one);
-    return pool !== undefined && pool === this.#findPool(other);
-  }
-
-  /** Without names, the programs on a host are one client, so their connections must be related. */
-  isSameProgram(one: Sender, other: Sender | undefined): boolean {
-    if (other === undefined || !isSameClient(one, other)) return false;
-    return hasOwnName(one) || this.areRelated(one.address, other.address);
-  }
-
-  noteClosed(address: string, atMs: number): void {
-    this.#closed.set(address, atMs, 1);
-  }
-
-  /** Returns whether the connection that acquired the lease closed before a later one began. */
-  hasLeft({ address }: Sender, lease: Lease, later: Lease): boolean {
-    const closedAtMs = this.#closed.find(address) ?? -1;
-    return closedAtMs >= grantedAtMs(lease) && closedAtMs <= grantedAtMs(later);
+  wasRefused(caller: Holder, key: ByteString, nowMs: number, withinMs = 1_000): boolean {
+    const refusal = this.#refusals.find(idOfProcess(caller));
+    return refusal?.key === key && nowMs - refusal.atMs <= withinMs;
   }
 
   mark({ token }: { readonly token: number }, mark: LeaseMark): void {
-    this.#marks.set(token, mark, 1);
+    // The log repeats the change that has cut a lease.
+    if (mark !== 'shortened' || this.#marks.find(token) === undefined)
+      this.#marks.set(token, mark, 1);
   }
 
   findMark({ token }: Lease): LeaseMark | undefined {
@@ -174,17 +144,18 @@ export class RecentRequests {
           (grantedAtMs(lease) <= untilMs && fromMs < lease.serverExpiresAtMs)),
     );
   }
+}
 
-  #findPool(address: string): Pool | undefined {
-    const known = this.#pools.find(address);
-    let pool = known;
-    while (pool?.mergedInto !== undefined) pool = pool.mergedInto;
-    if (pool !== undefined && pool !== known) this.#pools.set(address, pool, 1);
-    return pool;
-  }
+function idOfProcess(caller: Holder): ByteString {
+  return hasOwnName(caller)
+    ? caller.name.slice(0, limits.forwardedNameBytesMax)
+    : caller.peerAddress;
 }
 
 function idOfReading(reader: Holder, key: ByteString): ByteString {
-  const name = reader.name.slice(0, limits.forwardedNameBytesMax);
-  return `${hasOwnName(reader) ? name : reader.peerAddress} ${key}`;
+  return `${idOfProcess(reader)} ${key}`;
+}
+
+function idOfChecker({ host, name }: Client, key: ByteString): ByteString {
+  return `${patternIdOf(key)} ${host} ${name}`;
 }

@@ -1,266 +1,253 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { Lease } from '../keyspace/lease.ts';
-import type { Change, Observation } from '../keyspace/lock-watcher.ts';
-import { type Client, clientOf, findAcquirer } from './client.ts';
-import type { ClientRequest } from './client-request.ts';
-import type { Finding, FindingKind } from './finding.ts';
-import type { Withheld } from './guard.ts';
+import type { Change } from '../keyspace/lock-watcher.ts';
+import { clientOf, findAcquirer } from './client.ts';
+import type { Examination } from './examination.ts';
+import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
+import { findHandover, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
-import type { Conflict, Note, Victim } from './note.ts';
-import { hasOwner } from './owners.ts';
+import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
+import { looksLikeData } from './owners.ts';
+import type { Suspicion } from './suspicion.ts';
 import {
   type Action,
   closeCallSentence,
   guardedSentence,
   lateSentence,
-  messageOf,
+  lossSentence,
   noExpirySentence,
   overwriteSentence,
   type RedlockProblem,
   redlockSentence,
-  type Successor,
   successorSentence,
   takenSentence,
 } from './wording.ts';
 
 type Subject = Pick<Lease, 'db' | 'key'>;
 
-type Details = Partial<Pick<Finding, 'client' | 'lateMs' | 'isOverlap' | 'isGuarded'>>;
-
 /** Turns the conclusions about one request into notes. Each lease is reported once. */
 export class Reporter {
-  readonly request: ClientRequest;
-  readonly #observations: readonly (Observation | Withheld)[];
-  readonly #wallMs: () => number;
-  readonly #publish: (note: Note) => void;
-  #dryRunCount = 0;
-  readonly #judgedKeys: ByteString[] = [];
+  readonly #request: Examination;
+  readonly #judgedKeys = new Set<ByteString>();
 
-  constructor(
-    request: ClientRequest,
-    observations: readonly (Observation | Withheld)[],
-    wallMs: () => number,
-    publish: (note: Note) => void,
-  ) {
-    this.request = request;
-    this.#observations = observations;
-    this.#wallMs = wallMs;
-    this.#publish = publish;
+  constructor(request: Examination) {
+    this.#request = request;
   }
 
   /** Returns whether the request has already been attributed to a lapse of the key. */
-  hasJudged({ lease }: Lapse): boolean {
-    return this.#judgedKeys.includes(lease.key);
-  }
-
-  /** Counts a dry run. They run outside the time limit, so a transaction gets only a few. */
-  mayRunDry(): boolean {
-    this.#dryRunCount += 1;
-    return this.#dryRunCount <= limits.dryRunCountMax;
-  }
-
-  /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */
-  hasUsedOwner({ lease: { db, key }, owners }: Lapse): boolean {
-    const changed = this.#observations.find(
-      (seen) => seen.kind === 'change' && seen.lease.db === db && seen.lease.key === key,
-    );
-    const lease = changed?.kind === 'change' ? changed.lease : this.request.keyspace.peek(db, key);
-    return owners.some((owner) => hasOwner(lease, owner));
-  }
-
-  wasRefused({ token }: Lease): boolean {
-    return this.#observations.some((seen) => seen.kind === 'refusal' && seen.lease.token === token);
+  hasJudged(key: ByteString): boolean {
+    return this.#judgedKeys.has(key);
   }
 
   /** The holder of a lapse has sent a request that changed nothing. */
-  late(lapse: Lapse, action: Action): void {
-    const { lease, ending, endedBy } = lapse;
-    const isExcused = lapse.isRetried || this.#mayBeDelayed(lapse);
-    const current = this.request.keyspace.peek(lease.db, lease.key);
-    let finding: Finding | undefined;
-    if (lapse.isReported) {
-      finding = undefined;
-    } else if (ending === 'overwritten' && endedBy !== undefined) {
-      finding = this.#overwriteFinding(lease, endedBy, false);
-    } else if (ending === 'expired' && !isExcused) {
-      finding = this.#lateFinding(lapse, action, current);
-    }
+  late(suspicion: Suspicion, action: Action): void {
+    const { lapse } = suspicion;
+    const { db, key } = lapse.lease;
+    const current = this.#request.keyspace.findStored(db, key);
+    const isExcused = lapse.isRetried || this.#mayBeDelayed(lapse) || lapse.reported !== undefined;
     const isReleased = action === 'release';
-    const conflict = current && this.#conflict(current, 'refused');
-    if (finding !== undefined || isReleased) this.#update(lapse, { finding, isReleased, conflict });
+    const update = { isReleased, metToken: current?.token };
+    if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
+    const isLate = lapse.ending === 'expired' && !isExcused;
+    const finding = isLate ? this.#lateFinding(suspicion, action, current) : undefined;
+    if (finding !== undefined || isReleased) this.#update(lapse, update, { finding });
   }
 
   /** The holder of a lapse has released it, but that is no evidence of a fault. */
   settled(lapse: Lapse): void {
-    this.#update(lapse, { isReleased: true });
+    this.#update(lapse, { isReleased: true }, {});
   }
 
   /** The holder of a lapse has changed the lease of the next holder. */
-  taken(lapse: Lapse, current: Lease, change: Change): void {
-    const { sender, keyspace } = this.request;
+  taken(suspicion: Suspicion, current: Lease, change: Change): void {
+    const { sender, keyspace } = this.#request;
+    const { lapse } = suspicion;
+    // A cache adds serialized values with NX too, so only the victim can show that it was a lock.
+    const isData = looksLikeData(current.value);
+    const isProven = suspicion.isProven && !isData;
+    if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
     const isEnded = change === 'release' || change === 'replace';
-    const isLate = lapse.ending === 'expired' && !this.#mayBeDelayed(lapse);
-    if (isLate && !lapse.isReported && this.request.names(lapse.owners)) {
-      this.#update(lapse, { finding: this.#lateFinding(lapse, change, current) });
-    }
+    const isSilent = isData || (!isEnded && lapse.metToken === current.token && !!lapse.reported);
     const sentences = [
       lateSentence(sender, change, lapse, keyspace.nowMs),
-      takenSentence(change, findAcquirer(current)),
+      takenSentence(change, findAcquirer(current), isProven),
     ];
-    const details = { lateMs: keyspace.nowMs - lapse.lease.expiresAtMs, isOverlap: true };
-    const { conflict } = lapse;
-    const isRepeated =
-      !isEnded && conflict?.token === current.token && conflict.result !== 'refused';
-    this.#update(lapse, {
-      finding: isRepeated
-        ? undefined
-        : this.#finding('lock-taken-away', current, sentences, details),
-      isReleased: isEnded,
-      conflict: this.#conflict(current, change === 'shorten' ? 'shortened' : 'changed'),
-      victim: isEnded ? this.#victim(current, 'taken') : undefined,
-    });
+    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
+    const details = { lateMs, isOverlap: isProven, isPossible: !isProven, fitsGuard: isProven };
+    const finding = isSilent
+      ? undefined
+      : this.#finding('lock-taken-away', current, sentences, details);
+    const reported = isSilent ? undefined : isProven ? 'proven' : 'possible';
+    this.#update(
+      lapse,
+      { isReleased: isEnded, metToken: current.token },
+      {
+        finding,
+        victim: isEnded
+          ? this.#victim(current, isProven ? 'taken' : 'suspected', reported)
+          : undefined,
+        handovers: isProven && change === 'release' ? this.#noHandover(current) : undefined,
+        cutToken: isProven && change === 'shorten' ? current.token : undefined,
+      },
+    );
   }
 
-  withheld({ lease, change, suspicion }: Withheld): void {
+  blocked(suspicion: Suspicion | undefined, lease: Lease, change: Change): void {
+    const { sender } = this.#request;
     if (suspicion === undefined) {
-      const finding = this.#overwriteFinding(lease, this.request.sender, true);
-      return this.#note(lease, { finding, isWithheld: true });
+      const sentences = [overwriteSentence(sender, findAcquirer(lease), true), guardedSentence];
+      const finding = this.#finding('lock-taken-away', lease, sentences, { isGuarded: true });
+      this.#judgedKeys.add(lease.key);
+      return this.#note(lease, { isWithheld: true, ...(change === 'replace' && { finding }) });
     }
-    const { lapse, isCertain } = suspicion;
-    const isRepeated = lapse.isReported && lapse.conflict?.token === lease.token;
-    const isNew = isCertain && !isRepeated && !this.#mayBeDelayed(lapse);
-    this.#update(lapse, {
-      finding: isNew ? this.#lateFinding(lapse, change, lease, true) : undefined,
-      isWithheld: true,
-      isReleased: change === 'release',
-      conflict: this.#conflict(lease, isCertain ? 'withheld' : 'doubted'),
-    });
+    const { lapse } = suspicion;
+    const isRepeated = lapse.reported !== undefined && lapse.metToken === lease.token;
+    const isNew = !isRepeated && !this.#mayBeDelayed(lapse);
+    const isProven = suspicion.isProven && !looksLikeData(lease.value);
+    const finding = isNew ? this.#lateFinding({ lapse, isProven }, change, lease, true) : undefined;
+    const update = { isReleased: change === 'release', metToken: lease.token };
+    this.#update(lapse, update, { finding, isWithheld: true });
   }
 
-  /** The client has released `current` after the guard withheld a release in doubt. */
-  confirmed(lapse: Lapse, current: Lease): void {
-    const { keyspace, state } = this.request;
-    if (lapse.isReported || state.recent.mayBeRetry(keyspace.nowMs)) return;
-    const finding = this.#lateFinding(lapse, 'release', current, true, lapse.conflict?.atMs);
-    this.#update(lapse, { finding });
-  }
-
-  /** The request has replaced the lease of another client with its own. */
+  /** The request has replaced the random owner of another connection with its own. */
   overwritten(lease: Lease): void {
-    const finding = this.#overwriteFinding(lease, this.request.sender, false);
-    this.#note(lease, { finding, victim: this.#victim(lease, 'taken') });
+    const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), false);
+    const finding = this.#finding('lock-taken-away', lease, [sentence], { isPossible: true });
+    this.#note(lease, { finding, victim: this.#victim(lease, 'overwritten', 'possible') });
   }
 
-  victim(lease: Lease, ending: Victim['ending']): void {
-    const victim = this.#victim(lease, ending);
-    if (victim !== undefined) this.#note(lease, { victim });
+  /** The request has ended a lease, which is a fault only if its holder still uses it. */
+  victim(lease: Lease, ending: Ending): void {
+    const { state, keyspace } = this.#request;
+    const victim = this.#victim(lease, ending, undefined);
+    if (victim === undefined || !state.lapses.hasRoomFor(lease.key, keyspace.nowMs)) return;
+    const handovers = ending === 'unowned' ? this.#noHandover(lease) : undefined;
+    this.#note(lease, { victim, handovers });
+  }
+
+  /** The request has filled a cache with NX. */
+  fill(lease: Lease): void {
+    const habits = this.#request.state.habitsOf(lease.key);
+    const count = 2;
+    const addsAll = withHandovers(habits, 'clients', count + 1).clients;
+    if (addsAll === withHandovers(habits, 'clients', count).clients) return;
+    this.#note(lease, { handovers: { kind: 'clients', count } });
   }
 
   closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
-    const sentence = closeCallSentence(this.request.sender, change, times);
+    const sentence = closeCallSentence(this.#request.sender, change, times);
     const finding = this.#finding('close-call', lease, [sentence], { lateMs: -times.leftMs });
     this.#note(lease, { finding });
   }
 
   noExpiry(lease: Lease): void {
+    const { state, sender } = this.#request;
     const client = findAcquirer(lease);
     if (client === undefined) return;
-    this.request.state.recent.mark(lease, 'no-expiry');
-    const sentence = noExpirySentence(client, this.request.sender);
+    state.recent.mark(lease, 'no-expiry');
+    const sentence = noExpirySentence(client, sender);
     this.#note(lease, { finding: this.#finding('no-expiry', lease, [sentence], { client }) });
   }
 
   redlock(lease: Lease, problem: RedlockProblem): void {
-    const { recent } = this.request.state;
+    const { recent } = this.#request.state;
     if (recent.findMark(lease) === 'no-quorum') return;
     recent.mark(lease, 'no-quorum');
     const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
     this.#note(lease, { finding });
   }
 
+  /** Names the client that ended a lease, now that its holder has found it gone. */
+  #reportLoss({ lapse, isProven }: Suspicion, action: Action, current: Lease | undefined): void {
+    const { lease, ending, endedBy, reported } = lapse;
+    if (endedBy === undefined || ending === 'expired' || ending === 'forced') return;
+    if (reported === 'proven' || (!isProven && (reported || looksLikeData(lease.value)))) return;
+    const { keyspace } = this.#request;
+    const isOverlap =
+      isProven && !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
+    const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);
+    const finding = this.#finding('lock-taken-away', lease, [sentence], {
+      client: endedBy,
+      isOverlap,
+      isPossible: !isProven,
+      isRepeated: reported !== undefined,
+      fitsGuard: isProven && (ending === 'suspected' || ending === 'overwritten'),
+    });
+    const kind = findHandover(lapse.holder, endedBy);
+    const wasCounted = isProven && (ending === 'suspected' || ending === 'released');
+    const handovers = wasCounted && kind !== undefined ? { kind, count: -1 } : undefined;
+    this.#update(lapse, { isReleased: false }, { finding, handovers });
+  }
+
   /** Returns whether its holder may have sent the request in time, before a failover. */
   #mayBeDelayed({ ending, lease }: Lapse): boolean {
-    const { state, keyspace } = this.request;
+    const { state, keyspace } = this.#request;
     return ending === 'expired' && state.recent.mayBeRetry(keyspace.nowMs, lease);
+  }
+
+  /** Returns the current lease, or else the latest one that has begun and ended since the lapse. */
+  #findSuccessor({ lease }: Lapse, current: Lease | undefined): Pick<Lease, 'grant'> | undefined {
+    const { lastReleased, lastEnded } = this.#request.state.lapses.find(lease.key) ?? {};
+    const ended = [lastReleased, lastEnded];
+    return current ?? ended.find((each) => each?.db === lease.db && each.token > lease.token);
   }
 
   /** @param current the lease that the request has met */
   #lateFinding(
-    lapse: Lapse,
+    { lapse, isProven }: Suspicion,
     action: Action,
     current: Lease | undefined,
     isGuarded = false,
-    atMs = this.request.keyspace.nowMs,
   ): Finding {
-    const last = current ?? lapse.next;
-    const next: Successor | undefined = last && {
-      holder: findAcquirer(last),
-      isCurrent: last === current,
-    };
+    const { sender, keyspace } = this.#request;
+    const last = this.#findSuccessor(lapse, current);
+    const next = last && { holder: findAcquirer(last), isCurrent: last === current };
     const isExclusive = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
-    const isOverlap = next !== undefined && isExclusive;
+    const isOverlap = isProven && next !== undefined && isExclusive;
     const sentences = [
-      lateSentence(this.request.sender, action, lapse, atMs),
+      lateSentence(sender, action, lapse, keyspace.nowMs),
       successorSentence(next, isOverlap),
       isGuarded ? guardedSentence : '',
     ];
-    const lateMs = atMs - lapse.lease.expiresAtMs;
-    return this.#finding('late-holder', lapse.lease, sentences, { lateMs, isOverlap, isGuarded });
-  }
-
-  #overwriteFinding(lease: Lease, client: Client, isGuarded: boolean): Finding {
-    const sentences = [
-      overwriteSentence(client, findAcquirer(lease), isGuarded),
-      isGuarded ? guardedSentence : '',
-    ];
-    const details = { client, isGuarded, isOverlap: !isGuarded };
-    return this.#finding('lock-taken-away', lease, sentences, details);
+    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
+    const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven };
+    return this.#finding('late-holder', lapse.lease, sentences, details);
   }
 
   #finding(
     kind: FindingKind,
     { db, key }: Subject,
     sentences: readonly ByteString[],
-    { client = this.request.sender, lateMs = 0, isOverlap = false, isGuarded = false }: Details,
+    details: Partial<FindingFields>,
   ): Finding {
-    return {
-      kind,
-      db,
-      key,
-      client: clientOf(client),
-      atMs: Math.floor(this.#wallMs()),
-      lateMs: Math.round(lateMs),
-      isOverlap,
-      isGuarded,
-      message: messageOf(key, sentences),
-    };
+    const { sender, state } = this.#request;
+    return findingOf({ kind, db, key, client: sender, atMs: state.wallMs, ...details }, sentences);
   }
 
-  #conflict({ token }: Lease, result: Conflict['result']): Conflict {
-    return { token, result, atMs: this.request.keyspace.nowMs };
+  /** Takes back the handover that the lock history counts for the release of this lease. */
+  #noHandover(lease: Lease): Note['handovers'] {
+    const kind = findHandover(findAcquirer(lease), this.#request.sender);
+    return kind && { kind, count: -1 };
   }
 
-  #victim({ type, token, grant, value }: Lease, ending: Victim['ending']): Victim | undefined {
+  #victim(lease: Lease, ending: Ending, reported: Victim['reported']): Victim | undefined {
+    const { type, token, grant, value } = lease;
     if (type !== 'string') return undefined;
+    const { keyspace, sender } = this.#request;
     const owner = value.length > limits.lockBytesMax ? '' : value;
-    return { token, grant, owner, atMs: this.request.keyspace.nowMs, ending };
+    return { token, grant, owner, atMs: keyspace.nowMs, ending, reported, address: sender.address };
   }
 
-  #update(
-    lapse: Lapse,
-    fields: Partial<Note> & {
-      readonly isReleased?: boolean;
-      readonly conflict?: Conflict | undefined;
-    },
-  ): void {
-    const { isReleased = false, conflict, ...rest } = fields;
+  #update(lapse: Lapse, fields: Omit<LapseUpdate, 'token' | 'grant'>, note: Partial<Note>): void {
     const { key, token, grant } = lapse.lease;
-    this.#judgedKeys.push(key);
-    this.#note(lapse.lease, { ...rest, update: { token, grant, isReleased, conflict } });
+    const reported = note.finding && (note.finding.isPossible ? 'possible' : 'proven');
+    this.#judgedKeys.add(key);
+    this.#note(lapse.lease, { ...note, update: { token, grant, reported, ...fields } });
   }
 
   #note({ db, key }: Subject, fields: Partial<Note>): void {
-    this.#publish({ db, key, client: clientOf(this.request.sender), isWithheld: false, ...fields });
+    const { state, keyspace, sender } = this.#request;
+    state.publish(keyspace, { db, key, client: clientOf(sender), isWithheld: false, ...fields });
   }
 }

@@ -5,6 +5,7 @@ import { defaultUserName } from '../keyspace/lease.ts';
 import { type Client, hasOwnName, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
+import type { Ending } from './note.ts';
 
 /** What a request did to a lock, or tried to do. */
 export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
@@ -15,7 +16,7 @@ export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-m
 const remedies: Readonly<Record<FindingKind, string>> = {
   'lock-taken-away':
     'Acquire with SET NX, and release or extend only if the value is still your own, in a script ' +
-    'or with IFEQ. Until the client does so, --guard-locks protects these keys.',
+    'or with IFEQ.',
   'late-holder':
     'Give the lease more time than the work can take, or extend it while the work runs. To stop ' +
     "a late holder's writes, check fencing tokens.",
@@ -28,17 +29,16 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
     'library a list of all nodes, or see docs/clients.md#a-lock-that-stays.',
   'close-call': 'Give the lease more time, or extend it earlier.',
+  'guard-does-not-fit':
+    'If the program means to use these keys so, leave them out of the guarded patterns.',
 };
 
-export function remedyOf({ kind }: Pick<Finding, 'kind'>): string {
-  return remedies[kind];
-}
-
-/** Returns the message of a finding: its key, and the sentences that aren't empty. */
-export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
-  const isLong = key.length > limits.keyPatternBytesMax;
-  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
-  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
+export function remedyOf({ kind, isPossible, fitsGuard }: Finding): string {
+  if (isPossible) {
+    return `If clients release these keys for each other on purpose, nothing is wrong. Otherwise: ${remedies[kind]}`;
+  }
+  const guard = ' Until the client does so, --guard-locks protects these keys.';
+  return remedies[kind] + (fitsGuard ? guard : '');
 }
 
 const verbs: Readonly<Record<Action, string>> = {
@@ -71,10 +71,43 @@ export function successorSentence(next: Successor | undefined, isOverlap: boolea
   return `${nameOf(next.holder)} ${held}${isOverlap ? ', so both were working' : ''}.`;
 }
 
-export function takenSentence(action: Action, holder: Client | undefined): string {
+export function takenSentence(
+  action: Action,
+  holder: Client | undefined,
+  isOverlap: boolean,
+): string {
   const verb = action === 'release' || action === 'replace' ? 'ended' : 'changed';
-  return `That ${verb} the lease of ${nameOf(holder)}, so both were working.`;
+  return `That ${verb} the lease of ${nameOf(holder)}${isOverlap ? ', so both were working' : ''}.`;
 }
+
+type Loss = Exclude<Ending, 'forced'>;
+
+const losses: Readonly<Record<Loss, string>> = {
+  taken: 'ended it after its own lease had ended,',
+  suspected: 'ended it after a lease of its own had ended,',
+  unowned: 'released it although it had just been refused the lock,',
+  released: 'released it',
+  overwritten: 'overwrote it without NX',
+  flushed: 'flushed its database',
+};
+
+/** Describes a lease that another client has ended, and the request in which its holder noticed. */
+export function lossSentence(
+  { lease, holder, ending, endedBy }: Lapse & { readonly ending: Loss },
+  action: Action,
+  atMs: number,
+  isOverlap: boolean,
+): string {
+  const later = `${verbs[action]} ${durationOf(atMs - lease.expiresAtMs)} later`;
+  return (
+    `${nameOf(endedBy)} ${losses[ending]} while ${nameOf(holder)} held it. That holder ${later}, ` +
+    `and its lease was gone.${isOverlap ? ' Another had begun, so both were working.' : ''}`
+  );
+}
+
+export const misfitSentence =
+  "the guard doesn't fit keys like this one, and suspects nobody there: clients regularly release " +
+  "or overwrite each other's leases, or count with them.";
 
 export const guardedSentence = 'The guard withheld the change.';
 

@@ -2,8 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
 import { keysOf } from '../commands/command.ts';
-import type { Call } from '../doctor/client-request.ts';
-import type { CommandRunner, Intent } from '../doctor/examination.ts';
+import type { Call, CommandRunner, Intent } from '../doctor/examination.ts';
 import { hasOwner, ownersOf } from '../doctor/owners.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import type { PartitionContext } from './partition-map.ts';
@@ -18,6 +17,10 @@ export class DryRun implements CommandRunner {
 
   constructor(context: PartitionContext) {
     this.#context = context;
+  }
+
+  nameOf({ args }: Call): string {
+    return this.#context.commands.find(args)?.name ?? '';
   }
 
   keysOf({ args }: Call): readonly ByteString[] {

@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { TrialOver } from '../base/meter.ts';
-import { type CommandTable, keysOf } from '../commands/command.ts';
+import type { CommandTable } from '../commands/command.ts';
 import {
   type Caller,
   isRefused,
@@ -53,8 +53,6 @@ export interface ExecutionOptions {
   /** Starts the node's turn if none is open, and updates the time in every partition. */
   readonly beginTurn: () => void;
 }
-
-const NO_KEYS: readonly ByteString[] = [];
 
 const TOO_LARGE = error(
   `ERR the transaction would write more than ${limits.transactionEffectBytesMax} bytes; ` +
@@ -148,6 +146,7 @@ export class Execution {
     const beganMicros = turn.begin();
     const { effectCount, effectBytes } = keyspace;
     this.#hasRoom = hasRoom;
+    keyspace.forgetEncounters();
     const reply = this.#runWork(context, request);
     this.#hasRoom = true;
     const micros = Math.round(turn.readClock() - beganMicros);
@@ -181,13 +180,11 @@ export class Execution {
         if (command === undefined) return unknownHere(work.args);
         const { effectCount } = context.keyspace;
         this.#enter(context, request, work, false);
-        context.doctor.begin(context.keyspace, work);
         const reply = this.#execute(context, request, command, work.args);
         if (reply === undefined) return undefined;
         const ran = { commandName: command.name, args: work.args, reply, effectCount };
         const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
-        const keys = context.doctor.lapses.isEmpty ? NO_KEYS : keysOf(command, work.args);
-        context.doctor.end(this.#dryRunOf(context), keys, redlock);
+        context.doctor.examine(context.keyspace, work, this.#dryRunOf(context), redlock);
         return reply;
       }
       case 'transaction': {
@@ -333,7 +330,6 @@ export class Execution {
     const counts = this.#counts(request, rollback?.refusal ?? reply);
     if (counts && rollback === undefined) return reply;
     keyspace.rollback(savepoint);
-    context.doctor.cancel();
     if (rollback !== undefined && command.group === 'scripting' && command.runs === 'keys') {
       this.#server.observer.rolledBack(context.caller, rollback);
     }
@@ -351,7 +347,6 @@ export class Execution {
   ): Reply | undefined {
     const keyspaces = [context.keyspace, this.#meta.keyspace];
     const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
-    context.doctor.begin(context.keyspace, work);
     this.#begin(request);
     let reply: Reply | undefined;
     try {
@@ -363,10 +358,9 @@ export class Execution {
     this.#meta.leave();
     const counted = this.#counts(request, reply) ? reply : undefined;
     if (counted?.kind === 'array') {
-      context.doctor.end(this.#dryRunOf(context));
+      context.doctor.examine(context.keyspace, work, this.#dryRunOf(context));
       return counted;
     }
-    context.doctor.cancel();
     for (const { keyspace, point } of savepoints) keyspace.rollback(point);
     if (counted?.kind === 'error') {
       const rollback = { limit: transactionLimits.get(counted) ?? 'time', refusal: counted };

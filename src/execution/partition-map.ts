@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
+import { timing } from '../base/timing.ts';
 import { type Command, type CommandTable, keysOf } from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort } from '../commands/context.ts';
 import type { Doctor } from '../doctor/doctor.ts';
@@ -23,7 +24,7 @@ export interface ContextOptions {
   readonly commands: CommandTable;
   /** The wall clock in ms since 1970 at the time of the turn. */
   readonly wallMs: () => number;
-  readonly cluster: Pick<PeerPort, 'protocolVersion'>;
+  readonly cluster: Pick<PeerPort, 'protocolVersion' | 'isReachable'>;
 }
 
 /**
@@ -37,6 +38,8 @@ export class PartitionMap {
   readonly meta: PartitionContext;
   /** The data partitions, in the order of their slots. */
   readonly data: readonly PartitionContext[];
+  readonly #cluster: ContextOptions['cluster'];
+  #unreachableCount = 0;
 
   constructor(partitions: readonly Partition[], options: ContextOptions) {
     const [meta] = partitions;
@@ -47,6 +50,23 @@ export class PartitionMap {
     });
     this.meta = this.get(0);
     this.data = this.all.slice(1);
+    this.#cluster = options.cluster;
+  }
+
+  tick(): void {
+    const { voters } = this.meta.partition.raft.configuration;
+    const unreachableCount = voters.filter((id) => !this.#cluster.isReachable(nodeOf(id))).length;
+    if (unreachableCount !== this.#unreachableCount) this.noteFailover();
+    this.#unreachableCount = unreachableCount;
+  }
+
+  /** The clients of a failed node send their requests again, perhaps after their leases. */
+  noteFailover(): void {
+    for (const { partition, doctor, keyspace } of this.data) {
+      const untilMs = keyspace.nowMs;
+      const fromMs = untilMs - timing.expiryDelayMsMax;
+      if (partition.ready) doctor.recent.noteFailover({ fromMs, untilMs });
+    }
   }
 
   get(id: number): PartitionContext {
@@ -111,10 +131,15 @@ export class PartitionContext implements KeyContext {
     this.#wallMs = wallMs;
     this.#cluster = cluster;
     partition.doctor.start(server);
+    partition.guard.server = server;
   }
 
   get doctor(): Doctor {
     return this.partition.doctor;
+  }
+
+  get guard(): KeyContext['guard'] {
+    return this.within === 'dry-run' ? undefined : this.partition.guard;
   }
 
   /** An installed snapshot replaces the keyspace. */

@@ -14,7 +14,7 @@ import {
 import { KeyCounts } from './key-counts.ts';
 import type { KeyspaceCaller, Lease, Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
-import type { LockWatcher } from './lock-watcher.ts';
+import type { Encounter, LockWatcher } from './lock-watcher.ts';
 import { Overlay } from './overlay.ts';
 import type { GrowthLimit } from './reserve.ts';
 import { Watches } from './watches.ts';
@@ -48,6 +48,7 @@ export interface KeyMask {
 /** A point in the current turn to which `rollback` returns. */
 export type Savepoint = Pick<EffectRecorder, 'effectCount' | 'effectBytes' | 'lastToken'> & {
   readonly grownBytes: number;
+  readonly encounterCount: number;
 };
 
 interface PendingEntry {
@@ -79,6 +80,7 @@ export abstract class EffectRecorder {
   protected readonly missedKeys: ByteString[] = [];
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
+  readonly #encounters: Encounter[] = [];
   #pending: PendingEntry[] = [];
   #effectBytes = 0;
   #pendingBytes = 0;
@@ -112,13 +114,40 @@ export abstract class EffectRecorder {
     if (this.missedKeys.length > 0) this.missedKeys.length = 0;
   }
 
+  /** The first leases that the current request has changed or was refused, for its observers. */
+  get encounters(): readonly Encounter[] {
+    return this.#encounters;
+  }
+
+  /** Called before each request. */
+  forgetEncounters(): void {
+    if (this.#encounters.length > 0) this.#encounters.length = 0;
+  }
+
+  noteEncounter(encounter: Encounter): void {
+    if (this.#encounters.length < limits.observationCountMax) this.#encounters.push(encounter);
+  }
+
+  /** Runs a command for which these keys appear free. It must not store a value in them. */
+  without<Result>(keys: ReadonlySet<ByteString>, run: () => Result): Result {
+    const outer = this.mask;
+    const mask: KeyMask = {
+      show: (db, key, lease) =>
+        keys.has(key) ? undefined : outer ? outer.show(db, key, lease) : lease,
+      takes: (effect) => outer?.takes(effect) === true,
+      grantIdOf: (key, value, id) => outer?.grantIdOf(key, value, id) ?? id,
+    };
+    return this.withMask(mask, run);
+  }
+
   /** Runs a request that sees the keys through a mask. */
   withMask<Result>(mask: KeyMask, run: () => Result): Result {
+    const outer = this.mask;
     this.mask = mask;
     try {
       return run();
     } finally {
-      this.mask = undefined;
+      this.mask = outer;
     }
   }
 
@@ -204,6 +233,7 @@ export abstract class EffectRecorder {
       effectBytes: this.#effectBytes,
       grownBytes: this.#grownBytes,
       lastToken: this.#lastToken,
+      encounterCount: this.#encounters.length,
     };
   }
 
@@ -218,6 +248,7 @@ export abstract class EffectRecorder {
       if (isCounted) this.counts.expiredCount -= 1;
     }
     this.#effects.length = savepoint.effectCount;
+    this.#encounters.length = Math.min(this.#encounters.length, savepoint.encounterCount);
     if (this.#recordedAuthor !== undefined) {
       this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
     }
@@ -288,27 +319,30 @@ export abstract class EffectRecorder {
     this.watches.touchAll();
   }
 
-  /** @param held whether the key has a lease before the effect */
-  protected add(effect: AppliedKeyEffect, held: boolean): void {
+  /** @param before the key's lease before the effect */
+  protected add(effect: AppliedKeyEffect, before: Lease | undefined): void {
     if (this.mask?.takes(effect) === true) return this.#dropCause();
     if (effect.kind === 'put' && effect.minted) this.#lastToken = effect.lease.token;
     const { db, key } = keyOf(effect);
-    this.#noteChange(db, key);
+    this.#noteChange(db, key, effect.kind === 'expire' ? undefined : before);
     this.push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
-    this.overlay.set(db, key, effect, held);
+    this.overlay.set(db, key, effect, before !== undefined);
   }
 
-  protected addUpdate({ resolved, edit, grownBytes }: UpdateEffects, held: boolean): void {
-    if (edit === undefined) return this.add(resolved, held);
+  protected addUpdate(
+    { resolved, edit, grownBytes }: UpdateEffects,
+    before: Lease | undefined,
+  ): void {
+    if (edit === undefined) return this.add(resolved, before);
     if (this.mask?.takes(resolved) === true) return this.#dropCause();
     const { db, key, token } = resolved.lease;
     if (resolved.kind === 'put' && resolved.minted) this.#lastToken = token;
-    this.#noteChange(db, key);
+    this.#noteChange(db, key, before);
     this.push(edit, key.length + bytesOfEdits(edit.edits));
     this.#grownBytes += grownBytes;
     const uncommittedBytes = this.#pendingBytes + this.#effectBytes;
     if (uncommittedBytes <= limits.keptEditBytesMax) edit.keepResolved(resolved);
-    this.overlay.setEdit(edit, resolved, held);
+    this.overlay.setEdit(edit, resolved, before !== undefined);
   }
 
   /** Records an effect that changes nothing in the overlay. */
@@ -333,7 +367,12 @@ export abstract class EffectRecorder {
   }
 
   /** Precedes the effect that changes a key. */
-  #noteChange(db: number, key: ByteString): void {
+  #noteChange(db: number, key: ByteString, before: Lease | undefined): void {
+    if (before !== undefined && this.#caller !== undefined && !this.committed.isHidden(db)) {
+      const last = this.#encounters.at(-1);
+      const isRepeated = last?.kind === 'change' && last.lease.key === key && last.lease.db === db;
+      if (!isRepeated) this.noteEncounter({ kind: 'change', lease: before });
+    }
     const author = this.#caller?.author ?? '';
     if (author !== (this.#recordedAuthor ?? '')) {
       this.addWithoutChange({ kind: 'author', author }, author.length);

@@ -15,7 +15,6 @@ import {
   GrantCache,
   grantAfterUse,
   hasImpliedExpiry,
-  isClaimed,
   isGrantOf,
   isGrantTo,
   markImpliedExpiry,
@@ -40,13 +39,11 @@ import {
   isCollection,
   type Lease,
   leaseOf,
-  leaseOfHold,
   leaseWithTerms,
   NEVER,
   type Token,
   tokenOf,
 } from './lease.ts';
-import { type Change, changeOfExpiry, type SetCondition } from './lock-watcher.ts';
 import type { ScanRequest, ScanStep } from './overlay.ts';
 import { isInternalRecord, reserveUseOf } from './reserve.ts';
 
@@ -71,6 +68,8 @@ export class Keyspace extends EffectRecorder {
    * has.
    */
   renew: ((keyspace: Keyspace, record: Lease) => boolean) | undefined;
+  /** Set by the partition. Called when the leader has expired a client's lease, before the commit. */
+  onExpiry: ((keyspace: Keyspace, lease: Lease) => void) | undefined;
 
   constructor(committed: CommittedState, options: KeyspaceOptions) {
     super(committed, options);
@@ -126,59 +125,47 @@ export class Keyspace extends EffectRecorder {
     const keyspace = new Keyspace(committed, options);
     keyspace.watcher = this.watcher;
     keyspace.renew = this.renew;
+    keyspace.onExpiry = this.onExpiry;
     return keyspace;
   }
 
   /** Counts a request for a lock that is refused at once because the lock has this lease. */
   countRefusal(lease: Lease): void {
     this.history.counts.refusalCount += 1;
-    this.watcher?.observe({ kind: 'refusal', lease });
-  }
-
-  /**
-   * Returns whether the guard withholds the deletion of the key, or its new expiry. The command
-   * must then reply as if the key didn't exist. Commands that ignore the owner call this first.
-   */
-  isWithheld(db: number, key: ByteString, expiresAtMs?: number): boolean {
-    if (this.watcher?.isGuarding !== true) return false;
-    const lease = this.peek(db, key);
-    if (lease === undefined) return false;
-    const change = expiresAtMs === undefined ? 'release' : changeOfExpiry(lease, expiresAtMs);
-    return this.watcher.withholds(lease, change);
-  }
-
-  /** Returns whether the guard refuses to store the value, because another owner holds the key. */
-  refusesSet(db: number, key: ByteString, value: ByteString, condition: SetCondition): boolean {
-    if (this.watcher?.isGuarding !== true) return false;
-    const lease = this.peek(db, key);
-    return lease !== undefined && this.watcher.refusesSet(lease, value, condition);
+    this.noteEncounter({ kind: 'refusal', lease });
   }
 
   /** Gives a key another lease, or none, for a request that is then rolled back. */
   stage(db: number, key: ByteString, lease: Lease | undefined): void {
-    const held = this.peek(db, key) !== undefined;
-    if (lease !== undefined) this.add({ kind: 'put', lease, minted: false }, held);
-    else if (held) this.add({ kind: 'delete', db, key }, true);
+    const before = this.peek(db, key);
+    if (lease !== undefined) this.add({ kind: 'put', lease, minted: false }, before);
+    else if (before !== undefined) this.add({ kind: 'delete', db, key }, before);
   }
 
   /** Stores a record of the server itself in a hidden database. A new one uses up a token. */
   putInternal(db: number, key: ByteString, value: ByteString, dueMs: number): void {
-    const kept = this.overlay.find(db, key)?.token;
+    const before = this.overlay.find(db, key);
     const lease = leaseOf({
       db,
       key,
       type: 'string',
       value,
-      token: kept ?? tokenOf(this.lastToken + 1),
+      token: before?.token ?? tokenOf(this.lastToken + 1),
       expiresAtMs: dueMs,
       serverExpiresAtMs: dueMs,
       grant: '',
     });
-    this.add({ kind: 'put', lease, minted: kept === undefined }, kept !== undefined);
+    this.add({ kind: 'put', lease, minted: before === undefined }, before);
   }
 
   deleteInternal(db: number, key: ByteString): void {
-    if (this.overlay.find(db, key) !== undefined) this.add({ kind: 'delete', db, key }, true);
+    const before = this.overlay.find(db, key);
+    if (before !== undefined) this.add({ kind: 'delete', db, key }, before);
+  }
+
+  /** Returns the key's lease even if it is due, and changes nothing. Ignores the mask. */
+  findStored(db: number, key: ByteString): Lease | undefined {
+    return this.overlay.find(db, key);
   }
 
   /** Returns whether an earlier attempt of the current request created the lease. */
@@ -243,7 +230,7 @@ export class Keyspace extends EffectRecorder {
     // `max-ttl` is for forgotten locks. The tokens of KFENCE must not expire.
     const isHidden = expiresAtMs === NEVER && this.committed.isHidden(db);
     const expiry = isHidden ? WITHOUT_EXPIRY : this.#expiryAt(expiresAtMs);
-    return this.#put(db, key, value, expiry, this.missedKeys.includes(key) ? claimId : '');
+    return this.#put(db, key, value, expiry, this.#idAfterMiss(key));
   }
 
   /** Records that a script has found the key free. If it then sets the key, that is a `claim`. */
@@ -253,8 +240,7 @@ export class Keyspace extends EffectRecorder {
 
   /** Like `put`, for a request that acquires a lock only if it is free. */
   claim(db: number, key: ByteString, owner: ByteString, expiresAtMs: number): Lease {
-    const isFill = this.watcher?.isCacheFill(key) === true;
-    return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), isFill ? '' : claimId);
+    return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), claimId);
   }
 
   /** Stores the state of a rate limit. If `max-ttl` applied, clients could exceed the limit. */
@@ -270,9 +256,6 @@ export class Keyspace extends EffectRecorder {
    */
   putKeepingExpiry(db: number, key: ByteString, value: ByteString, isCounter = false): Lease {
     const lease = this.find(db, key);
-    if (isCounter && lease !== undefined && isClaimed(lease)) {
-      this.watcher?.observe({ kind: 'count', lease });
-    }
     return this.#put(db, key, value, this.#expiry.keep(lease, this.#nowMs, isCounter));
   }
 
@@ -285,18 +268,23 @@ export class Keyspace extends EffectRecorder {
    */
   putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): void {
     const replaced = source === undefined ? this.find(db, key) : undefined;
-    const held = source !== undefined || replaced !== undefined;
     // The additions of the script or transaction that got the token are one acquisition.
     const isJoined = draft.addsOwner && source !== undefined && source.token <= this.savedToken;
     const minted = source === undefined || draft.removesOwner || isJoined;
     const token = minted ? tokenOf(this.lastToken + 1) : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
-    const grant = markImpliedExpiry(source?.grant ?? this.#newGrant(), expiry.isImplied);
+    const grant = markImpliedExpiry(
+      source?.grant ?? this.#newGrant(this.#idAfterMiss(key)),
+      expiry.isImplied,
+    );
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
     const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
     if (replaced !== undefined) this.#noteActor(replaced);
-    this.addUpdate(effectsOfDraft(draft, { lease, source, minted, isExtension: false }), held);
+    this.addUpdate(
+      effectsOfDraft(draft, { lease, source, minted, isExtension: false }),
+      source ?? replaced,
+    );
   }
 
   /**
@@ -337,7 +325,7 @@ export class Keyspace extends EffectRecorder {
     });
     const lease = leaseOfHolders({ db, key, token }, mode, holders);
     const update = { lease, source, minted: !isReader, isExtension: false };
-    this.addUpdate(effectsOfDraft(holders, update), source !== undefined);
+    this.addUpdate(effectsOfDraft(holders, update), source);
     return token;
   }
 
@@ -350,8 +338,6 @@ export class Keyspace extends EffectRecorder {
     const holders = collectionOf(lease).draft();
     setHold(holders, owner, { token, ...this.#moveExpiry(hold, expiresAtMs) });
     this.#noteActor(hold);
-    const own = leaseOfHold(lease, owner, hold);
-    this.#observe(own, changeOfExpiry(own, expiresAtMs), expiresAtMs);
     this.#putHolders(lease, holders, true);
     return token;
   }
@@ -362,8 +348,7 @@ export class Keyspace extends EffectRecorder {
     const hold = lease && findHold(lease, owner);
     if (lease === undefined || hold === undefined) return;
     this.#noteActor(hold);
-    this.#observe(hold === lease ? lease : leaseOfHold(lease, owner, hold), 'release');
-    if (holderCountOf(lease) === 1) return this.add({ kind: 'delete', db, key }, true);
+    if (holderCountOf(lease) === 1) return this.add({ kind: 'delete', db, key }, lease);
     const holders = collectionOf(lease).draft();
     holders.delete(owner);
     this.#putHolders(lease, holders, false);
@@ -381,23 +366,16 @@ export class Keyspace extends EffectRecorder {
     if (replaced !== undefined) this.#noteActor(replaced);
     const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
     const lease = leaseOf({ ...source, key, token: tokenOf(this.lastToken + 1), grant });
-    this.addUpdate(
-      effectsOfLease({ lease, source, minted: true, isExtension: false }),
-      replaced !== undefined,
-    );
+    this.addUpdate(effectsOfLease({ lease, source, minted: true, isExtension: false }), replaced);
     if (source.elements !== undefined) this.delete(db, source.key);
   }
 
   /** Deletes the key and returns whether it existed. */
   delete(db: number, key: ByteString): boolean {
     const lease = this.find(db, key);
-    if (lease === undefined) {
-      this.watcher?.observe({ kind: 'miss', db, key });
-      return false;
-    }
+    if (lease === undefined) return false;
     this.#noteActor(lease);
-    this.#observe(lease, 'release');
-    this.add({ kind: 'delete', db, key }, true);
+    this.add({ kind: 'delete', db, key }, lease);
     return true;
   }
 
@@ -430,11 +408,9 @@ export class Keyspace extends EffectRecorder {
   }
 
   /**
-   * Records that the client of the current command forces the release of the lease with its next
-   * change, and why.
+   * Records that the client of the current command forces a release with its next change, and why.
    */
-  force(lease: Lease, reason: ByteString): void {
-    this.watcher?.observe({ kind: 'force', lease });
+  force(reason: ByteString): void {
     assert(this.caller !== undefined, 'only a command forces a release');
     const { name } = this.caller;
     const peerAddress = addressWithUser(this.caller);
@@ -544,10 +520,9 @@ export class Keyspace extends EffectRecorder {
   #setTerms(lease: Lease, terms: Omit<Hold, 'token'>): Lease {
     const moved = leaseWithTerms(lease, terms);
     this.#noteActor(lease);
-    this.#observe(lease, changeOfExpiry(lease, moved.expiresAtMs), moved.expiresAtMs);
     this.addUpdate(
       effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),
-      true,
+      lease,
     );
     return moved;
   }
@@ -560,13 +535,11 @@ export class Keyspace extends EffectRecorder {
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
       const grant = this.#newGrant(this.mask?.grantIdOf(key, value, defaultId) ?? defaultId);
-      if (source !== undefined) this.#observe(source, 'replace');
       return this.#grant(fields, source, isImplied ? markImpliedExpiry(grant, true) : grant);
     }
-    this.#observe(source, changeOfExpiry(source, expiresAtMs), expiresAtMs);
     const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
     const lease = leaseWithTerms(source, { expiresAtMs, serverExpiresAtMs, grant });
-    this.add({ kind: 'set-expiry', lease }, true);
+    this.add({ kind: 'set-expiry', lease }, source);
     return lease;
   }
 
@@ -582,13 +555,13 @@ export class Keyspace extends EffectRecorder {
   ): Lease {
     const token = tokenOf(this.lastToken + 1);
     const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
-    this.add({ kind: 'put', lease, minted: true }, replaced !== undefined);
+    this.add({ kind: 'put', lease, minted: true }, replaced);
     return lease;
   }
 
   #putHolders(source: Lease, holders: Draft, isExtension: boolean): void {
     const lease = leaseOfHolders(source, modeOf(source), holders);
-    this.addUpdate(effectsOfDraft(holders, { lease, source, minted: false, isExtension }), true);
+    this.addUpdate(effectsOfDraft(holders, { lease, source, minted: false, isExtension }), source);
   }
 
   /**
@@ -612,8 +585,8 @@ export class Keyspace extends EffectRecorder {
     if (hasExpired(lease, this.#horizonMs)) {
       if (!isInternal) this.counts.expiredCount += 1;
       const isOrdinary = lease.type !== 'holders' && !this.committed.isHidden(db);
-      if (isOrdinary) this.watcher?.leaseExpired(lease);
-      this.add({ kind: 'expire', db, key, token }, true);
+      this.add({ kind: 'expire', db, key, token }, lease);
+      if (isOrdinary) this.onExpiry?.(this, lease);
       return undefined;
     }
     this.#putHolders(lease, withoutExpired(lease, this.#horizonMs), false);
@@ -632,9 +605,8 @@ export class Keyspace extends EffectRecorder {
     );
   }
 
-  #observe(lease: Lease, change: Change, expiresAtMs: number = NEVER): void {
-    if (this.committed.isHidden(lease.db)) return;
-    this.watcher?.observe({ kind: 'change', lease, change, expiresAtMs });
+  #idAfterMiss(key: ByteString): ByteString {
+    return this.missedKeys.includes(key) ? claimId : '';
   }
 
   /** Returns the new expiry of a lease or hold that its owner has just used; see `setExpiry`. */

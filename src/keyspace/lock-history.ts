@@ -130,6 +130,7 @@ export class LockHistory {
   ): Lease | undefined {
     this.#watcher = watcher;
     if (effect.kind === 'flush' && !committed.isHidden(effect.db)) {
+      watcher?.flushing(committed, effect.db, atMs, this.#cause);
       this.#addFlush(effect.db, committed.size(effect.db), atMs, isOwn);
     }
     const previous = committed.apply(effect, atMs);
@@ -171,12 +172,13 @@ export class LockHistory {
       const { key } = previous;
       if (next === undefined || !isKept) {
         this.#push(key, holdOf(previous), endOf(effect), atMs);
-        this.#watcher?.leaseEnded(previous, endOf(effect), false);
+        this.#tellWatcher(previous, next, endOf(effect), false);
         const isOwnRelease = effect.kind === 'delete' && this.#cause === undefined;
         const nodeId = isOwnRelease ? nodeOfGrant(previous) : 0;
         if (nodeId !== 0) this.releases.add(previous, nodeId, atMs);
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
+        this.#tellWatcher(previous, next, 'extended', false);
       }
     }
     this.#cause = undefined;
@@ -255,13 +257,22 @@ export class LockHistory {
         this.#push(key, { ...hold, db }, kind, atMs);
         if (owner === undefined) continue;
         const isShared = previous?.type === 'holders';
-        this.#watcher?.leaseEnded(leaseOfHold({ db, key }, owner, hold), kind, isShared);
+        this.#tellWatcher(leaseOfHold({ db, key }, owner, hold), undefined, kind, isShared);
       } else if (kept.expiresAtMs !== hold.expiresAtMs) {
         this.#push(key, { ...hold, db }, 'extended', atMs);
       }
       left.delete(owner);
     }
     for (const hold of left.values()) this.#push(key, { ...hold, db }, 'granted', atMs);
+  }
+
+  #tellWatcher(
+    lease: Lease,
+    next: Lease | undefined,
+    kind: LockEvent['kind'],
+    isShared: boolean,
+  ): void {
+    this.#watcher?.leaseChanged({ lease, next, kind, cause: this.#cause, isShared });
   }
 
   #push(key: ByteString, hold: RecordedHold, change: LockEvent['kind'], atMs: number): void {

@@ -2,6 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
+import { Guard } from '../commands/locks/guard.ts';
+import { renewKeyRecord } from '../commands/locks/guard-record.ts';
 import { renewRecord } from '../commands/locks/vote-record.ts';
 import { Doctor } from '../doctor/doctor.ts';
 import { isNote } from '../doctor/note.ts';
@@ -99,6 +101,7 @@ export class Partition {
   readonly id: number;
   readonly raft: Raft;
   readonly doctor: Doctor;
+  readonly guard: Guard;
   /** Running totals since the start. */
   readonly counts = {
     /** How often this replica became the leader. */
@@ -174,8 +177,8 @@ export class Partition {
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.doctor = new Doctor(options.partitionCount);
-    if (!isInternal) this.#keyspace.watcher = this.doctor;
-    this.#keyspace.renew = (keyspace, record) => renewRecord(keyspace, record, this.doctor);
+    this.guard = new Guard(this.doctor, options.partitionCount);
+    if (!isInternal) this.#watchLocks();
     this.#lostToken = options.lostToken;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;
@@ -455,6 +458,17 @@ export class Partition {
     this.#failed = true;
     this.#ready = false;
     this.#held.fail(reason);
+  }
+
+  #watchLocks(): void {
+    const { doctor, guard } = this;
+    this.#keyspace.watcher = doctor;
+    this.#keyspace.renew = (keyspace, record) =>
+      renewRecord(keyspace, record, doctor) || renewKeyRecord(keyspace, record);
+    this.#keyspace.onExpiry = (keyspace, lease) => {
+      doctor.leaseExpired(lease);
+      guard.leaseExpired(keyspace, lease);
+    };
   }
 
   /**

@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { timing } from '../base/timing.ts';
 import { type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
 import type { QueuedCommand, ServerPort, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
@@ -28,7 +27,6 @@ import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import { uncertain } from '../partition/waiter.ts';
-import { nodeOf } from '../raft/types.ts';
 import { type ErrorReply, error, NONE, OK, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { ClientWaits } from './client-waits.ts';
@@ -84,7 +82,6 @@ export class Router {
   #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
-  #unreachableCount = 0;
 
   constructor(options: RouterOptions) {
     const { server, turn, cluster = NO_PEERS } = options;
@@ -256,7 +253,6 @@ export class Router {
     this.waits.disconnect(client.share);
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);
-    if (this.#options.server.guardedLocks !== undefined) this.#reportClosed(client);
   }
 
   /** Runs a command of the node itself on the leader of partition 0. */
@@ -299,7 +295,7 @@ export class Router {
   /** Called when the link to a node breaks. Requests and replies in flight may be lost. */
   linkDown(nodeId: number): void {
     this.#receiver.linkDown(nodeId);
-    this.#noteFailover();
+    this.#partitions.noteFailover();
     this.#noteGap(nodeId, Number.POSITIVE_INFINITY);
   }
 
@@ -355,29 +351,7 @@ export class Router {
     for (const queue of this.#queues) queue.tick();
     this.#receiver.tick();
     this.#execution.tick();
-    const { voters } = this.#partitions.meta.partition.raft.configuration;
-    const unreachableCount = voters.filter((id) => !this.#cluster.isReachable(nodeOf(id))).length;
-    if (unreachableCount !== this.#unreachableCount) this.#noteFailover();
-    this.#unreachableCount = unreachableCount;
-  }
-
-  /** The clients of a failed node send their requests again, perhaps after their leases. */
-  #noteFailover(): void {
-    for (const { partition, doctor, keyspace } of this.#partitions.data) {
-      const untilMs = keyspace.nowMs;
-      const fromMs = untilMs - timing.expiryDelayMsMax;
-      if (partition.ready) doctor.recent.noteFailover({ fromMs, untilMs });
-    }
-  }
-
-  /** The guard then no longer waits for the releases of the connection's expired leases. */
-  #reportClosed({ session, share }: Client): void {
-    const args = ['KDOCTOR', session.peerAddress];
-    const work = { kind: 'command', caller: NOT_REPORTED, db: 0, requestId: '', args } as const;
-    for (const context of this.#partitions.data) {
-      if (share.chains[context.partition.id] === undefined) continue;
-      this.#submit(context, Request.of(work, this.#options.commands), undefined);
-    }
+    this.#partitions.tick();
   }
 
   /** Also loads the scripts that the cluster doesn't know yet. The reply waits for that. */

@@ -158,16 +158,16 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
-  test('by SET XX, which also names the late holder', () => {
+  test('by SET XX with the owner of the late holder', () => {
     const clinic = new Clinic().handOver();
     clinic.billing.say('SET k a XX PX 1000');
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !', 'late-holder billing 1 !']);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
   test('by a script, if all clients use the same owner', () => {
     const clinic = new Clinic().handOver('k', ['1', '1']);
     expect(clinic.billing.eval(RELEASE, 'k 1')).toBe(1);
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !', 'late-holder billing 1 !']);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
   test('by each victim in turn', () => {
@@ -206,21 +206,51 @@ describe('a lock is taken away', () => {
     expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
   });
 
-  test('between programs on one host that have pools and no names', () => {
+  test('possibly, if the late holder shares only its host with the sender', () => {
     const clinic = new Clinic();
-    const [a1, a2, b1, b2] = [clinic.open(), clinic.open(), clinic.open(), clinic.open()] as const;
-    for (const [acquirer, releaser] of [
-      [a1, a2],
-      [b1, b2],
-    ] as const) {
-      acquirer.say('SET k 1 NX PX 1000');
-      releaser.say('DEL k');
-    }
-    a1.say('SET k 1 NX PX 1000');
+    const holder = clinic.open('', '10.0.0.9');
+    clinic.open().say('SET k a NX PX 1000');
     clinic.wait(1_500);
-    b1.say('SET k 1 NX PX 1000');
-    a2.say('DEL k');
+    holder.say('SET k b NX PX 9000');
+    clinic.open().say('DEL k');
+    const message = expect.stringMatching(/^k: Possible, not proven: (?!.*both were working)/);
+    const remedy = expect.not.stringContaining('--guard-locks');
+    expect(clinic.groups()).toMatchObject([{ serious: 0, overlaps: 0, message, remedy }]);
+    holder.say('DEL k');
     expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
+  });
+
+  test('by a worker that was refused, once the holder releases', () => {
+    const clinic = new Clinic();
+    clinic.mailer.say('SET k b NX PX 9000');
+    for (const line of ['SET k a NX PX 9000', 'DEL k']) clinic.billing.say(line);
+    clinic.cron.say('SET k c NX PX 9000');
+    expect(clinic.summary()).toEqual([]);
+    clinic.wait(200).mailer.say('DEL k');
+    expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
+    expect(clinic.messages).toContain(
+      'k: billing (10.0.0.7) released it although it had just been refused the lock, while ' +
+        'mailer (10.0.0.9) held it. That holder released it 200 ms later, and its lease was gone. ' +
+        'Another had begun, so both were working.',
+    );
+  });
+
+  test("from Django's cache.add, once the holder releases", () => {
+    const clinic = new Clinic().handOver('k', ['\x80\x05\x88.', '\x80\x05\x88.']);
+    clinic.billing.say('DEL k');
+    expect(clinic.summary()).toEqual([]);
+    clinic.mailer.say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test.each(['FLUSHDB', 'FLUSHALL', 'DEL k'])('by %s, once the holder names its owner', (line) => {
+    const clinic = new Clinic({ nodeCount: 3 });
+    clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
+    clinic.cron.say(line);
+    expect(clinic.summary()).toEqual([]);
+    clinic.cluster.lead(2);
+    clinic.mailer.eval(RELEASE, `k ${RANDOM_B}`);
+    expect(clinic.summary()).toEqual(['lock-taken-away cron 1 !']);
   });
 
   test('by a client that overwrites a random owner with its own', () => {

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { plainReply } from '../harness/small-client.ts';
-import { Clinic, type Patient, RELEASE } from './clinic.ts';
+import { Clinic, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
 const LOCKED = expect.stringMatching(/^LOCKED another owner holds this lock/);
 
@@ -24,10 +24,7 @@ describe('the request of a late holder', () => {
     ['APPEND k x', LOCKED],
     ['PEXPIRE k 50', 0],
     ['PEXPIRE k 0', 0],
-    ['EXPIRE k 100', 0],
-    ['PERSIST k', 0],
     ['GETEX k PX 50', null],
-    ['GETEX k PERSIST', null],
     ['SET k a XX PX 1000', LOCKED],
   ])('%s changes nothing, also if it is sent again', (line, reply) => {
     const clinic = guarded(3).handOver();
@@ -62,8 +59,11 @@ describe('the request of a late holder', () => {
 
   test('changes nothing if the lock is a hash', () => {
     const clinic = guarded();
-    clinic.billing.exec('HSET k a 1', 'PEXPIRE k 1000');
-    clinic.wait(1_500).mailer.exec('HSET k b 1', 'PEXPIRE k 1000');
+    const acquire =
+      "if redis.call('exists',KEYS[1])==0 then redis.call('hset',KEYS[1],ARGV[1],1) " +
+      "redis.call('pexpire',KEYS[1],1000) end";
+    clinic.billing.eval(acquire, 'k a');
+    clinic.wait(1_500).mailer.eval(acquire, 'k b');
     expect([clinic.billing.say('DEL k'), clinic.mailer.say('DEL k')]).toEqual([0, 1]);
   });
 
@@ -88,6 +88,14 @@ describe('the request of a late holder', () => {
     clinic.cluster.lead(2);
     expect(clinic.billing.say('DEL k')).toBe(0);
     expect(clinic.mailer.say('DEL k')).toBe(1);
+  });
+
+  test('changes nothing if its script has votes', () => {
+    const clinic = guarded(3);
+    clinic.cluster.uniqueOwners = () => true;
+    clinic.handOver('k', [RANDOM_A, RANDOM_B]);
+    expect(clinic.billing.eval("return redis.call('del',KEYS[1])", `k ${RANDOM_A}`)).toBe(0);
+    expect(clinic.mailer.eval(RELEASE, `k ${RANDOM_B}`)).toBe(1);
   });
 
   test('changes nothing after KFORCE has ended its lease', () => {
@@ -122,24 +130,41 @@ describe('a SET', () => {
     'SETEX k 1 x',
     'PSETEX k 1000 x',
     'GETSET k x',
-    'SET k b PX 100',
     'MSET other 1 k x',
     'MSETEX 2 other 1 k x PX 1000',
   ])('such as %s is refused as a whole if another owner holds the lock', (line) => {
     const clinic = guarded();
-    clinic.mailer.say('SET k b PX 9000');
+    clinic.mailer.say('SET k b NX PX 9000');
     expect(clinic.billing.say(line)).toEqual(LOCKED);
     expect(clinic.cron.say('MGET k other')).toEqual(['b', null]);
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
-  test('is refused on the connection of the holder too, which threads may share', () => {
-    const { mailer } = guarded();
-    mailer.say('SET k b NX PX 9000');
-    expect(mailer.say('SET k c PX 9000')).toEqual(LOCKED);
+  test('replaces a value that was stored without a condition, as in a cache', () => {
+    const clinic = guarded();
+    clinic.mailer.say('SET k b PX 9000');
+    expect(clinic.billing.say('SET k c PX 9000')).toBe('OK');
   });
 
-  test.each(['SET k b PX 9000', 'SET k c IFEQ b PX 9000', 'SET k c XX PX 100'])(
+  test('works in a script and after WATCH, which can compare the owner', () => {
+    const { mailer, billing } = guarded();
+    mailer.say('SET k1 b NX PX 9000');
+    mailer.say('SET k2 b NX PX 9000');
+    expect(billing.eval("return redis.call('set',KEYS[1],'c')", 'k1')).toBe('OK');
+    billing.say('WATCH k2');
+    expect(billing.exec('SET k2 c')).toEqual(['OK']);
+  });
+
+  test('is no longer refused once two holders have left their leases to expire', () => {
+    const clinic = guarded();
+    const replies = [1, 2, 3].map((id) => {
+      clinic.wait(1_500).mailer.say(`SET k:${id} pending NX PX 1000`);
+      return clinic.billing.say(`SET k:${id} done PX 1000`);
+    });
+    expect(replies).toEqual([LOCKED, LOCKED, 'OK']);
+  });
+
+  test.each(['SET k b PX 9000', 'SET k c IFEQ b PX 9000', 'SET k c XX PX 100', 'SET k c PX 100'])(
     'such as %s works for the holder',
     (line) => {
       const clinic = guarded();
@@ -150,103 +175,197 @@ describe('a SET', () => {
   );
 });
 
-describe('if the late holder and the holder are one client', () => {
-  function lapse(clinic: Clinic, late: Patient, holder: Patient): void {
-    late.say('SET k a NX PX 1000');
-    clinic.wait(1_500);
-    expect(holder.say('SET k b NX PX 1000')).toBe('OK');
+describe('promise 1: no lease ends earlier than on Redis', () => {
+  test.each([
+    ['EXPIRE k 100', 1],
+    ['PERSIST k', 1],
+    ['GETEX k PERSIST', 'b'],
+    ['SET k b XX PX 100000', 'OK'],
+  ])('%s works for a suspect', (line, reply) => {
+    expect(guarded().handOver().billing.say(line)).toEqual(reply);
+  });
+
+  test.each(['SET k c XX PX 100', 'SET k b XX PX 100', 'SET k c XX PX 100000'])(
+    '%s works for a pool, on the connection that has lost a lease',
+    (line) => {
+      const clinic = guarded();
+      const late = clinic.open();
+      lapse(clinic, late, clinic.open());
+      expect(late.say(line)).toBe('OK');
+    },
+  );
+});
+
+describe('promise 2: an expired lease prolongs at most one later lease', () => {
+  function repliesOf(clinic: Clinic, taker: (round: number) => readonly [Patient, Patient]) {
+    return Array.from({ length: 4 }, (_, round) => {
+      const [web, worker] = taker(round);
+      clinic.wait(1_500);
+      expect(web.say('SET k job NX PX 1000')).toBe('OK');
+      return worker.say('DEL k');
+    });
   }
 
-  test('the first DEL is withheld, and the second one releases', () => {
+  test('if two machines release the leases of each other', () => {
     const clinic = guarded();
-    const { billing } = clinic;
-    lapse(clinic, billing, billing);
-    expect(billing.say('DEL k')).toBe(0);
-    expect(clinic.summary()).toEqual([]);
-    expect(billing.say('DEL k')).toBe(1);
-    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
-    billing.say('SET k c NX PX 1000');
-    expect(billing.say('DEL k')).toBe(1);
+    const { billing, mailer } = clinic;
+    billing.say('SET k job NX PX 1000');
+    const turn = (round: number) => (round % 2 ? [billing, mailer] : [mailer, billing]);
+    expect(repliesOf(clinic, turn as never)).toEqual([0, 1, 1, 1]);
   });
 
-  test.each([0, 1, 2])('a late release with its owner ends the doubt, %i leases on', (count) => {
-    const clinic = guarded();
-    const { billing } = clinic;
-    lapse(clinic, billing, billing);
-    expect(billing.say('DEL k')).toBe(0);
-    for (let round = 0; round < count; round += 1) {
-      clinic.wait(1_500);
-      billing.say(`SET k c${round} NX PX 1000`);
-      expect(billing.say('DEL k')).toBe(0);
+  test('if a shorter expiry is blocked', () => {
+    const clinic = guarded().handOver();
+    expect(clinic.billing.say('PEXPIRE k 10')).toBe(0);
+    clinic.mailer.say('DEL k');
+    expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
+  });
+
+  test('however long the prolonged lease is extended', () => {
+    const clinic = guarded().handOver();
+    clinic.billing.say('DEL k');
+    clinic.mailer.say(`PEXPIRE k ${3 * limits.lapseMsMin}`);
+    for (let step = 0; step < 4; step += 1) {
+      clinic.cluster.timeMs += limits.lapseMsMin;
+      clinic.wait(100);
     }
-    expect(billing.eval(RELEASE, 'k a')).toBe(0);
-    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
-    clinic.wait(1_500);
-    billing.say('SET k d NX PX 1000');
-    expect(billing.say('DEL k')).toBe(1);
+    expect(repliesOf(clinic, () => [clinic.cron, clinic.mailer])).toEqual([1, 1, 1, 1]);
   });
 
-  test('an extension is never withheld', () => {
+  test.each(['PEXPIRE k 1000', 'SET k a XX PX 1000', 'SET k a2 XX PX 1000'])(
+    'and none if its holder has shortened it with %s, also under the next leader',
+    (line) => {
+      const clinic = guarded(3);
+      clinic.billing.say('SET k a NX PX 3600000');
+      clinic.billing.say(line);
+      clinic.cluster.lead(2);
+      expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
+    },
+  );
+
+  test('and none after its late release has found the key free', () => {
     const clinic = guarded();
-    lapse(clinic, clinic.billing, clinic.billing);
-    expect(clinic.billing.say('PEXPIRE k 5000')).toBe(1);
+    clinic.billing.say('SET k a NX PX 1000');
+    clinic.wait(1_500).billing.say('DEL k');
+    expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
+  });
+});
+
+describe('promise 4: keys that are handed over or counted have no suspects', () => {
+  function isProtected(clinic: Clinic): boolean {
+    return clinic.handOver('k:0').billing.say('DEL k:0') === 0;
+  }
+
+  function handOverJobs(clinic: Clinic, count: number): void {
+    for (let id = 1; id <= count; id += 1) {
+      clinic.mailer.say(`SET k:${id} job NX PX 9000`);
+      clinic.cron.say(`DEL k:${id}`);
+    }
+  }
+
+  test('also under the next leader, and the doctor says so', () => {
+    const clinic = guarded(3);
+    handOverJobs(clinic, 3);
+    clinic.cluster.kill(1);
+    clinic.cluster.lead(2);
+    expect(isProtected(clinic)).toBe(false);
+    expect(clinic.summary()).toEqual(['guard-does-not-fit cron 1']);
+    expect(JSON.stringify(clinic.groups())).not.toContain('--guard-locks');
   });
 
-  test('connections decide, in either order, unless they form a pool', () => {
+  test('counters', () => {
+    const clinic = guarded();
+    for (const line of ['INCR k:1', 'DECR k:1']) clinic.cron.say(line);
+    expect(isProtected(clinic)).toBe(false);
+  });
+
+  test('other patterns stay protected', () => {
+    const clinic = guarded();
+    handOverJobs(clinic, 3);
+    expect(clinic.handOver('k:payout').billing.say('DEL k:payout')).toBe(0);
+  });
+
+  test("one DEL by an operator doesn't count, however many keys it has", () => {
+    const clinic = guarded();
+    const keys = Array.from({ length: 50 }, (_, id) => `k:${id + 1}`);
+    for (const key of keys) clinic.mailer.say(`SET ${key} b NX PX 9000`);
+    expect(clinic.cron.say(`DEL ${keys.join(' ')}`)).toBe(50);
+    expect(isProtected(clinic)).toBe(true);
+  });
+
+  test('the guard returns once holders release their own leases again', () => {
+    const clinic = guarded();
+    handOverJobs(clinic, 100);
+    for (let round = 0; round < 60; round += 1) {
+      for (const line of ['SET k:1 b NX PX 9000', 'DEL k:1']) clinic.mailer.say(line);
+    }
+    expect(isProtected(clinic)).toBe(true);
+  });
+
+  test("the releases that follow two late holders in a row don't count", () => {
+    const clinic = guarded().handOver('k:1');
+    const { billing, mailer, cron } = clinic;
+    billing.say('DEL k:1');
+    clinic.wait(31_000);
+    for (const [next, late] of [
+      [cron, mailer],
+      [mailer, cron],
+      [cron, mailer],
+    ] as const) {
+      next.say('SET k:1 c NX PX 9000');
+      expect(late.say('DEL k:1')).toBe(1);
+    }
+    expect(isProtected(clinic)).toBe(true);
+  });
+
+  test('a pool without a name stays protected from other hosts', () => {
+    const clinic = guarded();
+    const [one, two] = [clinic.open(), clinic.open()];
+    for (let round = 0; round < 3; round += 1) {
+      one.say('SET k a NX PX 1000');
+      two.say('DEL k');
+    }
+    lapse(clinic, one, two);
+    expect(one.say('DEL k')).toBe(1);
+    lapse(clinic, one, clinic.mailer);
+    expect(two.say('DEL k')).toBe(0);
+  });
+});
+
+function lapse(clinic: Clinic, late: Patient, holder: Patient): void {
+  late.say('SET k a NX PX 1000');
+  clinic.wait(1_500);
+  expect(holder.say('SET k b NX PX 1000')).toBe('OK');
+}
+
+describe('if the late holder and the holder are one client', () => {
+  test('their connections decide, in either order', () => {
     const clinic = guarded();
     const [late, holder] = [clinic.open(), clinic.open()];
     lapse(clinic, late, holder);
     expect(holder.say('DEL k')).toBe(1);
     holder.say('SET k c NX PX 1000');
     expect([late.say('DEL k'), holder.say('DEL k')]).toEqual([0, 1]);
-    late.say('SET k d NX PX 1000');
-    holder.say('DEL k');
-    lapse(clinic, late, holder);
-    expect([holder.say('DEL k'), late.say('DEL k')]).toEqual([0, 1]);
   });
 
-  test.each<[string, (holder: Patient) => unknown]>([
-    ['names its owner', (holder) => holder.eval(RELEASE, 'k b')],
-    ['has read the owner', (holder) => holder.say('GET k') && holder.say('DEL k')],
-  ])('a release works if it %s', (_, release) => {
+  test('the connection of the holder releases, whatever it has lost before', () => {
     const clinic = guarded();
     lapse(clinic, clinic.billing, clinic.billing);
-    expect(release(clinic.billing)).toBe(1);
+    expect(clinic.billing.say('DEL k')).toBe(1);
+  });
+
+  test('a release works if it names its owner', () => {
+    const clinic = guarded();
+    const late = clinic.open();
+    lapse(clinic, late, clinic.open());
+    expect(late.eval(RELEASE, 'k b')).toBe(1);
   });
 
   test('a program that has crashed and restarted releases its locks', () => {
     const clinic = guarded(3);
     const restart = (): Patient => clinic.open('billing', '10.0.0.7');
-    clinic.billing.say('SET k a NX PX 1000');
-    clinic.billing.client.close();
-    clinic.wait(1_500);
-    restart().say('SET k b NX PX 1000');
+    lapse(clinic, clinic.billing, restart());
     expect(restart().say('DEL k')).toBe(1);
-  });
-
-  test('a late holder that reconnects during the next lease changes nothing', () => {
-    const clinic = guarded();
-    const late = clinic.open();
-    lapse(clinic, late, clinic.open());
-    clinic.wait(50);
-    late.client.close();
-    expect(clinic.open().say('DEL k')).toBe(0);
-  });
-
-  test('the second DEL releases also on the connection of the late holder', () => {
-    const clinic = guarded();
-    const first = clinic.open();
-    lapse(clinic, first, clinic.open());
-    expect([first.say('DEL k'), first.say('DEL k')]).toEqual([0, 1]);
-  });
-
-  test('a constant owner is no proof of the holder', () => {
-    const clinic = guarded();
-    const [late, holder] = [clinic.open(), clinic.open()];
-    late.say('SET k 1 NX PX 1000');
-    clinic.wait(1_500);
-    holder.say('SET k 1 NX PX 9000');
-    expect([late.say('SET k 1 XX PX 1'), holder.say('SET k 1 XX PX 1')]).toEqual([LOCKED, 'OK']);
   });
 
   test("Symfony's probe works for all clients, also at the same time", () => {
@@ -278,37 +397,9 @@ describe('if the late holder and the holder are one client', () => {
     expect(clinic.open().say('SET k ADDED:2@host XX PX 1000')).toBe('OK');
   });
 
-  test('a holder that keeps its lock for a minimum time releases the next one', () => {
-    const clinic = guarded();
-    const { billing } = clinic;
-    billing.say('SET k a NX PX 9000');
-    billing.say('SET k a2 XX PX 1000');
-    clinic.wait(1_500);
-    billing.say('SET k b NX PX 9000');
-    expect(billing.say('DEL k')).toBe(1);
+  test("ShedLock's new value stays protected from other hosts", () => {
+    const clinic = guarded().handOver();
+    clinic.mailer.say('SET k ADDED:2@host XX PX 60000');
+    expect(clinic.billing.say('DEL k')).toBe(0);
   });
-
-  test('a lease that was abandoned delays the releases only for a while', () => {
-    const clinic = guarded();
-    const { billing } = clinic;
-    billing.say('SET k a NX PX 1000');
-    const replies = Array.from({ length: 10 }, () => {
-      clinic.wait(1_500).billing.say('SET k b NX PX 1000');
-      return billing.say('DEL k');
-    });
-    expect(replies.join('')).toBe('0000000111');
-    expect(clinic.summary()).toEqual([]);
-  });
-});
-
-test('a late release counts even if the lease was once reported for having no expiry', () => {
-  const clinic = guarded();
-  clinic.billing.say('SET k a NX');
-  clinic.mailer.say('SET k b NX');
-  clinic.billing.say('PEXPIRE k 1000');
-  clinic.wait(1_500);
-  expect(clinic.billing.eval(RELEASE, 'k a')).toBe(0);
-  clinic.open('billing', '10.0.0.7').say('SET k c NX PX 1000');
-  expect(clinic.billing.say('DEL k')).toBe(1);
-  expect(clinic.summary().toSorted()).toEqual(['late-holder billing 1', 'no-expiry billing 1']);
 });

@@ -55,13 +55,40 @@ test('the count of a large group includes no key that the user may not read', ()
   expect(clinic.groups()).toMatchObject([{ count: 41 }]);
 });
 
+function wordOf(number: number): string {
+  return `${number}`.replace(/./g, (digit) => String.fromCharCode(97 + Number(digit)));
+}
+
+test.each([
+  ['IDs', String, 2],
+  ['names', wordOf, limits.findingGroupCountMax],
+])('one bug in 300 processes, with %s in its keys, displaces no other', (_, idOf, groupCount) => {
+  const clinic = new Clinic().handOver('mail');
+  clinic.billing.say('DEL mail');
+  const late = Array.from({ length: 300 }, (_, at) => clinic.open(`shop-${at}`, `10.1.0.${at}`));
+  for (const [at, each] of late.entries()) each.say(`SET order:${idOf(at)} a NX PX 1000`);
+  clinic.wait(1_500);
+  for (const [at, each] of late.entries()) {
+    clinic.mailer.say(`SET order:${idOf(at)} b NX PX 9000`);
+    each.say(`DEL order:${idOf(at)}`);
+  }
+  expect(clinic.summary()).toHaveLength(groupCount);
+  expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
+  if (groupCount > 2) return;
+  expect(clinic.groups()[0]).toMatchObject({
+    'client-name': 'shop-*',
+    'client-host': '*',
+    count: 300,
+  });
+});
+
 test('many groups displace no serious one', () => {
   const clinic = new Clinic().handOver();
   clinic.billing.say('DEL k');
   const count = limits.findingGroupCountMax + 10;
   for (let at = 0; at < count; at += 1) {
-    clinic.open(`worker-${at}`).say(`SETNX lock:${at} a`);
-    clinic.mailer.say(`SETNX lock:${at} b`);
+    clinic.cron.say(`SETNX ${wordOf(at)} a`);
+    clinic.mailer.say(`SETNX ${wordOf(at)} b`);
   }
   expect(clinic.cron.say('KDOCTOR')).toMatchObject({ omitted: 11 });
   expect(clinic.summary()[0]).toBe('lock-taken-away billing 1 !');
@@ -75,21 +102,23 @@ test('a flood of throttles displaces the lapse of no other key', () => {
     clinic.wait(100);
   }
   const remembered = (key: string): number =>
-    clinic.cluster.node(1).partitions.flatMap(({ doctor }) => doctor.lapses.of(key, 0)).length;
+    clinic.cluster.node(1).partitions.flatMap(({ doctor }) => doctor.lapses.of({ db: 0, key }, 0))
+      .length;
   expect([remembered('{k}:throttle:0:1'), remembered('{k}:throttle:4:1000')]).toEqual([0, 1]);
   clinic.billing.say('DEL {k}');
   expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
 });
 
-test.each([2, 5_000])('the lapse of a guarded set of %i members keeps none of them', (count) => {
-  const clinic = new Clinic({ guard: 'k' });
+test.each([2, 5_000])('the lapse of a set of %i members keeps none of them', (count) => {
+  const clinic = new Clinic();
+  const add = "redis.call('exists',KEYS[1]) return redis.call('sadd',KEYS[1],unpack(ARGV))";
   const members = Array.from({ length: count }, (_, at) => `m${at}`);
-  expect(clinic.billing.say(`SADD k ${members.join(' ')}`)).toBe(count);
+  expect(clinic.billing.eval(add, `k ${members.join(' ')}`)).toBe(count);
   clinic.billing.say('PEXPIRE k 1000');
   clinic.wait(1_500);
   const lapses = clinic.cluster
     .node(1)
-    .partitions.flatMap(({ doctor }) => doctor.lapses.of('k', 0));
+    .partitions.flatMap(({ doctor }) => doctor.lapses.of({ db: 0, key: 'k' }, 0));
   expect(lapses.map(({ lease }) => [lease.value, lease.elements?.size])).toEqual([['', undefined]]);
 });
 

@@ -178,9 +178,7 @@ function setExpiry(context: KeyContext, args: readonly ByteString[], format: Exp
   const lease = keyspace.find(db, key);
   if (lease?.type === 'holders') return WRONG_TYPE;
   if (lease === undefined || !areMet(conditions, lease, expiresAtMs)) return ZERO;
-  const isDeleted = isPast(context, expiresAtMs);
-  if (keyspace.isWithheld(db, key, isDeleted ? undefined : expiresAtMs)) return ZERO;
-  if (isDeleted) keyspace.delete(db, key);
+  if (isPast(context, expiresAtMs)) keyspace.delete(db, key);
   else if (!isRepeated(lease, expiresAtMs, format)) keyspace.setExpiry(lease, expiresAtMs);
   return ONE;
 }
@@ -246,7 +244,6 @@ const persist: Command = {
     const lease = keyspace.find(db, args[1] ?? '');
     if (lease?.type === 'holders') return WRONG_TYPE;
     if (lease === undefined || lease.expiresAtMs === NEVER) return ZERO;
-    if (keyspace.isWithheld(db, lease.key, NEVER)) return ZERO;
     keyspace.setExpiry(lease, NEVER);
     return ONE;
   },

@@ -4,7 +4,6 @@ import { limits } from '../../base/limits.ts';
 import { type Meter, stepsPerKey } from '../../base/meter.ts';
 import { Prng } from '../../base/prng.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { ScanStep } from '../../keyspace/overlay.ts';
 import {
@@ -58,21 +57,11 @@ const del: Command = {
     let count = 0;
     for (let at = 1; at < args.length; at += 1) {
       meter.step(stepsPerKey);
-      if (deleteKey(keyspace, db, args[at] ?? '')) count += 1;
+      if (keyspace.delete(db, args[at] ?? '')) count += 1;
     }
     return integer(count);
   },
 };
-
-export const LOCKED = error(
-  'LOCKED another owner holds this lock, and --guard-locks forbids overwriting it; ' +
-    'acquire it with SET NX, or release it with KFORCE',
-);
-
-/** Deletes a key, unless the guard withholds that. Returns whether it has deleted one. */
-export function deleteKey(keyspace: Keyspace, db: number, key: ByteString): boolean {
-  return !keyspace.isWithheld(db, key) && keyspace.delete(db, key);
-}
 
 /** redis.io/commands/unlink */
 const unlink: Command = {
@@ -119,7 +108,7 @@ const touch: Command = {
 
 /** Counts the keys that exist. As in Redis, a key that is given twice counts twice. */
 function countKeys(
-  { keyspace, db, meter, within }: KeyContext,
+  { keyspace, db, meter }: KeyContext,
   args: readonly ByteString[],
   lookup: 'touch' | 'inspect',
 ): Reply {
@@ -128,7 +117,6 @@ function countKeys(
     meter.step(stepsPerKey);
     const key = args[at] ?? '';
     if (keyspace[lookup](db, key) !== undefined) count += 1;
-    else if (within === 'script') keyspace.noteMiss(key);
   }
   return integer(count);
 }
@@ -171,8 +159,6 @@ const rename: Command = {
     // The tokens of its holders may be smaller than one that the new key has already had.
     if (lease.type === 'holders') return WRONG_TYPE;
     if (newKey === key) return OK;
-    if (keyspace.refusesSet(db, newKey, lease.value, 'none')) return LOCKED;
-    if (keyspace.isWithheld(db, key)) return NO_SUCH_KEY;
     keyspace.rename(lease, newKey);
     return OK;
   },
@@ -197,7 +183,6 @@ const renamenx: Command = {
     // The tokens of its holders may be smaller than one that the new key has already had.
     if (lease.type === 'holders') return WRONG_TYPE;
     if (keyspace.find(db, newKey) !== undefined) return ZERO;
-    if (keyspace.isWithheld(db, key)) return NO_SUCH_KEY;
     keyspace.rename(lease, newKey);
     return ONE;
   },

@@ -2,7 +2,6 @@ import { asciiLower, asciiUpper, type ByteString, bytesOf } from '../../base/byt
 import type { Meter } from '../../base/meter.ts';
 import { xxh3 } from '../../base/xxh3.ts';
 import { isCollection, type Lease } from '../../keyspace/lease.ts';
-import type { SetCondition } from '../../keyspace/lock-watcher.ts';
 import { type ErrorReply, error, WRONG_TYPE } from '../../resp/reply.ts';
 import { SYNTAX_ERROR } from '../arguments.ts';
 import type { ArgumentDoc } from '../command.ts';
@@ -98,11 +97,6 @@ export function isMet(
       if (isCollection(lease)) return WRONG_TYPE;
       return compare(lease.value, { condition, compared }, meter);
   }
-}
-
-export function setConditionOf({ condition }: SetOptions): SetCondition {
-  if (condition === 'IFEQ' || condition === 'IFDEQ') return 'value';
-  return condition === 'XX' ? 'exists' : 'none';
 }
 
 const expiryUnits: ReadonlyMap<ByteString, ExpiryUnit> = new Map([

@@ -1,8 +1,8 @@
 import { asciiUpper, type ByteString, copyPrefix } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { isCollection, type Lease, NEVER } from '../../keyspace/lease.ts';
-import type { SetCondition } from '../../keyspace/lock-watcher.ts';
+import { isClaimed } from '../../keyspace/grant.ts';
+import { isCollection, NEVER } from '../../keyspace/lease.ts';
 import {
   array,
   bulk,
@@ -36,7 +36,6 @@ import type { KeyContext } from '../context.ts';
 import { countingVotes } from '../locks/counting-votes.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
-import { deleteKey, LOCKED } from './keys.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {
   COMPARISONS,
@@ -46,7 +45,6 @@ import {
   isMet,
   parseSetOptions,
   type SetOptions,
-  setConditionOf,
 } from './set-options.ts';
 
 /*
@@ -81,7 +79,6 @@ export const set: KeyCommand = {
     const { keyspace, db, meter } = context;
     const [, key = '', value = ''] = args;
     if (args.length === 3) {
-      if (keyspace.refusesSet(db, key, value, 'none')) return LOCKED;
       keyspace.put(db, key, value, NEVER);
       return OK;
     }
@@ -102,9 +99,6 @@ export const set: KeyCommand = {
       if (options.condition === 'NX' && lease !== undefined) keyspace.countRefusal(lease);
       return get ? bulkOrNull(lease?.value) : NULL;
     }
-    if (lease !== undefined && keyspace.refusesSet(db, key, value, setConditionOf(options))) {
-      return LOCKED;
-    }
     store(context, [key, value], expiresAtMs, options);
     return get ? bulkOrNull(lease?.value) : OK;
   },
@@ -123,28 +117,26 @@ function store(
   context: KeyContext,
   [key, value]: readonly [ByteString, ByteString],
   expiresAtMs: number,
-  { unit, keepTtl, condition }: SetOptions,
+  options: SetOptions,
 ): void {
   const { keyspace, db } = context;
+  const { unit, keepTtl, condition } = options;
   if (keepTtl) keyspace.putKeepingExpiry(db, key, value);
   else if (unit !== undefined && isPast(context, expiresAtMs)) keyspace.delete(db, key);
-  else if (condition === 'NX') keyspace.claim(db, key, value, expiresAtMs);
-  else keyspace.put(db, key, value, expiresAtMs);
+  else if (condition === 'NX' || continuesLock(context, key, options)) {
+    keyspace.claim(db, key, value, expiresAtMs);
+  } else keyspace.put(db, key, value, expiresAtMs);
 }
 
-/** Returns whether the guard refuses one of the keys and values in this range of `args`. */
-function refusesAny(
-  { keyspace, db, meter }: KeyContext,
-  args: readonly ByteString[],
-  { start, end }: { readonly start: number; readonly end: number },
-  condition: SetCondition,
+/** SET XX with a new value and an expiry continues a lock. ShedLock extends its leases so. */
+function continuesLock(
+  { keyspace, db }: KeyContext,
+  key: ByteString,
+  options: SetOptions,
 ): boolean {
-  if (keyspace.watcher?.isGuarding !== true) return false;
-  for (let at = start; at < end; at += 2) {
-    meter.step(stepsPerKey);
-    if (keyspace.refusesSet(db, args[at] ?? '', args[at + 1] ?? '', condition)) return true;
-  }
-  return false;
+  if (options.condition !== 'XX' || options.unit === undefined) return false;
+  const lease = keyspace.peek(db, key);
+  return lease !== undefined && lease.expiresAtMs !== NEVER && isClaimed(lease);
 }
 
 /** redis.io/commands/setnx */
@@ -213,7 +205,6 @@ function setWithExpiry(
 ): Reply {
   const expiresAtMs = parseExpiry(context, time, format);
   if (typeof expiresAtMs !== 'number') return expiresAtMs;
-  if (context.keyspace.refusesSet(context.db, key, value, 'none')) return LOCKED;
   context.keyspace.put(context.db, key, value, expiresAtMs);
   return OK;
 }
@@ -230,27 +221,12 @@ export const get: Command = {
   complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',
-  execute(context, [, key = '']) {
-    const lease = readValue(context, key);
+  execute({ keyspace, db }, [, key = '']) {
+    const lease = keyspace.read(db, key);
     if (isCollection(lease)) return WRONG_TYPE;
     return lease === undefined ? NULL : bulk(lease.value);
   },
 };
-
-/** Reads a key. The doctor judges the client's next write by what it has read. */
-function readValue(context: KeyContext, key: ByteString): Lease | undefined {
-  const { keyspace, db, within } = context;
-  const lease = keyspace.read(db, key);
-  if (lease === undefined) noteMissedRead(context, key);
-  else if (within === 'nothing') keyspace.watcher?.observe({ kind: 'read', db, key, lease });
-  return lease;
-}
-
-/** After a miss, a script acquires a lock, but a client fills its cache. */
-function noteMissedRead({ keyspace, db, within }: KeyContext, key: ByteString): void {
-  if (within === 'script') keyspace.noteMiss(key);
-  else keyspace.watcher?.observe({ kind: 'read', db, key, lease: undefined });
-}
 
 /** redis.io/commands/getex */
 const getex: Command = {
@@ -270,21 +246,15 @@ const getex: Command = {
     if ('kind' in options) return options;
     const key = args[1] ?? '';
     const lease = keyspace.read(db, key);
-    if (lease === undefined) {
-      noteMissedRead(context, key);
-      return NULL;
-    }
+    if (lease === undefined) return NULL;
     if (isCollection(lease)) return WRONG_TYPE;
     const { unit } = options;
     if (unit !== undefined) {
       const expiresAtMs = parseExpiry(context, options.expiry, { unit, commandName: 'getex' });
       if (typeof expiresAtMs !== 'number') return expiresAtMs;
-      const isDeleted = isPast(context, expiresAtMs);
-      if (keyspace.isWithheld(db, lease.key, isDeleted ? undefined : expiresAtMs)) return NULL;
-      if (isDeleted) keyspace.delete(db, lease.key);
+      if (isPast(context, expiresAtMs)) keyspace.delete(db, lease.key);
       else keyspace.setExpiry(lease, expiresAtMs);
     } else if (options.persist && lease.expiresAtMs !== NEVER) {
-      if (keyspace.isWithheld(db, lease.key, NEVER)) return NULL;
       keyspace.setExpiry(lease, NEVER);
     }
     return bulk(lease.value);
@@ -308,7 +278,8 @@ const getdel: Command = {
     const key = args[1] ?? '';
     const lease = keyspace.read(db, key);
     if (isCollection(lease)) return WRONG_TYPE;
-    return deleteKey(keyspace, db, key) ? bulkOrNull(lease?.value) : NULL;
+    keyspace.delete(db, key);
+    return bulkOrNull(lease?.value);
   },
 };
 
@@ -328,7 +299,6 @@ const getset: Command = {
     const [, key = '', value = ''] = args;
     const previous = keyspace.read(db, key);
     if (isCollection(previous)) return WRONG_TYPE;
-    if (keyspace.refusesSet(db, key, value, 'none')) return LOCKED;
     keyspace.put(db, key, value, NEVER);
     return bulkOrNull(previous?.value);
   },
@@ -351,7 +321,7 @@ export const mget: Command = {
     const replies: Reply[] = [];
     for (let at = 1; at < args.length; at += 1) {
       context.meter.step(stepsPerKey);
-      const lease = readValue(context, args[at] ?? '');
+      const lease = context.keyspace.read(context.db, args[at] ?? '');
       replies.push(isCollection(lease) ? NULL : bulkOrNull(lease?.value));
     }
     return array(replies);
@@ -374,7 +344,6 @@ const mset: Command = {
   runs: 'keys',
   execute(context, args) {
     if (args.length % 2 === 0) return wrongArity('mset');
-    if (refusesAny(context, args, { start: 1, end: args.length }, 'none')) return LOCKED;
     setAll(context, args, 'put');
     return OK;
   },
@@ -447,7 +416,6 @@ const msetex: KeyCommand = {
       if (options.condition === 'NX' && lease !== undefined) keyspace.countRefusal(lease);
       return ZERO;
     }
-    if (refusesAny(context, args, { start: 2, end }, setConditionOf(options))) return LOCKED;
     for (let at = 2; at < end; at += 2) {
       meter.step(stepsPerKey);
       store(context, [args[at] ?? '', args[at + 1] ?? ''], expiresAtMs, options);
@@ -509,7 +477,6 @@ const append: Command = {
     const previous = lease?.value ?? '';
     const length = previous.length + added.length;
     if (length > limits.valueBytesMax) return VALUE_TOO_LONG;
-    if (keyspace.refusesSet(db, key, previous + added, 'exists')) return LOCKED;
     keyspace.putKeepingExpiry(db, key, previous + added);
     return integer(length);
   },
@@ -698,7 +665,7 @@ const delex: KeyCommand = {
   runs: 'keys',
   execute({ keyspace, db, meter }, args) {
     const [, key = '', option = '', compared = ''] = args;
-    if (args.length === 2) return deleteKey(keyspace, db, key) ? ONE : ZERO;
+    if (args.length === 2) return keyspace.delete(db, key) ? ONE : ZERO;
     if (args.length !== 4) return wrongArity('delex');
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
@@ -709,7 +676,7 @@ const delex: KeyCommand = {
     }
     const met = compare(lease.value, { condition, compared }, meter);
     if (typeof met !== 'boolean') return met;
-    return met && deleteKey(keyspace, db, key) ? ONE : ZERO;
+    return met && keyspace.delete(db, key) ? ONE : ZERO;
   },
 };
 
@@ -730,7 +697,7 @@ const delifeq: KeyCommand = {
     const [, key = '', value = ''] = args;
     const lease = keyspace.find(db, key);
     if (isCollection(lease)) return WRONG_TYPE;
-    return lease?.value === value && deleteKey(keyspace, db, key) ? ONE : ZERO;
+    return lease?.value === value && keyspace.delete(db, key) ? ONE : ZERO;
   },
 };
 

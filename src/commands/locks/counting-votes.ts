@@ -125,7 +125,6 @@ class Poll {
       ballot = this.#runAgainOn({ kind: ballot.view.kind, copied });
       if (!ballot.isValid(attempt.firstEffect)) ballot = this.#runAgainOn(REAL);
     }
-    if (ballot.view !== REAL) attempt.forgetObservations();
     ballot.count();
     return this.#reply;
   }

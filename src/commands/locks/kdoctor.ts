@@ -14,7 +14,7 @@ interface Part {
   readonly groups: readonly Group[];
 }
 
-/** `KDOCTOR`. A node adds the address of a connection, to report that it has closed. */
+/** `KDOCTOR`. A node of 0.3.0 adds the address of a closed connection, which is ignored. */
 export const kdoctor: Command = {
   name: 'kdoctor',
   arity: -1,
@@ -27,13 +27,9 @@ export const kdoctor: Command = {
   complexity: 'O(N), where N is the number of groups of findings',
   arguments: [],
   runs: 'every',
-  execute({ doctor, caller, keyspace, meter }, [, closedAddress]) {
+  execute({ doctor, caller, meter }, [, closedAddress]) {
     assert(doctor !== undefined, 'a command that scripts cannot call runs in a partition');
-    if (closedAddress !== undefined) {
-      if (caller.peerAddress !== '') return wrongArity('kdoctor');
-      doctor.recent.noteClosed(closedAddress, keyspace.nowMs);
-      return OK;
-    }
+    if (closedAddress !== undefined) return caller.peerAddress === '' ? OK : wrongArity('kdoctor');
     const { permissions } = caller.account;
     const mayRead = (key: ByteString): boolean => permissions?.allowsReading(key, meter) !== false;
     const { sinceMs, groups } = doctor;
@@ -64,8 +60,8 @@ function describeGroup(group: Group): Reply {
   return map({
     kind: bulk(worst.kind),
     pattern: bulk(patternOf(worst.key)),
-    'client-name': bulk(worst.client.name),
-    'client-host': bulk(worst.client.host),
+    'client-name': bulk(group.hasNames ? patternOf(worst.client.name) : worst.client.name),
+    'client-host': bulk(group.hasHosts ? '*' : worst.client.host),
     'client-user': bulk(worst.client.user),
     count: integer(group.count),
     overlaps: integer(group.overlapCount),

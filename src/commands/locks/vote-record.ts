@@ -1,6 +1,8 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
+import { findAcquirer } from '../../doctor/client.ts';
 import type { Doctor } from '../../doctor/doctor.ts';
+import { outvotedSentence } from '../../doctor/wording.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
 import { grantedAtMs, nodeOfGrant } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
@@ -102,7 +104,12 @@ export function renewRecord(keyspace: Keyspace, record: Lease, doctor: Doctor): 
   const { votes, outvotedMs } = tally;
   if (lease !== undefined && isHold(votes.lease)) {
     const isOutvoted = outvotedMs > 0 && nowMs >= outvotedMs + limits.outvotedReportMs;
-    if (isOutvoted) doctor.reportOutvoted(keyspace, lease, outvotedMs);
+    const holder = isOutvoted ? findAcquirer(lease) : undefined;
+    if (holder !== undefined) {
+      const lateMs = nowMs - outvotedMs;
+      const sentence = outvotedSentence(holder, lateMs);
+      doctor.report(keyspace, 'outvoted-release', { ...subject, lateMs }, holder, sentence);
+    }
     const renewed = isOutvoted ? { ...tally, outvotedMs: 0 } : tally;
     storeTally(keyspace, renewed, nowMs - grantedAtMs(lease));
     return true;

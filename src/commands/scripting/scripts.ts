@@ -246,10 +246,9 @@ function counterOf({ server: { observer, timeLimit } }: KeyContext): CallCounter
  * statistics until a trial counts.
  */
 function mustInterpret(context: KeyContext, { readOnly, keys }: ScriptCall): boolean {
-  const { watcher } = context.keyspace;
   if (readOnly || context.within === 'dry-run') return true;
   if (context.server.observer.monitors.isActive || !allowsKnownScripts(context)) return true;
-  return watcher?.isGuarding === true && keys.some((key) => watcher.mayWithhold(key));
+  return context.guard?.mayBlockOwner(context, keys) === true;
 }
 
 /** Whether the user may run all commands that the well-known scripts call. */
@@ -269,6 +268,8 @@ class ScriptRun implements ScriptHost, KeyContext {
   readonly wallMs: number;
   readonly within = 'script';
   readonly hasWaited = false;
+  readonly scriptRequest: readonly ByteString[];
+  readonly guard: KeyContext['guard'];
   readonly meter: Meter;
   db: number;
   /**
@@ -277,7 +278,6 @@ class ScriptRun implements ScriptHost, KeyContext {
    */
   refusal: ErrorReply | undefined = undefined;
   readonly #outer: KeyContext;
-  readonly #request: readonly ByteString[];
   readonly #readOnly: boolean;
   readonly #ownsEverything: boolean;
   /** Taken before the first command that may write. */
@@ -296,7 +296,8 @@ class ScriptRun implements ScriptHost, KeyContext {
     this.wallMs = outer.wallMs;
     this.db = outer.db;
     this.#outer = outer;
-    this.#request = request;
+    this.scriptRequest = request;
+    this.guard = outer.guard;
     this.#readOnly = readOnly;
     this.#ownsEverything = outer.owns(KEYS_OF_TWO_SLOTS);
     this.#effectBytesBefore = outer.keyspace.effectBytes;
@@ -346,7 +347,11 @@ class ScriptRun implements ScriptHost, KeyContext {
     if (this.#savepoint === undefined && mayLeaveEffects(command)) {
       this.#savepoint = this.keyspace.savepoint();
     }
-    return this.#run(command, args);
+    const { missCount } = this.keyspace.counts;
+    const reply = this.#run(command, args);
+    const isMiss = this.keyspace.counts.missCount > missCount && args.length > 1;
+    if (isMiss) for (const key of keysOf(command, args) ?? []) this.#noteIfFree(key);
+    return reply;
   }
 
   mayRun(args: readonly ByteString[]): boolean | undefined {
@@ -385,13 +390,17 @@ class ScriptRun implements ScriptHost, KeyContext {
 
   reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
     const { observer, timeLimit } = this.server;
-    const rollback = { limit, refusal, script: this.#request };
+    const rollback = { limit, refusal, script: this.scriptRequest };
     timeLimit.whenCounted(() => observer.rolledBack(this.caller, rollback));
   }
 
   /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
   wroteTooMuch(): boolean {
     return this.keyspace.effectBytes - this.#effectBytesBefore > limits.scriptEffectBytesMax;
+  }
+
+  #noteIfFree(key: ByteString): void {
+    if (this.keyspace.peek(this.db, key) === undefined) this.keyspace.noteMiss(key);
   }
 
   #checkEffectBytes(): void {
@@ -407,7 +416,7 @@ class ScriptRun implements ScriptHost, KeyContext {
     const name = findMissingName(this.commands, args);
     const { observer, timeLimit } = this.server;
     if (name !== undefined) {
-      timeLimit.whenCounted(() => observer.commandMissing(this.caller, name, this.#request));
+      timeLimit.whenCounted(() => observer.commandMissing(this.caller, name, this.scriptRequest));
     }
     return this.#refuse(undefined, UNKNOWN);
   }
