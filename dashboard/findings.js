@@ -18,6 +18,7 @@ const titles = {
   'close-call': 'Close call',
   'redlock-without-quorum': 'Redlock without a quorum',
   'outvoted-release': 'Outvoted release',
+  'guard-does-not-fit': "The guard doesn't fit",
 };
 
 /**

@@ -423,8 +423,8 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      "Keys, such as `lock:*`, whose leases a late holder can't delete or change, and no SET " +
-      'can overwrite. Repeat it for each pattern',
+      "Keys, such as `lock:*`, that only their holders release. A late holder then can't delete " +
+      'the next lease, and no SET can overwrite it. Repeat it for each pattern',
   },
   {
     name: 'fsync',

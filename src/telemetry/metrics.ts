@@ -167,7 +167,7 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   },
   fencepost_doctor_serious_findings_total: {
     type: 'counter',
-    help: 'Findings in which two holders overlapped, or a lock was taken away.',
+    help: 'Findings that prove that two holders overlapped, or that a lock was taken away.',
     read: ({ statistics }) => statistics.seriousFindingCount,
   },
   fencepost_guard_withheld_total: {
