@@ -8,23 +8,26 @@ import { limits } from '../base/limits.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { describesMembers, firstIncarnation } from '../cluster/member-record.ts';
 import { fenceFloorKey } from '../commands/locks/fence.ts';
-import { isVoteRecord } from '../commands/locks/vote-record.ts';
+import { isGuardRecord } from '../commands/locks/guard-record.ts';
 import { takeCheckpoint } from '../keyspace/checkpoint.ts';
 import { Draft } from '../keyspace/collections/collection.ts';
 import { isPackable, pack } from '../keyspace/collections/packed.ts';
 import { CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import {
+  claimId,
   decodeGrant,
   encodeGrant,
   type Grant,
   hasImpliedExpiry,
+  isClaimed,
   markImpliedExpiry,
 } from '../keyspace/grant.ts';
 import type { Hold } from '../keyspace/hold.ts';
 import { holdersOf, leaseOfHolders, modeOf, setHold } from '../keyspace/holders.ts';
 import { hashSeedMax } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf, NEVER, type Token, tokenOf } from '../keyspace/lease.ts';
+import { isInternalRecord } from '../keyspace/reserve.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
@@ -252,7 +255,7 @@ export function countHiddenValues(committed: CommittedState): number {
   let count = 0;
   for (let db = 0; db < committed.databaseCount; db += 1) {
     for (const lease of committed.list(committed.hiddenDatabaseOf(db))) {
-      if (lease.key !== fenceFloorKey && !isVoteRecord(committed, lease)) count += 1;
+      if (lease.key !== fenceFloorKey && !isInternalRecord(committed, lease)) count += 1;
     }
   }
   return count;
@@ -272,7 +275,9 @@ async function writePartitions(
   for (const [id, { committed, timeMs: savedAtMs }] of backup.partitions.entries()) {
     for (const lease of leasesOf(committed)) {
       if (id === 0 && describesMembers(lease)) continue;
-      if (committed.isHidden(lease.db) && lease.key === fenceFloorKey) continue;
+      // The guard's records refer to tokens, which all change.
+      const isDropped = lease.key === fenceFloorKey || isGuardRecord(lease);
+      if (committed.isHidden(lease.db) && isDropped) continue;
       const target = id === 0 ? 0 : partitionOfSlot(slotOf(routingKeyOf(committed, lease)), count);
       const partition = created[target];
       assert(partition !== undefined, 'every slot belongs to a partition');
@@ -387,7 +392,7 @@ class NewPartition {
 
 function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
   const shifted = (ms: number): number => (ms === NEVER ? NEVER : ms + shiftMs);
-  const grant = encodeGrant(renewedGrant(decodeGrant(hold.grant), shiftMs));
+  const grant = encodeGrant(renewedGrant(hold, shiftMs));
   return {
     token,
     expiresAtMs: shifted(hold.expiresAtMs),
@@ -397,10 +402,11 @@ function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
 }
 
 /** The request that acquired the lease can no longer be retried or cancelled. */
-function renewedGrant(grant: Grant, shiftMs: number): Grant {
+function renewedGrant(hold: Hold, shiftMs: number): Grant {
+  const grant = decodeGrant(hold.grant);
   switch (grant.kind) {
     case 'client':
-      return { ...grant, requestId: '', sinceMs: grant.sinceMs + shiftMs };
+      return { ...grant, requestId: isClaimed(hold) ? claimId : '', sinceMs: grant.sinceMs + shiftMs };
     case 'anonymous':
       return { ...grant, requestId: '' };
     case 'rate-limit':

@@ -45,6 +45,11 @@ const keyPrefix = 'guard key ';
 
 const NO_RECORD: KeyRecord = { suspects: [] };
 
+/** @param lease one of a hidden database */
+export function isGuardRecord({ key }: Lease): boolean {
+  return key.startsWith('guard ');
+}
+
 export function hasKeyRecord(keyspace: Keyspace, { db, key }: Subject): boolean {
   return find(keyspace, db, keyPrefix + key) !== undefined;
 }
