@@ -51,9 +51,9 @@ const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMi
  * Finds the locking faults of clients in one partition. It changes neither a lease nor a reply.
  *
  * Every replica follows the lock history, and remembers the leases that ended without a release
- * (`lapses.ts`) and who releases the others (`habits.ts`). The leader compares each finished request
- * with them (`examination.ts`). Its conclusions reach all replicas through the log (`note.ts`), and
- * each of them counts the findings (`groups.ts`).
+ * (`lapses.ts`) and who releases the others (`habits.ts`). The leader compares each finished
+ * request with them (`examination.ts`). Its conclusions reach all replicas through the log
+ * (`note.ts`), and each of them counts the findings (`groups.ts`).
  */
 export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
@@ -105,7 +105,7 @@ export class Doctor implements LockWatcher, DoctorState {
     examination.run(runner);
   }
 
-  /** Publishes a finding that the votes or the guard have made. It is rolled back with the request. */
+  /** Publishes a finding of the votes or the guard. It is rolled back with its request. */
   report(
     keyspace: Keyspace,
     kind: FindingKind,

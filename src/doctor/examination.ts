@@ -48,7 +48,7 @@ const blindIntents: ReadonlyMap<string, Intent> = new Map([
   ...['expire', 'pexpire', 'expireat', 'pexpireat'].map((name) => [name, 'extend'] as const),
 ]);
 
-/** Finds the faults in a request that has just run. design/doctor.md has the reasons for the rules. */
+/** Finds the faults in a request that has just run. design/doctor.md has the reasons. */
 export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
@@ -225,7 +225,7 @@ export class Examination {
     }
   }
 
-  /** Some clients compare the owner themselves, so a GET is all that the server sees of a release. */
+  /** Some clients compare the owner themselves, so the server sees only a GET of a late release. */
   #examineRead({ db, args }: Call, name: string): void {
     const { keyspace, state } = this;
     for (const key of args.slice(1, name === 'mget' ? limits.observationCountMax : 2)) {

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { type Client, clientOf } from './client.ts';
+import { messageOf } from './wording.ts';
 
 export const findingKinds = [
   'lock-taken-away',
@@ -46,12 +47,6 @@ export function findingOf(fields: FindingFields, sentences: readonly ByteString[
   const message = messageOf(key, [isPossible ? 'Possible, not proven:' : '', ...sentences]);
   const rest = { client: clientOf(client), lateMs: Math.round(lateMs), message };
   return { isOverlap: false, isGuarded: false, ...fields, ...rest };
-}
-
-export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
-  const isLong = key.length > limits.keyPatternBytesMax;
-  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
-  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
 }
 
 /** Reported once in the cluster, by the leader that ran the request, after the commit. */

@@ -35,10 +35,18 @@ const remedies: Readonly<Record<FindingKind, string>> = {
 
 export function remedyOf({ kind, isPossible, fitsGuard }: Finding): string {
   if (isPossible) {
-    return `If clients release these keys for each other on purpose, nothing is wrong. Otherwise: ${remedies[kind]}`;
+    const excuse = 'If clients release these keys for each other on purpose, nothing is wrong.';
+    return `${excuse} Otherwise: ${remedies[kind]}`;
   }
   const guard = ' Until the client does so, --guard-locks protects these keys.';
   return remedies[kind] + (fitsGuard ? guard : '');
+}
+
+/** Returns the message of a finding: its key, and the sentences that aren't empty. */
+export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
+  const isLong = key.length > limits.keyPatternBytesMax;
+  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
+  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
 }
 
 const verbs: Readonly<Record<Action, string>> = {
@@ -106,8 +114,8 @@ export function lossSentence(
 }
 
 export const misfitSentence =
-  "the guard doesn't fit keys like this one, and suspects nobody there: clients regularly release " +
-  "or overwrite each other's leases, or count with them.";
+  "the guard doesn't fit keys like this one, and suspects nobody there: clients regularly " +
+  "release or overwrite each other's leases, or count with them.";
 
 export const guardedSentence = 'The guard withheld the change.';
 

@@ -62,7 +62,7 @@ export interface KeyQueue {
    * The requests that this key blocks, per command. If the first of a line can't run, the others
    * can't either. A party is represented by its first member, in the line of its blocker.
    */
-  readonly lines: Map<Command, Line>;
+  readonly lines: Map<Command['name'], Line>;
   readonly byOwner: ChurnMap<ByteString, Set<Place>>;
   /** Requests whose owner has acquired the lock while they waited. They needn't be first. */
   readonly reentrant: Line;
@@ -195,7 +195,7 @@ export class WaitQueue {
    */
   inOrder(db: number, key: ByteString, command?: Command): Counted<WaitingRequest> {
     const queue = this.find(db, key);
-    const line = command === undefined ? queue?.places : queue?.lines.get(command);
+    const line = command === undefined ? queue?.places : queue?.lines.get(command.name);
     if (line === undefined) return [];
     return {
       length: line.size,
@@ -453,7 +453,7 @@ function enter({ places, byOwner }: KeyQueue, place: Place): void {
 function leave({ places, lines, byOwner, reentrant }: KeyQueue, place: Place): void {
   places.delete(place);
   reentrant.delete(place);
-  lines.get(place.request.command)?.delete(place);
+  lines.get(place.request.command.name)?.delete(place);
   if (place.owner === undefined) return;
   const owned = byOwner.get(place.owner);
   owned?.delete(place);
@@ -461,8 +461,8 @@ function leave({ places, lines, byOwner, reentrant }: KeyQueue, place: Place): v
 }
 
 function lineOf({ lines }: KeyQueue, command: Command): Line {
-  const line = lines.get(command) ?? emptyLine();
-  lines.set(command, line);
+  const line = lines.get(command.name) ?? emptyLine();
+  lines.set(command.name, line);
   return line;
 }
 

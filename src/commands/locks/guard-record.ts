@@ -20,7 +20,7 @@ export interface Suspect extends Sender {
   /** The lease's owner if other clients may use it too, such as `1`. Otherwise ''. */
   readonly owner: ByteString;
   readonly untilMs: number;
-  /** The token of the only lease that is protected from it: 0 if that is still open; -1 for none. */
+  /** The token of the only lease that is protected from it: 0 until it meets one; -1 for none. */
   readonly protects: number;
 }
 

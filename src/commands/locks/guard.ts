@@ -285,7 +285,7 @@ function findBlock(call: Call, lease: Lease): Block | undefined {
   return { lease, change, record: { suspects, mark: { ...mark, handover } } };
 }
 
-/** Returns the reply for missing keys. A command that stores a value has none, and gets an error. */
+/** Returns the reply for missing keys. A command that stores a value gets an error instead. */
 function runBlocked({ command, context, args }: Call, blocks: readonly Block[]): Reply {
   const { keyspace } = context;
   const hidden = new Set(blocks.map(({ lease }) => lease.key));
