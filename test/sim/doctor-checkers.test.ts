@@ -1,17 +1,22 @@
 import { describe, expect, test } from 'vitest';
+import { LOCKED } from '../../src/commands/locks/guard.ts';
 import type { Finding } from '../../src/doctor/finding.ts';
+import { patternIdOf } from '../../src/doctor/habits.ts';
+import { encodeNote, noteChannel } from '../../src/doctor/note.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { encodeClientGrant } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { type Entry, indexOf, termOf } from '../../src/raft/types.ts';
-import { ZERO } from '../../src/resp/reply.ts';
+import { type Reply, ZERO } from '../../src/resp/reply.ts';
 import { FindingChecker } from './finding-checker.ts';
-import { carelessKeys, GuardChecker, type Job } from './guard-checker.ts';
+import { GuardChecker, type Job, regularSurplus } from './guard-checker.ts';
 import { LeaseBook } from './lease-book.ts';
+import { jobsPerPattern, keyOfJob, type ProgramName, programs } from './programs.ts';
 import { Scheduler } from './scheduler.ts';
 
-const [key] = carelessKeys;
 const ttlMs = 1_000;
+
+type Held = Job & { readonly lease: Lease; readonly name: string };
 
 /** The history of one lock in a cluster without faults. Log time equals real time. */
 class History {
@@ -19,16 +24,20 @@ class History {
   readonly book = new LeaseBook(this.scheduler, 1);
   readonly guard: GuardChecker;
   readonly findings: FindingChecker;
+  readonly key: string;
   term = 1;
+  readonly #program: ProgramName;
   #entry = entryOf(0, 0);
   #token = 0;
 
-  constructor(isGuarded = true) {
+  constructor(isGuarded = true, program: ProgramName = 'careless') {
+    this.#program = program;
+    this.key = keyOfJob(program, 0, 0);
     const { scheduler, book } = this;
     const calm = { abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
-    this.findings = new FindingChecker({ book, guard, countsVotes: true, trace: () => undefined });
+    this.findings = new FindingChecker({ book, countsVotes: true, trace: () => undefined });
   }
 
   wait(ms: number): void {
@@ -38,21 +47,21 @@ class History {
     while (scheduler.step(untilMicros));
   }
 
-  commit(effects: readonly AppliedEffect[], baseIndex = 0): void {
+  commit(effects: readonly AppliedEffect[]): void {
     this.#entry = {
       ...entryOf(this.#entry.index + 1, this.scheduler.nowMs),
       term: termOf(this.term),
     };
     this.book.committed(1, this.#entry, { effects, appendedAtMicros: this.scheduler.nowMicros });
-    this.guard.committed(this.#entry, effects, baseIndex);
+    this.guard.committed(this.#entry, effects);
   }
 
-  acquire(name: string, expiresAtMs = this.scheduler.nowMs + ttlMs): Job & { lease: Lease } {
+  acquire(name: string, expiresAtMs = this.scheduler.nowMs + ttlMs): Held {
     const holder = { peerAddress: `${name}:1`, name, account: { name: 'default' } };
     this.#token += 1;
     const lease = leaseOf({
       db: 0,
-      key,
+      key: this.key,
       type: 'string',
       value: name,
       token: tokenOf(this.#token),
@@ -60,36 +69,51 @@ class History {
       serverExpiresAtMs: expiresAtMs,
       grant: encodeClientGrant('', this.scheduler.nowMs, holder),
     });
-    const job = this.guard.begin({ key, owner: name, name });
-    this.guard.sent(job, ['SET'], holder.peerAddress);
+    const job = this.guard.begin(this.#program, 0);
+    this.guard.sent(job, ['SET', 'NX'], holder);
     this.commit([{ kind: 'put', lease, minted: true }]);
-    return Object.assign(job, { lease });
+    return Object.assign(job, { lease, name });
   }
 
-  /** Lets `a` acquire the lock and lose it. The expiry is entry 2. */
-  lapse(): Job & { lease: Lease } {
+  /** Lets `a` acquire the lock and lose it. */
+  lapse(): Held {
     const job = this.acquire('a');
-    this.wait(ttlMs);
-    this.commit([{ kind: 'expire', db: 0, key, token: job.lease.token }]);
+    this.expire(job);
     return job;
   }
 
-  deleteAs({ name }: Job, baseIndex = 0): void {
-    const actor = { kind: 'actor', peerAddress: `${name}:1`, name } as const;
-    this.commit([actor, { kind: 'delete', db: 0, key }], baseIndex);
+  expire({ lease }: Held): void {
+    this.wait(ttlMs);
+    this.commit([{ kind: 'expire', db: 0, key: this.key, token: lease.token }]);
   }
 
-  refuseDelete(job: Job): void {
+  deleteAs({ name }: Pick<Held, 'name'>): void {
+    const actor = { kind: 'actor', peerAddress: `${name}:1`, name } as const;
+    this.commit([actor, { kind: 'delete', db: 0, key: this.key }]);
+  }
+
+  /** Lets the guard block a request, which comes through another connection than the lease. */
+  block(job: Held, command = 'DEL k', reply: Reply = ZERO): void {
+    const { name } = job;
+    const request = this.guard.sent(job, command.split(' '), { peerAddress: `${name}:2`, name });
+    this.note(name);
     this.wait(1);
     const { nowMicros } = this.scheduler;
-    const span = { readAtMicros: nowMicros, answeredAtMicros: nowMicros };
-    this.guard.answered(job, ['DEL', key], ZERO, span);
+    this.guard.answered(request, reply, { readAtMicros: nowMicros, answeredAtMicros: nowMicros });
+  }
+
+  /** Commits a finding, or else the note that a change was withheld. */
+  note(name: string, fields?: FindingFields): void {
+    const client = { host: name, user: 'default', name };
+    const finding = fields && this.#findingOf(fields);
+    const message = encodeNote({ db: 0, key: this.key, client, isWithheld: !finding, finding });
+    this.commit([{ kind: 'spublish', channel: noteChannel, message }]);
   }
 
   /** Sends a release from `a` that is still unanswered. */
   sendRelease(times: { readonly sentMs: number; readonly readMs: number }): void {
     this.findings.watch('a:1')({
-      args: ['DEL', key],
+      args: ['DEL', this.key],
       sentAtMicros: times.sentMs * 1_000,
       arrivesAtMicros: times.readMs * 1_000,
       readAtMicros: times.readMs * 1_000,
@@ -98,14 +122,19 @@ class History {
   }
 
   /** Reports a finding about `a` in the last entry. */
-  report(fields: Pick<Finding, 'kind'> & Partial<Finding>, lease?: Lease): void {
-    const client = { host: 'a', user: 'default', name: 'a' };
-    const common = { db: 0, key, client, atMs: 0, lateMs: 0, message: '' };
-    const finding = { ...common, isOverlap: false, isGuarded: false, ...fields };
+  report(fields: FindingFields, lease?: Lease): void {
     const place = { entry: this.#entry, appendedAtMicros: this.scheduler.nowMicros };
-    this.findings.check(finding, lease, place);
+    this.findings.check(this.#findingOf(fields), lease, place);
+  }
+
+  #findingOf(fields: FindingFields): Finding {
+    const client = { host: 'a', user: 'default', name: 'a' };
+    const common = { db: 0, key: this.key, client, atMs: 0, lateMs: 0, message: '' };
+    return { ...common, isOverlap: false, isGuarded: false, ...fields };
   }
 }
+
+type FindingFields = Pick<Finding, 'kind'> & Partial<Finding>;
 
 function entryOf(index: number, timeMs: number): Entry {
   const payload = Buffer.alloc(0);
@@ -113,15 +142,15 @@ function entryOf(index: number, timeMs: number): Entry {
 }
 
 describe('GuardChecker', () => {
-  test('rejects a late DEL on a guarded lock, unless the leader started after the lapse', () => {
-    const deleteLate = (baseIndex: number): void => {
-      const history = new History();
-      const late = history.lapse();
-      history.acquire('b');
-      history.deleteAs(late, baseIndex);
-    };
-    expect(() => deleteLate(1)).toThrow('the guard protects a lease from late holders');
-    expect(() => deleteLate(2)).not.toThrow();
+  test.each([
+    [1, 'the guard protects a lease from late holders'],
+    [2, 'every leader protects a lease from late holders'],
+  ])('rejects a late DEL on a guarded lock in term %i', (term, invariant) => {
+    const history = new History();
+    const late = history.lapse();
+    history.term = term;
+    history.acquire('b');
+    expect(() => history.deleteAs(late)).toThrow(invariant);
   });
 
   test('rejects a taken lock without a finding', () => {
@@ -131,12 +160,54 @@ describe('GuardChecker', () => {
     expect(() => history.deleteAs(late)).toThrow('the doctor misses no lock-taken-away');
   });
 
-  test('accepts a withheld DEL of a late holder, but not of the holder', () => {
+  test('accepts that a shorter expiry is blocked, but not a longer one', () => {
     const history = new History();
     const late = history.lapse();
-    const holder = history.acquire('b');
-    history.refuseDelete(late);
-    expect(() => history.refuseDelete(holder)).toThrow('the guard lets a holder use its lease');
+    history.acquire('b');
+    history.block(late, 'PEXPIRE k 10');
+    expect(() => history.block(late, 'PEXPIRE k 5000')).toThrow('never blocks a longer expiry');
+  });
+
+  test.each([
+    ['careless', "never refuses the holder's SET XX"],
+    ['shedlock', 'correct programs get no error'],
+  ] as const)('rejects LOCKED for the holder in the program %s', (program, invariant) => {
+    const history = new History(true, program);
+    expect(() => history.block(history.acquire('a'), 'SET k v XX', LOCKED)).toThrow(invariant);
+  });
+
+  test.each(['a', 'b'])('rejects a second prolonged lease for one expiry, blamed on %s', (name) => {
+    const history = new History();
+    const late = history.lapse();
+    const prolonged = history.acquire('b');
+    history.block(late);
+    history.expire(prolonged);
+    history.acquire('c');
+    expect(() => history.block(name === 'a' ? late : prolonged)).toThrow('prolongs at most one');
+  });
+
+  test('rejects a suspect on keys that are regularly handed over', () => {
+    const history = new History(true, 'jobs');
+    const late = history.lapse();
+    for (let count = 0; count < regularSurplus; count += 1) {
+      history.acquire('b');
+      history.deleteAs(late);
+    }
+    history.acquire('b');
+    expect(() => history.block(late)).toThrow('suspects nobody on keys that are handed over');
+  });
+
+  test('rejects a correct program that has lost its lock', () => {
+    const history = new History(true, 'pool');
+    expect(() => history.guard.relies(history.lapse())).toThrow('correct programs never overlap');
+  });
+
+  test.each([
+    ['careless', 'lock-taken-away', 'a taken lock was taken'],
+    ['careless', 'guard-does-not-fit', 'one handover leaves the guard on'],
+    ['throttle', 'lock-taken-away', 'correct programs cause no serious finding'],
+  ] as const)('rejects for the program %s a baseless %s', (program, kind, invariant) => {
+    expect(() => new History(true, program).note('a', { kind })).toThrow(invariant);
   });
 
   test.each([
@@ -146,7 +217,7 @@ describe('GuardChecker', () => {
     const history = new History(isGuarded);
     const late = history.lapse();
     history.acquire('b', expiresAtMs);
-    expect(() => history.refuseDelete(late)).toThrow('keeps only guarded leases that expire');
+    expect(() => history.block(late)).toThrow('keeps only guarded leases that expire');
   });
 
   test('rejects a lease that stays after its deadline', () => {
@@ -154,6 +225,14 @@ describe('GuardChecker', () => {
     history.acquire('a');
     expect(() => history.wait(10 * ttlMs)).toThrow('no lease outlives its deadline');
   });
+});
+
+test('the key patterns of the programs share no habits', () => {
+  // The cast is safe: these are the keys of that object.
+  const keys = (Object.keys(programs) as ProgramName[]).flatMap((name) =>
+    Array.from({ length: 26 }, (_, at) => keyOfJob(name, at * jobsPerPattern, 0)),
+  );
+  expect(new Set(keys.map(patternIdOf)).size).toBe(keys.length);
 });
 
 describe('FindingChecker', () => {
@@ -201,16 +280,16 @@ describe('FindingChecker', () => {
     history.sendRelease({ sentMs: 500, readMs: 501 });
     history.wait(ttlMs);
     history.term += 1;
-    history.commit([{ kind: 'expire', db: 0, key, token: lease.token }]);
+    history.commit([{ kind: 'expire', db: 0, key: history.key, token: lease.token }]);
     expect(() => history.report(late, lease)).toThrow('a failover has delayed');
   });
 
   test.each([
-    [{ kind: 'lock-taken-away' }, 'a taken lock was taken'],
+    [{ kind: 'lock-taken-away', key: 'lock:0' }, 'a taken lock was taken'],
     [{ kind: 'close-call' }, 'a close call was close'],
     [{ kind: 'no-expiry' }, 'a lock without an expiry has none'],
     [{ kind: 'redlock-without-quorum' }, 'Redlock lists that get votes cause no finding'],
-    [{ kind: 'late-holder', key: 'throttle:0' }, 'caches and throttles cause no finding'],
+    [{ kind: 'guard-does-not-fit', key: 'lock:0' }, 'the guard fits locks with owners'],
   ] as const)('rejects %j for a release in time', (finding, invariant) => {
     const history = new History();
     const job = history.acquire('a');

@@ -1,24 +1,21 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { assertNever } from '../../src/base/errors.ts';
 import type { Finding } from '../../src/doctor/finding.ts';
-import { decodeNote, type LapseUpdate, type Note, noteChannel } from '../../src/doctor/note.ts';
-import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import type { LapseUpdate } from '../../src/doctor/note.ts';
 import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import type { OwnedHold } from '../../src/keyspace/hold.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
-import { isCacheKey } from './cache-client.ts';
 import { stringsOf } from './collection-request.ts';
-import { type GuardChecker, isCarelessKey, twinName } from './guard-checker.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
+import { isCarelessKey, isProgramKey } from './programs.ts';
 import type { SentRequest } from './sim-socket.ts';
 import { check } from './violation.ts';
 import { redlockKeys } from './vote-checker.ts';
 
 export interface FindingCheckerOptions {
   readonly book: LeaseBook;
-  readonly guard: Pick<GuardChecker, 'hasIntruded'>;
   /** Whether the nodes count the votes of Redlock lists from the start. */
   readonly countsVotes: boolean;
   readonly trace: (line: string) => void;
@@ -48,15 +45,6 @@ interface Command {
 
 /** The commands that can act on a lease without naming its owner. */
 const blindCommands = new Set(['DEL', 'UNLINK', 'PEXPIRE', 'GET']);
-
-/** Returns the doctor's notes in an entry that contain a finding. */
-export function findingsIn(effects: readonly AppliedEffect[]): readonly [Finding, Note][] {
-  return effects.flatMap((effect): [Finding, Note][] => {
-    const isNote = effect.kind === 'spublish' && effect.channel === noteChannel;
-    const note = isNote ? decodeNote(effect.message) : undefined;
-    return note?.finding === undefined ? [] : [[note.finding, note]];
-  });
-}
 
 /** Checks each finding of the doctor against the committed leases and the requests of clients. */
 export class FindingChecker {
@@ -94,7 +82,8 @@ export class FindingChecker {
     const describe = (): string => `${finding.message} (entry ${place.entry.index})`;
     trace(`finding: ${finding.kind}: ${describe()}`);
     this.findingCount += 1;
-    check(!isCacheKey(finding.key), 'caches and throttles cause no finding', describe);
+    // A guess about a correct program may be wrong. `GuardChecker` rejects a serious one.
+    if (finding.isPossible && isProgramKey(finding.key) && !isCarelessKey(finding.key)) return;
     const all = book.versionsOf(finding);
     // The last state before the entry, and the states in it.
     const recent = all.slice(all.findLastIndex(({ index }) => index < place.entry.index));
@@ -102,7 +91,7 @@ export class FindingChecker {
       case 'late-holder':
         return this.#checkLateHolder(finding, lapse, place, describe);
       case 'lock-taken-away':
-        return check(this.#wasTaken(finding, recent, place), 'a taken lock was taken', describe);
+        return check(wasTaken(finding, recent), 'a taken lock was taken', describe);
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
       case 'no-expiry': {
@@ -120,6 +109,8 @@ export class FindingChecker {
         const hasVotes = redlockKeys.some((key) => key === finding.key);
         return check(isHeld && hasVotes, 'an outvoted lease has votes, and stays', describe);
       }
+      case 'guard-does-not-fit':
+        return check(isProgramKey(finding.key), 'the guard fits locks with owners', describe);
       default:
         return assertNever(finding.kind);
     }
@@ -132,14 +123,6 @@ export class FindingChecker {
     const known = this.#commands.get(key);
     if (known === undefined) this.#commands.set(key, [command]);
     else known.push(command);
-  }
-
-  #wasTaken(finding: Finding, recent: readonly Version[], { entry }: Place): boolean {
-    const { key, isGuarded } = finding;
-    if (!recent.some(({ lease }) => lease !== undefined)) return false;
-    // `FlushClient` deletes the keys of others. All remaining clients name their owner.
-    if (!isCarelessKey(key)) return key.startsWith('scratch:') && recent.length > 1;
-    return isGuarded || this.#options.guard.hasIntruded(finding, entry);
   }
 
   /** A further attempt with the same owner looks like a list that names a node twice. */
@@ -207,13 +190,19 @@ export class FindingChecker {
     const isCause = ({ args, request, host = client.host }: Command): boolean => {
       if (request.readAtMicros === 0 || request.settledAtMicros < atMicros) return false;
       if (args[0] === 'KLOCK' || args.includes('NX')) return false;
-      // If the DEL of a twin has closed its own lapse, a SET XX counts for that of the other twin.
-      const isTwinSet = client.name === twinName && args.includes('XX');
-      const isBlind = (blindCommands.has(args[0] ?? '') || isTwinSet) && host === client.host;
+      const isBlind =
+        (blindCommands.has(args[0] ?? '') || args.includes('XX')) && host === client.host;
       return isBlind || args.slice(2).some((arg) => owners.includes(arg));
     };
     return (this.#commands.get(key) ?? []).filter(isCause).map(({ request }) => request);
   }
+}
+
+function wasTaken({ key }: Finding, recent: readonly Version[]): boolean {
+  // `GuardChecker` knows the job of each lease and request of a worker.
+  if (isProgramKey(key)) return true;
+  // `FlushClient` deletes the keys of others. All remaining clients name their owner.
+  return key.startsWith('scratch:') && recent.length > 1 && recent.some(({ lease }) => lease);
 }
 
 /** Returns whether the entry changes a lease that had less than a tenth of its time left. */

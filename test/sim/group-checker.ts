@@ -37,8 +37,6 @@ interface Seen {
   commitIndex: number;
   appliedIndex: number;
   leadsTerm: number;
-  /** The index of the checkpoint or snapshot from which it has started to apply entries. */
-  baseIndex: number;
   /** Whether a snapshot is replacing the log. Entries not yet written are then discarded. */
   isInstalling: boolean;
   /** Whether its configuration has changed since the last check. */
@@ -85,8 +83,6 @@ export class GroupChecker {
   readonly #formerLogs = new Map<number, ReplicaLog>();
   readonly #places = new Map<number, Place>();
   readonly #leaders = new Map<number, ReplicaId>();
-  /** The `baseIndex` of the leader of each term. */
-  readonly #leaderBases = new Map<number, number>();
   readonly #committed: Committed[] = [];
 
   readonly members: MemberChecker;
@@ -114,7 +110,6 @@ export class GroupChecker {
     seen.log.recovered(recovered);
     seen.commitIndex = recovered.baseIndex;
     seen.appliedIndex = recovered.baseIndex;
-    seen.baseIndex = recovered.baseIndex;
     seen.leadsTerm = 0;
     seen.isInstalling = false;
     seen.self = recovered.self;
@@ -151,7 +146,6 @@ export class GroupChecker {
     seen.isInstalling = false;
     seen.commitIndex = Math.max(seen.commitIndex, index);
     seen.appliedIndex = index;
-    seen.baseIndex = index;
   }
 
   /** Records that a node lost its disk and starts as a new replica. */
@@ -190,11 +184,6 @@ export class GroupChecker {
     return this.#places.get(placeKey(entry.index, entry.term))?.appendedAtMicros ?? 0;
   }
 
-  /** Returns the index up to which the leader of a term has loaded the state, not the entries. */
-  baseIndexOfLeader(term: number): number {
-    return this.#leaderBases.get(term) ?? 0;
-  }
-
   #get(nodeId: number): Seen {
     const known = this.#seen.get(nodeId);
     if (known !== undefined) return known;
@@ -205,7 +194,6 @@ export class GroupChecker {
       commitIndex: 0,
       appliedIndex: 0,
       leadsTerm: 0,
-      baseIndex: 0,
       isInstalling: false,
       changed: false,
     };
@@ -248,7 +236,6 @@ export class GroupChecker {
     });
     if (other !== undefined) return;
     this.#leaders.set(term, self);
-    this.#leaderBases.set(term, seen.baseIndex);
     this.members.checkElected(raft, seen.log);
     this.counts.leaders += 1;
     // Checking the last entry is enough, because by Log Matching all earlier ones are equal.

@@ -1,51 +1,18 @@
+import { splitAddress } from '../../src/base/address.ts';
 import { limits } from '../../src/base/limits.ts';
-import type { Finding } from '../../src/doctor/finding.ts';
+import type { Client } from '../../src/doctor/client.ts';
+import { type Finding, isSerious } from '../../src/doctor/finding.ts';
+import { decodeNote, type Note, noteChannel } from '../../src/doctor/note.ts';
 import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../../src/keyspace/effect.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';
+import { isCarelessKey, isProgramKey, keyOfJob, type ProgramName } from './programs.ts';
 import type { Span } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
-
-/** The locks of `WorkerClient`. Only the second one is sometimes acquired without an expiry. */
-export const carelessKeys = ['careless:0', 'careless:1'] as const;
-
-/** The name of the workers that the server can't tell apart. */
-export const twinName = 'twin';
-
-export function isCarelessKey(key: string): boolean {
-  return key.startsWith('careless:');
-}
-
-/** One attempt of a worker to acquire a lock, and its requests until it releases the lock. */
-export interface Job {
-  readonly key: string;
-  readonly owner: string;
-  /** The name of its client. */
-  readonly name: string;
-  readonly begunAtMicros: number;
-  /** Set if its lease has ended without its release. */
-  lapse: Lapse | undefined;
-  hasSentRelease: boolean;
-  /** Whether its lease comes from a `SET XX`, so that only the guard knows it as a lock. */
-  hasReplaced: boolean;
-  /** Whether a twin's release of its lease was withheld. Its lapse inherits that older doubt. */
-  isDoubted: boolean;
-  /** When a node answered its release, if the doctor has seen that as one. */
-  releasedAtMicros: number;
-}
-
-interface Lapse {
-  readonly index: number;
-  /** The log time at which the lease ended, or would have expired if that is earlier. */
-  readonly timeMs: number;
-  readonly isExpiry: boolean;
-  /** Whether the leader couldn't know that it ended a lease against its holder's will. */
-  readonly isUnnoticed: boolean;
-}
 
 export interface GuardCheckerOptions {
   readonly scheduler: Scheduler;
@@ -56,229 +23,429 @@ export interface GuardCheckerOptions {
   readonly wasFlawlessSince: (sinceMicros: number) => boolean;
 }
 
-/** A change of a lease by a worker that doesn't hold it. */
-interface Intrusion {
-  readonly job: Job;
-  readonly holder: Job;
-  readonly lease: Lease;
-  readonly entry: Entry;
-  /** See `GuardChecker.committed`. */
-  readonly memoryIndex: number;
+/** One run of a program: its attempt to acquire a lock, and its requests until it releases it. */
+export interface Job {
+  readonly key: string;
+  readonly owner: string;
+  readonly begunAtMicros: number;
+  /** Its latest request and lease. */
+  request?: Request;
+  hold?: Hold;
 }
+
+export interface Request extends Sender {
+  readonly job: Job;
+  readonly args: readonly string[];
+  answeredAtMicros: number;
+}
+
+interface Sender {
+  readonly address: string;
+  /** Its host and name. */
+  readonly client: string;
+}
+
+/** The life of one lease. */
+interface Hold extends Sender {
+  readonly job: Job;
+  lease: Lease;
+  isShortened: boolean;
+  /** Whether the log shows that the guard has withheld a change of it. */
+  isProtected: boolean;
+  /** Whether a reply shows that the guard has blocked its release, or a shorter expiry. */
+  isProlonged: boolean;
+  /** Whether it is the reason for a prolonged lease. */
+  isSpent: boolean;
+  /** The first later lease that the guard has protected from its client. */
+  met?: Hold;
+  /** Set if it expired or was forced. */
+  lapse?: { readonly entry: Entry; readonly atMicros: number; readonly isExpiry: boolean };
+  /** The client of another job that has ended it. */
+  takenBy?: string;
+}
+
+interface Lock {
+  readonly pattern: Pattern;
+  readonly jobs: Job[];
+  /** Oldest first. */
+  readonly holds: Hold[];
+  current: Hold | undefined;
+  /** Whether a fault has delayed a request beyond its lease, which makes any program a late holder. */
+  wasDelayed: boolean;
+}
+
+/** Bounds on what the server can have learned about a key pattern. It counts differently. */
+interface Pattern {
+  /** Everything that may count as a handover between clients, or between connections. */
+  handoverCount: number;
+  poolCount: number;
+  /** Handovers and increments, less the releases by the holder's client. */
+  surplus: number;
+  /** Whether the doctor has reported that the guard doesn't fit. */
+  isMisfit: boolean;
+}
+
+/** With this surplus, the leases of a pattern are regularly handed over by any standard. */
+export const regularSurplus = 12;
+const surplusMax = 24;
+const surplusPerIncrement = 6;
 
 /** In a cluster without faults, a lease expires within this time after its deadline. */
 const expiryMicrosMax = 3_000_000;
 
 /**
- * Follows the leases of careless workers in the committed log. Checks that the guard protects each
- * lease from late holders and withholds nothing else, and that the doctor misses no late holder.
+ * Follows the leases of `WorkerClient` in the committed log and in its replies, and reads none of
+ * the guard's records. Checks the guard's four promises, that it protects leases from late holders,
+ * that serious findings are true, and that the doctor misses no late holder.
  */
 export class GuardChecker {
-  /** Changes of another worker's lease, and those of them that the guard couldn't prevent. */
+  /** Changes of another job's lease, and those of them that the guard doesn't promise to prevent. */
   takenCount = 0;
   unguardedCount = 0;
   withheldCount = 0;
   readonly #options: GuardCheckerOptions;
-  readonly #byOwner = new Map<string, Job>();
+  readonly #jobCounts = new Map<ProgramName, number>();
+  readonly #locks = new Map<string, Lock>();
+  readonly #patterns = new Map<string, Pattern>();
   /** The job that has last used each connection. */
   readonly #byAddress = new Map<string, Job>();
-  /** The jobs that have lost a lease, by client name and key. */
-  readonly #lapsed = new Map<string, Job[]>();
-  readonly #leases = new Map<string, Lease | undefined>();
-  /** The time of the last finding, by kind, client name and key. */
+  /** The time of the last finding, by kind, client and key. */
   readonly #foundAtMicros = new Map<string, number>();
-  /** The index of the entry with the last intrusion, by client name and key. */
+  /** The index of the entry with the last change of another job's lease, by client and key. */
   readonly #intrusions = new Map<string, number>();
 
   constructor(options: GuardCheckerOptions) {
     this.#options = options;
   }
 
-  begin(claim: Pick<Job, 'key' | 'owner' | 'name'>): Job {
-    const job: Job = {
-      ...claim,
-      begunAtMicros: this.#options.scheduler.nowMicros,
-      lapse: undefined,
-      hasSentRelease: false,
-      hasReplaced: false,
-      isDoubted: false,
-      releasedAtMicros: Number.POSITIVE_INFINITY,
-    };
-    this.#byOwner.set(job.owner, job);
+  begin(program: ProgramName, at: 0 | 1): Job {
+    const count = this.#jobCounts.get(program) ?? 0;
+    this.#jobCounts.set(program, count + 1);
+    const key = keyOfJob(program, count, at);
+    // The doctor treats constant owners differently, so this one has to look random.
+    const job = { key, owner: `randomowner${count}job`, begunAtMicros: this.#nowMicros };
+    this.#lockOf(key).jobs.push(job);
     return job;
   }
 
-  sent(job: Job, args: readonly string[], address: string): void {
-    this.#byAddress.set(address, job);
-    job.hasSentRelease ||= isRelease(args);
+  sent(job: Job, args: readonly string[], from: Connection): Request {
+    this.#byAddress.set(from.peerAddress, job);
+    job.request = { job, args, ...senderOf(from), answeredAtMicros: Number.POSITIVE_INFINITY };
+    return job.request;
   }
 
-  /** Call this before `committed` for the same entry. */
-  found({ kind, client, key }: Pick<Finding, 'kind' | 'client' | 'key'>): void {
-    this.#foundAtMicros.set(`${kind} ${client.name} ${key}`, this.#options.scheduler.nowMicros);
+  /** Checks that a correct program has the lock while it relies on it. */
+  relies(job: Job): void {
+    const { current, wasDelayed } = this.#lockOf(job.key);
+    check(current?.job === job || wasDelayed, 'correct programs never overlap', () => {
+      return `${job.owner} relies on ${job.key}, which ${current?.job.owner ?? 'no job'} holds`;
+    });
   }
 
-  /** Returns whether the client has changed another worker's lease in this entry. */
-  hasIntruded({ client, key }: Pick<Finding, 'client' | 'key'>, { index }: Entry): boolean {
-    return this.#intrusions.get(`${client.name} ${key}`) === index;
-  }
-
-  /**
-   * @param memoryIndex the index of the checkpoint or snapshot from which the entry's leader has
-   *   started. It knows no lapse up to this index.
-   */
-  committed(entry: Entry, effects: readonly AppliedEffect[], memoryIndex: number): void {
+  committed(entry: Entry, effects: readonly AppliedEffect[]): void {
+    const notes = new Map(effects.map((effect) => [effect, findNote(effect)]));
+    for (const note of notes.values()) {
+      if (note?.finding === undefined) continue;
+      const { kind, client, key } = note.finding;
+      this.#foundAtMicros.set(`${kind} ${clientOf(client)} ${key}`, this.#nowMicros);
+    }
     let cause: AppliedEffect | undefined;
     for (const effect of effects) {
+      const note = notes.get(effect);
+      if (note !== undefined && isProgramKey(note.key)) this.#noted(note, entry);
       if (effect.kind === 'force' || (effect.kind === 'actor' && cause === undefined))
         cause = effect;
       if (effect.kind === 'flush') cause = undefined;
       if (!isKeyEffect(effect)) continue;
       const { key } = keyOf(effect);
-      if (isCarelessKey(key)) {
-        const before = this.#leases.get(key);
-        const after = leaseAfter(effect);
-        this.#leases.set(key, after);
-        const by = effect.kind === 'expire' ? effect : cause;
-        if (before !== undefined) this.#changed(before, after, by, { entry, memoryIndex });
-        if (after !== undefined) this.#watchDeadline(after, entry);
-      }
+      const by = effect.kind === 'expire' ? effect : cause;
+      if (isProgramKey(key)) this.#changed(this.#lockOf(key), leaseAfter(effect), by, entry);
       cause = undefined;
     }
   }
 
   /** Checks the reply to a request that has run. */
-  answered(job: Job, args: readonly string[], reply: Reply, span: Span): void {
-    if (args[0] === 'KFORCE' || args.includes('NX')) return;
+  answered(request: Request, reply: Reply, span: Span): void {
+    const { job, args } = request;
+    request.answeredAtMicros = span.answeredAtMicros;
+    const isError = reply.kind === 'error';
+    check(!isError || isCarelessKey(job.key), 'correct programs get no error', () => show(request));
     const isDone = reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
-    if (!isDone) this.#checkRefusal(job, args, span);
-    const isUnderstood = args[0] !== 'EVAL' || !this.#options.abortsDryRuns;
-    if (isRelease(args) && isUnderstood) job.releasedAtMicros = span.answeredAtMicros;
+    const isChange = isRelease(args) || args[0] === 'PEXPIRE' || args.includes('XX');
+    if (isChange && !isDone) this.#checkRefusal(request, isError, span);
+  }
+
+  get #nowMicros(): number {
+    return this.#options.scheduler.nowMicros;
+  }
+
+  #lockOf(key: string): Lock {
+    const known = this.#locks.get(key);
+    if (known !== undefined) return known;
+    const [name = ''] = key.split(':');
+    const fresh = { handoverCount: 0, poolCount: 0, surplus: 0, isMisfit: false };
+    const pattern = this.#patterns.get(name) ?? fresh;
+    const lock = { pattern, jobs: [], holds: [], current: undefined, wasDelayed: false };
+    this.#patterns.set(name, pattern);
+    this.#locks.set(key, lock);
+    return lock;
+  }
+
+  #jobAt(address: string): Job {
+    const job = this.#byAddress.get(address);
+    if (job === undefined) throw new RangeError(`no worker has the address ${address}`);
+    return job;
+  }
+
+  #noted({ key, client, isWithheld, finding, update }: Note, entry: Entry): void {
+    const lock = this.#lockOf(key);
+    const { pattern, holds, current } = lock;
+    if (finding !== undefined) this.#checkFinding(lock, finding, update?.token, entry);
+    if (!isWithheld || current === undefined) return;
+    this.withheldCount += 1;
+    const describe = (): string => `${clientOf(client)} on ${key} in entry ${entry.index}`;
+    const isGuardable = this.#options.isGuarded && current.lease.expiresAtMs !== NEVER;
+    check(isGuardable, 'the guard keeps only guarded leases that expire', describe);
+    // The late releases of careless workers can follow each other for any length of time.
+    const isRegular = pattern.surplus >= regularSurplus && !isCarelessKey(key);
+    check(!isRegular, 'the guard suspects nobody on keys that are handed over', describe);
+    current.isProtected = true;
+    // A refused SET counts once the lease has expired.
+    pattern[current.client === clientOf(client) ? 'poolCount' : 'handoverCount'] += 1;
+    for (const hold of holds) {
+      if (hold.lapse !== undefined && hold.client === clientOf(client)) hold.met ??= current;
+    }
+  }
+
+  /** @param token that of the lease which the finding's request has lost */
+  #checkFinding(lock: Lock, finding: Finding, token: number | undefined, entry: Entry): void {
+    const { kind, key, message } = finding;
+    const describe = (): string => `${message} (entry ${entry.index})`;
+    lock.pattern.isMisfit ||= kind === 'guard-does-not-fit';
+    if (kind === 'guard-does-not-fit' && isCarelessKey(key)) {
+      check(lock.pattern.handoverCount > 1, 'one handover leaves the guard on', describe);
+    }
+    if (!isSerious(finding)) return;
+    const mayBeLate = isCarelessKey(key) || lock.wasDelayed;
+    check(mayBeLate, 'correct programs cause no serious finding', describe);
+    if (kind !== 'lock-taken-away') return;
+    const client = clientOf(finding.client);
+    const isTrue =
+      this.#intrusions.get(`${client} ${key}`) === entry.index ||
+      lock.holds.some(({ lease, takenBy }) => lease.token === token && takenBy === client);
+    check(isTrue, 'a taken lock was taken', describe);
   }
 
   #changed(
-    lease: Lease,
+    lock: Lock,
     after: Lease | undefined,
-    cause: AppliedEffect | undefined,
-    place: Pick<Intrusion, 'entry' | 'memoryIndex'>,
+    by: AppliedEffect | undefined,
+    entry: Entry,
   ): void {
-    const holder = this.#byOwner.get(lease.value);
-    if (holder === undefined) throw new RangeError(`no worker has the owner ${lease.value}`);
-    const { index, timeMs } = place.entry;
-    const isUnknown = holder.hasReplaced && !this.#options.isGuarded;
-    if (cause?.kind === 'expire' || cause?.kind === 'force') {
-      const isExpiry = cause.kind === 'expire';
-      const endMs = isExpiry ? lease.expiresAtMs : timeMs;
-      return this.#lose(holder, { index, timeMs: endMs, isExpiry, isUnnoticed: isUnknown });
+    const { current: hold } = lock;
+    if (hold !== undefined && (by?.kind === 'expire' || by?.kind === 'force')) {
+      hold.lapse = { entry, atMicros: this.#nowMicros, isExpiry: by.kind === 'expire' };
+      const { request } = hold.job;
+      const isWaiting = request?.answeredAtMicros === Number.POSITIVE_INFINITY;
+      lock.wasDelayed ||= isWaiting && needsLock(request);
+    } else if (hold !== undefined) {
+      // The log names no actor for the connection that acquired the lease.
+      this.#used(hold, after, by?.kind === 'actor' ? senderOf(by) : hold, entry);
     }
-    // The log names no actor for the connection that acquired the lease.
-    const address = cause?.kind === 'actor' ? cause.peerAddress : holderOf(lease)?.peerAddress;
-    const job = this.#byAddress.get(address ?? '');
-    if (job === undefined) throw new RangeError(`no worker has the address ${address}`);
-    if (job === holder) return;
-    const intrusion = { job, holder, lease, ...place };
-    const isUnnoticed = this.#isUnnoticed(intrusion);
-    this.#checkIntrusion(intrusion, isUnnoticed, after);
-    if (after?.value === lease.value) return;
-    job.hasReplaced ||= after !== undefined;
-    this.#lose(holder, { index, timeMs, isExpiry: false, isUnnoticed });
+    if (after === undefined) lock.current = undefined;
+    else if (after.token === hold?.lease.token) hold.lease = after;
+    else {
+      const sender = senderOf(holderOf(after) ?? { peerAddress: '', name: '' });
+      const job = this.#jobAt(sender.address);
+      const { isShortened = false, isProtected = false } = hold ?? {};
+      const marks = { isShortened, isProtected, isProlonged: false, isSpent: false };
+      job.hold = { ...sender, ...marks, job, lease: after };
+      lock.current = job.hold;
+      lock.holds.push(job.hold);
+    }
+    if (after !== undefined) this.#watchDeadline(lock, after, entry);
   }
 
-  #lose(job: Job, lapse: Lapse): void {
-    job.lapse = lapse;
-    const id = `${job.name} ${job.key}`;
-    this.#lapsed.set(id, [...this.#lapsedLike(job), job]);
+  /** Follows a change that a request has made. */
+  #used(hold: Hold, after: Lease | undefined, sender: Sender, entry: Entry): void {
+    const { lease } = hold;
+    const { pattern } = this.#lockOf(lease.key);
+    const job = this.#jobAt(sender.address);
+    const isEnded = after?.token !== lease.token;
+    const isShorter = lease.expiresAtMs !== NEVER && (after?.expiresAtMs ?? 0) < lease.expiresAtMs;
+    if (job !== hold.job) {
+      this.#intrusions.set(`${sender.client} ${job.key}`, entry.index);
+      if (isEnded) hold.takenBy = sender.client;
+      const change = after !== undefined && isEnded ? 'replace' : 'release';
+      if (isCarelessKey(job.key) && (isEnded || isShorter)) {
+        this.#checkIntrusion({ job, sender, hold, change, entry });
+      }
+    }
+    hold.isShortened ||= isShorter && after !== undefined && after.expiresAtMs !== NEVER;
+    const isHandover = sender.client !== hold.client;
+    if (after === undefined) {
+      pattern.handoverCount += Number(isHandover);
+      pattern.poolCount += Number(!isHandover && sender.address !== hold.address);
+      pattern.surplus = Math.max(pattern.surplus + (isHandover ? 1 : -1), 0);
+    } else if (job.request?.args[0] === 'INCR') pattern.surplus += surplusPerIncrement;
+    pattern.surplus = Math.min(pattern.surplus, surplusMax);
   }
 
-  /** Returns the jobs of the same client that have lost a lease on the same key. */
-  #lapsedLike({ name, key }: Job): readonly Job[] {
-    return this.#lapsed.get(`${name} ${key}`) ?? [];
-  }
-
-  /** Returns whether the leader can't attribute the request to the lapse of the intruder. */
-  #isUnnoticed({ job, holder, entry, memoryIndex }: Intrusion): boolean {
-    const { lapse, name, begunAtMicros } = job;
-    if (lapse === undefined) return false;
-    const lateMs = entry.timeMs - lapse.timeMs;
-    if (lapse.isUnnoticed || lapse.index <= memoryIndex || lateMs > limits.lapseMsMin) return true;
-    if (name !== holder.name) return false;
-    // A lapse casts doubt on its client's own lease only briefly, and until a connection closes.
-    if (job.isDoubted) return true;
-    return lateMs > limits.doubtMsMin || !this.#options.wasFlawlessSince(begunAtMicros);
-  }
-
-  #checkIntrusion(intrusion: Intrusion, isUnnoticed: boolean, after: Lease | undefined): void {
-    const { isGuarded } = this.#options;
-    const { job, holder, lease, entry } = intrusion;
+  /** Checks a change with which a careless job has ended or shortened the lease of another. */
+  #checkIntrusion(intrusion: Intrusion): void {
+    const { job, sender, hold, change, entry } = intrusion;
+    const { pattern } = this.#lockOf(job.key);
     const describe = (): string =>
-      `${job.owner} of ${job.name} changes the lease of ${holder.owner} in entry ${entry.index}`;
+      `${job.owner} of ${sender.client} changes ${job.key} of ${hold.job.owner} in entry ${entry.index}`;
     this.takenCount += 1;
-    this.#intrusions.set(`${job.name} ${job.key}`, entry.index);
-    const isTwin = job.name === holder.name;
-    if (isGuarded && lease.expiresAtMs !== NEVER) {
-      // Of two requests that look the same, the guard withholds the first release. It withholds no
-      // extension, which may be the holder's.
-      const isLonger = after?.value === lease.value && after.expiresAtMs >= lease.expiresAtMs;
-      if (isTwin && (holder.hasSentRelease || isLonger)) return;
-      check(isUnnoticed, 'the guard protects a lease from late holders', describe);
-      this.unguardedCount += 1;
-    } else if (!isTwin && !isUnnoticed && after?.value !== lease.value) {
-      this.#expectFinding('lock-taken-away', job, describe);
+    const lapse = this.#findOpenLapse(intrusion);
+    const isOwnClient = sender.client === hold.client;
+    if (!this.#options.isGuarded || hold.lease.expiresAtMs === NEVER) {
+      const isEvident = lapse !== undefined && !isOwnClient && pattern.handoverCount < 2;
+      if (isEvident) this.#expectFinding('lock-taken-away', job, sender, describe);
+      return;
     }
+    // Only its connection distinguishes a late holder from its own client, and a pool blurs that.
+    const isDistinct =
+      sender.address === job.hold?.address &&
+      sender.address !== hold.address &&
+      pattern.poolCount < 2;
+    const isPromised =
+      change === 'replace' ? !isOwnClient : lapse !== undefined && (!isOwnClient || isDistinct);
+    const invariant =
+      lapse === undefined || lapse.entry.term === entry.term
+        ? 'the guard protects a lease from late holders'
+        : 'every leader protects a lease from late holders';
+    check(!isPromised || pattern.isMisfit, invariant, describe);
+    this.unguardedCount += 1;
   }
 
-  /** Checks a release or extension that has changed nothing. */
-  #checkRefusal(job: Job, args: readonly string[], span: Span): void {
-    const { book, isGuarded, abortsDryRuns } = this.#options;
-    const describe = (): string => `${args.join(' ')} of ${job.owner} from ${job.name}`;
-    const versions = book.versionsBetween(job.key, span.readAtMicros, span.answeredAtMicros);
-    const leases = versions.flatMap(({ lease }) => lease ?? []);
-    const isOwn = ({ value }: Lease): boolean => value === job.owner;
-    // The DEL of a twin may have settled the lapse.
-    const wasLate = job.lapse?.isExpiry === true && !leases.some(isOwn) && job.name !== twinName;
-    if (args[0] === 'EVAL' && wasLate && !abortsDryRuns)
-      this.#expectFinding('late-holder', job, describe);
-    if (leases.length < versions.length) return;
-    if (args[0] === 'EVAL') {
-      return check(!leases.every(isOwn), 'the guard lets a holder use its lease', describe);
-    }
-    this.withheldCount += 1;
-    for (const { value } of isRelease(args) ? leases : []) {
-      const holder = this.#byOwner.get(value);
-      if (holder?.name === job.name) holder.isDoubted = true;
-    }
-    const expires = leases.some(({ expiresAtMs }) => expiresAtMs !== NEVER);
-    check(isGuarded && expires, 'the guard keeps only guarded leases that expire', describe);
-    const isOpen = (other: Job): boolean => other.releasedAtMicros >= span.readAtMicros;
-    const isSuspect = !leases.every(isOwn) || this.#lapsedLike(job).some(isOpen);
-    check(isSuspect, 'the guard lets a holder use its lease', describe);
+  /** Returns the end of the job's own lease, if that makes it a suspect for this one. */
+  #findOpenLapse({ job, sender, hold, entry }: Intrusion): Hold['lapse'] {
+    const lost = job.hold;
+    if (lost?.lapse === undefined || lost.lease.expiresAtMs === NEVER) return undefined;
+    const { lapse, lease, isShortened, isProtected, met = hold } = lost;
+    if (isShortened || isProtected || met !== hold) return undefined;
+    const endMs = Math.min(lapse.entry.timeMs, lease.expiresAtMs);
+    // The release of another job of its client may have been taken for the one that it owed.
+    const mayBeSettled = this.#hasOtherRelease(job, sender, lapse.atMicros);
+    return mayBeSettled || entry.timeMs - endMs > limits.lapseMsMin ? undefined : lapse;
   }
 
-  #expectFinding(kind: Finding['kind'], job: Job, describe: () => string): void {
-    const { wasFlawlessSince, scheduler } = this.#options;
-    // A failover excuses late requests for some time.
-    if (!wasFlawlessSince(job.begunAtMicros - limits.retryMsMax * 1_000)) return;
-    const findAt = (each: Finding['kind']): number =>
-      this.#foundAtMicros.get(`${each} ${job.name} ${job.key}`) ?? -1;
-    // A holder that has taken a lock away isn't also reported as late.
-    const foundAtMicros = Math.max(findAt(kind), findAt('lock-taken-away'));
-    check(foundAtMicros >= job.begunAtMicros, `the doctor misses no ${kind}`, () => {
-      return `${describe()} at ${scheduler.nowMs} ms`;
+  #hasOtherRelease(job: Job, { client }: Sender, sinceMicros: number): boolean {
+    return this.#lockOf(job.key).jobs.some(({ request }) => {
+      if (request === undefined || request.job === job || request.client !== client) return false;
+      return isRelease(request.args) && request.answeredAtMicros >= sinceMicros;
     });
   }
 
-  #watchDeadline(lease: Lease, { timeMs }: Entry): void {
+  /** Checks a release or extension that has changed nothing. */
+  #checkRefusal(request: Request, isError: boolean, span: Span): void {
+    const { job, args, client, address } = request;
+    const { book, abortsDryRuns } = this.#options;
+    const { holds } = this.#lockOf(job.key);
+    const describe = (): string => show(request);
+    const versions = book.versionsBetween(job.key, span.readAtMicros, span.answeredAtMicros);
+    const leases = versions.flatMap(({ lease }) => lease ?? []);
+    const met = holds.filter(({ lease }) => leases.some(({ token }) => token === lease.token));
+    if (args.includes('XX') && isError) {
+      const isOwn = met.every((hold) => hold.client === client);
+      return check(!isOwn, "the guard never refuses the holder's SET XX", describe);
+    }
+    const lapse = job.hold?.lapse;
+    if (args[0] === 'EVAL' && lapse?.isExpiry && !abortsDryRuns) {
+      const isOpen = !this.#hasOtherRelease(job, request, lapse.atMicros);
+      if (isOpen) this.#expectFinding('late-holder', job, request, describe);
+    }
+    if (leases.length < versions.length) return;
+    const isOwn = (hold: Hold): boolean =>
+      args[0] === 'EVAL' ? hold.job === job : hold.address === address;
+    check(!met.every(isOwn), 'the guard lets a holder use its lease', describe);
+    if (args[0] === 'EVAL') return;
+    if (!isRelease(args)) {
+      // The request ran after the first of these states was committed.
+      const untilMs = (versions[0]?.timeMs ?? 0) + Number(args.at(-1));
+      const isLonger = leases.every(({ expiresAtMs }) => expiresAtMs <= untilMs);
+      check(!isLonger, 'the guard never blocks a longer expiry', describe);
+    }
+    const [hold, other] = met;
+    if (hold !== undefined && other === undefined) this.#checkProlonged(hold, request);
+  }
+
+  /** Finds the expired lease that justifies a blocked change, and uses it up. */
+  #checkProlonged(hold: Hold, request: Request): void {
+    const describe = (): string => show(request);
+    check(hold.isProtected, 'the log shows each blocked change', describe);
+    if (hold.isProlonged) return;
+    hold.isProlonged = true;
+    const reason = this.#lockOf(hold.lease.key).holds.findLast((each) => {
+      const isReleased = each.lapse === undefined || each.isShortened || each.isProlonged;
+      const isEarlier = each.lease.token < hold.lease.token;
+      return isEarlier && !isReleased && !each.isSpent && each.client === request.client;
+    });
+    check(reason !== undefined, 'an expired lease prolongs at most one later lease', describe);
+    reason.isSpent = true;
+  }
+
+  #expectFinding(kind: Finding['kind'], job: Job, from: Sender, describe: () => string): void {
+    // A failover excuses late requests for some time.
+    if (!this.#options.wasFlawlessSince(job.begunAtMicros - limits.retryMsMax * 1_000)) return;
+    const findAt = (each: Finding['kind']): number =>
+      this.#foundAtMicros.get(`${each} ${from.client} ${job.key}`) ?? -1;
+    // A holder that has taken a lock away isn't also reported as late.
+    const foundAtMicros = Math.max(findAt(kind), findAt('lock-taken-away'));
+    check(foundAtMicros >= job.begunAtMicros, `the doctor misses no ${kind}`, describe);
+  }
+
+  #watchDeadline(lock: Lock, lease: Lease, { timeMs }: Entry): void {
     const { scheduler, book, wasFlawlessSince } = this.#options;
     if (lease.expiresAtMs === NEVER) return;
     const sinceMicros = scheduler.nowMicros;
     const leftMicros = (1_000 * (lease.serverExpiresAtMs - timeMs)) / (2 - book.rateMax);
     scheduler.after(Math.ceil(leftMicros) + expiryMicrosMax, () => {
-      const isKept = this.#leases.get(lease.key) === lease && wasFlawlessSince(sinceMicros);
+      const isKept = lock.current?.lease === lease && wasFlawlessSince(sinceMicros);
       check(!isKept, 'no lease outlives its deadline', () => `${lease.key} of ${lease.value}`);
     });
   }
 }
 
+/** Returns the doctor's note, if the effect is one. */
+export function findNote(effect: AppliedEffect): Note | undefined {
+  const isNote = effect.kind === 'spublish' && effect.channel === noteChannel;
+  return isNote ? decodeNote(effect.message) : undefined;
+}
+
+interface Connection {
+  readonly peerAddress: string;
+  readonly name: string;
+}
+
+/** A change of a lease by a job that doesn't hold it. A shorter expiry counts as a release. */
+interface Intrusion {
+  readonly job: Job;
+  readonly sender: Sender;
+  readonly hold: Hold;
+  readonly change: 'release' | 'replace';
+  readonly entry: Entry;
+}
+
+function senderOf({ peerAddress, name }: Connection): Sender {
+  return { address: peerAddress, client: clientOf({ host: splitAddress(peerAddress).host, name }) };
+}
+
+function clientOf({ host, name }: Pick<Client, 'host' | 'name'>): string {
+  return `${host}/${name}`;
+}
+
 function isRelease([name]: readonly string[]): boolean {
   return name === 'DEL' || name === 'UNLINK' || name === 'EVAL';
+}
+
+/** Returns whether the request is correct only while its job holds the lock. */
+function needsLock({ job, args }: Request): boolean {
+  return job.hold?.lease.value === job.owner && !args.includes('NX');
+}
+
+function show({ job, args, client }: Request): string {
+  return `${args.join(' ')} of ${job.owner} from ${client}`;
 }

@@ -6,9 +6,8 @@ import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import { holdersOf, isLock as isLockType } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
-import { isCacheKey } from './cache-client.ts';
-import { isCarelessKey } from './guard-checker.ts';
 import { pipelineKeys } from './pipeline-step.ts';
+import { isProgramKey } from './programs.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
 
@@ -76,6 +75,8 @@ export class LeaseBook {
   readonly #groups = new Map<number, GroupBook>();
   readonly #keys = new Map<string, Version[]>();
   #order = 0;
+  /** The partition of the entry that is being applied. */
+  #partition = 0;
   grantCount = 0;
   expiryCount = 0;
   releaseCount = 0;
@@ -100,6 +101,7 @@ export class LeaseBook {
       return `partition ${partition} at ${entry.index}: ${entry.timeMs} after ${group.timeMs}`;
     });
     group.timeMs = entry.timeMs;
+    this.#partition = partition;
     for (const effect of effects) {
       this.#order += 1;
       this.#apply(group, effect, {
@@ -131,8 +133,8 @@ export class LeaseBook {
   }
 
   /** Returns the lease that a key had after the entry at `index` in its partition's log. */
-  leaseAt(db: number, key: string, index: number): Lease | undefined {
-    const versions = this.#keys.get(nameOf(db, key)) ?? [free];
+  leaseAt(db: number, key: string, index: number, partition = 0): Lease | undefined {
+    const versions = this.#keys.get(nameOf(db, key, partition)) ?? [free];
     return versions.findLast((version) => version.index <= index)?.lease;
   }
 
@@ -199,9 +201,8 @@ export class LeaseBook {
     const joins = holder !== undefined && (isJoinedBy(holder, lease) || isChangeOf(holder, lease));
     // Hidden databases contain data, not locks. So do the strings that pipelines overwrite.
     const isData = lease.key === pipelineKeys.trail || lease.key === pipelineKeys.count;
-    // `GuardChecker` decides which leases careless clients may replace.
-    const isReplaceable = isCacheKey(lease.key) || isCarelessKey(lease.key);
-    const isLock = lease.db < limits.databaseCount && !isData && !isReplaceable;
+    // `GuardChecker` decides which leases workers may replace.
+    const isLock = lease.db < limits.databaseCount && !isData && !isProgramKey(lease.key);
     check(
       holder === undefined || !group.keepsLocks || joins || !isLock,
       'a lock never has two holders by log time',
@@ -272,11 +273,11 @@ export class LeaseBook {
   }
 
   #last(db: number, key: string): Version {
-    return this.#keys.get(nameOf(db, key))?.at(-1) ?? free;
+    return this.#keys.get(nameOf(db, key, this.#partition))?.at(-1) ?? free;
   }
 
   #add(db: number, key: string, version: Version): void {
-    const name = nameOf(db, key);
+    const name = nameOf(db, key, this.#partition);
     const versions = this.#keys.get(name);
     if (versions === undefined) this.#keys.set(name, [free, version]);
     else versions.push(version);
@@ -314,6 +315,8 @@ function ownersIn(lease: Lease): string {
 }
 
 /** Most simulated clients use database 0, whose keys have no prefix. */
-function nameOf(db: number, key: string): string {
-  return db === 0 ? key : `${db}:${key}`;
+function nameOf(db: number, key: string, partition = 0): string {
+  if (db === 0) return key;
+  // Every partition has its own records of the guard, under the same names.
+  return key.startsWith('guard ') ? `${partition}/${db}:${key}` : `${db}:${key}`;
 }

@@ -85,7 +85,7 @@ function checkMembers(partition: number, nodes: readonly SimNode[]): void {
 export function checkLeases(book: LeaseBook, seen: SeenLeases): void {
   const { partition, where, applied, committed } = seen;
   for (const { db, key } of book.keysOf(partition)) {
-    const wanted = book.leaseAt(db, key, applied);
+    const wanted = book.leaseAt(db, key, applied, partition);
     const found = committed.find(db, key);
     const same =
       (found && packedValueOf(found)) === wanted?.value &&

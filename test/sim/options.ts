@@ -31,7 +31,7 @@ export const usage = `usage: npm run sim -- [options]
   --seconds S   start no further seed after this time (60 without --seed or --seeds)
   --nodes N     the number of nodes: 1, 3 or 5 (by default each seed draws it)
   --redlock     almost all requests come from Redlock clients
-  --careless    almost all requests come from careless lock clients, caches and throttles
+  --careless    almost all requests come from careless lock clients, and correct look-alikes
   --partial     one disk or link at a time is sick, and no holder may lose its lock
   --cover       run a few short seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads

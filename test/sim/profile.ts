@@ -61,9 +61,9 @@ export interface Profile {
   readonly batchClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
-  /** The number of clients that release locks with a plain DEL. Two cache clients join them. */
+  /** The number of clients that release locks with a plain DEL. Three correct ones join them. */
   readonly workerClientCount?: number;
-  /** Whether two of the workers have the same host and name. */
+  /** Whether two workers of each kind have the same host, and the same name if any. */
   readonly hasTwins?: boolean;
   /** Whether `guard-locks` covers the locks of these workers, and those of the correct clients. */
   readonly isGuarded?: boolean;
@@ -136,7 +136,7 @@ export interface ProfileOptions {
   readonly nodeCount: number | undefined;
   /** Whether almost all requests come from Redlock clients, which then hardly pause. */
   readonly isRedlock?: boolean;
-  /** Whether almost all requests come from careless workers, caches and throttles. */
+  /** Whether almost all requests come from the programs in `programs.ts`. */
   readonly isCareless?: boolean;
   /** Whether the only faults are those of `SickParts`. */
   readonly isPartial?: boolean;

@@ -143,7 +143,7 @@ export class SimServer {
 /** The guard also covers locks of correct clients, which must never notice it. */
 function isGuardedKey(key: string): boolean {
   const isRedlock = redlockKeys.some((each) => each === key);
-  return isRedlock || /^(careless:|lock:|fast:|reentrant:|shared|permits)/.test(key);
+  return isRedlock || /^(app-|lock:|fast:|reentrant:|shared|permits)/.test(key);
 }
 
 /** Commands take no virtual time, so trials end at random. No command exceeds the time limit. */

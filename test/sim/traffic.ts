@@ -1,6 +1,5 @@
 import { Prng } from '../../src/base/prng.ts';
 import { BatchClient } from './batch-client.ts';
-import { CacheClient } from './cache-client.ts';
 import { ChannelClient } from './channel-client.ts';
 import type { ConnectionOptions } from './client-connection.ts';
 import type { CollectionChecker } from './collection-checker.ts';
@@ -16,6 +15,7 @@ import { OverloadClient, type OverloadClientOptions } from './overload-client.ts
 import type { PipelineChecker } from './pipeline-checker.ts';
 import { PipelineClient } from './pipeline-client.ts';
 import type { Profile } from './profile.ts';
+import { correctPrograms, type ProgramName } from './programs.ts';
 import { RedlockClient } from './redlock-client.ts';
 import type { ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -24,7 +24,7 @@ import type { TransactionChecker } from './transaction-checker.ts';
 import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
 import type { VoteChecker } from './vote-checker.ts';
-import { WorkerClient } from './worker-client.ts';
+import { WorkerClient, type WorkerClientOptions } from './worker-client.ts';
 
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
@@ -122,12 +122,35 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     const own = { overload: options.overload, profile };
     clients.push(new OverloadClient({ ...connection(clients.length), ...own }));
   }
-  const { workerClientCount = 0, hasTwins = false } = profile;
-  for (let at = 0; at < workerClientCount; at += 1) {
+  for (const worker of workersOf(profile, prng)) {
     const { guard: checker, strikeNow } = options;
-    const own = { checker, strikeNow, isTwin: hasTwins && at < 2 };
-    clients.push(new WorkerClient({ ...connection(clients.length), ...own }));
-    if (at < 2) clients.push(new CacheClient(connection(clients.length)));
+    clients.push(
+      new WorkerClient({ ...connection(clients.length), checker, strikeNow, ...worker }),
+    );
   }
   return clients;
+}
+
+type Worker = Pick<WorkerClientOptions, 'programs' | 'host' | 'runnerHost' | 'poolSize' | 'naming'>;
+
+/** Returns the careless workers, and three that share two of the correct programs. */
+function workersOf(profile: Profile, prng: Prng): readonly Worker[] {
+  const { workerClientCount = 0, hasTwins = false } = profile;
+  if (workerClientCount === 0) return [];
+  const hasNames = prng.oneIn(2);
+  const poolSize = prng.between(1, 2);
+  const workers = (count: number, network: string, programs: readonly ProgramName[]): Worker[] => {
+    const isTwin = (at: number): boolean => hasTwins && at < 2;
+    const hostOf = (at: number): string => `${network}.${isTwin(at) ? 1 : at + 1}`;
+    return Array.from({ length: count }, (_, at) => {
+      const naming = hasNames ? (isTwin(at) ? 'twin' : 'own') : 'none';
+      return { programs, poolSize, naming, host: hostOf(at), runnerHost: hostOf((at + 1) % count) };
+    });
+  };
+  // The cast is safe: these are the keys of that object.
+  const names = Object.keys(correctPrograms) as ProgramName[];
+  return [
+    ...workers(workerClientCount, '203.0.113', ['careless']),
+    ...workers(3, '192.0.2', [prng.pick(names), prng.pick(names)]),
+  ];
 }

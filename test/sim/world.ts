@@ -10,9 +10,9 @@ import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { stringsOf } from './collection-request.ts';
 import { EphemeralChecker } from './ephemeral-checker.ts';
-import { FindingChecker, findingsIn } from './finding-checker.ts';
+import { FindingChecker } from './finding-checker.ts';
 import { GroupChecker, type OnCommitted } from './group-checker.ts';
-import { GuardChecker } from './guard-checker.ts';
+import { findNote, GuardChecker } from './guard-checker.ts';
 import { LeaseBook } from './lease-book.ts';
 import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
@@ -151,7 +151,7 @@ export class World {
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
     const countsVotes = profile.upgradeAtMs === 0;
-    this.findings = new FindingChecker({ book, guard: this.guard, countsVotes, trace });
+    this.findings = new FindingChecker({ book, countsVotes, trace });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -286,11 +286,11 @@ export class World {
   #checkDoctor(partition: number, entry: Entry, effects: readonly AppliedEffect[]): void {
     const group = this.groups[partition];
     if (group === undefined) return;
-    const findings = findingsIn(effects);
-    for (const [finding] of findings) this.guard.found(finding);
-    this.guard.committed(entry, effects, group.baseIndexOfLeader(entry.term));
+    this.guard.committed(entry, effects);
     const place = { entry, appendedAtMicros: group.appendedAtMicros(entry) };
-    for (const [finding, { update }] of findings) this.findings.check(finding, update, place);
+    for (const note of effects.map(findNote)) {
+      if (note?.finding !== undefined) this.findings.check(note.finding, note.update, place);
+    }
   }
 
   #makeOthers(prng: Prng): readonly OtherClient[] {
