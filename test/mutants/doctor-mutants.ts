@@ -1,8 +1,8 @@
 import type { Edit, Mutant } from './mutant.ts';
 
-const doctor = 'src/doctor/doctor.ts';
 const examination = 'src/doctor/examination.ts';
-const guard = 'src/doctor/guard.ts';
+const guard = 'src/commands/locks/guard.ts';
+const record = 'src/commands/locks/guard-record.ts';
 const reporter = 'src/doctor/reporter.ts';
 
 function mutant(name: string, breaks: string, edit: Edit, nodes = 1): Mutant {
@@ -11,62 +11,101 @@ function mutant(name: string, breaks: string, edit: Edit, nodes = 1): Mutant {
 
 /** Mutants for the rules of the doctor and of `--guard-locks`. */
 export const doctorMutants: readonly Mutant[] = [
+  mutant('guard-blocks-extension', 'promise 1: the guard blocks the longer expiry of a suspect', {
+    file: guard,
+    from: "change === undefined || change === 'extend'",
+    to: 'change === undefined',
+  }),
   mutant(
-    'uncommitted-lapse-ignored',
-    'the guard ignores a lapse that is not committed yet',
-    { file: 'src/keyspace/keyspace.ts', from: 'this.watcher?.leaseExpired(lease);', to: ';' },
-    3,
+    'guard-refuses-holder',
+    'promise 1: the guard refuses a SET XX from the pool of the holder',
+    {
+      file: guard,
+      from: 'isOwnClient && (hasOwnName(sender) || hasOption(call, /^xx$/i))',
+      to: 'false',
+    },
   ),
+  mutant('suspect-never-spent', 'promise 2: an expired lease prolongs any number of later ones', {
+    file: guard,
+    from: '{ ...each, protects: token }',
+    to: 'each',
+  }),
   mutant(
-    'followers-forget-lapses',
-    'only the leader that expired a lease remembers its lapse',
-    { file: doctor, from: 'this.leaseExpired(lease, isShared);', to: ';' },
-    3,
+    'blocked-lease-suspected',
+    'promise 2: a lease whose release was blocked leaves a suspect',
+    {
+      file: guard,
+      from: "release === 'blocked' ? -1 : 0",
+      to: '0',
+    },
   ),
-  mutant('forced-lease-forgotten', 'a lease that KFORCE ends leaves no lapse', {
-    file: examination,
-    from: "report.victim(seen.lease, 'forced');",
+  mutant('shortened-lease-suspected', 'promise 2: a shortened lease leaves a suspect', {
+    file: guard,
+    from: "if (release === 'shortened')",
+    to: 'if (false)',
+  }),
+  {
+    name: 'suspects-in-memory',
+    breaks: 'promise 3: a process knows only the suspects that it has recorded',
+    edits: [
+      {
+        file: record,
+        from: 'const suspects = record.suspects.slice(',
+        to: 'keyspace.wrote = { ...keyspace.wrote, [key]: true }; const suspects = record.suspects.slice(',
+      },
+      {
+        file: record,
+        from: 'if (stored === undefined)\n        return NO_RECORD;',
+        to: 'if (stored === undefined || !keyspace.wrote?.[key]) return NO_RECORD;',
+      },
+    ],
+    nodes: 1,
+    catcher: 'careless',
+  },
+  mutant('handovers-ignored', 'promise 4: the guard never learns that leases are handed over', {
+    file: record,
+    from: 'if (clients + connections === 0)',
+    to: 'if (true)',
+  }),
+  mutant('one-handover-suffices', 'promise 4: a single DEL switches the guard off', {
+    file: 'src/doctor/habits.ts',
+    from: 'const regularWeight = 12;',
+    to: 'const regularWeight = 8;',
+  }),
+  mutant('expiry-forgotten', 'an expired lease leaves no suspect', {
+    file: 'src/partition/partition.ts',
+    from: 'guard.leaseExpired(keyspace, lease);',
     to: ';',
   }),
-  mutant('guard-keeps-own-lease', 'a settled lapse withholds the next DEL of its client', {
-    file: reporter,
-    from: "isReleased: change === 'release',",
-    to: 'isReleased: false,',
-  }),
-  mutant('extension-settles-lapse', 'a withheld extension lets the DEL after it through', {
-    file: reporter,
-    from: "isReleased: change === 'release',",
-    to: 'isReleased: true,',
+  mutant('forced-lease-forgotten', 'a lease that KFORCE ends leaves no suspect', {
+    file: guard,
+    from: 'expiresAtMs: keyspace.nowMs }, suspects, 0);',
+    to: 'expiresAtMs: keyspace.nowMs }, suspects, -1);',
   }),
   mutant('guard-keeps-endless-lease', 'the guard protects a lease without an expiry', {
     file: guard,
-    from: 'expiresAtMs !== NEVER && ',
+    from: 'lease.expiresAtMs === NEVER || ',
     to: '',
   }),
-  mutant('guard-allows-set', 'the guard lets a late SET XX replace a lease', {
+  mutant('guard-allows-set', 'the guard lets a SET XX replace the lease of another client', {
     file: guard,
-    from: 'suspicion === undefined && isFromHolder(',
-    to: 'suspicion !== undefined || isFromHolder(',
+    from: "change !== 'replace' || isChecked",
+    to: 'true || isChecked',
   }),
   mutant('taking-unreported', 'a lock that a late holder takes away is not reported', {
     file: examination,
-    from: 'report.taken(lapse, lease, change);',
-    to: 'report.settled(lapse);',
+    from: 'report.taken(suspicion, lease, change);',
+    to: 'report.settled(suspicion.lapse);',
   }),
   mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
     file: examination,
-    from: 'report.late(lapse, intent);',
-    to: 'report.settled(lapse);',
+    from: 'this.#report.late({ lapse, isProven: true }, intent);',
+    to: 'this.#report.settled(lapse);',
   }),
-  mutant('expiry-reported', 'a throttle is reported when it is refused after an expiry', {
-    file: examination,
-    from: 'lapse.wasRefused = true;',
-    to: "report.late(lapse, 'check');",
-  }),
-  mutant('cache-fill-reported', 'a cache that is filled with SET NX counts as a lock', {
-    file: doctor,
-    from: 'this.recent.hasRead(this.#work.caller, key, 0, this.#keyspace.nowMs)',
-    to: 'false',
+  mutant('guess-is-serious', 'sharing a host counts as proof', {
+    file: 'src/doctor/suspicion.ts',
+    from: '{ lapse, isProven: false }',
+    to: '{ lapse, isProven: true }',
   }),
   mutant('overlap-without-successor', 'every late holder counts as an overlap', {
     file: reporter,
