@@ -68,7 +68,7 @@ export class Keyspace extends EffectRecorder {
    * has.
    */
   renew: ((keyspace: Keyspace, record: Lease) => boolean) | undefined;
-  /** Set by the partition. Called when the leader has expired a client's lease, before the commit. */
+  /** Set by the partition. Called when the leader expires a client's lease, before the commit. */
   onExpiry: ((keyspace: Keyspace, lease: Lease) => void) | undefined;
 
   constructor(committed: CommittedState, options: KeyspaceOptions) {
@@ -408,9 +408,11 @@ export class Keyspace extends EffectRecorder {
   }
 
   /**
-   * Records that the client of the current command forces a release with its next change, and why.
+   * Records that the client of the current command forces the release of the lease with its next
+   * change, and why.
    */
-  force(reason: ByteString): void {
+  force({ db, key }: Lease, reason: ByteString): void {
+    assert(this.findStored(db, key) !== undefined, 'a forced lease exists');
     assert(this.caller !== undefined, 'only a command forces a release');
     const { name } = this.caller;
     const peerAddress = addressWithUser(this.caller);

@@ -37,7 +37,7 @@ export function changeBetween(before: Lease, after: Lease | undefined): Change |
   return endsEarlier(after, before) ? 'shorten' : 'extend';
 }
 
-/** A lease that gets its first expiry doesn't count, because SETNX leaves that to a later command. */
+/** The first expiry of a lease doesn't count, because SETNX leaves it to a later command. */
 export function endsEarlier({ expiresAtMs }: Lease, other: Lease): boolean {
   return expiresAtMs !== NEVER && other.expiresAtMs !== NEVER && expiresAtMs < other.expiresAtMs;
 }

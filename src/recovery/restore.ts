@@ -404,9 +404,10 @@ function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
 /** The request that acquired the lease can no longer be retried or cancelled. */
 function renewedGrant(hold: Hold, shiftMs: number): Grant {
   const grant = decodeGrant(hold.grant);
+  const requestId = isClaimed(hold) ? claimId : '';
   switch (grant.kind) {
     case 'client':
-      return { ...grant, requestId: isClaimed(hold) ? claimId : '', sinceMs: grant.sinceMs + shiftMs };
+      return { ...grant, requestId, sinceMs: grant.sinceMs + shiftMs };
     case 'anonymous':
       return { ...grant, requestId: '' };
     case 'rate-limit':

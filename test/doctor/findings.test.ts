@@ -230,8 +230,8 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
     expect(clinic.messages).toContain(
       'k: billing (10.0.0.7) released it although it had just been refused the lock, while ' +
-        'mailer (10.0.0.9) held it. That holder released it 200 ms later, and its lease was gone. ' +
-        'Another had begun, so both were working.',
+        'mailer (10.0.0.9) held it. That holder released it 200 ms later, and its lease was ' +
+        'gone. Another had begun, so both were working.',
     );
   });
 

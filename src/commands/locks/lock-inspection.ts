@@ -363,7 +363,7 @@ const kforce: Command = {
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (owner !== undefined && findHold(lease, owner) === undefined) return ZERO;
-    keyspace.force(reason);
+    keyspace.force(lease, reason);
     if (owner === undefined) keyspace.delete(db, key);
     else keyspace.release(lease, owner);
     return ONE;

@@ -118,7 +118,7 @@ describe('a request that names several members', () => {
   ])('keeps their votes apart if both scores are %s', (_, ids, score, expected) => {
     const { ask, through, join, members } = startSet();
     for (const member of [owner, rival]) join([1, 2, 3], member);
-    const extend = `for _, it in ipairs(ARGV) do redis.call('zadd', KEYS[1], 'XX', ${score}, it) end`;
+    const extend = `for at = 1, 2 do redis.call('zadd', KEYS[1], 'XX', ${score}, ARGV[at]) end`;
     through(ids, 'EVAL', extend, '1', 'k', owner, rival);
     through([1, 2, 3], 'ZREM', 'k', owner);
     expect([members(), `${ask(1, 'ZSCORE', 'k', rival)}`]).toEqual([[rival], expected]);
