@@ -87,7 +87,11 @@ export class Reporter {
         victim: isEnded
           ? this.#victim(current, isProven ? 'taken' : 'suspected', reported)
           : undefined,
-        handovers: isProven && change === 'release' ? this.#noHandover(current) : undefined,
+        // A pool has other handovers too, but a chain of victims must not pass for one.
+        handovers:
+          (isProven || suspicion.mayBePool) && change === 'release'
+            ? this.#noHandover(current)
+            : undefined,
         cutToken: isProven && change === 'shorten' ? current.token : undefined,
       },
     );

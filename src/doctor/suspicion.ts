@@ -11,6 +11,8 @@ export interface Suspicion {
   readonly lapse: Lapse;
   /** False if a correct program could have sent the request. */
   readonly isProven: boolean;
+  /** Whether only the connection distinguishes the sender from the holder, as it does in a pool. */
+  readonly mayBePool?: boolean;
 }
 
 /** A key whose last leases have all expired is a throttle or a cache, as far as proof goes. */
@@ -52,6 +54,7 @@ export function findSuspicion(
     // Only its connection can distinguish the sender from the holder, and a pool blurs that.
     if (here === undefined || isSameProcess(sender, holder)) return undefined;
     if (isRegular(connections) || action === 'extend') return undefined;
+    if (action !== 'check') return { lapse, isProven: false, mayBePool: true };
   }
   if (!isSameProcess(sender, lapse.holder)) {
     return current === undefined && !hasOwnName(sender) && lapse.ending !== 'expired'

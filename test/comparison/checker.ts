@@ -27,7 +27,8 @@ export type Round = Delivery[];
 const settleMs = 2_500;
 /** A lease may expire this much later while requests wait. */
 const lateExpiryMs = timing.expiryDelayMsMax + 500;
-const roundingMs = 5;
+/** Also covers the hops between the nodes, which delay each reading of the cluster's clock. */
+const roundingMs = 15;
 /** The time to live of the key that shows the cluster's clock. */
 const clockMs = 1e9;
 

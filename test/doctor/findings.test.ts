@@ -203,7 +203,10 @@ describe('a lock is taken away', () => {
     clinic.wait(1_500);
     second.say('SET k 1 NX PX 1000');
     first.say('DEL k');
-    expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', 'client-name': name }]);
+    const finding = { kind: 'lock-taken-away', 'client-name': name, count: 1 };
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0 }]);
+    second.say('DEL k');
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 1 }]);
   });
 
   test('possibly, if the late holder shares only its host with the sender', () => {

@@ -51,7 +51,7 @@ export const doctorMutants: readonly Mutant[] = [
       {
         file: record,
         from: 'const suspects = record.suspects.slice(',
-        to: 'keyspace.wrote = { ...keyspace.wrote, [key]: true }; const suspects = record.suspects.slice(',
+        to: '(keyspace.wrote ??= {})[key] = true; const suspects = record.suspects.slice(',
       },
       {
         file: record,

@@ -70,7 +70,7 @@ interface Lock {
   /** Oldest first. */
   readonly holds: Hold[];
   current: Hold | undefined;
-  /** Whether a fault has delayed a request beyond its lease, which makes any program a late holder. */
+  /** Whether a fault has delayed a request beyond its lease, which makes any program late. */
   wasDelayed: boolean;
 }
 
@@ -99,7 +99,7 @@ const expiryMicrosMax = 3_000_000;
  * that serious findings are true, and that the doctor misses no late holder.
  */
 export class GuardChecker {
-  /** Changes of another job's lease, and those of them that the guard doesn't promise to prevent. */
+  /** Changes of another job's lease, and those that the guard doesn't promise to prevent. */
   takenCount = 0;
   unguardedCount = 0;
   withheldCount = 0;
@@ -296,7 +296,7 @@ export class GuardChecker {
     const { job, sender, hold, change, entry } = intrusion;
     const { pattern } = this.#lockOf(job.key);
     const describe = (): string =>
-      `${job.owner} of ${sender.client} changes ${job.key} of ${hold.job.owner} in entry ${entry.index}`;
+      `${job.owner} of ${sender.client} changes the lease of ${hold.job.owner} (${entry.index})`;
     this.takenCount += 1;
     const lapse = this.#findOpenLapse(intrusion);
     const isOwnClient = sender.client === hold.client;

@@ -28,7 +28,7 @@ export interface Run {
 const ttlsMs = [200, 1_000, 4_000];
 const lockMs = 3_000;
 const crashOneIn = 8;
-/** After this many refusals in a row, a careless worker forces the lock, which may have no expiry. */
+/** After this many refusals in a row, a careless worker forces the lock, which may be endless. */
 const refusalCountMax = 30;
 
 /**
