@@ -68,6 +68,10 @@ export const errorCodes = {
     cause: "Two nodes don't accept each other as members of the same cluster.",
     remedy: 'On both nodes, compare the settings named in the message.',
   },
+  NOT_ACCEPTED: {
+    cause: 'No majority of the nodes can accept the data of this one. The server exits with 64.',
+    remedy: 'Decide which data should continue, and move the other folders aside.',
+  },
   NODE_REMOVED: {
     cause: 'The cluster has removed this node. The server exits with code 0.',
     remedy: 'Disable its service, so that it is not started again.',

@@ -37,8 +37,8 @@ export const exitCodes = {
 export function exitCodeOf({ code }: FencepostError): number {
   if (code === 'NODE_REMOVED') return exitCodes.done;
   if (code === 'NO_REPLY') return exitCodes.unavailable;
-  const isSetting = code === 'BAD_OPTION' || code === 'PEER_SECRET_MISSING';
-  return isSetting ? exitCodes.usage : exitCodes.failed;
+  const needsOperator = ['BAD_OPTION', 'PEER_SECRET_MISSING', 'NOT_ACCEPTED'].includes(code);
+  return needsOperator ? exitCodes.usage : exitCodes.failed;
 }
 
 /** The section about exit codes in `--help`. */
@@ -52,7 +52,7 @@ Exit codes:
   5   check: the statistics of Redis are unavailable, empty or partial
   6   doctor: two holders overlapped, or a lock was taken away
   7   import: keys were skipped, or no key matches
-  64  an argument or a setting is invalid, including those for TLS
+  64  an argument or a setting is invalid, or the other nodes refuse the data folder
   69  no reply from the server
   70  serve: internal error
   75  another client holds the lock

@@ -205,7 +205,7 @@ function addBackup(program: Command): void {
   const restore = program
     .command('restore <file>')
     .description('Create a data folder from a backup, or from the data folder of a stopped node.');
-  addSettings(restore, ['dir', 'partitions', 'node-id', 'peers', 'tokens-above']);
+  addSettings(restore, ['config-file', 'dir', 'partitions', 'node-id', 'peers', 'tokens-above']);
   restore.action(async (file: string, values: Texts) => {
     const { restoreBackup } = await import('./operate/backup.ts');
     await restoreBackup(file, flagsOf(restore, values), new Output(process.stdout, false));
@@ -216,7 +216,8 @@ function addGrow(program: Command): void {
   const command = program
     .command('grow')
     .description('Make a stopped single node the first node of a new cluster, with all its data.');
-  addSettings(command, ['config-file', 'dir', 'node-id', 'peers', 'cluster-secret-file']);
+  command.option('--data <folder>', 'the data folder of the stopped single node (default: ./data)');
+  addSettings(command, ['config-file', 'node-id', 'peers', 'cluster-secret-file']);
   addSettings(command, ['tls-cluster', 'tls-cert-file', 'tls-key-file', 'tls-ca-cert-file']);
   command.action(async (values: Texts) => {
     const { growNode } = await import('./operate/grow.ts');

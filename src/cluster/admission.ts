@@ -174,6 +174,9 @@ const contested = new Set<string>([
   refusalCode.usedIncarnation,
 ]);
 
+/** Refusals that no restart changes. */
+const forGood = new Set<string>([refusalCode.otherCluster, refusalCode.replaced]);
+
 /** How long a refusal must persist before it counts. */
 export const refusalPatienceMs = 2_000;
 
@@ -201,27 +204,47 @@ export class RefusalWatch {
     this.#linked.delete(nodeId);
   }
 
-  /** Returns the error that this node must stop with; undefined if it may retry. */
-  refused(nodeId: number, refusal: ReceivedRefusal, nowMs: number): FencepostError | undefined {
+  /**
+   * Returns the error that this node must stop with; undefined if it may retry.
+   *
+   * @param nodeCount the number of nodes that this one knows, including itself
+   */
+  refused(
+    nodeId: number,
+    refusal: ReceivedRefusal,
+    nowMs: number,
+    nodeCount = Infinity,
+  ): FencepostError | undefined {
     const { code, proven } = refusal;
     if (!proven) return undefined;
     if (!onRecord.has(code) && !contested.has(code)) return undefined;
     const before = this.#refused.get(nodeId);
     const sinceMs = before?.code === code ? before.sinceMs : nowMs;
     this.#refused.set(nodeId, { code, sinceMs, lastMs: nowMs });
-    if (onRecord.has(code) && this.#agreeingCount(nowMs) > 1) return refusedBy(nodeId, refusal);
-    if (nowMs - sinceMs < refusalPatienceMs) return undefined;
+    const isAgreed = onRecord.has(code) && this.#count(onRecord, nowMs) > 1;
+    if (!isAgreed && nowMs - sinceMs < refusalPatienceMs) return undefined;
+    const lacksMajority = 2 * this.#count(forGood, nowMs) >= nodeCount;
+    if (forGood.has(code) && lacksMajority) return notAccepted(nodeId, refusal);
+    if (isAgreed) return refusedBy(nodeId, refusal);
     // If nodes disagree, those that are connected to each other form the cluster.
     if (code !== refusalCode.otherCluster && !onRecord.has(code)) return refusedBy(nodeId, refusal);
     return this.#linked.size > 0 ? undefined : refusedBy(nodeId, refusal);
   }
 
-  /** Counts the peers whose member record has recently caused a refusal. */
-  #agreeingCount(nowMs: number): number {
+  /** Counts the peers that have recently refused this node with one of the codes. */
+  #count(codes: ReadonlySet<string>, nowMs: number): number {
     const isRecent = ({ code, lastMs }: Refused): boolean =>
-      onRecord.has(code) && nowMs - lastMs <= 2 * refusalPatienceMs;
+      codes.has(code) && nowMs - lastMs <= 2 * refusalPatienceMs;
     return [...this.#refused.values()].filter(isRecent).length;
   }
+}
+
+function notAccepted(nodeId: number, { text }: ReceivedRefusal): FencepostError {
+  const advice =
+    'No majority can accept this node, so it grants nothing. To join the other nodes, move ' +
+    `its data folder aside, ${restartAdvice}. To continue with its data instead, stop the other ` +
+    'nodes, move their folders aside, and see docs/operate/recover.md#a-node-is-not-accepted';
+  return new FencepostError('NOT_ACCEPTED', `node ${nodeId} refuses this node: ${text}. ${advice}`);
 }
 
 function refusedBy(nodeId: number, { code, text }: ReceivedRefusal): FencepostError {

@@ -269,7 +269,7 @@ export class Bootstrap implements WaitingNode {
       return this.#reconnect();
     }
     const nowMs = (this.#options.monotonicMs ?? (() => performance.now()))();
-    const reason = this.#watch.refused(nodeId, refusal, nowMs);
+    const reason = this.#watch.refused(nodeId, refusal, nowMs, this.#others.length + 1);
     if (reason !== undefined) this.#reject(reason);
   }
 

@@ -1,11 +1,12 @@
 import { assertNever, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { delayVersion, protocolVersions } from '../base/versions.ts';
+import { delayVersion, logEndsVersion, protocolVersions } from '../base/versions.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { LinkDirection, TransportOptions } from '../transport/types.ts';
+import { Acceptance, type AcceptanceOptions, logEndsOf } from './acceptance.ts';
 import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
@@ -52,6 +53,7 @@ export class Cluster {
   readonly health: Health;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
+  readonly #acceptance: Acceptance;
   readonly #claims: Claims | undefined;
   readonly #recordCheck: RecordCheck | undefined;
   readonly #memories: MemberMemories | undefined;
@@ -67,6 +69,7 @@ export class Cluster {
     this.#options = options;
     this.health = new Health(options);
     this.#addresses = new AddressBook(options);
+    this.#acceptance = new Acceptance(options);
     const [meta] = options.partitions;
     this.#startMs = options.monotonicMs();
     if (meta === undefined) return;
@@ -190,16 +193,21 @@ export class Cluster {
       ),
     });
     if (refusal !== undefined) this.#claims?.enqueue(hello, refusal);
+    if (refusal === undefined || refusal.isTemporary === true) this.#acceptance.meet(hello, self);
     return refusal;
   }
 
   linkUp(hello: PeerHello, direction: LinkDirection): void {
     if (direction === 'incoming') this.#addresses.addCaller(hello);
     if (hello.waiting === undefined) this.health.linkUp(hello, direction);
+    if (hello.waiting !== undefined || hello.protocolVersions.current < logEndsVersion) return;
+    const { nodeId, partitions, sendControl } = this.#options;
+    sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends: logEndsOf(partitions) }));
   }
 
   /** Called every tick. */
   tick(): void {
+    this.#acceptance.tick();
     this.#claims?.tick();
   }
 
@@ -264,6 +272,8 @@ export class Cluster {
         return this.#claims?.grant(message);
       case 'maxmemory':
         return this.#memories?.record(message);
+      case 'logs':
+        return this.#acceptance.receive(message.nodeId, message.ends);
       case 'health':
         return this.health.receive(message.nodeId, message.report);
       case 'delay':
@@ -445,7 +455,7 @@ export interface ClusterStart {
 }
 
 /** The dependencies of `Cluster`. */
-export interface ClusterDependencies extends AddressBookOptions, HealthOptions {
+export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptions, HealthOptions {
   readonly clusterId: string;
   /** The `host:port` that clients connect to. */
   readonly clientAddress: (peerAddress?: string) => string;

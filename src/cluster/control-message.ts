@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
+import type { LogEnd } from './acceptance.ts';
 import { type HealthReport, readHealthReport, writeHealthReport } from './health-report.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
@@ -20,6 +21,8 @@ export type ControlMessage =
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
+  /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
+  | { readonly kind: 'logs'; readonly nodeId: number; readonly ends: readonly LogEnd[] }
   /** To every node: the sender's health. */
   | { readonly kind: 'health'; readonly nodeId: number; readonly report: HealthReport }
   /** To every node: how long the sender's oldest request has waited; see `Horizon`. */
@@ -34,6 +37,7 @@ const kindCodes = {
   maxmemory: 4,
   health: 5,
   delay: 6,
+  logs: 7,
 } as const;
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -55,6 +59,13 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'delay':
       writer.varint(message.delayMs);
+      break;
+    case 'logs':
+      for (const { lastTerm, lastIndex, isVoter } of message.ends) {
+        writer.varint(lastTerm);
+        writer.varint(lastIndex);
+        writer.u8(Number(isVoter));
+      }
       break;
     case 'health':
       writeHealthReport(writer, message.report);
@@ -78,6 +89,17 @@ export function decodeControl(body: Buffer): ControlMessage {
   if (code === kindCodes.delay) return { kind: 'delay', nodeId, delayMs: reader.varint() };
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
+  if (code === kindCodes.logs) {
+    const ends: LogEnd[] = [];
+    while (!reader.done) {
+      ends.push({
+        lastTerm: reader.varint(),
+        lastIndex: reader.varint(),
+        isVoter: reader.u8() > 0,
+      });
+    }
+    return { kind: 'logs', nodeId, ends };
+  }
   if (code === kindCodes.claim) {
     const incarnation = reader.varint();
     const claim = reader.string();

@@ -47,10 +47,17 @@ export function describesMembers({ db, key }: Pick<Lease, 'db' | 'key'>): boolea
 /** Returns all recorded members, including removed ones, ordered by id. */
 export function membersOf(committed: CommittedState): readonly Member[] {
   const members: Member[] = [];
-  for (const { key, value } of committed.list(memberDb)) {
-    if (key.startsWith(prefix)) members.push(memberOf(Number(key.slice(prefix.length)), value));
+  for (const lease of committed.list(memberDb)) {
+    const member = findMemberIn(lease);
+    if (member !== undefined) members.push(member);
   }
   return members.sort((left, right) => left.nodeId - right.nodeId);
+}
+
+/** Returns the member that a lease of partition 0 describes, if it describes one. */
+export function findMemberIn({ db, key, value }: Lease): Member | undefined {
+  const isMember = db === memberDb && key.startsWith(prefix);
+  return isMember ? memberOf(Number(key.slice(prefix.length)), value) : undefined;
 }
 
 /**

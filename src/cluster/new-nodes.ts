@@ -17,8 +17,8 @@ const answerMsMax = 10_000;
 
 /**
  * Waits until every other node has reported that it has no data and the same settings, which is
- * also the condition for `cluster init`. A node that doesn't answer may belong to a cluster that
- * grants the same locks.
+ * also the condition for `cluster init`. Safety doesn't depend on this, but on `Acceptance`. It
+ * keeps a working single node from becoming one that waits for nodes that will never accept it.
  *
  * @throws FencepostError `BAD_OPTION`
  */
@@ -58,8 +58,8 @@ export async function confirmNewNodes(first: FirstNode): Promise<void> {
     return problem === undefined ? [] : [`node ${nodeId} at ${address}: ${problem}`];
   });
   if (problems.length === 0) return;
-  const advice = [...answers.values()].includes(isMember) ? [ifCluster] : [ifCluster, ifNew];
-  throw new FencepostError('BAD_OPTION', [problems.join('; '), ...advice].join('. '));
+  const advice = [...answers.values()].includes(isMember) ? ifCluster : ifNew;
+  throw new FencepostError('BAD_OPTION', `${problems.join('; ')}. ${advice}`);
 }
 
 const isMember = 'it belongs to a cluster, or has --join yes';
@@ -76,7 +76,7 @@ const ifCluster =
   `move it aside, ${restartAdvice}`;
 
 const ifNew =
-  'If the cluster is new, its other nodes must be running, and this command needs their --peers, ' +
+  'Nothing was changed. The other nodes must be running, and this command needs their --peers, ' +
   'secret and TLS settings';
 
 /** Members refuse this hello. It makes nodes without data neither join nor create a cluster. */

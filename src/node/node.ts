@@ -10,6 +10,7 @@ import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import type { Partition, PartitionListener } from '../partition/partition.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
+import { leapIfForked } from '../recovery/fork.ts';
 import {
   isDamage,
   type OpenData,
@@ -140,7 +141,7 @@ export class Node {
 /** Closes the store if loading fails. */
 async function load(
   data: OpenData,
-  { clock, leaseGuardPercent, ttlMsMax }: NodeOptions,
+  { clock, leaseGuardPercent, ttlMsMax, dataFolder: folder, log }: NodeOptions,
   listener: PartitionListener | undefined,
 ): Promise<LoadedData> {
   const { store, partitionCount, founders } = data;
@@ -155,6 +156,7 @@ async function load(
     listener,
   };
   try {
+    await leapIfForked(store, { folder, isMoving: data.cluster?.isMoving === true, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
     return { ...data, partitions };
@@ -290,8 +292,8 @@ export class RunningNode {
   }
 
   /**
-   * Starts the partitions. A partition with one voter elects itself immediately; the others elect a
-   * leader when a quorum is reachable.
+   * Starts the partitions. A partition with one voter elects itself immediately, unless it awaits
+   * `Acceptance`; the others elect a leader when a quorum is reachable.
    *
    * @throws FencepostError if the node can't listen on the peer port
    */

@@ -103,6 +103,7 @@ export class ClusterParts {
         void store.setPeers(peers, start.isMoving ? textOf(listen) : undefined);
       },
       onProgress: requestTurnEnd,
+      onRejected: options.onExpelled,
       log,
     });
     this.#administration = new Administration({ cluster: this.cluster, partitions, monotonicMs });
@@ -245,7 +246,8 @@ export class Peers implements PeerPort {
       },
       onRefused: (nodeId, refusal) => {
         this.#options.beginTurn();
-        const reason = this.#refusals.refused(nodeId, refusal, this.#options.monotonicMs());
+        const nowMs = this.#options.monotonicMs();
+        const reason = this.#refusals.refused(nodeId, refusal, nowMs, cluster.peers.size);
         if (reason !== undefined) this.#options.onExpelled(reason);
       },
     });

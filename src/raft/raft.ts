@@ -210,6 +210,11 @@ export class Raft {
     else tickElection(this.#replica);
   }
 
+  /** A replica that is held starts no election. It still votes, and follows a leader. */
+  holdElections(isHeld: boolean): void {
+    this.#replica.isHeld = isHeld;
+  }
+
   /** Starts an election, if this replica is a voter and not the leader. */
   campaign(): void {
     startElection(this.#replica);

@@ -110,6 +110,8 @@ export class Replica {
   tickCount = 0;
   /** See `Raft.tick`. */
   writeTicks = 0;
+  /** See `Raft.holdElections`. */
+  isHeld = false;
   /** The election timer stands still for these ticks, while slow disks delay another candidate. */
   pausedTicks = 0;
   /** Ticks since the last message from the leader, the last vote, or the last change of role. */
@@ -171,7 +173,7 @@ export class Replica {
    * has the longest log and must win the election itself (thesis 4.2.2).
    */
   get mayCampaign(): boolean {
-    if (this.installation !== undefined) return false;
+    if (this.installation !== undefined || this.isHeld) return false;
     const configurations = this.configurations.from(this.commitIndex);
     return configurations.some((configuration) => isVoterIn(configuration, this.self));
   }

@@ -5,6 +5,7 @@ import { noMembers } from '../raft/configuration.ts';
 import { indexOf, replicaOf, termOf } from '../raft/types.ts';
 import { Store } from '../store/store.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
+import { leapIfForked } from './fork.ts';
 import { checkAlone } from './open-data.ts';
 import { withStore } from './restore.ts';
 
@@ -36,7 +37,11 @@ export async function grow(folder: string, cluster: ClusterOptions): Promise<boo
     const what = `--peers must list this node as node ${identity.nodeId}, and the new nodes`;
     throw new FencepostError('BAD_OPTION', what);
   }
-  await withStore({ folder }, (store) => convert(store, cluster));
+  await withStore({ folder }, async (store) => {
+    await convert(store, cluster);
+    // A folder of 0.3.0 can't recognize its copies yet, and operators take one at this step.
+    await leapIfForked(store, { folder, isMoving: false, log: () => undefined });
+  });
   return true;
 }
 

@@ -47,6 +47,7 @@ import { nodeDisk } from '../store/platform.ts';
 import { Store } from '../store/store.ts';
 import type { Identity, RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
+import { tokenLeap } from './restored-tokens.ts';
 import { checkRollbackMark, markRollback } from './rollback-mark.ts';
 
 /** The settings that a node needs to open or create its data folder. */
@@ -548,9 +549,6 @@ export async function recoverCommitted(
   if (meta !== undefined) endRestore(committed, meta);
   return committed;
 }
-
-/** More tokens than a partition ever grants (design/locks.md). */
-export const tokenLeap = 2 ** 40;
 
 /** Returns the number of token leaps after which all new tokens are above `token`. */
 export function lossCountFor(token: number): number {

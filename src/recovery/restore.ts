@@ -32,13 +32,13 @@ import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, NO_REPLICA, replicaOf, termOf } from '../raft/types.ts';
 import { type KeyAndValue, makeFolders, nodeDisk, syncFolder } from '../store/platform.ts';
-import { folders } from '../store/recover.ts';
 import { Store } from '../store/store.ts';
 import type { RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
-import { recoverCommitted, tokenLeap } from './open-data.ts';
-import { firstRestoredToken } from './restored-tokens.ts';
+import { markOriginal, writtenAtMs } from './fork.ts';
+import { recoverCommitted } from './open-data.ts';
+import { firstRestoredToken, tokenLeap } from './restored-tokens.ts';
 import { readRows } from './snapshot-transfer.ts';
 
 /** The data of a cluster, as of one log index for each partition. */
@@ -150,10 +150,7 @@ async function readDataFolder(folder: string): Promise<Backup> {
       partitions.push(await loadPartition(recovered));
     }
     const clusterId = publicClusterId(store.identity.clusterId);
-    const log = folders.log(folder);
-    const times = fs.readdirSync(log).map((name) => fs.statSync(path.join(log, name)).mtimeMs);
-    const savedAtMs = Math.floor(Math.max(fs.statSync(log).mtimeMs, ...times));
-    return { clusterId, createdAtMs: undefined, savedAtMs, partitions };
+    return { clusterId, createdAtMs: undefined, savedAtMs: writtenAtMs(folder), partitions };
   } finally {
     await store.close();
   }
@@ -216,6 +213,7 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
   await withStore({ folder: draft, create, ballastBytes: 0 }, (store) =>
     writePartitions(store, backup, { count, firstToken }),
   );
+  markOriginal(draft);
   moveUp(draft, folder);
   return firstToken;
 }

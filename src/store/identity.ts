@@ -44,8 +44,8 @@ export interface IdentityRecord {
   readonly nodeId: number;
   readonly incarnation: number;
   /**
-   * How many times acknowledged entries may have been lost because of a repair or a restored
-   * backup. Tokens start above this multiple of 2^40, so after `restore` it has a fraction.
+   * Tokens start above this multiple of 2^40, because acknowledged entries may have been lost
+   * (`recovery/fork.ts`). It may have a fraction.
    */
   readonly lossCount: number;
   /** The first segment of the log. */
@@ -198,11 +198,6 @@ export function createIdentity(disk: Disk, file: string, record: IdentityRecord)
   encodeIdentity(record, 2).copy(bytes, slotBytes);
   replaceFileOn(disk, { file }, bytes);
   return { record, generation: 2 };
-}
-
-/** Records in the identity file that acknowledged entries may have been lost. */
-export function recordLoss(disk: Disk, file: string, record: IdentityRecord): IdentityRecord {
-  return createIdentity(disk, file, { ...record, lossCount: record.lossCount + 1 }).record;
 }
 
 /** Writes the identity file of an open store, one save at a time. */

@@ -172,16 +172,17 @@ async function checkRows(state: State, examination: Examination): Promise<Damage
  * Cuts the log as planned. Stores the new incarnation before it removes anything, so that the
  * repair can be repeated after a crash.
  *
+ * @param lossCount where tokens continue; by default, one leap further
  * @returns the folder that contains the removed data
  */
-export function cutLog(plan: RepairPlan): string {
+export function cutLog(plan: RepairPlan, lossCount?: number): string {
   assert(plan.possible, 'the log is cut only if the state is intact');
   assert(plan.member === undefined, 'the log of a cluster node is never cut');
   const { disk, folder } = plan;
-  const identity = nextIdentity(plan);
+  const identity = { ...nextIdentity(plan), ...(lossCount !== undefined && { lossCount }) };
   const file = folders.identity(folder);
   if (plan.examination.identity !== undefined) createIdentity(disk, file, identity);
-  const side = moveCutAside(plan, path.join(folder, `cut-${numberOf(identity)}`));
+  const side = moveCutAside(plan, path.join(folder, `cut-${numberOf(nextIdentity(plan))}`));
   const end = beginSegment(plan, identity);
   const partitions = plan.losses.map(({ partition, keptIndex, checkpoint }) => {
     const floor: PartitionFloor = { index: keptIndex, checkpoint };

@@ -265,6 +265,15 @@ export class Store {
     return saved;
   }
 
+  /** Makes tokens start above `lossCount` times 2^40, unless they already do. */
+  raiseLossCount(lossCount: number): Promise<void> {
+    this.#identity = {
+      ...this.#identity,
+      lossCount: Math.max(this.#identity.lossCount, lossCount),
+    };
+    return this.setPeers(this.#identity.peers);
+  }
+
   /** Saves the floor immediately. Reports a failure to `onFailure`. */
   async saveFloor(): Promise<void> {
     if (this.#failure !== undefined) return;

@@ -57,6 +57,7 @@ export class Dialler {
   #attempts: readonly Attempt[] = [];
   #dialAtMs = 0;
   #backoffMs: number;
+  #isJoining = false;
   /** The time that the oldest attempt has for each step. */
   readonly #deadline: GrowingDeadline;
   #closed = false;
@@ -295,7 +296,10 @@ export class Dialler {
       }
     }
     const { code, text } = refusal;
-    this.#context.log('warn', this.#label, `a peer refused this node: ${code}`, text);
+    // This node has refused the peer, which is about to join.
+    this.#isJoining = refusal.isTemporary === true;
+    const level = this.#isJoining ? 'debug' : 'warn';
+    this.#context.log(level, this.#label, `a peer refused this node: ${code}`, text);
     connection?.end(text);
     // A refusal can stop this node, and an address that is only a fallback may be a stranger's.
     const name = this.#name;
@@ -333,7 +337,9 @@ export class Dialler {
   }
 
   #logDown(reason: string): void {
-    const isLogged = this.#context.log('info', this.#label, 'link to a peer is down', reason);
+    const level = this.#isJoining ? 'debug' : 'info';
+    this.#isJoining = false;
+    const isLogged = this.#context.log(level, this.#label, 'link to a peer is down', reason);
     if (isLogged) this.#loggedState = 'down';
   }
 

@@ -473,7 +473,7 @@ class IncomingLink {
       case 'refused':
         this.#refused = true;
         this.#log(
-          step.refusal.isTemporary === true ? 'info' : 'warn',
+          step.refusal.isTemporary === true ? 'debug' : 'warn',
           `refused a peer: ${step.refusal.code}`,
           step.refusal.text,
         );

@@ -106,7 +106,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
  */
 export async function restoreBackup(source: string, flags: Texts, output: Output): Promise<void> {
   const readFile = (file: string): Buffer => fs.readFileSync(file);
-  const config = ownSettings({ config: undefined, ...flags });
+  const config = ownSettings(flags);
   const { nodeId, peers } = clusterSettings(config, readFile);
   // Several nodes with a restored folder would be separate clusters that grant the same locks.
   const first = peers.size === 0 ? 0 : Math.min(...peers.keys());

@@ -2,7 +2,9 @@ import fs from 'node:fs';
 import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { FencepostError, restartAdvice } from '../../base/errors.ts';
-import { recordLoss } from '../../store/identity.ts';
+import { lossCountAfterFork } from '../../recovery/fork.ts';
+import { tokenLeap } from '../../recovery/restored-tokens.ts';
+import { createIdentity } from '../../store/identity.ts';
 import { nodeDisk } from '../../store/platform.ts';
 import { folders } from '../../store/recover.ts';
 import { cutLog, type PartitionLoss, planRepair, type RepairPlan } from '../../store/repair.ts';
@@ -89,11 +91,12 @@ async function repairLocked(
   }
   showPlan(plan, say);
   if (!(await confirm(options, say))) return 1;
-  const cutFolder = cutLog(plan);
+  const lossCount = lossCountOf(plan);
+  const cutFolder = cutLog(plan, lossCount);
   const { damages } = await planRepair({ disk: nodeDisk, folder }, state);
   for (const damage of damages) say(`Still damaged: ${damage.message}`);
   if (damages.length > 0) return 1;
-  say(`Done. The removed part of the log is in ${cutFolder}. Fencing tokens skip ahead by 2^40.`);
+  say(`Done. The removed part of the log is in ${cutFolder}. ${leapSentence(lossCount)}`);
   return 0;
 }
 
@@ -110,12 +113,21 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
     say("If the other nodes are lost too, create a new cluster with 'fencepost restore FOLDER'.");
     return 1;
   }
-  const record = recordLoss(nodeDisk, folders.identity(folder), identity.record);
-  say(`Done. New fencing tokens start above ${record.lossCount} * 2^40.`);
-  say('Tokens repeat if the same copy is put back and repaired again.');
+  const lossCount = lossCountOf(plan);
+  createIdentity(nodeDisk, folders.identity(folder), { ...identity.record, lossCount });
+  say(`Done. ${leapSentence(lossCount)}`);
   say('KFENCE accepts old tokens that it had only begun to reject after the copy was made.');
-  say("To avoid both, use 'fencepost restore FOLDER' instead.");
+  say("To avoid that, use 'fencepost restore FOLDER' instead.");
   return 0;
+}
+
+/** The log may be unreadable, but its tokens are less than a leap above the last one. */
+function lossCountOf({ folder, examination }: RepairPlan): number {
+  return lossCountAfterFork(folder, (examination.identity?.record.lossCount ?? 0) * tokenLeap);
+}
+
+function leapSentence(lossCount: number): string {
+  return `New fencing tokens start above ${lossCount * tokenLeap}.`;
 }
 
 function showPlan(plan: RepairPlan, say: (line: string) => void): void {

@@ -1,0 +1,162 @@
+import { FencepostError } from '../base/errors.ts';
+import type { Log } from '../base/log.ts';
+import { timing } from '../base/timing.ts';
+import { decodeEffects } from '../keyspace/effect.ts';
+import type { Partition } from '../partition/partition.ts';
+import type { Raft } from '../raft/raft.ts';
+import type { PeerHello } from '../transport/handshake.ts';
+import { haveSameSettings } from './admission.ts';
+import { findMemberIn, membersOf } from './member-record.ts';
+
+/*
+ * A node grants nothing until a majority of the voters that it was told about has accepted its data.
+ *
+ * An election ensures that, unless the node is the only voter, as after `restore` or `grow`, or in
+ * a copy of its folder from that time. Such a node could be the second leader of an old cluster. So
+ * it doesn't campaign until the others have answered what they would say in an election: a node
+ * accepts if it has no data, or no more than this one.
+ */
+
+/** The end of a replica's log. */
+export interface LogEnd {
+  readonly lastTerm: number;
+  readonly lastIndex: number;
+  /** Whether the replica is a voter, by its own configuration. */
+  readonly isVoter: boolean;
+}
+
+/**
+ * What a peer has reported.
+ *
+ *   new       it has no data, and the same `--peers`, in which this node comes first. Only that
+ *             node can be grown or restored, so the peer can't accept another one as well.
+ *   empty     it has no data. It may still join another cluster, so it accepts only partition 0,
+ *             which has to lead before it can join.
+ *   a list    it belongs to this cluster, and these are its logs
+ */
+type Answer = 'new' | 'empty' | readonly LogEnd[];
+
+export interface AcceptanceOptions {
+  readonly nodeId: number;
+  readonly partitions: readonly Partition[];
+  readonly peers: ReadonlyMap<number, string>;
+  readonly log: Log;
+  /** Called after a partition has begun its election. */
+  readonly onProgress: () => void;
+  /** Called if this node will never be accepted. */
+  readonly onRejected?: ((reason: FencepostError) => void) | undefined;
+}
+
+/** A majority suffices only after this time, because the last node to answer may know more. */
+const patienceTicks = 1_000 / timing.tickMs;
+
+/** Holds back the elections of the partitions in which this node is the only voter at its start. */
+export class Acceptance {
+  readonly #options: AcceptanceOptions;
+  readonly #others: readonly number[];
+  readonly #answers = new Map<number, Answer>();
+  #held: readonly Partition[];
+  #tickCount = 0;
+
+  constructor(options: AcceptanceOptions) {
+    const { nodeId, partitions, peers } = options;
+    const alone = partitions.filter(({ raft }) => isOnlyVoter(raft));
+    const [meta] = partitions;
+    const told = meta === undefined || alone.length === 0 ? [] : votersToBe(meta, peers);
+    this.#options = options;
+    this.#others = told.filter((id) => id !== nodeId);
+    this.#held = this.#others.length === 0 ? [] : alone;
+    for (const { raft } of this.#held) raft.holdElections(true);
+  }
+
+  /** Records the hello of a peer. One that has data reports its logs afterwards. */
+  meet(hello: PeerHello, self: PeerHello): void {
+    if (this.#held.length === 0 || hello.waiting === undefined) return;
+    const { nodeId } = this.#options;
+    const isNew = this.#others.every((id) => id > nodeId) && haveSameSettings(hello, self);
+    this.receive(hello.nodeId, isNew ? 'new' : 'empty');
+  }
+
+  receive(nodeId: number, answer: Answer): void {
+    if (this.#held.length > 0 && this.#others.includes(nodeId)) this.#answers.set(nodeId, answer);
+  }
+
+  /** Called every tick, during a turn. */
+  tick(): void {
+    if (this.#held.length === 0) return;
+    this.#tickCount += 1;
+    this.#decide();
+    if (this.#held.length === 0 || this.#tickCount !== 3 * patienceTicks) return;
+    const silent = this.#others.filter((id) => !this.#answers.has(id));
+    const what = 'granting nothing until a majority of the nodes has accepted the data of this one';
+    const advice =
+      'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
+    this.#options.log(`${what}; ${advice}`, { waitingFor: silent.join() }, 'warn');
+  }
+
+  #decide(): void {
+    const isComplete = this.#answers.size === this.#others.length;
+    const mayCount = isComplete || this.#tickCount >= patienceTicks;
+    const held: Partition[] = [];
+    for (const partition of this.#held) {
+      const { id, raft } = partition;
+      const verdicts = [...this.#answers.values()].map((answer) => verdictOf(answer, partition));
+      const acceptCount = 1 + verdicts.filter((verdict) => verdict === 'accepts').length;
+      const isAhead = verdicts.includes('leads') || verdicts.includes('knows more');
+      if (!isOnlyVoter(raft)) raft.holdElections(false);
+      else if (mayCount && !isAhead && 2 * acceptCount > 1 + this.#others.length) {
+        raft.holdElections(false);
+        raft.campaign();
+        this.#options.onProgress();
+      } else held.push(partition);
+      if (!isComplete || !isOnlyVoter(raft) || !isAhead || verdicts.includes('leads')) continue;
+      const what = `another node has later entries of partition ${id} than this one, its only voter`;
+      const advice =
+        'this data folder must be an old copy. Nothing is lost: stop all nodes, and restore the ' +
+        'folder of that node, as in docs/operate/recover.md#a-majority-is-lost-for-good';
+      this.#held = [];
+      return this.#options.onRejected?.(
+        new FencepostError('NOT_ACCEPTED', `${what}, so ${advice}`),
+      );
+    }
+    this.#held = held;
+  }
+}
+
+export function logEndsOf(partitions: readonly Partition[]): readonly LogEnd[] {
+  return partitions.map(({ raft: { lastTerm, lastIndex, configuration, self } }) => {
+    return { lastTerm, lastIndex, isVoter: configuration.voters.includes(self) };
+  });
+}
+
+/** `leads`: the peer can win an election, after which this node catches up like any follower. */
+function verdictOf(
+  answer: Answer,
+  { id, raft }: Partition,
+): 'accepts' | 'undecided' | 'leads' | 'knows more' {
+  if (typeof answer === 'string') return answer === 'new' || id === 0 ? 'accepts' : 'undecided';
+  const end = answer[id];
+  if (end === undefined) return 'undecided';
+  const order = end.lastTerm - raft.lastTerm || end.lastIndex - raft.lastIndex;
+  if (order <= 0) return 'accepts';
+  if (end.isVoter) return 'leads';
+  // A leader sends entries before it has written them, so a crash may leave a learner ahead.
+  return end.lastTerm <= raft.term ? 'accepts' : 'knows more';
+}
+
+function isOnlyVoter({ configuration: { voters, outgoing }, self }: Raft): boolean {
+  return voters.length === 1 && voters[0] === self && outgoing.length === 0;
+}
+
+/** Returns the nodes that are meant to vote, by the whole log, which isn't applied yet. */
+function votersToBe(meta: Partition, peers: ReadonlyMap<number, string>): readonly number[] {
+  const roles = new Map(membersOf(meta.keyspace.committed).map((it) => [it.nodeId, it.role]));
+  for (const { kind, payload } of meta.raft.findEntriesAfter(meta.appliedIndex, Infinity) ?? []) {
+    for (const effect of kind === 'effects' ? decodeEffects(payload) : []) {
+      const member = effect.kind === 'put' ? findMemberIn(effect.lease) : undefined;
+      if (member !== undefined) roles.set(member.nodeId, member.role);
+    }
+  }
+  if (roles.size === 0) return [...peers.keys()];
+  return [...roles.keys()].filter((nodeId) => roles.get(nodeId) === 'voter');
+}
