@@ -10,6 +10,9 @@ import { Component } from './packages/preact.js';
 /** How many groups to show at first, so that the locks below stay within reach. */
 const shortLength = 3;
 
+/** The narrow layout of `style.css`. There, one open group would fill the screen. */
+const phone = matchMedia('(max-width: 48rem)');
+
 /** @type {Readonly<Record<string, string | undefined>>} */
 const titles = {
   'late-holder': 'Late holder',
@@ -57,7 +60,8 @@ export class Findings extends Component {
   /** @param {DoctorReport} report */
   #report({ findings, omitted, sinceMs }) {
     const { showsAll } = this.state;
-    const shown = showsAll ? findings : findings.slice(0, shortLength);
+    const length = phone.matches ? 0 : shortLength;
+    const shown = showsAll ? findings : findings.slice(0, length);
     return html`
       <ol>${shown.map((group) => html`<${Group} key=${idOf(group)} group=${group} />`)}</ol>
       <p class="quiet">
@@ -66,11 +70,11 @@ export class Findings extends Component {
         ${omitted > 0 && ` It omits ${plural(omitted, 'finding')}: there were too many groups.`}
       </p>
       ${
-        findings.length > shortLength &&
+        findings.length > length &&
         html`
           <p class="buttons">
             <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
-              ${showsAll ? 'Show less' : `Show all ${count(findings.length)}`}
+              ${showsAll ? 'Show less' : `Show ${findings.length > 1 ? `all ${count(findings.length)}` : 'it'}`}
             </button>
           </p>
         `

@@ -123,7 +123,8 @@ export class LockList extends Component {
   /** @param {Page} page */
   #emptyText({ next, examined }) {
     const { search, cursors } = this.state;
-    if (next) return html`<p>None of these ${count(examined)} locks matches.</p>`;
+    if (next && search === '') return html`<p>This page has only counters and other data.</p>`;
+    if (next) return html`<p>None of these ${count(examined)} keys matches.</p>`;
     if (search !== '') return html`<p>No lock that is held now matches “${search}”.</p>`;
     if (cursors.length > 1) return html`<p>There are no more locks.</p>`;
     return html`
@@ -152,7 +153,7 @@ function table(locks, ageMs) {
       <tbody>
         ${locks.map(({ name, holders, holderCount = holders.length, ttlMs, waiters }) => {
           const [holder] = holders;
-          const owner = ownerText(holder?.owner ?? null) ?? holder?.clientName ?? 'unknown';
+          const owner = ownerText(holder?.clientName || (holder?.owner ?? null)) ?? 'unknown';
           const heldMs = holder?.heldMs ?? null;
           const others = holderCount > 1 ? ` and ${plural(holderCount - 1, 'other')}` : '';
           return html`

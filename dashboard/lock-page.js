@@ -92,6 +92,7 @@ export class LockPage extends Component {
 
   /** @param {Data} data */
   #sections({ lock, waiters, events }) {
+    if (lock?.kind === 'counter') return html`<${Counter} value=${lock.owner} />`;
     const { ageMs } = this.#feed;
     const holders = lock?.holders ?? [];
     // The list of waiting clients has a maximum length.
@@ -208,6 +209,19 @@ export class LockPage extends Component {
 function matches({ owner, clientName, clientAddress, clientUser }, search) {
   const texts = [ownerText(owner), clientText(clientName, clientAddress, clientUser)];
   return texts.some((text) => text?.includes(search));
+}
+
+/** @param {{ value: string | null }} props the value is null for a hash or a sorted set */
+function Counter({ value }) {
+  return html`
+    <section>
+      <h2>Counter ${value !== null && html`<span class="number">${displayText(value)}</span>`}</h2>
+      <p>
+        This key is a counter, not a lock, so it can’t be released: it would start again at 1, and
+        repeat tokens. If you are sure, delete it with <code>DEL</code>.
+      </p>
+    </section>
+  `;
 }
 
 /** @param {ClientInfo} props */

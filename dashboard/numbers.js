@@ -1,5 +1,5 @@
 import { Chart } from './chart.js';
-import { count, duration } from './format.js';
+import { count, duration, plural } from './format.js';
 import { html } from './html.js';
 import { Component } from './packages/preact.js';
 
@@ -10,6 +10,7 @@ import { Component } from './packages/preact.js';
  * @typedef {{ node: number, entries: number }} Lag the log entries that a node is missing
  * @typedef {{
  *   held: number,
+ *   counters: number,
  *   waiters: number,
  *   longestWaitMs: number,
  *   grants: number,
@@ -45,10 +46,16 @@ export function withSample(samples, stats) {
  *   name: string,
  *   read: (sample: Sample) => number | null,
  *   format: (value: number) => string,
+ *   note?: (sample: Sample) => string | false,
  * }[]}
  */
 const numbers = [
-  { name: 'Locks held', read: ({ held }) => held, format: count },
+  {
+    name: 'Locks held',
+    read: ({ held }) => held,
+    format: count,
+    note: ({ counters }) => counters > 0 && `and ${plural(counters, 'counter')}`,
+  },
   { name: 'Clients waiting', read: ({ waiters }) => waiters, format: count },
   {
     name: 'Longest wait',
@@ -83,7 +90,7 @@ export class Numbers extends Component {
     const times = samples.map(({ atMs }) => atMs / 1_000);
     return html`
       <dl class="numbers">
-        ${numbers.map(({ name, read, format }) => {
+        ${numbers.map(({ name, read, format, note }) => {
           const value = sample === undefined ? null : read(sample);
           return html`
             <div>
@@ -91,7 +98,9 @@ export class Numbers extends Component {
                 ${name}
                 ${selected && html`<small> ${duration(Date.now() - selected.atMs)} ago</small>`}
               </dt>
-              <dd class="number">${value === null ? '–' : format(value)}</dd>
+              <dd class="number">
+                ${value === null ? '–' : format(value)} <small>${sample && note?.(sample)}</small>
+              </dd>
               <${Chart} times=${times} values=${samples.map(read)} onSelect=${this.#select} />
             </div>
           `;

@@ -215,6 +215,8 @@ export const limits = {
   databaseCount: 16,
   /** Maximum number of leases that one SCAN visits, regardless of its COUNT. */
   scanCountMax: 10_000,
+  /** How many counters and other data KLOCKS skips before it returns an empty page. */
+  skippedKeyCountMax: 1_000,
   /** Maximum number of leases that a partition expires per turn. The rest follow in later turns. */
   expirationsPerTurnMax: 500,
   /** Number of steps between two clock reads. A lock script takes fewer steps. See `TimeLimit`. */

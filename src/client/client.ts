@@ -176,6 +176,7 @@ export class FencepostClient {
    * @param reason appears in the history of the lock
    * @returns whether the server released the lock; false if it was free, or if its holder released
    *   it just before
+   * @throws ReplyError `WRONGTYPE` if the key is a counter
    */
   async force(name: Bytes, reason = ''): Promise<boolean> {
     const text = readText(reason ?? '', 'reason');

@@ -78,6 +78,9 @@ const Partition = z
 const Stats = z
   .object({
     held: z.int().openapi({ description: 'How many locks are held' }),
+    // Leaders of earlier releases don't report these.
+    counters: z.int().default(0).openapi({ description: 'How many keys are counters' }),
+    dataKeys: z.int().default(0).openapi({ description: 'How many are lists or rate limits' }),
     waiters: z.int(),
     longestWaitMs: z.int(),
     grants: z.int().openapi({ description: 'How many locks the current leaders have granted' }),
@@ -158,7 +161,7 @@ const force = createRoute({
   responses: {
     204: { description: 'Released' },
     404: problemOf('The lock is free'),
-    409: problemOf('Another owner holds the lock'),
+    409: problemOf('Another owner holds the lock, or the key is a counter'),
     412: problemOf('The owner has another token'),
     default: problemOf('An error'),
   },

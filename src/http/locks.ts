@@ -58,6 +58,7 @@ export const Lock = Holder.pick({ owner: true, ownerBase64: true, token: true, t
     waiters: z.int().openapi({ description: 'How many clients wait for the lock' }),
     holders: z.array(Holder).readonly(),
     holderCount: z.int().optional().openapi({ description: 'Only if `holders` omits some' }),
+    kind: z.enum(['counter', 'data']).optional().openapi({ description: 'Only if it is no lock' }),
   })
   .openapi('Lock');
 

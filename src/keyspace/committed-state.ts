@@ -8,6 +8,7 @@ import type { Effect } from './effect.ts';
 import { ExpiryQueue } from './expiry-queue.ts';
 import { hasExpired } from './holders.ts';
 import { hashKey, KeyIndex } from './key-index.ts';
+import { type KeyKind, type KindCounts, kindOf, sumKindCounts } from './key-kind.ts';
 import { type Lease, NEVER, type Token, tokenOf } from './lease.ts';
 import { LeaseList, LeaseRows, NO_ROW } from './lease-rows.ts';
 
@@ -155,6 +156,15 @@ export class CommittedState {
   /** Returns the number of leases in the database that have an expiry. */
   expiringCount(db: number): number {
     return this.#database(db).expiringCount;
+  }
+
+  /** Returns the number of keys of each kind in one database, or in all that SELECT offers. */
+  kindCounts(db?: number): KindCounts {
+    const databases = this.#databases.slice(
+      db ?? 0,
+      db === undefined ? this.databaseCount : db + 1,
+    );
+    return sumKindCounts(databases.map(({ kindCounts }) => kindCounts));
   }
 
   /** Estimated memory use of all leases; see `bytesOfLease`. */
@@ -435,6 +445,7 @@ export class Database {
   readonly #index: KeyIndex;
   readonly #expiry: ExpiryQueue;
   readonly list: LeaseList;
+  readonly kindCounts: Record<KeyKind, number> = { lock: 0, counter: 0, data: 0 };
   #expiringCount = 0;
   #changes: Changes;
 
@@ -542,6 +553,7 @@ export class Database {
     this.#rows.markUsed(row, useSeconds ?? 0);
     this.#index.add(row, hash);
     this.list.add(row);
+    this.kindCounts[kindOf(lease)] += 1;
     if (lease.serverExpiresAtMs !== NEVER) {
       this.#expiry.add(row);
       this.#expiringCount += 1;
@@ -553,6 +565,8 @@ export class Database {
   replace(row: number, previous: Lease, lease: Lease, useSeconds: number): void {
     this.#rows.markUsed(row, useSeconds);
     this.#expiringCount += countExpiring(lease) - countExpiring(previous);
+    this.kindCounts[kindOf(previous)] -= 1;
+    this.kindCounts[kindOf(lease)] += 1;
     const isMoved = lease.serverExpiresAtMs !== previous.serverExpiresAtMs;
     if (isMoved && this.#expiry.has(row)) this.#expiry.remove(row);
     this.#rows.update(row, previous, lease);
@@ -562,6 +576,7 @@ export class Database {
   remove(row: number, lease: Lease, hash: number): void {
     this.#index.remove(row, hash);
     this.list.remove(row);
+    this.kindCounts[kindOf(lease)] -= 1;
     this.#expiringCount -= countExpiring(lease);
     if (this.#expiry.has(row)) this.#expiry.remove(row);
     this.#rows.free(row, lease);

@@ -175,6 +175,24 @@ const sessionMark = 's';
 /** The id of all other requests that acquire a lock only if it is free, such as SET NX. */
 export const claimId = 'n';
 
+/** The id of an increment that makes a key a counter; see `kindOf`. */
+export const counterId = 'c';
+
+/** The id of a plain SET of an integer, which is then an owner, such as a process id. */
+export const numberId = 'p';
+
+/** Returns the grant with another request id. */
+export function grantWithId(grant: PackedGrant, id: ByteString): PackedGrant {
+  const end = grant.indexOf(' ');
+  return packedGrantOf(id + (end < 0 ? '' : grant.slice(end)));
+}
+
+/** Returns the part of the request id that outlasts its request: how the key was written. */
+export function lastingIdOf(granted: Granted): ByteString {
+  if (isClaimed(granted)) return claimId;
+  return [counterId, numberId].find((id) => isGrantOf(granted, id)) ?? '';
+}
+
 /** Follows an empty id or `claimId`, and precedes the number of a node. */
 const nodeMark = 'v';
 
@@ -231,6 +249,5 @@ export function isCancellable(granted: Granted): boolean {
 export function grantAfterUse(used: Granted, requestId: ByteString): PackedGrant {
   const isSession = isSessionId(requestId);
   if ((!isCancellable(used) && !isSession) || isGrantOf(used, requestId)) return used.grant;
-  const end = used.grant.indexOf(' ');
-  return packedGrantOf((isSession ? requestId : claimId) + (end < 0 ? '' : used.grant.slice(end)));
+  return grantWithId(used.grant, isSession ? requestId : claimId);
 }

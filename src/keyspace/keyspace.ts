@@ -11,13 +11,17 @@ import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-r
 import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
   claimId,
+  counterId,
   encodeGrant,
   GrantCache,
   grantAfterUse,
+  grantWithId,
   hasImpliedExpiry,
+  isClaimed,
   isGrantOf,
   isGrantTo,
   markImpliedExpiry,
+  numberId,
   type PackedGrant,
   RATE_LIMIT,
 } from './grant.ts';
@@ -34,6 +38,7 @@ import {
   unexpiredPart,
   withoutExpired,
 } from './holders.ts';
+import { isInteger, kindOf } from './key-kind.ts';
 import {
   addressWithUser,
   isCollection,
@@ -256,7 +261,10 @@ export class Keyspace extends EffectRecorder {
    */
   putKeepingExpiry(db: number, key: ByteString, value: ByteString, isCounter = false): Lease {
     const lease = this.find(db, key);
-    return this.#put(db, key, value, this.#expiry.keep(lease, this.#nowMs, isCounter));
+    const expiry = this.#expiry.keep(lease, this.#nowMs, isCounter);
+    // A lock that has an expiry stays a lock if its holder counts in it.
+    const counts = isCounter && (expiry.expiresAtMs === NEVER || holdsCounter(lease));
+    return this.#put(db, key, value, expiry, counts ? counterId : '');
   }
 
   /**
@@ -273,10 +281,9 @@ export class Keyspace extends EffectRecorder {
     const minted = source === undefined || draft.removesOwner || isJoined;
     const token = minted ? tokenOf(this.lastToken + 1) : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
-    const grant = markImpliedExpiry(
-      source?.grant ?? this.#newGrant(this.#idAfterMiss(key)),
-      expiry.isImplied,
-    );
+    const kept = source?.grant ?? this.#newGrant(this.#idAfterMiss(key));
+    const counts = draft.isCounter && expiry.expiresAtMs === NEVER && !isClaimed({ grant: kept });
+    const grant = markImpliedExpiry(counts ? grantWithId(kept, counterId) : kept, expiry.isImplied);
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
     const lease = { db, key, type, value: '', token, expiresAtMs, serverExpiresAtMs, grant };
@@ -364,7 +371,8 @@ export class Keyspace extends EffectRecorder {
     if (source.elements === undefined) this.delete(db, source.key);
     const replaced = this.find(db, key);
     if (replaced !== undefined) this.#noteActor(replaced);
-    const grant = markImpliedExpiry(this.#newGrant(), hasImpliedExpiry(source));
+    const id = holdsCounter(source) ? counterId : isInteger(source.value) ? numberId : '';
+    const grant = markImpliedExpiry(this.#newGrant(id), hasImpliedExpiry(source));
     const lease = leaseOf({ ...source, key, token: tokenOf(this.lastToken + 1), grant });
     this.addUpdate(effectsOfLease({ lease, source, minted: true, isExtension: false }), replaced);
     if (source.elements !== undefined) this.delete(db, source.key);
@@ -536,10 +544,13 @@ export class Keyspace extends EffectRecorder {
     if (source !== undefined && !this.committed.isHidden(db)) this.#noteActor(source);
     if (source?.value !== value || source.type !== 'string') {
       const fields = { db, key, type: 'string', value, expiresAtMs, serverExpiresAtMs } as const;
-      const grant = this.#newGrant(this.mask?.grantIdOf(key, value, defaultId) ?? defaultId);
+      const id = this.mask?.grantIdOf(key, value, defaultId) ?? defaultId;
+      const grant = this.#newGrant(id || idOfStored(value, expiresAtMs, source));
       return this.#grant(fields, source, isImplied ? markImpliedExpiry(grant, true) : grant);
     }
-    const grant = markImpliedExpiry(grantAfterUse(source, this.requestId), isImplied);
+    const used = grantAfterUse(source, this.requestId);
+    const marked = defaultId === counterId ? grantWithId(used, counterId) : used;
+    const grant = markImpliedExpiry(marked, isImplied);
     const lease = leaseWithTerms(source, { expiresAtMs, serverExpiresAtMs, grant });
     this.add({ kind: 'set-expiry', lease }, source);
     return lease;
@@ -621,4 +632,14 @@ export class Keyspace extends EffectRecorder {
   #expiryAt(requestedMs: number): Expiry {
     return this.#expiry.at(requestedMs, this.#nowMs);
   }
+}
+
+function holdsCounter(lease: Lease | undefined): boolean {
+  return lease !== undefined && kindOf(lease) === 'counter';
+}
+
+/** Returns the id for a value that is neither acquired nor incremented. SET can raise a counter. */
+function idOfStored(value: ByteString, expiresAtMs: number, source: Lease | undefined): ByteString {
+  if (!isInteger(value)) return '';
+  return expiresAtMs === NEVER && holdsCounter(source) ? counterId : numberId;
 }

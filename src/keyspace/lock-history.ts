@@ -14,6 +14,7 @@ import {
 import { grantedAtMs, holderOf, isRateLimit, nodeOfGrant, packedGrantOf } from './grant.ts';
 import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
+import { kindOf } from './key-kind.ts';
 import { type Lease, leaseOfHold, NEVER, tokenOf } from './lease.ts';
 import type { LockWatcher } from './lock-watcher.ts';
 import { RecentReleases } from './recent-releases.ts';
@@ -131,7 +132,8 @@ export class LockHistory {
     this.#watcher = watcher;
     if (effect.kind === 'flush' && !committed.isHidden(effect.db)) {
       watcher?.flushing(committed, effect.db, atMs, this.#cause);
-      this.#addFlush(effect.db, committed.size(effect.db), atMs, isOwn);
+      if (isOwn) this.counts.events.flushed += committed.kindCounts(effect.db).lock;
+      this.#addFlush(effect.db, committed.size(effect.db), atMs);
     }
     const previous = committed.apply(effect, atMs);
     if (isKeyEffect(effect)) {
@@ -145,10 +147,9 @@ export class LockHistory {
     return previous;
   }
 
-  #addFlush(db: number, keyCount: number, atMs: number, isCounted: boolean): void {
+  #addFlush(db: number, keyCount: number, atMs: number): void {
     const cause = this.#cause;
     this.#cause = undefined;
-    if (isCounted) this.counts.events.flushed += keyCount;
     if (keyCount === 0 || this.isReplaying) return;
     this.#onEvent?.('', { kind: 'flushed', db, keyCount, atMs, cause });
   }
@@ -158,14 +159,15 @@ export class LockHistory {
    *
    * @param before the key's lease before the change
    * @param atMs the log time of the change
-   * @param isCounted whether to include the change in `counts`
+   * @param isCounted whether to include the change in `counts`, if it is that of a lock
    */
   add(effect: AppliedKeyEffect, before: Lease | undefined, atMs: number, isCounted = false): void {
     const previous = lockOf(before);
     const next = lockOf(leaseAfter(effect));
     const isShared = previous?.type === 'holders' || next?.type === 'holders';
     const isKept = isSameLock(previous, next);
-    this.#isCounted = isCounted;
+    const wasLock = previous !== undefined && kindOf(previous) === 'lock';
+    this.#isCounted = isCounted && (wasLock || isShared);
     if (isShared) {
       this.#addHolders(effect, previous, next, atMs);
     } else if (previous !== undefined) {
@@ -182,12 +184,14 @@ export class LockHistory {
       }
     }
     this.#cause = undefined;
+    if (isShared || next === undefined) return;
+    // A hash that an increment has created becomes a lock with its expiry.
+    const isNewLock = !(isKept && wasLock) && kindOf(next) === 'lock';
+    if (isCounted && isNewLock) this.counts.events.granted += 1;
+    if (isKept) return;
+    if (nodeOfGrant(next) !== 0) this.releases.delete(next);
     // The history doesn't record the grant of an ordinary lock.
-    if (!isShared && next !== undefined && !isKept) {
-      if (isCounted) this.counts.events.granted += 1;
-      if (nodeOfGrant(next) !== 0) this.releases.delete(next);
-      if (this.#onEvent !== undefined) this.#report(next.key, holdOf(next), 'granted', atMs);
-    }
+    if (this.#onEvent !== undefined) this.#report(next.key, holdOf(next), 'granted', atMs);
   }
 
   /**

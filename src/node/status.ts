@@ -10,6 +10,7 @@ import {
   type ClusterView,
   slotRangeOf,
 } from '../commands/server/cluster-view.ts';
+import type { KindCounts } from '../keyspace/key-kind.ts';
 import { LockCounts } from '../keyspace/lock-history.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId } from '../raft/types.ts';
@@ -28,6 +29,7 @@ export interface PartitionStatus {
   readonly appliedIndex: number;
   readonly lastToken: number;
   readonly leaseCount: number;
+  readonly kindCounts: KindCounts;
   /** Replies waiting for a commit or a read round. */
   readonly waitingCount: number;
   readonly counts: Partition['counts'];
@@ -123,7 +125,8 @@ function partitionStatus(partition: Partition): PartitionStatus {
   const { term, lastIndex, commitIndex } = raft;
   const { lastToken } = committed;
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
-  return { id, ready, ...log, leaseCount, waitingCount, counts };
+  const kindCounts = committed.kindCounts();
+  return { id, ready, ...log, leaseCount, kindCounts, waitingCount, counts };
 }
 
 function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseStatus[] {

@@ -3,6 +3,7 @@ import type { Histogram as Buckets } from '../base/histogram.ts';
 import { rollbackLimits } from '../commands/context.ts';
 import { redundancyOf } from '../commands/server/cluster-view.ts';
 import { findingKinds } from '../doctor/finding.ts';
+import { keyKinds, sumKindCounts } from '../keyspace/key-kind.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { NodeStatus, PartitionStatus } from '../node/status.ts';
 import type { InfoSources } from './info.ts';
@@ -106,6 +107,16 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     type: 'gauge',
     help: 'Number of locks and other keys that are held now.',
     read: ({ status }) => heldCountOf(status),
+  },
+  fencepost_keys: {
+    type: 'gauge',
+    help: 'Number of keys by kind: lock, counter, or data (lists and rate limits).',
+    label: 'kind',
+    read: ({ status }) => {
+      const led = dataPartitionsOf(status).filter(({ ready }) => ready);
+      const counts = sumKindCounts(led.map(({ kindCounts }) => kindCounts));
+      return keyKinds.map((kind) => [kind, counts[kind]]);
+    },
   },
   fencepost_lock_waiters: {
     type: 'gauge',

@@ -207,6 +207,21 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await own.close();
   });
 
+  test('a counter is not listed or offered for release, and a lock shows its client', async () => {
+    await client.send('CLIENT', 'SETNAME', '<b>billing');
+    await client.sendAll([
+      ['INCRBY', 'token:1', '9042'],
+      ['SET', 'named', 'c0ffee', 'PX', '600000'],
+    ]);
+    await page.goto(`${http.url}/#/`);
+    await see('<b>billing');
+    await page.locator('.numbers small::-p-text(counter)').wait();
+    expect(await page.$eval('table.locks', (table) => table.textContent)).not.toContain('token:1');
+    await page.goto(`${http.url}/#/locks/token:1`);
+    await see('This key is a counter');
+    expect(await page.$('button.danger')).toBeNull();
+  });
+
   const pageWidth = () => page.evaluate('document.documentElement.scrollWidth');
 
   test('the page of a lock with a long owner and client name fits a phone', async () => {
@@ -231,8 +246,7 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
       careless.close();
       await page.goto('about:blank');
       await page.goto(http.url);
-      await page.locator('.finding').wait();
-      await page.evaluate(`document.querySelector('.doctor button')?.click()`);
+      await page.locator('.doctor button').click();
       const link = await page.waitForFunction(
         `[...document.querySelectorAll('.finding a')].find((link) =>
         link.textContent === ${JSON.stringify(shown)})`,
@@ -257,9 +271,12 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     const careless = await CarelessClients.open(http.process.port, ['AUTH', 'secret']);
     await careless.deleteLate(...names);
     careless.close();
+    await page.setViewport({ width: 390, height: 844 });
     await page.goto(`${http.url}/?db=5`);
     await see('Show all');
-    expect(await page.$$('.finding')).toHaveLength(3);
+    expect(await page.$$('.finding')).toHaveLength(0);
+    await page.setViewport({ width: 1_366, height: 844 });
+    await expect.poll(() => page.$$('.finding')).toHaveLength(3);
     await page.locator('::-p-text(Show all)').click();
     await page.locator('.finding a[href$="/jobhz"]').click();
     await page.locator('.grant.expired').wait();

@@ -50,9 +50,15 @@ export const get: Action = async ({ client, output }, [name = '']) => {
   const info = await client.get(name);
   const result = { name, isAcquired: info !== null, ...info };
   if (info === null) output.print(result, 'free');
+  else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
   else output.printTable([result], lockHeads, () => lockRows(info));
   return exitCodes.done;
 };
+
+function describeOtherKey({ kind, owner }: LockInfo): string {
+  if (kind === 'data') return 'not a lock: a list or a rate limit';
+  return `not a lock: a counter${owner === null ? '' : ` at ${displayText(owner)}`}`;
+}
 
 export const locks: Action = async ({ client, output }, [pattern], { expiry }) => {
   const found: LockInfo[] = [];

@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { holderOf, isClaimed, isRateLimit } from '../../keyspace/grant.ts';
+import { holderOf, isClaimed } from '../../keyspace/grant.ts';
 import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
 import {
   findHold,
@@ -11,6 +11,7 @@ import {
   isLock,
   modeOf,
 } from '../../keyspace/holders.ts';
+import { kindOf } from '../../keyspace/key-kind.ts';
 import { type Holder, type Lease, NEVER, splitAddress } from '../../keyspace/lease.ts';
 import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
 import {
@@ -91,6 +92,7 @@ function fieldsOf(
   listed: readonly OwnedHold[] = firstHoldersOf(lease, limits.listedHolderCountMax),
 ): Readonly<Record<string, Reply>> {
   const count = holderCountOf(lease);
+  const kind = kindOf(lease);
   const holders = listed.map((holder) => {
     context.meter.step(stepsPerKey);
     return holderFields(context, holder);
@@ -105,6 +107,7 @@ function fieldsOf(
     waiters: integer(context.waitersOf(lease.db, lease.key).length),
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
     ...(count > listed.length && { 'holder-count': integer(count) }),
+    ...(kind !== 'lock' && { kind: bulk(kind) }),
   };
 }
 
@@ -154,15 +157,17 @@ const klocks: Command = {
   execute(context, [, ...options]) {
     const cursor = /^[0-9]/.test(options[0] ?? '') ? options.shift() : '0';
     const { words, others } = splitOptions(options);
-    const source = words.has('WAITING') ? waitedLocks(context) : undefined;
-    const step = scanLeases(context, cursor ?? '0', ['COUNT', defaultCount, ...others], source);
+    const scanOptions = ['COUNT', defaultCount, ...others];
+    // A key that clients wait for blocks them, whatever its kind.
+    const step = words.has('WAITING')
+      ? scanLeases(context, cursor ?? '0', scanOptions, waitedLocks(context))
+      : scanLocks(context, cursor ?? '0', scanOptions);
     if ('kind' in step) return step;
     const mayExpire = !words.has('NOEXPIRY');
     const { permissions } = context.caller.account;
     const leases = step.leases.filter(
       (lease) =>
         (mayExpire || lease.expiresAtMs === NEVER) &&
-        !isRateLimit(lease) &&
         permissions?.allowsReading(lease.key, context.meter) !== false,
     );
     const locks = leases.map((lease) => {
@@ -172,6 +177,26 @@ const klocks: Command = {
     return array([bulk(String(step.position)), array(locks)]);
   },
 };
+
+/** Like `scanLeases`, without other keys. Continues after steps that have found only those. */
+function scanLocks(
+  context: KeyContext,
+  cursor: ByteString,
+  options: readonly ByteString[],
+): ReturnType<typeof scanLeases> {
+  let firstPosition: number | undefined;
+  for (let next = cursor; ; ) {
+    const step = scanLeases(context, next, options);
+    if ('kind' in step) return step;
+    const { position } = step;
+    const leases = step.leases.filter((lease) => kindOf(lease) === 'lock');
+    firstPosition ??= position;
+    const hasOnlyOthers = leases.length === 0 && step.leases.length > 0;
+    const continues = hasOnlyOthers && firstPosition - position < limits.skippedKeyCountMax;
+    if (position === 0 || !continues) return { position, leases };
+    next = String(position);
+  }
+}
 
 /** Separates the words of KLOCKS that have no value from its other options. */
 function splitOptions(options: readonly ByteString[]) {
@@ -253,20 +278,26 @@ const kstats: Command = {
   keys: NO_KEYS,
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Returns how many locks, waiting clients and grants there are, and which nodes lag.',
+  summary:
+    'Returns the number of locks, counters, waiting clients and grants, and which nodes lag.',
   complexity: 'O(1)',
   arguments: [],
   runs: 'every',
   execute({ keyspace, waiting, lags, term }) {
-    let held = 0;
-    for (let db = 0; db < keyspace.committed.databaseCount; db += 1) held += keyspace.size(db);
+    const { committed } = keyspace;
+    const { counter, data } = committed.kindCounts();
+    // A key's kind is counted at the commit. Until then, a new key counts as a lock.
+    let keyCount = 0;
+    for (let db = 0; db < committed.databaseCount; db += 1) keyCount += keyspace.size(db);
     return map({
-      held: integer(held),
+      held: integer(Math.max(0, keyCount - counter - data)),
       waiters: integer(waiting.count),
       'longest-wait-ms': integer(waiting.longestMs),
       // Every leader counts only its own grants.
       grants: integer(keyspace.history.counts.events.granted),
       terms: integer(term),
+      counters: integer(counter),
+      'data-keys': integer(data),
       ...Object.fromEntries([...lags].map(([id, count]) => [`lag-node${id}`, integer(count)])),
     });
   },
@@ -346,7 +377,7 @@ const kforce: Command = {
   keyUse: 'RM delete',
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Releases a lock that another client holds. Returns 1, or 0 if it was free.',
+  summary: "Releases another client's lock. Returns 1, or 0 if it was free. Refuses counters.",
   complexity: 'O(1)',
   arguments: [
     KEY,
@@ -362,6 +393,7 @@ const kforce: Command = {
     if (reason.length > limits.forceReasonBytesMax) return REASON_TOO_LONG;
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
+    if (kindOf(lease) === 'counter') return IS_COUNTER;
     if (owner !== undefined && findHold(lease, owner) === undefined) return ZERO;
     keyspace.force(lease, reason);
     if (owner === undefined) keyspace.delete(db, key);
@@ -369,6 +401,11 @@ const kforce: Command = {
     return ONE;
   },
 };
+
+const IS_COUNTER = error(
+  'WRONGTYPE the key is a counter, not a lock: it would start again at 1, and repeat tokens. ' +
+    'If you are sure, delete it with DEL',
+);
 
 const REASON_TOO_LONG = error(`ERR the reason is longer than ${limits.forceReasonBytesMax} bytes`);
 
