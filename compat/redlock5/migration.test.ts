@@ -146,10 +146,21 @@ describe.skipIf(redisIsMissing)('docs/migrate.md', () => {
   });
 
   test('both locks, the import, then only Fencepost: no overlap and no old token', async () => {
-    expect(blocks).toHaveLength(4);
+    expect(blocks).toHaveLength(5);
     const { busy, probed } = await migrate([both, after], { beforeLast: importCounters });
     expect(busy).toMatchObject({ overlaps: 0, rejected: 0 });
     expect(probed).toEqual({ leases: 6, overlaps: 0, rejected: 0 });
+  });
+
+  test('the way back raises the counters in Redis, and lowers none', async () => {
+    const [fencepost, redis] = [connect(urls[0]), connect(urls[1])];
+    await fencepost.mset('token:low', 9042, 'token:high', 5, 'token:new', 7, 'other', 1);
+    await redis.mset('token:low', 900, 'token:high', 10);
+    const body = blocks.at(-1)?.code.replace(/^import .*/gm, '');
+    const run = new Function('Redis', 'process', `return (async () => {${body}})();`);
+    await run(connect, { env: { FENCEPOST_URL: urls[0], REDIS_URL: urls[1] } });
+    const values = await redis.mget('token:low', 'token:high', 'token:new', 'other');
+    expect(values).toEqual(['9042', '10', '7', null]);
   });
 
   test('control: without the import, the token of a rare job goes back', async () => {

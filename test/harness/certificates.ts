@@ -32,11 +32,11 @@ export class TestAuthority {
   }
 
   /** Issues a certificate for a server on loopback, and for a client with this name. */
-  issue(name: string, days = 30): CertificatePaths {
+  issue(name: string, days = 30, hosts = 'DNS:localhost,IP:127.0.0.1'): CertificatePaths {
     const [cert, key, request] = ['crt', 'key', 'csr'].map((end) =>
       join(this.folder, `${name}.${end}`),
     ) as [string, string, string];
-    const addresses = 'subjectAltName=DNS:localhost,IP:127.0.0.1';
+    const addresses = `subjectAltName=${hosts}`;
     const subject = ['-subj', `/CN=${name}`, '-addext', addresses];
     openssl('req', ...newKey, ...subject, '-keyout', key, '-out', request);
     const issuer = ['-CA', this.cert, '-CAkey', this.#key, '-CAcreateserial'];

@@ -16,7 +16,8 @@ The options without "source" connect to Fencepost. Without --db, the keys keep t
 The password of Redis can also be in the variable REDISCLI_AUTH.
 
 An integer without an expiry counts as a counter, also in a hash, and is raised if it is larger in
-Redis. No other value in Fencepost is ever replaced.`;
+Redis. No other value in Fencepost is ever replaced. A key that was deleted or lowered in Fencepost
+after an earlier import stays so.`;
 
 export function addImport(program: Command, exit: (code: number) => void): void {
   const command = program

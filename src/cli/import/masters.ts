@@ -30,7 +30,7 @@ export interface Master {
 export async function listMasters(given: RedisServer): Promise<readonly Master[]> {
   const info = await askInfo(given);
   const isCluster = isClusterNode(info) && !info.has('fencepost_version');
-  return await Promise.all((isCluster ? await askMasters(given) : [given]).map(examine));
+  return await Promise.all((isCluster ? await askMasters(given, info) : [given]).map(examine));
 }
 
 /** @throws RedisFailure if a server has changed so that its scan may be incomplete */

@@ -2,7 +2,12 @@
  * Decides atomically what happens to one key in Fencepost. A repeated or late call does no harm: it
  * only creates a missing key, raises a counter or lengthens a lease.
  *
- * KEYS: the key and, for a collection of several chunks, its draft.
+ * It leaves a record (KWRITE) of each key and of each counter in a hash, in the same step. A key or
+ * field that has a record is never created again. The record contains the highest counter or expiry
+ * that an import has seen in Fencepost. If that is now lower, a client has lowered it, and it stays.
+ *
+ * KEYS: the key; its record; for a hash without an expiry, the record of each field of the chunk;
+ * and for a collection of several chunks, its draft.
  * ARGV: the mode, the type, the time to live or -1, the number of elements, the index of this
  * chunk's first element, and the chunk.
  *
@@ -12,15 +17,30 @@
  *   dry-run   changes nothing
  *
  * The reply is an outcome or a reason to skip the key, and a detail. In addition, `staged` asks for
- * the next chunk, and `appeared` means that the key was created while the draft was written.
+ * the next chunk, and `appeared` means that the key was created while the draft was written. `kept`
+ * is a conflict after which the other chunks must still be merged.
  */
 export const mergeScript = `
-local key, draft = KEYS[1], KEYS[2]
+local key, record = KEYS[1], KEYS[2]
 local mode, kind, ttl, count, offset = ARGV[1], ARGV[2], ARGV[3], ARGV[4] + 0, ARGV[5] + 0
 local first, expires = 6, ttl ~= '-1'
 local step = (kind == 'hash' or kind == 'zset') and 2 or 1
 local isLast = offset + (#ARGV - first + 1) / step == count
 local sizeCommand = ({hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD'})[kind]
+local fieldCount = kind == 'hash' and not expires and (#ARGV - first + 1) / 2 or 0
+local draft = KEYS[3 + fieldCount]
+
+local function recordAt(at)
+  return kind == 'hash' and KEYS[3 + (at - first) / 2] or record
+end
+
+local function remember(name, text)
+  if mode ~= 'dry-run' then redis.call('KWRITE', name, text) end
+end
+
+-- Log time and the wall clock drift apart, so a recorded expiry is precise to a second.
+local function expiry() return redis.call('PEXPIRETIME', key) end
+local function rememberExpiry() remember(record, string.format('@%.0f', expiry() - 1000)) end
 
 -- Lua's numbers are exact only up to 2^53, so counters are compared as text.
 local function isLess(a, b)
@@ -44,6 +64,9 @@ local function isLock(text)
 end
 
 local function add(name)
+  for at = first, first + 2 * fieldCount - 1, 2 do
+    if isCounter(ARGV[at + 1]) then remember(recordAt(at), ARGV[at + 1]) end
+  end
   if kind == 'zset' then
     for at = first, #ARGV, 2 do ARGV[at], ARGV[at + 1] = ARGV[at + 1], ARGV[at] end
   end
@@ -51,8 +74,16 @@ local function add(name)
   redis.call(command, name, unpack(ARGV, first))
 end
 
--- Under max-ttl, every new key gets an expiry. Only an increment removes it.
+local function hasOnlyCounters()
+  for at = first + 1, #ARGV, 2 do
+    if not isCounter(ARGV[at]) then return false end
+  end
+  return kind == 'hash'
+end
+
+-- An increment marks a hash as a counter. It also removes the expiry that max-ttl gives new keys.
 local function keepForever()
+  if hasOnlyCounters() then redis.call('HINCRBY', key, ARGV[first], 0) end
   if redis.call('PTTL', key) == -1 then return true end
   local fields = kind == 'hash' and redis.call('HGETALL', key) or {}
   for at = 1, #fields, 2 do
@@ -67,6 +98,7 @@ end
 local function create()
   -- An error doesn't undo earlier changes, so provoke it while the key is still missing.
   if expires then redis.call('PEXPIRE', key, ttl) else redis.call('PERSIST', key) end
+  remember(record, '')
   if draft then
     redis.call('PEXPIRE', draft, 60000)
     local size = redis.call(sizeCommand, draft)
@@ -80,10 +112,16 @@ local function create()
   elseif expires then redis.call('SET', key, ARGV[first], 'PX', ttl)
   else redis.call('SET', key, ARGV[first]) end
   if expires then
-    if kind == 'string' or redis.call('PEXPIRE', key, ttl) == 1 then return {'copied'} end
+    if kind == 'string' or redis.call('PEXPIRE', key, ttl) == 1 then
+      rememberExpiry()
+      return {'copied'}
+    end
   else
     if draft then redis.call('PERSIST', key) end
-    if keepForever() then return {'copied'} end
+    if keepForever() then
+      remember(record, kind == 'string' and isCounter(ARGV[first]) and ARGV[first] or '-')
+      return {'copied'}
+    end
   end
   redis.call('DEL', key)
   return {'refused', 'max-ttl or guard-locks would give it another expiry than in Redis'}
@@ -98,7 +136,13 @@ local function read(at)
   return score and tonumber(score), tonumber(ARGV[at + 1])
 end
 
-local function merge()
+-- Returns whether a client has deleted or lowered a counter since an earlier import.
+local function isLowered(name, own)
+  local highest = redis.call('KREAD', name)
+  return highest and isCounter(highest) and (not own or isLess(own, highest))
+end
+
+local function merge(recorded)
   local left = redis.call('PTTL', key)
   if expires ~= (left >= 0) then
     return {'conflict', expires and 'it expires only in Redis' or 'it expires only in Fencepost'}
@@ -108,20 +152,21 @@ local function merge()
   if sizeCommand and not hasCounters and redis.call(sizeCommand, key) ~= count then
     return differs
   end
+  local highest, isKept = {}, false
   local raised, detail, isRelated = {}, nil, kind ~= 'hash' or offset > 0 or not isLast
   for at = first, #ARGV, step do
     local own, other = read(at)
     isRelated = isRelated or (own and isCounter(own))
-    if own ~= other then
-      if not (hasCounters and isCounter(other) and (not own or isCounter(own))) then
-        return differs
-      end
-      if not own or isLess(own, other) then
+    if hasCounters and isCounter(other) and (not own or isCounter(own)) then
+      local isBehind = not own or isLess(own, other)
+      if isLowered(recordAt(at), own) then isKept = isKept or isBehind
+      elseif isBehind then
         if kind == 'string' and isLock(own) then return differs end
         raised[#raised + 1] = at
+        highest[#highest + 1] = {recordAt(at), other}
         if kind == 'string' then detail = 'from ' .. own .. ' to ' .. other end
-      end
-    end
+      else highest[#highest + 1] = {recordAt(at), own} end
+    elseif own ~= other then return differs end
   end
   -- Hashes without a common counter may be reentrant locks with different owners.
   if #raised > 0 and not isRelated then return differs end
@@ -133,17 +178,33 @@ local function merge()
       redis.call('SET', key, ARGV[at], 'KEEPTTL')
     end
   end
+  for _, each in ipairs(highest) do
+    if redis.call('KREAD', each[1]) ~= each[2] then remember(each[1], each[2]) end
+  end
+  if isKept then
+    return {'kept', 'a counter was lowered or deleted in Fencepost after an earlier import'}
+  end
   if #raised > 0 then return {'raised', detail} end
   if not expires or not isLast or left >= ttl + 0 then return {'unchanged'} end
+  if recorded and recorded:sub(1, 1) == '@' and expiry() < recorded:sub(2) + 0 then
+    return {'conflict', 'its expiry was shortened in Fencepost after an earlier import'}
+  end
   if mode ~= 'dry-run' and redis.call('PEXPIRE', key, ttl) == 0 then
     return {'refused', 'guard-locks has withheld its extension'}
   end
+  rememberExpiry()
   -- Each run takes another time to get here, which is no extension by the holder.
   return {ttl - left > 1000 and 'extended' or 'unchanged'}
 end
 
-local found = redis.call('TYPE', key).ok
+-- A script that misses a key and then creates it has acquired a lock. MEMORY USAGE is no miss.
+local isNewCounter = not expires and hasOnlyCounters() and not redis.call('MEMORY', 'USAGE', key)
+local found = isNewCounter and 'none' or redis.call('TYPE', key).ok
+local recorded = redis.call('KREAD', record)
 if found == 'none' then
+  if recorded then
+    return {'conflict', 'it was deleted or has expired in Fencepost after an earlier import'}
+  end
   if mode == 'write' then return create() end
   if mode == 'dry-run' then return {'copied'} end
   return {'changing', 'it was deleted in Fencepost while it was compared'}
@@ -152,6 +213,9 @@ if draft and offset > 0 then
   redis.call('DEL', draft)
   return {'appeared'}
 end
+if not recorded then
+  if expiry() < 0 then remember(record, '-') else rememberExpiry() end
+end
 if found ~= kind then return {'conflict', 'it has the type ' .. found .. ' in Fencepost'} end
-return merge()
+return merge(recorded)
 `;

@@ -1,14 +1,13 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { assert, FencepostError } from '../../base/errors.ts';
-import { encodeText } from '../../base/lossless-text.ts';
 import type { Words } from '../../client/command-keys.ts';
 import { ReplyError } from '../../client/errors.ts';
 import { isTemporary } from '../../client/failures.ts';
 import { Nodes } from '../../client/nodes.ts';
 import { type ClientOptions, readSettings } from '../../client/settings.ts';
-import { slotOf } from '../../keyspace/slot.ts';
 import { type KeyCopy, keyTypes, type Outcome, skipped, splitByWeight } from './key-copy.ts';
 import { mergeScript } from './merge-script.ts';
+import { recordNameOf, sideNameOf } from './side-names.ts';
 
 /** Part of a collection, small enough for the time limit of a script. */
 interface Chunk {
@@ -86,11 +85,14 @@ export class Target {
     const { key, type, ttlMs, words } = copy;
     const chunks = chunksOf(copy);
     const count = words.length / keyTypes[type].wordsPerElement;
-    const draft = chunks.length > 1 && mode === 'write' ? [draftNameOf(key)] : [];
+    const draft = chunks.length > 1 && mode === 'write' ? [sideNameOf(key, randomUUID())] : [];
     let outcome: Outcome = { kind: 'unchanged', key };
     let isMerging = false;
     for (const chunk of chunks) {
-      const keys = isMerging ? [key] : [key, ...draft];
+      const hasFields = type === 'hash' && ttlMs === -1;
+      const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
+      const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
+      const keys = [key, ...records, ...(isMerging ? [] : draft)];
       const args: Words = [isMerging ? 'merge' : mode, type, ttlMs, count, chunk.offset];
       const [kind, detail] = await this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
       if (kind === 'staged') continue;
@@ -99,8 +101,10 @@ export class Target {
       if (kind === 'conflict' || kind === 'changing' || kind === 'refused') {
         return skipped(key, kind, String(detail));
       }
-      if (kind === 'raised' || kind === 'extended') {
-        outcome = { kind, key, ...(detail && { detail }) };
+      if (kind === 'kept') {
+        outcome = skipped(key, 'conflict', String(detail));
+      } else if (kind === 'raised' || kind === 'extended') {
+        if (outcome.kind !== 'skipped') outcome = { kind, key, ...(detail && { detail }) };
       } else {
         assert(kind === 'unchanged', 'the script returns a known outcome');
       }
@@ -141,14 +145,4 @@ function chunksOf({ type, words }: KeyCopy): readonly Chunk[] {
     offset,
     words: wordsOf(offset, length),
   }));
-}
-
-/** Returns an unused name in the key's slot. With the key's prefix, it has the same permissions. */
-function draftNameOf(key: string): string {
-  const prefix = `${key}:import:${randomUUID()}:`;
-  const bytes = encodeText(prefix).toString('latin1');
-  const slot = slotOf(encodeText(key).toString('latin1'));
-  let suffix = 0;
-  while (slotOf(bytes + suffix) !== slot) suffix += 1;
-  return prefix + suffix;
 }

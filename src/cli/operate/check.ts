@@ -23,7 +23,7 @@ interface Report extends Assessment {
 /**
  * `fencepost check`: reads the command statistics of a Redis server, and prints whether its clients
  * can switch to Fencepost. Apart from the login, it sends only `INFO` and, to Redis Cluster,
- * `CLUSTER SLOTS`.
+ * `CLUSTER SLOTS` and `CLUSTER NODES`.
  *
  * @returns the exit code
  * @throws FencepostError if the URL or an option is invalid
@@ -70,9 +70,10 @@ async function survey(
 ): Promise<{ readonly infos: readonly Info[]; readonly gap: string | undefined }> {
   let infos: readonly Info[] = [];
   try {
-    infos = [await askInfo(server)];
-    if (infos.some(isClusterNode)) {
-      infos = await Promise.all((await askMasters(server)).map(askInfo));
+    const info = await askInfo(server);
+    infos = [info];
+    if (isClusterNode(info)) {
+      infos = await Promise.all((await askMasters(server, info)).map(askInfo));
     }
     return { infos, gap: infos.map(findGap).find((gap) => gap !== undefined) };
   } catch (failure) {

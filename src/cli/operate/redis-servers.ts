@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
+import { checkServerIdentity, type PeerCertificate } from 'node:tls';
 import { FencepostError } from '../../base/errors.ts';
 import type { Login } from '../../client/connection.ts';
 import { parseRedisUrl } from '../../client/redis-url.ts';
@@ -117,9 +118,10 @@ export function databasesOf(
 /**
  * Returns all masters of the Redis Cluster that a node belongs to.
  *
+ * @param info that of the node
  * @throws RedisFailure also if a slot has no master
  */
-export async function askMasters(node: RedisServer): Promise<readonly RedisServer[]> {
+export async function askMasters(node: RedisServer, info: Info): Promise<readonly RedisServer[]> {
   const reply = await askRedis(node, ['CLUSTER', 'SLOTS']);
   const ranges: readonly SlotRange[] = Array.isArray(reply) ? reply : [];
   const slotCount = ranges.reduce((sum, [first, last]) => sum + last - first + 1, 0);
@@ -128,8 +130,33 @@ export async function askMasters(node: RedisServer): Promise<readonly RedisServe
     throw new RedisFailure(problem, exitCodes.failed);
   }
   // Without a host, the master has the address of the node that replied.
-  const masters = ranges.map(([, , [host, port]]) => atAddress(node, host || node.host, port));
-  return [...new Map(masters.map((master) => [addressOf(master), master])).values()];
+  const all = ranges.map(([, , [host, port]]) => atAddress(node, host || node.host, port));
+  const masters = [...new Map(all.map((master) => [addressOf(master), master])).values()];
+  const [only] = masters;
+  if (only === undefined || masters.length > 1) return masters;
+  return (await isTunnel(node, info, only)) ? [node] : masters;
+}
+
+/** How long to try the address that the only master announces, if the given one leads to it too. */
+const announcedMsMax = 3_000;
+
+/**
+ * Returns whether the node is the only master, but its announced address doesn't lead to it. That
+ * address is otherwise the better one, because the given one may also lead to replicas.
+ */
+async function isTunnel(node: RedisServer, info: Info, announced: RedisServer): Promise<boolean> {
+  if (addressOf(announced) === addressOf(node)) return false;
+  const nodes = await askRedis(node, ['CLUSTER', 'NODES']).catch(ignoreRedisFailure);
+  if (!/myself,master.* connected \d/.test(String(nodes))) return false;
+  const other = await askInfo({ ...announced, timeoutMs: announcedMsMax }).catch(
+    ignoreRedisFailure,
+  );
+  return other === undefined || other.get('run_id') !== info.get('run_id');
+}
+
+function ignoreRedisFailure(failure: unknown): undefined {
+  if (failure instanceof RedisFailure) return undefined;
+  throw failure;
 }
 
 /** @throws RedisFailure */
@@ -150,10 +177,16 @@ export async function askRedis(server: RedisServer, words: readonly string[]): P
 
 type SlotRange = [first: number, last: number, master: [host: string | null, port: number]];
 
-/** Hosted services choose the database by the server name, which Node.js omits by default. */
+/**
+ * Hosted services choose the database by the server name, which Node.js omits by default. Masters
+ * usually announce IP addresses, so their certificates may also have the name that the user gave.
+ */
 function atAddress(server: RedisServer, host: string, port: number): RedisServer {
   const { tls } = server.login;
-  const named = tls && { ...tls, servername: isIP(host) === 0 ? host : '' };
+  const servername = [host, server.host].find((name) => isIP(name) === 0) ?? '';
+  const checkEither = (_name: string, certificate: PeerCertificate): Error | undefined =>
+    checkServerIdentity(server.host, certificate) && checkServerIdentity(host, certificate);
+  const named = tls && { ...tls, servername, checkServerIdentity: checkEither };
   return { ...server, host, port, login: { ...server.login, tls: named } };
 }
 

@@ -53,6 +53,46 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     expect(second).toMatchObject({ code: 0, summary: { copied: 0, raised: 0, skipped: 0 } });
   });
 
+  test('a second run brings back nothing that was deleted, used or shortened', async () => {
+    await say(redis, 'SET lock ann', 'RPUSH permit p', 'MSET permits 3 token 7 old 7 held ann');
+    await say(redis, 'SET lease ann PX 900000', 'HSET h deleted 1 lowered 5 token 5');
+    await say(fencepost, 'SET held bob');
+    await run();
+    await say(fencepost, 'DEL lock old held', 'LPOP permit', 'DECR permits', 'INCR token');
+    await say(fencepost, 'PEXPIRE lease 300000', 'HDEL h deleted', 'HINCRBY h lowered -1');
+    await say(redis, 'SET token 20', 'HSET h token 9 added 2', 'SET missed ann');
+    const kept = ['lock', 'permit', 'permits', 'old', 'held', 'lease', 'h'];
+    const skipped = Object.fromEntries(kept.map((key) => [key, 'conflict']));
+    expect((await run('--dry-run')).listed).toEqual({
+      ...skipped,
+      token: 'raised',
+      missed: 'copied',
+    });
+    const { code, listed } = await run();
+    expect([code, listed]).toEqual([7, { ...skipped, token: 'raised' }]);
+    const reads = ['EXISTS lock permit old held', 'MGET permits token missed'];
+    expect(await say(fencepost, ...reads, 'HMGET h deleted lowered token added')).toEqual([
+      0,
+      ['2', '20', 'ann'],
+      [null, '4', '9', '2'],
+    ]);
+    expect(await fencepost.client.send('PTTL', 'lease')).toBeLessThanOrEqual(300_000);
+    await say(fencepost, 'FLUSHDB');
+    expect((await run()).code).toBe(0);
+  });
+
+  test('counters that were copied or raised are no locks, and force refuses them', async () => {
+    await say(redis, 'MSET new 9041 low 9 stuck ann', 'HSET hash a 1', 'HSET owned owner ann n 1');
+    await say(fencepost, 'SET low 2');
+    await run();
+    const node = ['--node', fencepost.address];
+    const { stdout } = await runMain(['locks', '--no-expiry', ...node]);
+    expect(stdout.match(/^[a-z]+/gm)).toEqual(['owned', 'stuck']);
+    const forced = await runMain(['force', 'new', ...node]);
+    expect(forced).toMatchObject({ code: 1, stderr: expect.stringContaining('is a counter') });
+    expect((await runMain(['get', 'new', ...node])).stdout).toBe('not a lock: a counter at 9041\n');
+  });
+
   test('keeps the bytes of names and values', async () => {
     const script = (body: string) => ['EVAL', `local odd = '\\255\\0\\237\\178\\128' ${body}`, '0'];
     await redis.client.send(...script("redis.call('HSET', odd, odd, odd .. '\\195\\164')"));

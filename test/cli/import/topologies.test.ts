@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { TestAuthority } from '../../harness/certificates.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { fencepostCommand } from '../../harness/product.ts';
@@ -57,6 +58,42 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     expect((await runFencepost(['check', first.address])).code).toBe(4);
     await second.server.end('SIGKILL');
     expect(await runFencepost(['check', first.address])).toMatchObject(failure(5, 'every master'));
+  });
+
+  test.each([
+    ['whose certificate has only a name', 'own port'],
+    ['through a tunnel', 'closed port'],
+  ])('both read a Redis Cluster %s', async (_name, announced) => {
+    const authority = new TestAuthority();
+    onTestFinished(() => authority.remove());
+    const { cert, key } = authority.issue('server', 30, 'DNS:localhost');
+    const [port, busPort, closed] = [
+      await findFreePort(),
+      await findFreePort(),
+      await findFreePort(),
+    ];
+    const settings = {
+      'cluster-enabled': 'yes',
+      'cluster-port': busPort,
+      'cluster-announce-ip': '127.0.0.1',
+      'cluster-announce-tls-port': announced === 'own port' ? port : closed,
+      'tls-cluster': 'yes',
+      'tls-port': port,
+      'tls-cert-file': cert,
+      'tls-key-file': key,
+      'tls-ca-cert-file': authority.cert,
+      'tls-auth-clients': 'no',
+    };
+    const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, `${value}`]);
+    const [redis, fencepost] = [await openForTest({ kind: 'redis', args }), await openForTest()];
+    await say(redis, 'CLUSTER ADDSLOTSRANGE 0 16383');
+    await expect.poll(() => say(redis, 'SET token 2')).toEqual(['OK']);
+    const run = (name: string) =>
+      runImport(`${name}:${port}`, '--source-cacert', authority.cert, '--node', fencepost.address);
+    expect(await run('localhost')).toMatchObject({ code: 0, summary: { copied: 1 } });
+    const checked = await runFencepost(['check', `localhost:${port}`, '--cacert', authority.cert]);
+    expect(checked.code).toBe(0);
+    expect((await run('127.0.0.1')).stderr).toContain("not in the cert's list");
   });
 
   test('an import into several partitions continues after a leader is killed', async () => {
