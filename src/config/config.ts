@@ -22,6 +22,7 @@ import {
   variableOf,
   type YesNoName,
 } from './config-table.ts';
+import { findPatternWarning } from './key-patterns.ts';
 import { separateServers } from './redis-settings.ts';
 import { type ReadFile, readPasswordFile, readSecretFile } from './secret-files.ts';
 import { findVariable, isServiceLink } from './service-links.ts';
@@ -204,6 +205,10 @@ export function readSettings(sources: SettingSources): SettingTexts {
   }
   if (errors.length > 0) throw new BadOptionsError(errors);
   const all = withConfigFile(given, sources);
+  for (const { name } of chosenSettings.filter(({ kind }) => kind === 'patterns')) {
+    const warning = findPatternWarning(name, all.get(name) ?? '');
+    if (warning !== undefined) warn?.(warning);
+  }
   // The files of a Redis Cluster's nodes have this line, and nothing else that connects them.
   if (all.get('cluster-enabled') === 'yes' && !all.get('peers') && !Number(all.get('node-id'))) {
     const problem = "'cluster-enabled yes' needs --node-id or --peers";

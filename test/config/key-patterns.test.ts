@@ -50,3 +50,27 @@ test.each(['', 'lock:*', 'b:* my\\ lock:* end\\\\'])('CONFIG REWRITE stores %j',
   const rewritten = rewriteConfig(main, new Map([['unique-owners', text]]));
   expect(read({ main: rewritten, other: 'unique-owners a:*' }).text('unique-owners')).toBe(text);
 });
+
+function warningsFor(text: string): readonly string[] {
+  const warnings: string[] = [];
+  const flags = { 'guard-locks': addPatterns('', [text]) };
+  readSettings({ flags, environment: {}, readFile: () => '', warn: (each) => warnings.push(each) });
+  return warnings;
+}
+
+test.each(['a:*,b:*', 'a:*, b:*', 'a:* b:*', 'a:*;b:*', '{a,b}:*', '["a:*","b:*"]'])(
+  'the pattern %s gets a warning with the spelling of a list',
+  (text) => {
+    const spelling = "write --guard-locks 'a:*' --guard-locks 'b:*', or 'a:* b:*' in its variable";
+    expect(warningsFor(text)).toEqual([expect.stringContaining(spelling)]);
+  },
+);
+
+test.each(['yes', 'TRUE', 'no'])('the pattern %s gets a warning that shows *', (text) => {
+  expect(warningsFor(text)).toEqual([expect.stringContaining("--guard-locks '*'")]);
+});
+
+test.each(['', '*', 'my lock:*', 'x\\,y', '\\yes', '{tag}:*', 'a[,;]b', 'a[b', 'end\\'])(
+  'the pattern %j gets no warning',
+  (text) => expect(warningsFor(text)).toEqual([]),
+);
