@@ -11,6 +11,7 @@ import { html } from './html.js';
  *   state: string,
  *   nodes: { id: number, clientAddress: string, state: string, role: string }[],
  *   partitions: { id: number, leader: number | null, voters: number[], learners: number[] }[],
+ *   differingSettings?: { name: string, values: string }[],
  * }} Cluster
  */
 
@@ -48,7 +49,7 @@ export function healthOf({ data, error, receivedAtMs }) {
  * @returns {Health}
  */
 function healthOfCluster(cluster) {
-  const { nodes, state } = cluster;
+  const { nodes, state, differingSettings = [] } = cluster;
   const spare = spareCount(cluster);
   const summary = `${state.charAt(0).toUpperCase()}${state.slice(1)}.`;
   if (spare < 0 || (state !== 'ok' && !state.startsWith('degraded'))) {
@@ -57,6 +58,11 @@ function healthOfCluster(cluster) {
   }
   const sick = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
   const working = 'The service is working';
+  if (state === 'ok' && sick.length === 0 && differingSettings.length > 0) {
+    const names = differingSettings.map(({ name }) => name).join(' and ');
+    const text = `${working}, but each leader applies its own value.`;
+    return { level: 'warning', title: `The nodes differ in ${names}`, text };
+  }
   if (state === 'ok' && sick.length === 0) {
     const text = nodes.length > 1 ? `All ${nodes.length} nodes are up.` : 'This is a single node.';
     return { level: 'good', title: working, text };
@@ -108,10 +114,15 @@ function acknowledges(state) {
  *
  * @param {{ cluster: Cluster, lags: readonly import('./numbers.js').Lag[] }} props
  */
-export function Nodes({ cluster: { node: self, nodes, partitions }, lags }) {
+export function Nodes({ cluster, lags }) {
+  const { node: self, nodes, partitions, differingSettings = [] } = cluster;
   return html`
     <section>
       <h2>Nodes</h2>
+      ${differingSettings.map(
+        ({ name, values }) =>
+          html`<p class="problem setting"><b>${name}</b> differs: ${values}</p>`,
+      )}
       <table class="nodes">
         <thead>
           <tr>

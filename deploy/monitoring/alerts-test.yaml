@@ -12,6 +12,7 @@ tests:
       - { series: 'fencepost_voters_reachable{job="fencepost", instance="a"}', values: 3x240 }
       - { series: 'fencepost_node_healthy{job="fencepost", instance="a", node="2"}', values: 1x230 0x10 }
       - { series: 'fencepost_disk_wal_write_pending_seconds{instance="a"}', values: 0x238 3x2 }
+      - { series: 'fencepost_setting_differs{setting="max-ttl"}', values: 0x200 1x40 }
       - { series: 'fencepost_leader_changes_total{job="fencepost", instance="a"}', values: 2x240 }
       - { series: 'fencepost_error_replies_total{job="fencepost", code="UNCERTAIN"}', values: 5x240 }
       - { series: 'fencepost_error_replies_total{job="fencepost", code="ERR"}', values: 0+9x240 }
@@ -35,6 +36,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostNodeDown }
       - { eval_time: 1h, alertname: FencepostNoLeader }
       - { eval_time: 1h, alertname: FencepostVoterUnreachable }
+      - { eval_time: 1h, alertname: FencepostSettingsDiffer }
       - { eval_time: 1h, alertname: FencepostClientErrors }
       - { eval_time: 1h, alertname: FencepostLeaderChanges }
       - { eval_time: 1h, alertname: FencepostSlowDisk }
@@ -139,6 +141,8 @@ tests:
       - { series: 'fencepost_doctor_serious_findings_total{instance="a"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="b"}', values: 0x210 1x30 }
       - { series: fencepost_audit_events_lost_total, values: 0x200 7x40 }
+      - { series: 'fencepost_setting_differs{instance="a", setting="guard-locks"}', values: 1x240 }
+      - { series: 'fencepost_setting_differs{instance="b", setting="guard-locks"}', values: 1x240 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 59m
@@ -146,6 +150,7 @@ tests:
           - { labels: '{alertname="FencepostDown"}', value: 1 }
           - { labels: '{alertname="FencepostNodeDown"}', value: 1 }
           - { labels: '{alertname="FencepostVoterUnreachable"}', value: 1 }
+          - { labels: '{alertname="FencepostSettingsDiffer"}', value: 1 }
           - { labels: '{alertname="FencepostClientErrors"}', value: 1 }
           - { labels: '{alertname="FencepostLeaderChanges"}', value: 1 }
           - { labels: '{alertname="FencepostSlowDisk"}', value: 1 }

@@ -51,6 +51,18 @@ groups:
             The next failure may stop the cluster. "fencepost cluster status" names the node, disk or link:
             docs/operate/troubleshoot.md, "A node is sick".
 
+      - alert: FencepostSettingsDiffer
+        # `for` leaves time for a rolling restart that changes a setting.
+        expr: max by (job, setting) (fencepost_setting_differs) > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'the nodes differ in the setting {{ $labels.setting }}'
+          runbook: >-
+            Each leader applies its own value, so locks behave differently after a failover. "fencepost cluster
+            status" shows the values: docs/reference/settings.md, "Settings that all nodes share".
+
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.
         expr: >-
@@ -121,9 +133,9 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses more than 80 % of its memory limit'
           runbook: >-
-            At 100 %, only small locks are granted. Look for keys without an expiry, or raise the limit on all
-            nodes: the heap if fencepost_memory_heap_used_bytes is near its maximum, otherwise maxmemory. See
-            docs/operate/troubleshoot.md, "Commands return OOM".
+            At 100 %, only small locks are granted. Look for locks without an expiry, but keep the counters. Or raise the
+            limit on all nodes: the heap if fencepost_memory_heap_used_bytes is near its maximum, otherwise
+            maxmemory. See docs/operate/troubleshoot.md, "Commands return OOM".
 
       - alert: FencepostCertificateExpiresSoon
         expr: (fencepost_tls_certificate_warning_timestamp_seconds > 0) < time()

@@ -554,6 +554,8 @@ export const limits = {
    */
   clusterChangesMax: 64,
   clusterChangeMs: 60_000,
+  /** How long CONFIG SET waits until the other nodes have applied a change. */
+  settingsChangeMs: 2_000,
   /** A backup ends if its client doesn't request the next piece within this time. */
   backupIdleMs: 60_000,
   /** Maximum incarnation of a node, see `ReplicaId`. */

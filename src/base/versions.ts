@@ -31,6 +31,9 @@ export const sharesVersion = 13;
 /** The first protocol version whose nodes report how long their requests have waited. */
 export const delayVersion = 13;
 
+/** The first protocol version whose nodes report their settings, and pass CONFIG SET on. */
+export const settingsVersion = 14;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

@@ -8,6 +8,8 @@ export interface ClusterStatus {
   readonly state: string;
   readonly nodes: readonly StatusFields[];
   readonly partitions: readonly StatusFields[];
+  /** The settings that must be the same on all nodes but aren't, with the nodes' values. */
+  readonly differingSettings: readonly { readonly name: string; readonly values: string }[];
 }
 
 /** The fields of a node or partition by name, including its `id`. */
@@ -21,6 +23,10 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     state: String(status.get('state')),
     nodes: readPairs(status.get('nodes')).map(readLine),
     partitions: readPairs(status.get('partitions')).map(readLine),
+    differingSettings: readPairs(status.get('differing-settings')).map(([name, values]) => ({
+      name,
+      values: String(values),
+    })),
   };
 }
 

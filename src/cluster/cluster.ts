@@ -34,6 +34,7 @@ import {
   recordMember,
   recordProtocolVersion,
 } from './member-record.ts';
+import { MemberSettings, type SharedSettings } from './member-settings.ts';
 import {
   type CatchUp,
   isInAnyConfiguration,
@@ -51,6 +52,7 @@ import {
  */
 export class Cluster {
   readonly health: Health;
+  readonly settings: MemberSettings;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
@@ -68,6 +70,7 @@ export class Cluster {
   constructor(options: ClusterDependencies) {
     this.#options = options;
     this.health = new Health(options);
+    this.settings = new MemberSettings(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
     const [meta] = options.partitions;
@@ -200,6 +203,7 @@ export class Cluster {
   linkUp(hello: PeerHello, direction: LinkDirection): void {
     if (direction === 'incoming') this.#addresses.addCaller(hello);
     if (hello.waiting === undefined) this.health.linkUp(hello, direction);
+    this.settings.linkUp(hello.nodeId);
     if (hello.waiting !== undefined || hello.protocolVersions.current < logEndsVersion) return;
     const { nodeId, partitions, sendControl } = this.#options;
     sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends: logEndsOf(partitions) }));
@@ -237,6 +241,7 @@ export class Cluster {
       if (this.peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
     }
     this.#memories?.check(this.members);
+    this.settings.check();
     this.#recordCheck?.check(this.#options.partitions);
     const members = this.members;
     for (const partition of this.#options.partitions) {
@@ -272,6 +277,8 @@ export class Cluster {
         return this.#claims?.grant(message);
       case 'maxmemory':
         return this.#memories?.record(message);
+      case 'settings':
+        return this.settings.receive(message);
       case 'logs':
         return this.#acceptance.receive(message.nodeId, message.ends);
       case 'health':
@@ -462,6 +469,7 @@ export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptio
   readonly clientTlsPort?: number | undefined;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
+  readonly settings?: SharedSettings | undefined;
   /** Receives the report of another node; see `reportDelay`. */
   readonly onDelay?: (nodeId: number, delayMs: number) => void;
   readonly catchUpWithMeta: CatchUp;

@@ -4,6 +4,7 @@ import type { LogEnd } from './acceptance.ts';
 import { type HealthReport, readHealthReport, writeHealthReport } from './health-report.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
+import type { SettingsReport, SettingValues } from './member-settings.ts';
 
 /**
  * The messages that nodes send to manage the cluster. All are idempotent, so they may be repeated.
@@ -21,6 +22,8 @@ export type ControlMessage =
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
+  /** To every node: the sender's shared settings, and those that CONFIG SET has changed. */
+  | ({ readonly kind: 'settings' } & SettingsReport)
   /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
   | { readonly kind: 'logs'; readonly nodeId: number; readonly ends: readonly LogEnd[] }
   /** To every node: the sender's health. */
@@ -35,6 +38,7 @@ const kindCodes = {
   transfer: 2,
   claim: 3,
   maxmemory: 4,
+  settings: 8,
   health: 5,
   delay: 6,
   logs: 7,
@@ -56,6 +60,10 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'maxmemory':
       writer.varint(message.bytesMax);
+      break;
+    case 'settings':
+      writeValues(writer, message.values);
+      writeValues(writer, message.changes);
       break;
     case 'delay':
       writer.varint(message.delayMs);
@@ -106,6 +114,9 @@ export function decodeControl(body: Buffer): ControlMessage {
     if (!isClaim(claim)) throw new FencepostError('DATA_FORMAT', 'malformed claim');
     return { kind: 'claim', nodeId, incarnation, claim };
   }
+  if (code === kindCodes.settings) {
+    return { kind: 'settings', nodeId, values: readValues(reader), changes: readValues(reader) };
+  }
   if (code === kindCodes.maxmemory) {
     return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };
   }
@@ -114,4 +125,16 @@ export function decodeControl(body: Buffer): ControlMessage {
     throw new FencepostError('DATA_FORMAT', `unknown control message type ${code}`);
   }
   return { kind: 'member', nodeId, role, address: reader.string() };
+}
+
+function writeValues(writer: ByteWriter, values: SettingValues): void {
+  writer.varint(values.size);
+  for (const text of [...values].flat()) writer.string(text);
+}
+
+function readValues(reader: ByteReader): SettingValues {
+  const values = new Map<string, string>();
+  for (let left = reader.varint(); left > 0; left -= 1)
+    values.set(reader.string(), reader.string());
+  return values;
 }

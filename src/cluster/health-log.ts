@@ -2,6 +2,7 @@ import type { Log } from '../base/log.ts';
 import {
   type ClusterGroup,
   type ClusterView,
+  differingSettingsOf,
   hasNoData,
   noDataText,
   problemsOf,
@@ -14,8 +15,8 @@ import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 const checksUntilDegraded = 5;
 
 /**
- * Logs which partitions this node leads, which have no leader, and which voters are sick.
- * Logs one line for all partitions, and only when something changes.
+ * Logs which partitions this node leads, which have no leader, which voters are sick, and which
+ * settings differ. Logs one line for all partitions, and only when something changes.
  */
 export class HealthLog {
   readonly #log: Log;
@@ -25,6 +26,8 @@ export class HealthLog {
   #faults = '';
   #seenFaults = '';
   #faultChecks = 0;
+  #settings = '';
+  #seenSettings = '';
 
   constructor(log: Log) {
     this.#log = log;
@@ -39,7 +42,21 @@ export class HealthLog {
       this.#log('this node leads partitions', { partitions: led === '' ? 'none' : led });
     }
     this.#checkLeaders(partitions, groups);
-    this.#checkVoters(groups, problemsOf(view.nodes()));
+    const nodes = view.nodes();
+    this.#checkVoters(groups, problemsOf(nodes));
+    this.#checkSettings(differingSettingsOf(nodes));
+  }
+
+  #checkSettings(differing: ReadonlyMap<string, string>): void {
+    const text = [...differing].map(([name, values]) => `${name} differs: ${values}`).join('; ');
+    // Settings differ for a moment while CONFIG SET reaches the nodes, so check twice.
+    const lasts = text === this.#seenSettings;
+    this.#seenSettings = text;
+    if (!lasts || text === this.#settings) return;
+    this.#settings = text;
+    if (text === '') return this.#log('the settings of the nodes no longer differ', {});
+    const advice = 'each leader applies its own value, so give all nodes the same';
+    this.#log(`${text}; ${advice}`, {}, 'warn');
   }
 
   #checkLeaders(partitions: readonly Partition[], groups: readonly ClusterGroup[]): void {

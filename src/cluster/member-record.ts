@@ -41,7 +41,7 @@ export function memberValue({ role, incarnation, address }: Omit<Member, 'nodeId
 /** Returns whether a lease of partition 0 describes the cluster's members. */
 export function describesMembers({ db, key }: Pick<Lease, 'db' | 'key'>): boolean {
   if (db !== memberDb) return false;
-  return key === protocolVersionKey || /^(member|grant|maxmemory):/.test(key);
+  return key === protocolVersionKey || /^(member|grant|maxmemory|settings):/.test(key);
 }
 
 /** Returns all recorded members, including removed ones, ordered by id. */

@@ -181,6 +181,9 @@ const cluster = createRoute({
           state: z.string().openapi({ description: '`ok`, or what is wrong' }),
           nodes: z.array(Node),
           partitions: z.array(Partition),
+          differingSettings: z
+            .array(z.object({ name: z.string(), values: z.string() }))
+            .openapi({ description: "Settings that must be the same on all nodes, but aren't" }),
         }),
       ),
     },
@@ -261,6 +264,7 @@ export function addClusterRoutes(app: App): void {
         cluster: status.cluster === 'none' ? null : status.cluster,
         node: Number(status.node),
         state: status.state,
+        differingSettings: [...status.differingSettings],
         nodes: status.nodes.map(({ id, peer = '', client = '', state = '', role = '', leads }) => ({
           id: Number(id),
           peerAddress: peer,

@@ -3,6 +3,7 @@ import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import type { Entrance, WaitingNode } from '../cluster/bootstrap.ts';
 import { isStalled } from '../cluster/health-report.ts';
+import type { SharedSettings } from '../cluster/member-settings.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
@@ -48,6 +49,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
+  readonly settings?: SharedSettings;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
 }
@@ -224,6 +226,7 @@ export class RunningNode {
       new ClusterParts(cluster, {
         partitions,
         memoryBytesMax,
+        settings: options.settings,
         store,
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,

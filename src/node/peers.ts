@@ -37,6 +37,7 @@ interface ClusterPartsOptions {
   readonly partitions: readonly Partition[];
   /** See `NodeOptions`. */
   readonly memoryBytesMax: () => number;
+  readonly settings?: ClusterDependencies['settings'];
   readonly store: Store;
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
@@ -88,6 +89,7 @@ export class ClusterParts {
       incarnation: start.incarnation,
       partitions,
       memoryBytesMax: options.memoryBytesMax,
+      settings: options.settings,
       peers: start.peers,
       isMoving: start.isMoving,
       clientAddress: start.clientAddress,
@@ -112,7 +114,8 @@ export class ClusterParts {
       if (request.kind === 'status' || request.kind === 'backup') return;
       if (request.kind === 'init') return done(initReply(partitions, request.tokensAbove));
       this.#beginTurn();
-      this.#administration.begin(request, done);
+      if (request.kind === 'configure') this.cluster.settings.spread(request, done);
+      else this.#administration.begin(request, done);
     };
   }
 

@@ -210,6 +210,7 @@ function nodesOf(
         clientTlsPort: hello?.clientTlsPort,
         state: cluster.health.stateOf(nodeId),
         unreached: cluster.health.unreachedBy(nodeId),
+        settings: cluster.settings.of(nodeId),
         role,
         requestedRole: requestedRole === role ? undefined : requestedRole,
       };

@@ -1,5 +1,11 @@
+import type { Logger } from 'pino';
+import { byteStringOfText } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
+import { decodeText, escapeInvisible } from '../base/lossless-text.ts';
+import type { SettingValues, SharedSettings } from '../cluster/member-settings.ts';
+import { sharedSettingNames } from '../commands/server/cluster-view.ts';
 import type { Config } from '../config/config.ts';
+import { splitPatterns } from '../config/key-patterns.ts';
 import { defaultMemoryBytesMax } from '../node/memory.ts';
 import type { NodeOptions } from '../node/node.ts';
 import { expandFlags } from '../partition/key-events.ts';
@@ -26,6 +32,36 @@ export function nodeSettingsOf(config: Config): NodeSettings {
     fsyncMode: fsyncModeOf(config),
     tokensAbove: config.number('tokens-above'),
   };
+}
+
+/** Returns the settings that the nodes of a cluster compare, and change together. */
+export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
+  let values: SettingValues = new Map();
+  for (const name of sharedSettingNames) {
+    config.onChange(name, () => {
+      values = new Map(values).set(name, byteStringOfText(comparableText(config, name)));
+    });
+  }
+  return {
+    read: () => values,
+    adopt: (changes, peer) => {
+      const pairs = [...changes].filter(([name]) => values.has(name));
+      const settings = pairs.map(([name]) => name).join(',');
+      const refusal = config.set(pairs);
+      if (refusal === undefined)
+        return log.info({ peer, settings }, 'applied CONFIG SET of a peer');
+      const reason = escapeInvisible(decodeText(refusal.text));
+      log.warn({ peer, settings }, `can't apply CONFIG SET of a peer: ${reason}`);
+    },
+  };
+}
+
+/** Ignores the order of patterns, and the spelling of a percentage. */
+function comparableText(config: Config, name: (typeof sharedSettingNames)[number]): string {
+  if (name === 'max-ttl' || name === 'command-time-limit') return String(config.number(name));
+  const text = config.text(name);
+  if (name === 'lease-guard') return String(leaseGuardOf(text));
+  return [...new Set(splitPatterns(text))].sort().join(' ');
 }
 
 /** If `maxmemory` is 0, replaces it with the actual limit, which CONFIG GET then shows. */

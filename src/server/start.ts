@@ -19,7 +19,7 @@ import {
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
-import { keyEventFlagsOf, nodeSettingsOf } from './node-settings.ts';
+import { keyEventFlagsOf, nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
 import { readinessOf } from './readiness.ts';
 import { Server } from './server.ts';
@@ -80,6 +80,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const { clock, loop } = createLoop();
   const node = new Node({
     ...nodeSettingsOf(config),
+    settings: sharedSettingsOf(config, log),
     clock,
     loop,
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),

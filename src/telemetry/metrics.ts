@@ -1,7 +1,11 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import type { Histogram as Buckets } from '../base/histogram.ts';
 import { rollbackLimits } from '../commands/context.ts';
-import { redundancyOf } from '../commands/server/cluster-view.ts';
+import {
+  differingSettingsOf,
+  redundancyOf,
+  sharedSettingNames,
+} from '../commands/server/cluster-view.ts';
 import { findingKinds } from '../doctor/finding.ts';
 import { keyKinds, sumKindCounts } from '../keyspace/key-kind.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
@@ -97,6 +101,15 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
           `${nodeId}`,
           state === 'up' && unreached.length === 0 ? 1 : 0,
         ]),
+  },
+  fencepost_setting_differs: {
+    type: 'gauge',
+    help: '1 if the nodes differ in a setting that must be the same on all of them.',
+    label: 'setting',
+    read: ({ cluster }) => {
+      const differing = differingSettingsOf(cluster().nodes());
+      return sharedSettingNames.map((name) => [name, differing.has(name) ? 1 : 0]);
+    },
   },
   fencepost_disk_wal_write_pending_seconds: {
     type: 'gauge',

@@ -14,6 +14,16 @@ function clusterOf(state: string, states: string, partition: object = {}) {
   return { node: 1, state, nodes, partitions };
 }
 
+test('the page names a setting in which the nodes differ', () => {
+  const differingSettings = [{ name: 'max-ttl', values: '"60" on node 1, "0" on nodes 2 and 3' }];
+  const data = { ...clusterOf('ok', 'up up up'), differingSettings };
+  expect(healthOf({ data })).toMatchObject({
+    level: 'warning',
+    title: 'The nodes differ in max-ttl',
+  });
+  expect(Nodes({ cluster: data, lags: [] })).toContain('differs: "60" on node 1');
+});
+
 test('the page reports nothing as good before the first response', () => {
   expect(healthOf({})).toMatchObject({ level: 'unknown' });
 });

@@ -11,11 +11,12 @@ import { type CallOptions, sendCommand } from '../send-command.ts';
 export async function showCluster(options: CallOptions): Promise<number> {
   const answer = await sendCommand(['FENCEPOST', 'STATUS'], options);
   if (!answer.ok) return answer.exitCode;
-  const { cluster, node, state, nodes, partitions } = clusterStatusOf(answer.reply);
+  const status = clusterStatusOf(answer.reply);
+  const { cluster, node, state, nodes, partitions } = status;
   const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
   const summary = `${who}: ${state}, as seen by node ${node}`;
   const tables = `${nodeTable(nodes)}\n${partitionTable(partitions)}`;
-  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}`);
+  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${settingLines(status)}`);
   if (state === 'ok') return exitCodes.done;
   return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
 }
@@ -143,5 +144,16 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
   const lines = partitions
     .filter(({ waiting }) => waiting !== undefined)
     .map(({ id, waiting }) => `partition ${id} can't change its members yet: ${waiting}\n`);
+  return lines.length === 0 ? '' : `\n${lines.join('')}`;
+}
+
+/** These don't change the exit code: a rolling change of a setting waits for it after each node. */
+function settingLines({ nodes, differingSettings }: ClusterStatus): string {
+  const lines = [
+    ...differingSettings.map(({ name, values }) => `warning: ${name} differs: ${values}\n`),
+    ...nodes
+      .filter(({ settings }) => settings === 'unreported')
+      .map(({ id }) => `node ${id} runs an earlier release, so its settings can't be compared\n`),
+  ];
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

@@ -1,3 +1,5 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import { decodeText, quoteText } from '../../base/lossless-text.ts';
 import { protocolVersions } from '../../base/versions.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
 import { type NodeState, nodeStates } from './node-state.ts';
@@ -24,7 +26,22 @@ export interface ClusterNode {
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
+  /**
+   * Its values of `sharedSettingNames`: `unreported` if it runs an earlier release, and undefined
+   * until its first report.
+   */
+  readonly settings?: ReadonlyMap<ByteString, ByteString> | 'unreported' | undefined;
 }
+
+/** The settings that decide a lock's fate. A leader applies its own, so all nodes need the same. */
+export const sharedSettingNames = [
+  'command-time-limit',
+  'durability',
+  'guard-locks',
+  'lease-guard',
+  'max-ttl',
+  'unique-owners',
+] as const;
 
 /** Returns the port of a node for clients like this one, with or without TLS. */
 export function portFor(
@@ -89,6 +106,12 @@ export interface ClusterView {
 export type AdminRequest =
   | { readonly kind: 'status'; readonly usesTls: boolean }
   | { readonly kind: 'init'; readonly tokensAbove: number }
+  /** Passes shared settings that CONFIG SET has changed on to the other nodes. */
+  | {
+      readonly kind: 'configure';
+      readonly changes: ReadonlyMap<ByteString, ByteString>;
+      readonly mayWait: boolean;
+    }
   /** Starts a backup for the client with this id, or returns its next piece. */
   | { readonly kind: 'backup'; readonly clientId: number; readonly isNext: boolean }
   | { readonly kind: 'add'; readonly nodeId: number; readonly address: string }
@@ -137,6 +160,32 @@ export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
       ...missed.map((other) => `node ${nodeId} does not reach node ${other.nodeId}`),
     ];
   });
+}
+
+/**
+ * Returns the shared settings in which nodes differ, each with a text such as
+ * `"60" on nodes 1 and 2, "0" on node 3`. Invisible characters are escaped.
+ */
+export function differingSettingsOf(nodes: readonly ClusterNode[]): ReadonlyMap<string, string> {
+  const differing = new Map<string, string>();
+  for (const name of sharedSettingNames) {
+    const idsByValue = new Map<ByteString, readonly number[]>();
+    for (const { nodeId, settings } of nodes) {
+      const value = typeof settings === 'object' ? settings.get(name) : undefined;
+      if (value !== undefined) idsByValue.set(value, [...(idsByValue.get(value) ?? []), nodeId]);
+    }
+    if (idsByValue.size < 2) continue;
+    const parts = [...idsByValue].map(([value, ids]) => {
+      return `${quoteText(decodeText(value))} on ${nameNodes(ids)}`;
+    });
+    differing.set(name, parts.join(', '));
+  }
+  return differing;
+}
+
+/** Returns `node 1`, or `nodes 1 and 2`. */
+export function nameNodes(nodeIds: readonly number[]): string {
+  return `${nodeIds.length === 1 ? 'node' : 'nodes'} ${nodeIds.join(' and ')}`;
 }
 
 /** Whether the node has joined the cluster, but has not received any partition yet. */

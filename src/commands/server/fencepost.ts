@@ -1,4 +1,4 @@
-import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { asciiUpper, type ByteString, byteStringOfText } from '../../base/byte-string.ts';
 import { bulk, type ErrorReply, error, map, NONE, type Reply } from '../../resp/reply.ts';
 import { parseInteger, SYNTAX_ERROR } from '../arguments.ts';
 import {
@@ -15,6 +15,7 @@ import {
   type ClusterGroup,
   type ClusterNode,
   type ClusterView,
+  differingSettingsOf,
   hasNoData,
   noDataText,
   portFor,
@@ -170,7 +171,7 @@ export const NOT_IN_CLUSTER = error(
 );
 
 /** Returns the reply if it is available immediately, and otherwise defers it. */
-function administer({ server, session }: SessionContext, request: AdminRequest): Reply {
+export function administer({ server, session }: SessionContext, request: AdminRequest): Reply {
   if (server.administer === undefined) return NOT_IN_CLUSTER;
   const immediate: Reply[] = [];
   let sendLater: ((reply: Reply) => void) | undefined;
@@ -222,12 +223,16 @@ export function statusReply(view: ClusterView, client: { readonly usesTls: boole
     const waiting = view.blockingReasons(group.partition);
     return [`partition${group.partition}`, bulk(partitionLine(group, waiting))] as const;
   });
+  const settings = [...differingSettingsOf(members)].map(
+    ([name, values]) => [name, bulk(byteStringOfText(values))] as const,
+  );
   return map({
     cluster: bulk(view.enabled ? view.clusterId : 'none'),
     node: bulk(String(view.self)),
     state: bulk(stateOfCluster({ groups, members, self: view.self })),
     nodes: map(Object.fromEntries(nodes)),
     partitions: map(Object.fromEntries(partitions)),
+    ...(settings.length > 0 && { 'differing-settings': map(Object.fromEntries(settings)) }),
   });
 }
 
@@ -275,6 +280,7 @@ function nodeLine(node: ClusterNode, port: number, groups: readonly ClusterGroup
     ['role', role],
     ['leads', groups.filter(({ leader }) => leader === nodeId).length],
     ...(wanted === undefined ? [] : [['wanted', wanted] as const]),
+    ...(node.settings === 'unreported' ? [['settings', node.settings] as const] : []),
   ]);
 }
 

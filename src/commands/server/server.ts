@@ -23,7 +23,10 @@ import {
   SUBCOMMAND_KEY,
   word,
 } from '../command.ts';
+import type { SessionContext } from '../context.ts';
+import { clusterOf, sharedSettingNames } from './cluster-view.ts';
 import { discoveryOf } from './discovery.ts';
+import { administer } from './fencepost.ts';
 import { modeOf } from './presentation.ts';
 
 /** redis.io/commands/info */
@@ -209,13 +212,33 @@ const configSet: Command = {
     },
   ],
   runs: 'session',
-  execute: ({ server }, args): Reply => {
+  execute: (context, args): Reply => {
     if (args.length % 2 !== 0) return SYNTAX_ERROR;
     const pairs: (readonly [string, string])[] = [];
     for (let at = 2; at < args.length; at += 2) pairs.push([args[at] ?? '', args[at + 1] ?? '']);
-    return server.config.set(pairs) ?? OK;
+    return context.server.config.set(pairs) ?? spreadSettings(context, pairs);
   },
 };
+
+/** CONFIG SET accepts the present value of `lease-guard`, which changes nothing. */
+const liveSharedNames: readonly string[] = sharedSettingNames.filter(
+  (name) => name !== 'lease-guard',
+);
+
+/** Only the leaders' values of a shared setting count, so a change goes to all nodes. */
+function spreadSettings(
+  context: SessionContext,
+  pairs: readonly (readonly [string, string])[],
+): Reply {
+  const changes = new Map(
+    pairs
+      .map(([name, value]) => [asciiLower(name), value] as const)
+      .filter(([name]) => liveSharedNames.includes(name)),
+  );
+  if (changes.size === 0 || !clusterOf(context.server).enabled) return OK;
+  const mayWait = context.within !== 'transaction';
+  return administer(context, { kind: 'configure', changes, mayWait });
+}
 
 /** redis.io/commands/config-resetstat */
 const configResetstat: Command = {
