@@ -139,7 +139,7 @@ test('KSTATS adds up the numbers of all partitions, and names the nodes that lag
   for (let at = 0; at < 30; at += 1) ask(cluster, client, 'KLOCK', `lock ${at}`, 'me', '60000');
   const terms = expect.any(Number);
   const stats = { held: 30, waiters: 0, 'longest-wait-ms': 0, grants: 30, terms };
-  expect(ask(cluster, client, 'KSTATS')).toEqual(stats);
+  expect(ask(cluster, client, 'KSTATS')).toEqual({ ...stats, counters: 0, 'data-keys': 0 });
   cluster.kill(3);
   for (let at = 0; at < 30; at += 1) ask(cluster, client, 'KUNLOCK', `lock ${at}`, 'me');
   cluster.run(2_000);
