@@ -4,7 +4,7 @@
  *
  * It leaves a record (KWRITE) of each key and of each counter in a hash, in the same step. A key or
  * field that has a record is never created again. The record contains the highest counter or expiry
- * that an import has seen in Fencepost. If that is now lower, a client has lowered it, and it stays.
+ * that an import has seen in Fencepost. If that is now lower, the import leaves it so.
  *
  * KEYS: the key; its record; for a hash without an expiry, the record of each field of the chunk;
  * and for a collection of several chunks, its draft.
