@@ -9,7 +9,7 @@ import { haveSameSettings } from './admission.ts';
 import { findMemberIn, membersOf } from './member-record.ts';
 
 /*
- * A node grants nothing until a majority of the voters that it was told about has accepted its data.
+ * A node grants nothing until a majority of the voters that it was told about accepts its data.
  *
  * An election ensures that, unless the node is the only voter, as after `restore` or `grow`, or in
  * a copy of its folder from that time. Such a node could be the second leader of an old cluster. So
@@ -110,7 +110,7 @@ export class Acceptance {
         this.#options.onProgress();
       } else held.push(partition);
       if (!isComplete || !isOnlyVoter(raft) || !isAhead || verdicts.includes('leads')) continue;
-      const what = `another node has later entries of partition ${id} than this one, its only voter`;
+      const what = `another node knows more of partition ${id} than this one, its only voter`;
       const advice =
         'this data folder must be an old copy. Nothing is lost: stop all nodes, and restore the ' +
         'folder of that node, as in docs/operate/recover.md#a-majority-is-lost-for-good';

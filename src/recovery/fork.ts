@@ -11,12 +11,12 @@ import { decodeCheckpointMeta } from './checkpointer.ts';
 import { tokenAfterFork, tokenLeap } from './restored-tokens.ts';
 
 /*
- * Whatever may have forked history makes tokens leap: a restore, a repair, a move, and a folder that
- * is a copy. Each stores `tokenAfterFork` in the identity file, and the node raises the tokens of a
- * partition to it before it grants anything as its leader.
+ * Whatever may have forked history makes tokens leap: a restore, a repair, a move, and a folder
+ * that is a copy. Each stores `tokenAfterFork` in the identity file, and the node raises the tokens
+ * of a partition to it before it grants anything as its leader.
  *
- * A folder recognizes a copy by the file `original`, which contains its own time of creation. A copy
- * of that file has another one. Snapshots of a volume keep it, so they show only as a move.
+ * A folder recognizes a copy by the file `original`, which contains its own time of creation. A
+ * copy of that file has another one. Snapshots of a volume keep it, so they show only as a move.
  */
 
 interface ForkOptions {

@@ -15,12 +15,11 @@ import { isPackable, pack } from '../keyspace/collections/packed.ts';
 import { CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import {
-  claimId,
   decodeGrant,
   encodeGrant,
   type Grant,
   hasImpliedExpiry,
-  isClaimed,
+  lastingIdOf,
   markImpliedExpiry,
 } from '../keyspace/grant.ts';
 import type { Hold } from '../keyspace/hold.ts';
@@ -402,12 +401,12 @@ function renewedHold(hold: Hold, token: Token, shiftMs: number): Hold {
 /** The request that acquired the lease can no longer be retried or cancelled. */
 function renewedGrant(hold: Hold, shiftMs: number): Grant {
   const grant = decodeGrant(hold.grant);
-  const requestId = isClaimed(hold) ? claimId : '';
+  const requestId = lastingIdOf(hold);
   switch (grant.kind) {
     case 'client':
       return { ...grant, requestId, sinceMs: grant.sinceMs + shiftMs };
     case 'anonymous':
-      return { ...grant, requestId: '' };
+      return { ...grant, requestId };
     case 'rate-limit':
       return grant;
     default:

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { firstRestoredToken } from '../../src/recovery/restored-tokens.ts';
+import { firstRestoredToken, tokenAfterFork } from '../../src/recovery/restored-tokens.ts';
 import { seedOf } from '../seed.ts';
 
 const savedAtMs = Date.UTC(2027, 0, 1);
@@ -35,4 +35,16 @@ test('tokens have 14 digits until 2038', () => {
 
 test.each([0, Date.UTC(9_000, 0, 1)])('a clock that shows %i is refused', (nowMs) => {
   expect(() => firstRestoredToken({ ...saved, nowMs })).toThrow(/this machine's clock shows/);
+});
+
+test('an older backup can follow one that was taken soon after a restore', () => {
+  const first = firstRestoredToken({ ...saved, nowMs: savedAtMs + 1_000 });
+  const newer = { lastToken: first + 50, tokensAbove: 0, savedAtMs: savedAtMs + 2_000 };
+  const second = firstRestoredToken({ ...newer, nowMs: savedAtMs + 3_000 });
+  expect(second).toBeGreaterThan(newer.lastToken);
+  expect(firstRestoredToken({ ...saved, nowMs: savedAtMs + 4_000 })).toBeGreaterThan(second);
+});
+
+test.each([0, Date.UTC(9_000, 0, 1)])('a node that starts at the time %i still leaps', (nowMs) => {
+  expect(tokenAfterFork({ ...saved, nowMs })).toBe(saved.lastToken + 2 ** 40);
 });
