@@ -2,8 +2,8 @@ import { FencepostError } from '../base/errors.ts';
 
 /*
  * Where tokens start after a fork (`fork.ts`). Nothing records an earlier use of the same copy, so
- * the start follows the wall clock, at a rate that no partition sustains. Tokens then have at most 14
- * digits until 2038, which Lua prints exactly, and stay below 2^53 for a thousand years.
+ * the start follows the wall clock, at a rate that no partition sustains. Tokens then have at most
+ * 14 digits until 2038, which Lua prints exactly, and stay below 2^53 for a thousand years.
  */
 
 /** More tokens than a partition ever grants (design/locks.md). */
