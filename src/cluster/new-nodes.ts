@@ -1,6 +1,6 @@
 import { FencepostError, restartAdvice } from '../base/errors.ts';
 import { protocolVersions } from '../base/versions.ts';
-import type { PeerHello } from '../transport/handshake.ts';
+import { type PeerHello, refusalCodes } from '../transport/handshake.ts';
 import { Transport } from '../transport/transport.ts';
 import { differenceOf, haveSameSettings, refusalCode, sortedPeers } from './admission.ts';
 import type { ClusterOptions } from './cluster-identity.ts';
@@ -65,6 +65,7 @@ export async function confirmNewNodes(first: FirstNode): Promise<void> {
 const isMember = 'it belongs to a cluster, or has --join yes';
 
 const memberCodes = new Set<string>([
+  refusalCodes.nodeIdInUse,
   refusalCode.otherCluster,
   refusalCode.usedIncarnation,
   refusalCode.notGranted,

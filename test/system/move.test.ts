@@ -41,7 +41,7 @@ async function expectMoved(group: NodeGroup, nodeIds = ids): Promise<void> {
   for (const id of nodeIds) expect(await group.ask(id, 'GET', 'lock')).toBe('old');
 }
 
-test('a cluster keeps its locks and tokens when all addresses change', async () => {
+test('a cluster keeps its locks, and its tokens leap, when all addresses change', async () => {
   const group = await stoppedCluster();
   const before = group.peers();
   for (const id of ids) await group.addPlace(id);
@@ -65,7 +65,7 @@ test('a cluster keeps its locks and tokens when all addresses change', async () 
   await rm(group.place(3).folder, { recursive: true });
   await startAll(group, (id) => (id === 3 ? group.foundingFlags(id) : []));
   await expectMoved(group);
-  expect(await group.ask(3, 'KLOCK', 'next', 'new', '600000')).toBe(2);
+  expect(await group.ask(3, 'KLOCK', 'next', 'new', '600000')).toBeGreaterThan(2 ** 40);
 }, 180_000);
 
 test('nodes that have swapped their addresses move with the flags in the warning', {
@@ -97,7 +97,7 @@ test('copies of all folders at new addresses leave the original nodes alone', {
   await startAll(group);
   await startAll(copies);
   await expectMoved(copies);
-  expect(await copies.ask(1, 'KLOCK', 'copied', 'new', '600000')).toBe(2);
+  expect(await copies.ask(1, 'KLOCK', 'copied', 'new', '600000')).toBeGreaterThan(2 ** 40);
   expect(await group.ask(1, 'GET', 'copied')).toBeNull();
   await expectMoved(group);
   for (const id of ids) expect(group.server(id).output).not.toContain('refused a peer');

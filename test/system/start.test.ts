@@ -25,11 +25,11 @@ function expectRefusal(
 }
 
 /** Checks that a node exited after its start and logged the reason in a single line. */
-function expectEnd({ code, stderr }: CommandResult, reason: string | RegExp): void {
+function expectEnd({ code, stderr }: CommandResult, reason: string | RegExp, exitCode = 1): void {
   const lines = stderr.split('\n').filter((line) => / (fatal|error) /.test(line));
   expect(lines, stderr).toHaveLength(1);
   expect(lines[0]).toMatch(reason);
-  expect(code).toBe(1);
+  expect(code).toBe(exitCode);
 }
 
 let group: NodeGroup;
@@ -108,8 +108,8 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
         ...['--cluster-secret-file', group.secretFile],
       ]);
       const addresses = `node 3 is 127.0.0.1:${spare.peerPort} there, 127.0.0.1:${peerPort} here`;
-      expectRefusal(ended, addresses);
-      expectRefusal(ended, '--partitions is 7 there, 4 here');
+      expectRefusal(ended, addresses, exitCodes.usage);
+      expectRefusal(ended, '--partitions is 7 there, 4 here', exitCodes.usage);
     });
   });
 
@@ -121,8 +121,9 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
       expectEnd(
         ended,
         /node [12] refuses this node: nodes 3 and [12] do not belong to the same cluster/,
+        exitCodes.usage,
       );
-      expectEnd(ended, '--partitions is 5 there, 4 here');
+      expectEnd(ended, '--partitions is 5 there, 4 here', exitCodes.usage);
     });
   });
 });

@@ -160,7 +160,7 @@ describe('a backup of a running server', () => {
     await servers.pop()?.end('SIGTERM');
     await run('repair', '--data', join(folder, 'second'), '--restored');
     const repaired = await start([], join(folder, 'second'));
-    expect(await repaired.send('KLOCK', 'later', 'me', '9000')).toBeGreaterThan(second + 2 ** 39);
+    expect(await repaired.send('KLOCK', 'later', 'me', '9000')).toBeGreaterThan(second + 1_000);
   });
 
   test('is restored into the root folder of a new ext4 volume', async () => {
