@@ -48,6 +48,8 @@ export interface CarelessOptions {
   readonly defaultName?: string;
   /** Set if a session uses several connections. */
   readonly isPooled?: boolean;
+  /** Set if an extension is a `SET XX` with a new value, which replaces the owner. */
+  readonly extendsWithSet?: boolean;
 }
 
 interface Setup {
@@ -58,6 +60,8 @@ interface Setup {
   readonly victimName: string;
   /** Whether the server can tell the workers apart, by their names or their connections. */
   readonly areDistinct: boolean;
+  /** Whether a release has the name or the connection of its lease. A shared host is no proof. */
+  readonly isProvable: boolean;
 }
 
 export function describeCarelessClient(client: LockClient, options: CarelessOptions = {}): void {
@@ -66,30 +70,46 @@ export function describeCarelessClient(client: LockClient, options: CarelessOpti
 
     describe.each(arrangements)('in $name', ({ clientNames }) => {
       const [lateName = options.defaultName ?? '', victimName = lateName] = clientNames;
+      const hasDifferentNames = lateName !== victimName;
       const areDistinct =
-        lateName !== victimName || (clientNames.length > 1 && options.isPooled !== true);
+        hasDifferentNames || (clientNames.length > 1 && options.isPooled !== true);
+      const isProvable = clientNames[0] !== undefined || options.isPooled !== true;
 
       function check(name: string, guarding: Guarding, run: (setup: Setup) => Promise<void>): void {
         test(name, async () => {
           const scene = newScene(guarding);
           const key = client.storedKey?.(scene.lockName) ?? scene.lockName;
           const sessions = await Promise.all(clientNames.map((each) => scene.open(client, each)));
-          // The server recognises a pool without a name once it has released a lock.
+          // A pool has released locks through its other connections before.
           for (const session of options.isPooled === true ? sessions : []) {
             await (await scene.take(session, longTtlMs)).release();
           }
-          await run({ scene, key, sessions, lateName, victimName, areDistinct });
+          await run({ scene, key, sessions, lateName, victimName, areDistinct, isProvable });
         });
       }
 
       check('the doctor names the clients that end the next lease', 'unguarded', namesCascade);
-      check(
-        'with the guard, no lease is lost, and the late holder is named',
-        'guarded',
-        keepsLeases,
-      );
-      // Otherwise, an extension that names no owner may as well come from the holder.
-      if (areDistinct) check('the guard withholds a late extension', 'guarded', withholdsExtension);
+      if (areDistinct) {
+        check(
+          'with the guard, no lease is lost, and the late holder is named',
+          'guarded',
+          keepsLeases,
+        );
+      } else {
+        check(
+          'the guard blocks no release, as each may come from the holder',
+          'guarded',
+          namesCascade,
+        );
+      }
+      if (options.extendsWithSet !== true) {
+        check('the guard applies a longer expiry', 'guarded', appliesExtension);
+        if (areDistinct) check('the guard blocks a shorter expiry', 'guarded', blocksExtension);
+      } else if (hasDifferentNames) {
+        check('the guard refuses a late SET XX', 'guarded', blocksExtension);
+      } else {
+        check("the guard accepts a SET XX from the holder's client", 'guarded', appliesExtension);
+      }
       for (const guarding of guardings) {
         check(`punctual holders of ${guarding} keys cause no finding`, guarding, acceptsPunctual);
       }
@@ -137,7 +157,7 @@ export function useScenes(): (guarding?: Guarding) => Scene {
 }
 
 async function namesCascade(setup: Setup): Promise<void> {
-  const { scene, key, lateName, victimName, areDistinct } = setup;
+  const { scene, key, lateName, victimName, areDistinct, isProvable } = setup;
   const { late, next, third } = await overtake(setup);
   await late.release();
   const last = await scene.take(third, longTtlMs);
@@ -148,7 +168,8 @@ async function namesCascade(setup: Setup): Promise<void> {
   // The surplus release of a single client proves an overlap, but not which lease each one ended.
   const named = findings.filter(({ kind }) => !areDistinct || kind === 'lock-taken-away');
   expect(namesIn(named)).toEqual(new Set([lateName, victimName]));
-  expect(findings[0]).toMatchObject({ key, isSerious: true, guarded: 0 });
+  expect(findings[0]).toMatchObject({ key, isSerious: isProvable, guarded: 0 });
+  expect(findings[0]?.message.includes('Possible, not proven')).toBe(!isProvable);
 }
 
 async function keepsLeases(setup: Setup): Promise<void> {
@@ -167,15 +188,24 @@ async function keepsLeases(setup: Setup): Promise<void> {
   expect(findings[0]).toMatchObject({ key, isSerious: true, guarded: 1 });
 }
 
-async function withholdsExtension(setup: Setup): Promise<void> {
+async function appliesExtension(setup: Setup): Promise<void> {
+  const { late } = await overtake(setup);
+  expect(await late.extend(2 * longTtlMs)).toBe(true);
+  expect(await setup.scene.observer.call('PTTL', setup.key)).toBeGreaterThan(longTtlMs);
+}
+
+async function blocksExtension(setup: Setup): Promise<void> {
   const { late, next } = await overtake(setup);
   const before = await observe(setup);
   // The guard refuses a SET with an error, which libraries wrap in their own.
-  expect(await late.extend(2 * longTtlMs).catch(() => false)).toBe(false);
+  expect(await late.extend(longTtlMs / 10).catch(() => false)).toBe(false);
   expect(await observe(setup)).toEqual(before);
-  expect(await setup.scene.observer.call('PTTL', setup.key)).toBeLessThanOrEqual(longTtlMs);
+  expect(await setup.scene.observer.call('PTTL', setup.key)).toBeGreaterThan(longTtlMs / 10);
   await next.release();
   expect((await observe(setup)).owner, 'the owner after its own release').toBeNull();
+  expect(await setup.scene.findings()).toMatchObject([
+    { clientName: setup.lateName, isSerious: true, guarded: 1 },
+  ]);
 }
 
 async function acceptsPunctual({ scene, key, sessions }: Setup): Promise<void> {

@@ -1,13 +1,15 @@
+import { randomUUID } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
 import {
   describeCarelessClient,
+  guardings,
   longTtlMs,
   type Scene,
   shortTtlMs,
   useScenes,
 } from '../careless-suite.ts';
 import { runWithDoctor } from '../doctor-check.ts';
-import type { LockClient, LockSession } from '../lock-client.ts';
+import type { HeldLock, LockClient, LockSession } from '../lock-client.ts';
 import { targetKind } from '../target.ts';
 import { brokenClient, brokenRedlock, type Mistake } from './broken-client.ts';
 
@@ -18,59 +20,50 @@ describeCarelessClient(brokenClient('a client that ignores the owner', { ignores
 describe.skipIf(targetKind !== 'fencepost')('the doctor', () => {
   const newScene = useScenes();
 
-  test('names a client that overwrites the lease of a correct rival', async () => {
-    const scene = newScene();
-    await scene.take(await open(scene, 'correct', {}), longTtlMs);
-    await scene.take(await open(scene, 'broken', { overwrites: true }), longTtlMs);
-    expect(await scene.findings()).toMatchObject([
-      { kind: 'lock-taken-away', clientName: 'broken', key: scene.lockName, isSerious: true },
-    ]);
-  });
-
-  test('names a client that overwrites a guarded lease of its own kind', async () => {
-    const scene = newScene('guarded');
-    const held = await scene.take(await open(scene, 'first', { overwrites: true }), longTtlMs);
-    const second = await open(scene, 'second', { overwrites: true });
-    await expect(second.tryAcquire(scene.lockName, longTtlMs)).rejects.toThrow(/^LOCKED /);
-    expect(await held.release()).toBe(true);
-    expect(await scene.findings()).toMatchObject([
-      { kind: 'lock-taken-away', clientName: 'second', guarded: 1 },
-    ]);
-  });
-
-  test('names a client that checks first, if a correct rival gets in between', async () => {
-    const scene = newScene();
-    const rival = await open(scene, 'correct', {});
-    const afterCheck = () => scene.take(rival, longTtlMs);
-    await scene.take(await open(scene, 'broken', { checksFirst: true, afterCheck }), longTtlMs);
-    expect(await scene.findings()).toMatchObject([
-      { kind: 'lock-taken-away', clientName: 'broken', isSerious: true },
-    ]);
-  });
-
-  test('names a client that checks first, if its own kind gets to a guarded key', async () => {
-    const scene = newScene('guarded');
-    const first = await open(scene, 'first', { checksFirst: true });
-    const afterCheck = () => scene.take(first, longTtlMs);
-    const second = await open(scene, 'second', { checksFirst: true, afterCheck });
-    await expect(second.tryAcquire(scene.lockName, longTtlMs)).rejects.toThrow(/^LOCKED /);
-    expect(await scene.findings()).toMatchObject([
-      { kind: 'lock-taken-away', clientName: 'second', guarded: 1 },
-    ]);
-  });
-
-  // Without NX or the guard, these are the commands of a cache.
-  test.each([{ overwrites: true }, { checksFirst: true }])(
-    'does not name clients that all acquire with a plain SET: %o',
-    async (mistake) => {
-      const scene = newScene();
-      const first = await open(scene, 'first', mistake);
-      const afterCheck = () => scene.take(first, longTtlMs);
+  describe.each([{ overwrites: true }, { checksFirst: true }])('with the mistake %o', (mistake) => {
+    /** Lets a rival acquire the lock at the last moment before the broken client's SET. */
+    async function race(scene: Scene, rivalMistake: Mistake) {
+      const rival = await open(scene, 'rival', rivalMistake);
+      let held: HeldLock | undefined;
+      const afterCheck = async (): Promise<void> => {
+        held = await scene.take(rival, longTtlMs);
+      };
       if ('overwrites' in mistake) await afterCheck();
-      await scene.take(await open(scene, 'second', { ...mistake, afterCheck }), longTtlMs);
+      const broken = await open(scene, 'broken', { ...mistake, afterCheck });
+      const outcome = await broken.tryAcquire(scene.lockName, longTtlMs).then(() => 'OK', String);
+      return { held, outcome };
+    }
+
+    test('suspects the client, and has proof once a correct rival names its lease', async () => {
+      const scene = newScene();
+      const { observer, lockName } = scene;
+      const owner = randomUUID();
+      const afterCheck = () => observer.call('SET', lockName, owner, 'NX', 'PX', String(longTtlMs));
+      if ('overwrites' in mistake) await afterCheck();
+      await scene.take(await open(scene, 'broken', { ...mistake, afterCheck }), longTtlMs);
+      const finding = { kind: 'lock-taken-away', clientName: 'broken', count: 1 };
+      expect(await scene.findings()).toMatchObject([{ ...finding, isSerious: false }]);
+      expect(await observer.call('DELEX', lockName, 'IFEQ', owner)).toBe(0);
+      expect(await scene.findings()).toMatchObject([{ ...finding, isSerious: true }]);
+    });
+
+    test('names the client, and the guard keeps the lease of a correct rival', async () => {
+      const scene = newScene('guarded');
+      const { held, outcome } = await race(scene, {});
+      expect(outcome).toContain('LOCKED ');
+      expect(await held?.release()).toBe(true);
+      expect(await scene.findings()).toMatchObject([
+        { kind: 'lock-taken-away', clientName: 'broken', guarded: 1 },
+      ]);
+    });
+
+    // Without NX, these are the commands of a cache.
+    test.each(guardings)('accepts a plain SET over a plain SET of %s keys', async (guarding) => {
+      const scene = newScene(guarding);
+      expect((await race(scene, mistake)).outcome).toBe('OK');
       expect(await scene.findings()).toEqual([]);
-    },
-  );
+    });
+  });
 
   test('names a client that sets no expiry', async () => {
     const scene = newScene();

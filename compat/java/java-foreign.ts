@@ -123,6 +123,7 @@ function describeLibraries(): void {
 function describeShedLockDefaults(): void {
   describeCarelessClient(
     javaClient({ id: 'SHEDLOCK_DEFAULTS', name: 'ShedLock with its defaults', ...shedLock }),
+    { extendsWithSet: true },
   );
 
   const client = javaClient({ id: 'SHEDLOCK_AT_LEAST', name: 'ShedLock', ...shedLock });
