@@ -1,7 +1,4 @@
-import { spawnSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { expect, test } from 'vitest';
 import {
   describeClusterClient,
   describeFailover,
@@ -12,6 +9,7 @@ import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
 import { describeRedlockList } from '../redlock-list-suite.ts';
+import { type Environment, prepareEnvironment } from './environment.ts';
 
 /*
  * Tests lock libraries for Python. Each version of redis-py has its own virtual environment, which
@@ -72,36 +70,6 @@ if (withAioredlock !== undefined) {
 function describeOneAddress(client: LockClient, listing: string): void {
   describeLockClient(client, import.meta.url, { listing: `${listing}.commands.txt` });
   describeForwardedClient(client);
-}
-
-interface Environment {
-  readonly python: string;
-  /** The protocol version that redis-py uses by default. */
-  readonly protocol: 2 | 3;
-  /** The pinned versions of the packages. */
-  readonly requirements: string;
-}
-
-/** Returns undefined if Python or a package is not available. */
-function prepareEnvironment(
-  name: string,
-  { protocol }: Pick<Environment, 'protocol'>,
-): Environment | undefined {
-  const path = `${folder}environments/${name}`;
-  const python = `${path}/bin/python`;
-  const file = `${folder}${name}.txt`;
-  const create = ['python3', '-m', 'venv', path];
-  const install = [python, '-m', 'pip', 'install', '--quiet', '--requirement', file];
-  const steps = existsSync(`${path}/bin/pip`) ? [install] : [create, install];
-  const failed = steps.find(
-    ([program = '', ...args]) => spawnSync(program, args, { stdio: 'ignore' }).status !== 0,
-  );
-  test.skipIf(failed !== undefined)(`the packages in ${name}.txt are installed`, () => {
-    expect(failed).toBeUndefined();
-  });
-  if (failed === undefined) return { python, protocol, requirements: readFileSync(file, 'utf8') };
-  console.warn(`the packages in ${name}.txt are skipped because this failed: ${failed.join(' ')}`);
-  return undefined;
 }
 
 interface PythonOptions
