@@ -8,8 +8,8 @@ import { NodeGroup } from '../harness/node-group.ts';
 import { startServer } from '../harness/server-process.ts';
 
 /*
- * Workers that release their locks with a plain DEL, and are sometimes late. Four teams share the
- * server, each with its own locks: with and without the guard, and with and without client names.
+ * Workers that release their locks with a plain DEL, and are sometimes late. Six teams share the
+ * server, each with its own locks: three kinds of workers, with and without the guard.
  */
 
 const workerCount = 24;
@@ -23,11 +23,16 @@ const pollMs = 40;
 const roundingMs = 2;
 const args = ['--guard-locks', 'guarded:*'];
 
+/** The server can tell the first two kinds apart, by their names or by their connections. */
+const workerKinds = ['named-pools', 'unnamed-connections', 'unnamed-pools'] as const;
+
+type WorkerKind = (typeof workerKinds)[number];
+
 /** Returns a table with a row per team, on one node and on three. */
 export async function measureLateHolders(holdsPerWorker: number): Promise<readonly string[][]> {
   const heading = ['nodes', 'team', 'holds', 'slow', 'ended early'];
   return [
-    [...heading, 'late-holder', 'lock-taken-away', 'guarded', 'close-call'],
+    [...heading, 'late-holder', 'lock-taken-away', 'guarded', 'close-call', 'overlaps'],
     ...(await onOneNode(holdsPerWorker)).map((row) => ['1', ...row]),
     ...(await onThreeNodes(holdsPerWorker)).map((row) => ['3', ...row]),
   ];
@@ -44,7 +49,7 @@ async function onOneNode(holdsPerWorker: number): Promise<readonly string[][]> {
   }
 }
 
-/** Each pool has a connection to both followers. The leader is killed halfway. */
+/** Workers connect to the followers, and each pool to both. The leader is killed halfway. */
 async function onThreeNodes(holdsPerWorker: number): Promise<readonly string[][]> {
   const group = await NodeGroup.start({ partitionCount: 1, args });
   try {
@@ -64,10 +69,9 @@ async function onThreeNodes(holdsPerWorker: number): Promise<readonly string[][]
 }
 
 function newTeams(): readonly Team[] {
-  return ['plain', 'guarded'].flatMap((guard) => [
-    new Team(`${guard}:named`, true),
-    new Team(`${guard}:nameless`, false),
-  ]);
+  return ['plain', 'guarded'].flatMap((guard) =>
+    workerKinds.map((kind) => new Team(`${guard}:${kind}`, kind)),
+  );
 }
 
 async function rowsOf(teams: readonly Team[], port: number): Promise<readonly string[][]> {
@@ -85,7 +89,7 @@ interface Hold {
 class Team {
   holds = 0;
   readonly #name: string;
-  readonly #hasNames: boolean;
+  readonly #kind: WorkerKind;
   /** The latest hold of each lock, while its worker is working. */
   readonly #working = new Map<string, Hold>();
   /** All teams have the same seed, and so the same number of slow holds. */
@@ -93,15 +97,17 @@ class Team {
   #slow = 0;
   #endedEarly = 0;
 
-  constructor(name: string, hasNames: boolean) {
+  constructor(name: string, kind: WorkerKind) {
     this.#name = name;
-    this.#hasNames = hasNames;
+    this.#kind = kind;
   }
 
   async run(ports: readonly number[], holdsPerWorker: number): Promise<void> {
     const work = async (worker: number): Promise<void> => {
-      const pool = await Promise.all(ports.map((port) => Connection.open(port)));
-      const name = this.#hasNames ? `worker-${worker}` : '';
+      const isPool = this.#kind !== 'unnamed-connections';
+      const own = ports.filter((_, at) => isPool || at === worker % ports.length);
+      const pool = await Promise.all(own.map((port) => Connection.open(port)));
+      const name = this.#kind === 'named-pools' ? `worker-${worker}` : '';
       await Promise.all(pool.map((connection) => connection.send('CLIENT', 'SETNAME', name)));
       const send: Send = async (...request) => {
         pool.reverse();
@@ -127,6 +133,7 @@ class Team {
       countOf('lock-taken-away'),
       guarded,
       countOf('close-call'),
+      own.reduce((sum, finding) => sum + finding.overlaps, 0),
     ];
     return [this.#name, ...[this.holds, this.#slow, this.#endedEarly, ...seen].map(String)];
   }
