@@ -150,6 +150,11 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
       ),
   },
   {
+    name: 'operator',
+    summary: 'a careless operator with backups, copies and moves, on new seeds',
+    steps: ({ minutes }) => [program('operator', `--seconds=${Math.ceil(minutes * 20)}`)],
+  },
+  {
     name: 'compat',
     summary: 'all client libraries under all faults',
     steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],

@@ -2,7 +2,7 @@ import { posix } from 'node:path';
 import { type Finding, findingAt, isNode, nameOf, type Rule, walk } from './source-file.ts';
 
 /** Only tests with real processes may wait for real time. */
-const realClockFolders = ['bench', 'chaos', 'faults', 'fuzz', 'harness', 'system'].map(
+const realClockFolders = ['bench', 'chaos', 'faults', 'fuzz', 'harness', 'operator', 'system'].map(
   (name) => `test/${name}/`,
 );
 

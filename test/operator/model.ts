@@ -1,0 +1,65 @@
+import type { Loss } from './checker.ts';
+
+/*
+ * The documented cases in which a lock may get a second holder. They follow from the operator's
+ * actions alone, never from what the nodes report.
+ *
+ *   given up       A majority of the nodes has restored data, old copies or none. Locks granted
+ *                  after the copy are forgotten, but tokens must still grow.
+ *   unnoticeable   The same, but no node of that majority can know: each is empty, was rolled back
+ *                  in place by a volume snapshot, or still has the folder of a replaced cluster.
+ *                  Tokens may repeat.
+ *   early vote     One node was rolled back while another was stopped, so it may vote before a
+ *                  leader's heartbeat proves the loss. Only grants that some node may have lacked
+ *                  are excused.
+ */
+
+/** The origin of a folder that the operator has replaced, until the cluster is healthy again. */
+export type Origin =
+  | { readonly kind: 'empty' }
+  | {
+      /** `noticeable`: restored, repaired, copied with `cp`, or at new addresses. */
+      readonly kind: 'noticeable' | 'snapshot' | 'left behind';
+      readonly clusterId: string;
+      /** The folder contains all earlier grants. */
+      readonly completeUntilMs: number;
+      /** The members at the time of the copy. */
+      readonly members: readonly number[];
+    };
+
+export interface Situation {
+  /** By node id. Nodes that have their own, current folder are missing. */
+  readonly origins: ReadonlyMap<number, Origin>;
+  /** The last time at which all members had all grants. */
+  readonly healthyAtMs: number;
+  /** The cluster that was healthy then. */
+  readonly clusterId: string;
+  /** The nodes that have been stopped since then. */
+  readonly stopped: ReadonlySet<number>;
+  readonly nowMs: number;
+}
+
+/** Returns what the nodes may forget when one of them starts in this situation. */
+export function lossesIn(situation: Situation): readonly (Loss & { clusterId: string })[] {
+  const { origins, healthyAtMs, stopped, nowMs: untilMs } = situation;
+  return [...origins].flatMap(([id, origin]) => {
+    if (origin.kind === 'empty' || origin.kind === 'left behind') return [];
+    const { clusterId, members, completeUntilMs: fromMs } = origin;
+    const allies = members.flatMap((member) => {
+      const other = origins.get(member);
+      return other?.kind === 'empty' || other?.clusterId === clusterId ? [other.kind] : [];
+    });
+    const unaware = allies.filter((kind) => kind !== 'noticeable');
+    const isMajority = ({ length }: readonly unknown[]): boolean => 2 * length > members.length;
+    const losses: Loss[] = [];
+    if (isMajority(allies)) losses.push({ kind: 'given up', fromMs, untilMs });
+    if (origin.kind === 'snapshot' && isMajority(unaware)) {
+      losses.push({ kind: 'unnoticeable', fromMs, untilMs });
+    }
+    const isOtherStopped = members.some((other) => other !== id && stopped.has(other));
+    if (!isMajority(allies) && clusterId === situation.clusterId && isOtherStopped) {
+      losses.push({ kind: 'early vote', fromMs: healthyAtMs, untilMs });
+    }
+    return losses.map((loss) => ({ ...loss, clusterId }));
+  });
+}
