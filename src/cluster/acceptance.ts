@@ -2,19 +2,27 @@ import { FencepostError } from '../base/errors.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
+import { type Token, tokenOf } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Raft } from '../raft/raft.ts';
+import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import { haveSameSettings } from './admission.ts';
 import { findMemberIn, membersOf } from './member-record.ts';
 
 /*
- * A node grants nothing until a majority of the voters that it was told about accepts its data.
+ * A node grants nothing until a majority of the voters that it was told about has accepted its
+ * data.
  *
  * An election ensures that, unless the node is the only voter, as after `restore` or `grow`, or in
  * a copy of its folder from that time. Such a node could be the second leader of an old cluster. So
  * it doesn't campaign until the others have answered what they would say in an election: a node
  * accepts if it has no data, or no more than this one.
+ *
+ * Copied folders (`recovery/fork.ts`) don't vouch for each other. If they elected a leader while a
+ * node with later entries is down, they would reuse its terms, and Raft would splice the two logs.
+ * So a copy campaigns only after a voter that is no copy has answered, or all voters have. It also
+ * reports its leap, because its vote may elect a node that lacks some grants.
  */
 
 /** The end of a replica's log. */
@@ -23,6 +31,15 @@ export interface LogEnd {
   readonly lastIndex: number;
   /** Whether the replica is a voter, by its own configuration. */
   readonly isVoter: boolean;
+  /** 0, unless the replica is a copy that awaits acceptance. Then new tokens must be above this. */
+  readonly copyToken: number;
+}
+
+/** A data folder that is a copy, at the addresses of its original. */
+export interface FolderCopy {
+  readonly lostToken: Token;
+  /** Records that the folder is the original from now on. */
+  readonly accept: () => void;
 }
 
 /**
@@ -40,6 +57,7 @@ export interface AcceptanceOptions {
   readonly nodeId: number;
   readonly partitions: readonly Partition[];
   readonly peers: ReadonlyMap<number, string>;
+  readonly copy?: FolderCopy | undefined;
   readonly log: Log;
   /** Called after a partition has begun its election. */
   readonly onProgress: () => void;
@@ -50,12 +68,14 @@ export interface AcceptanceOptions {
 /** A majority suffices only after this time, because the last node to answer may know more. */
 const patienceTicks = 1_000 / timing.tickMs;
 
-/** Holds back the elections of the partitions in which this node is the only voter at its start. */
+/** Holds back the elections of partitions that start with this node as only voter, or as a copy. */
 export class Acceptance {
   readonly #options: AcceptanceOptions;
   readonly #others: readonly number[];
   readonly #answers = new Map<number, Answer>();
   #held: readonly Partition[];
+  #copy: FolderCopy | undefined;
+  #heldCopies: readonly Partition[];
   #tickCount = 0;
 
   constructor(options: AcceptanceOptions) {
@@ -66,41 +86,70 @@ export class Acceptance {
     this.#options = options;
     this.#others = told.filter((id) => id !== nodeId);
     this.#held = this.#others.length === 0 ? [] : alone;
-    for (const { raft } of this.#held) raft.holdElections(true);
+    this.#copy = options.copy;
+    this.#heldCopies = partitions.filter((each) => options.copy && !alone.includes(each));
+    for (const { raft } of [...this.#held, ...this.#heldCopies]) raft.holdElections(true);
+  }
+
+  /** The answer of this node to its peers. */
+  get logEnds(): readonly LogEnd[] {
+    const copyToken = this.#copy?.lostToken ?? 0;
+    return this.#options.partitions.map(({ raft }) => {
+      const { lastTerm, lastIndex, configuration, self } = raft;
+      return { lastTerm, lastIndex, isVoter: configuration.voters.includes(self), copyToken };
+    });
+  }
+
+  get #isWaiting(): boolean {
+    return this.#held.length + this.#heldCopies.length > 0;
   }
 
   /** Records the hello of a peer. One that has data reports its logs afterwards. */
   meet(hello: PeerHello, self: PeerHello): void {
-    if (this.#held.length === 0 || hello.waiting === undefined) return;
+    if (!this.#isWaiting || hello.waiting === undefined) return;
     const { nodeId } = this.#options;
     const isNew = this.#others.every((id) => id > nodeId) && haveSameSettings(hello, self);
     this.receive(hello.nodeId, isNew ? 'new' : 'empty');
   }
 
   receive(nodeId: number, answer: Answer): void {
-    if (this.#held.length > 0 && this.#others.includes(nodeId)) this.#answers.set(nodeId, answer);
+    if (this.#isWaiting) this.#answers.set(nodeId, answer);
+    if (typeof answer === 'string') return;
+    for (const partition of this.#options.partitions) {
+      partition.raiseLostToken(tokenOf(answer[partition.id]?.copyToken ?? 0));
+    }
   }
 
   /** Called every tick, during a turn. */
   tick(): void {
-    if (this.#held.length === 0) return;
+    if (!this.#isWaiting) {
+      this.#copy?.accept();
+      this.#copy = undefined;
+      return;
+    }
     this.#tickCount += 1;
     this.#decide();
-    if (this.#held.length === 0 || this.#tickCount !== 3 * patienceTicks) return;
-    const silent = this.#others.filter((id) => !this.#answers.has(id));
-    const what = 'granting nothing until a majority of the nodes has accepted the data of this one';
+    this.#decideCopies();
+    if (!this.#isWaiting || this.#tickCount !== 3 * patienceTicks) return;
+    const asked = new Set([...this.#others, ...this.#heldCopies.flatMap(otherVotersOf)]);
+    const silent = [...asked].filter((id) => !this.#answers.has(id));
+    const what =
+      this.#held.length > 0
+        ? 'granting nothing until a majority of the nodes has accepted the data of this one'
+        : 'the data folder is a copy, so this node waits for the others, which may know more';
     const advice =
       'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
     this.#options.log(`${what}; ${advice}`, { waitingFor: silent.join() }, 'warn');
   }
 
   #decide(): void {
-    const isComplete = this.#answers.size === this.#others.length;
+    const answers = this.#answersOf(this.#others);
+    const isComplete = answers.length === this.#others.length;
     const mayCount = isComplete || this.#tickCount >= patienceTicks;
     const held: Partition[] = [];
     for (const partition of this.#held) {
       const { id, raft } = partition;
-      const verdicts = [...this.#answers.values()].map((answer) => verdictOf(answer, partition));
+      const verdicts = answers.map((answer) => verdictOf(answer, partition));
       const acceptCount = 1 + verdicts.filter((verdict) => verdict === 'accepts').length;
       const isAhead = verdicts.includes('leads') || verdicts.includes('knows more');
       if (!isOnlyVoter(raft)) raft.holdElections(false);
@@ -110,7 +159,7 @@ export class Acceptance {
         this.#options.onProgress();
       } else held.push(partition);
       if (!isComplete || !isOnlyVoter(raft) || !isAhead || verdicts.includes('leads')) continue;
-      const what = `another node knows more of partition ${id} than this one, its only voter`;
+      const what = `another node has later entries of partition ${id} than this one, its only voter`;
       const advice =
         'this data folder must be an old copy. Nothing is lost: stop all nodes, and restore the ' +
         'folder of that node, as in docs/operate/recover.md#a-majority-is-lost-for-good';
@@ -121,12 +170,30 @@ export class Acceptance {
     }
     this.#held = held;
   }
+
+  #decideCopies(): void {
+    this.#heldCopies = this.#heldCopies.filter((partition) => {
+      const voters = otherVotersOf(partition);
+      const answers = this.#answersOf(voters);
+      const ends = answers.map((each) =>
+        typeof each === 'string' ? undefined : each[partition.id],
+      );
+      const hasOriginal = ends.some((end) => end?.isVoter === true && end.copyToken === 0);
+      const isBehind = answers.some((answer) => verdictOf(answer, partition) === 'leads');
+      const isAccepted = !isBehind && (hasOriginal || answers.length === voters.length);
+      const isHeld = !isAccepted && partition.raft.leader === NO_REPLICA;
+      partition.raft.holdElections(isHeld);
+      return isHeld;
+    });
+  }
+
+  #answersOf(nodeIds: readonly number[]): readonly Answer[] {
+    return [...this.#answers].filter(([id]) => nodeIds.includes(id)).map(([, answer]) => answer);
+  }
 }
 
-export function logEndsOf(partitions: readonly Partition[]): readonly LogEnd[] {
-  return partitions.map(({ raft: { lastTerm, lastIndex, configuration, self } }) => {
-    return { lastTerm, lastIndex, isVoter: configuration.voters.includes(self) };
-  });
+function otherVotersOf({ raft: { configuration, self } }: Partition): readonly number[] {
+  return configuration.voters.map(nodeOf).filter((nodeId) => nodeId !== nodeOf(self));
 }
 
 /** `leads`: the peer can win an election, after which this node catches up like any follower. */

@@ -6,7 +6,7 @@ import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { LinkDirection, TransportOptions } from '../transport/types.ts';
-import { Acceptance, type AcceptanceOptions, logEndsOf } from './acceptance.ts';
+import { Acceptance, type AcceptanceOptions, type FolderCopy } from './acceptance.ts';
 import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
@@ -205,8 +205,9 @@ export class Cluster {
     if (hello.waiting === undefined) this.health.linkUp(hello, direction);
     this.settings.linkUp(hello.nodeId);
     if (hello.waiting !== undefined || hello.protocolVersions.current < logEndsVersion) return;
-    const { nodeId, partitions, sendControl } = this.#options;
-    sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends: logEndsOf(partitions) }));
+    const { nodeId, sendControl } = this.#options;
+    const ends = this.#acceptance.logEnds;
+    sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends }));
   }
 
   /** Called every tick. */
@@ -454,6 +455,7 @@ export interface ClusterStart {
   readonly markRollback: (proof: FencepostError) => FencepostError;
   /** See `AddressBookOptions`. */
   readonly isMoving?: boolean;
+  readonly copy?: FolderCopy | undefined;
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];

@@ -69,10 +69,11 @@ export function encodeControl(message: ControlMessage): Buffer {
       writer.varint(message.delayMs);
       break;
     case 'logs':
-      for (const { lastTerm, lastIndex, isVoter } of message.ends) {
+      for (const { lastTerm, lastIndex, isVoter, copyToken } of message.ends) {
         writer.varint(lastTerm);
         writer.varint(lastIndex);
         writer.u8(Number(isVoter));
+        writer.varint(copyToken);
       }
       break;
     case 'health':
@@ -104,6 +105,7 @@ export function decodeControl(body: Buffer): ControlMessage {
         lastTerm: reader.varint(),
         lastIndex: reader.varint(),
         isVoter: reader.u8() > 0,
+        copyToken: reader.varint(),
       });
     }
     return { kind: 'logs', nodeId, ends };

@@ -158,10 +158,11 @@ async function load(
     listener,
   };
   try {
-    await leapIfForked(store, { folder, isMoving: data.cluster?.isMoving === true, log });
+    const isMoving = data.cluster?.isMoving === true;
+    const copy = await leapIfForked(store, { folder, isMoving, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
-    return { ...data, partitions };
+    return { ...data, cluster: data.cluster && { ...data.cluster, copy }, partitions };
   } catch (failure) {
     await store.close();
     throw failure;

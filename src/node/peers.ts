@@ -92,6 +92,7 @@ export class ClusterParts {
       settings: options.settings,
       peers: start.peers,
       isMoving: start.isMoving,
+      copy: start.copy,
       clientAddress: start.clientAddress,
       clientTlsPort: start.clientTlsPort,
       monotonicMs,

@@ -131,7 +131,7 @@ export class Partition {
    * events had to wait for a read index (`Forwarder.catchUp`), new ones would be lost.
    */
   #replayedIndex = Number.POSITIVE_INFINITY;
-  readonly #lostToken: Token;
+  #lostToken: Token;
   /** The last token ceiling that this leader has proposed. */
   #tokenCeiling = tokenOf(0);
   #keyspace: Keyspace;
@@ -361,6 +361,11 @@ export class Partition {
     if (!this.#held.turnIsEmpty || this.receipts.bytes > 0) this.receipts.seal();
     const { nowMs: sinceMs } = this.#waitClock;
     this.#held.seal({ index: this.raft.lastIndex, readId, sinceMs, isEarly });
+  }
+
+  /** Makes tokens start above `token` when this replica next becomes the leader. */
+  raiseLostToken(token: Token): void {
+    if (token > this.#lostToken) this.#lostToken = token;
   }
 
   /** Applies committed entries and releases the outcomes that were waiting for them. */

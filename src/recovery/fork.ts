@@ -1,9 +1,11 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { Log } from '../base/log.ts';
+import type { FolderCopy } from '../cluster/acceptance.ts';
 import { beginRestore } from '../keyspace/checkpoint.ts';
 import { CommittedState } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
+import { tokenOf } from '../keyspace/lease.ts';
 import { folders } from '../store/recover.ts';
 import type { Store } from '../store/store.ts';
 import type { RecoveredPartition } from '../store/types.ts';
@@ -26,8 +28,15 @@ interface ForkOptions {
   readonly log: Log;
 }
 
-/** Called at each start, before the partitions are loaded. */
-export async function leapIfForked(store: Store, options: ForkOptions): Promise<void> {
+/**
+ * Called at each start, before the partitions are loaded.
+ *
+ * @returns the copy, if other nodes have to accept it. It remains a copy until then.
+ */
+export async function leapIfForked(
+  store: Store,
+  options: ForkOptions,
+): Promise<FolderCopy | undefined> {
   const { folder, isMoving, log } = options;
   if (isMoving || isCopy(folder)) {
     const lastToken = Math.max(0, ...[...store.recovered.values()].map(lastTokenOf));
@@ -41,13 +50,21 @@ export async function leapIfForked(store: Store, options: ForkOptions): Promise<
       { tokensAbove },
       'warn',
     );
+    if (!isMoving && store.identity.peers.size > 1) {
+      return { lostToken: tokenOf(tokensAbove), accept: () => markOriginal(folder) };
+    }
   }
   markOriginal(folder);
+  return undefined;
 }
 
 /** Returns `Identity.lossCount` for a folder whose history may have forked after this token. */
-export function lossCountAfterFork(folder: string, lastToken: number): number {
-  const saved = { lastToken, tokensAbove: 0, savedAtMs: writtenAtMs(folder), nowMs: Date.now() };
+export function lossCountAfterFork(
+  folder: string,
+  lastToken: number,
+  savedAtMs = writtenAtMs(folder),
+): number {
+  const saved = { lastToken, tokensAbove: 0, savedAtMs, nowMs: Date.now() };
   return tokenAfterFork(saved) / tokenLeap;
 }
 
