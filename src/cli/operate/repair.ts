@@ -2,7 +2,7 @@ import fs from 'node:fs';
 import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { FencepostError, restartAdvice } from '../../base/errors.ts';
-import { lossCountAfterFork } from '../../recovery/fork.ts';
+import { lossCountAfterFork, writtenAtMs } from '../../recovery/fork.ts';
 import { tokenLeap } from '../../recovery/restored-tokens.ts';
 import { createIdentity } from '../../store/identity.ts';
 import { nodeDisk } from '../../store/platform.ts';
@@ -121,9 +121,16 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
   return 0;
 }
 
+/** The times of files come from a clock that advances only with the kernel's ticks. */
+const fileTimeLagMsMax = 20;
+
 /** The log may be unreadable, but its tokens are less than a leap above the last one. */
 function lossCountOf({ folder, examination }: RepairPlan): number {
-  return lossCountAfterFork(folder, (examination.identity?.record.lossCount ?? 0) * tokenLeap);
+  const lastToken = (examination.identity?.record.lossCount ?? 0) * tokenLeap;
+  // An earlier leap may be younger than the log, and must not seem to be ahead of the clock.
+  const file = fs.statSync(folders.identity(folder), { throwIfNoEntry: false });
+  const leapedAtMs = Math.ceil(file?.mtimeMs ?? 0) + fileTimeLagMsMax;
+  return lossCountAfterFork(folder, lastToken, Math.max(writtenAtMs(folder), leapedAtMs));
 }
 
 function leapSentence(lossCount: number): string {
