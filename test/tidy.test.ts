@@ -211,7 +211,7 @@ describe('the package', () => {
 
   test('has tests only in folders with a counterpart in src', () => {
     const programs = ['bench', 'chaos', 'checker', 'fuzz', 'harness', 'mutants', 'release', 'sim'];
-    const own = ['tidy', 'faults', 'system', 'comparison', ...programs];
+    const own = ['tidy', 'faults', 'system', 'comparison', 'operator', ...programs];
     const paths = files.map(({ path }) => path);
     expect(testsWithoutSource(paths, own)).toEqual([]);
   });

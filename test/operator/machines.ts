@@ -177,7 +177,7 @@ export class World {
     }
   }
 
-  /** Checks that all members vote in one cluster and have all its grants. Then nothing is excused. */
+  /** Checks that all members vote in one cluster and have all its grants, which ends excuses. */
   async confirmHealth(): Promise<boolean> {
     const { nodes, nowMs } = this;
     const clusterIds = new Set(nodes.map(({ folder }) => findClusterId(folder)));

@@ -15,9 +15,10 @@ import { buildMutant, mutants } from './mutants.ts';
 import { Operator } from './steps.ts';
 
 /*
- * `npm run operator` plays a careless operator (`steps`) on real folders and processes (`machines`),
- * while `clients` hold locks. `checker` compares their grants, and excuses only the cases in `model`.
- * A seed fixes the operator's choices, but real processes don't always react in the same way.
+ * `npm run operator` plays a careless operator (`steps`) on real folders and processes
+ * (`machines`), while `clients` hold locks. `checker` compares their grants, and excuses only the
+ * cases in `model`. A seed fixes the operator's choices, but real processes don't always react in
+ * the same way.
  */
 
 const usage = `usage: npm run operator -- [options]

@@ -71,7 +71,22 @@ export class Operator {
     await elapse(workMs);
     if (opening === 'lone restore') await this.#restore(world.machine(1), []);
     else if (opening === 'snapshots elsewhere') await this.#move('snapshot');
+    else if (opening === 'copies in place' && this.#random.oneIn(2)) await this.#outliveCopies();
     else await this.#putBack(world.nodes, 'cp');
+  }
+
+  /** Starts copies on two nodes while the third, which has later terms and entries, is down. */
+  async #outliveCopies(): Promise<void> {
+    const world = this.#world;
+    const [first, second, third] = [world.machine(1), world.machine(2), world.machine(3)];
+    for (const id of ['1', '2', '3']) {
+      await askOnce(first, ['FENCEPOST', 'TRANSFER', '1', id], healMsMax);
+      await elapse(workMs);
+    }
+    await world.stop([third]);
+    await this.#putBack([first, second], 'cp');
+    await this.#watch();
+    await elapse(4 * workMs);
   }
 
   /** A step that appears twice is twice as likely. */
