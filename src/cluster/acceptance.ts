@@ -159,7 +159,7 @@ export class Acceptance {
         this.#options.onProgress();
       } else held.push(partition);
       if (!isComplete || !isOnlyVoter(raft) || !isAhead || verdicts.includes('leads')) continue;
-      const what = `another node has later entries of partition ${id} than this one, its only voter`;
+      const what = `another node has later entries of partition ${id} than this, its only voter`;
       const advice =
         'this data folder must be an old copy. Nothing is lost: stop all nodes, and restore the ' +
         'folder of that node, as in docs/operate/recover.md#a-majority-is-lost-for-good';
