@@ -7,6 +7,7 @@ import { defineConfig } from 'vitest/config';
 export default defineConfig({
   test: {
     include: ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'],
+    tags: [{ name: 'nightly' }],
     env: { COMPAT_ALL_FAULTS: process.env.COMPAT_ALL_FAULTS ?? '1' },
     testTimeout: 60_000,
     hookTimeout: 300_000,
