@@ -32,7 +32,7 @@ describePhp({ name: 'The Laravel framework', debianPackages: ['php-laravel-frame
   });
 });
 
-/** Sends a wrong password, another to the other machine after the window, and then the right one. */
+/** Sends a wrong password, another to the other machine after the window, then the right one. */
 async function logIn(
   { start, expire }: Application,
   { isPersistent }: { readonly isPersistent: boolean },

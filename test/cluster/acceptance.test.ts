@@ -66,7 +66,7 @@ test('an empty node with other peers has to join first', () => {
   const { acceptance, heldAfter, report } = start();
   acceptance.meet(helloOf(3, [2, 3]), helloOf(1));
   expect(heldAfter(30)).toEqual([false, true]);
-  report(3, { lastTerm: 0, lastIndex: 0, isVoter: false });
+  report(3, { lastTerm: 0, lastIndex: 0, isVoter: false, copyToken: 0 });
   expect(heldAfter(1)).toEqual([false, false]);
 });
 

@@ -126,7 +126,10 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
 });
 
 /** Uses a lock and a counter with the names of docs/migrate.md, through the first machine. */
-function startWorker(options: RedisOptions, seen: { tokens: number[]; holderCount: number }) {
+function startWorker(
+  options: Pick<RedisOptions, 'port' | 'username' | 'password' | 'tls'>,
+  seen: { tokens: number[]; holderCount: number },
+) {
   const redis = new Redis({
     host: '127.0.0.1',
     maxRetriesPerRequest: null,
