@@ -83,7 +83,7 @@ test.each([
 ])('beside a new node, %s decides', (_, end, isHeld, expected) => {
   const { acceptance, heldAfter, report, rejections } = start();
   acceptance.meet(helloOf(2), helloOf(1));
-  report(3, end);
+  report(3, { ...end, copyToken: 0 });
   expect([heldAfter(30), rejections]).toEqual([[isHeld, isHeld], expected]);
 });
 
