@@ -41,6 +41,8 @@ export interface KeyMask {
   show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined;
   /** Returns true if the change stays in the mask, and must not be recorded. */
   takes(effect: AppliedKeyEffect): boolean;
+  /** Called if the request sets the expiry that the key already has, which makes no effect. */
+  repeatsExpiry(lease: Lease): void;
   /** Returns the request id for the grant of a string, which would otherwise be `id`. */
   grantIdOf(key: ByteString, value: ByteString, id: ByteString): ByteString;
 }
@@ -135,6 +137,7 @@ export abstract class EffectRecorder {
       show: (db, key, lease) =>
         keys.has(key) ? undefined : outer ? outer.show(db, key, lease) : lease,
       takes: (effect) => outer?.takes(effect) === true,
+      repeatsExpiry: (lease) => outer?.repeatsExpiry(lease),
       grantIdOf: (key, value, id) => outer?.grantIdOf(key, value, id) ?? id,
     };
     return this.withMask(mask, run);

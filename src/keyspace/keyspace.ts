@@ -302,6 +302,11 @@ export class Keyspace extends EffectRecorder {
     return this.#setTerms(lease, this.#moveExpiry(lease, expiresAtMs));
   }
 
+  /** Called instead of `setExpiry` if the lease already has the expiry. */
+  repeatExpiry(lease: Lease): void {
+    this.mask?.repeatsExpiry(lease);
+  }
+
   /** Like `setExpiry`, for an expiry that already has its margin. */
   setExactExpiry(lease: Lease, expiry: Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>): void {
     const { expiresAtMs, serverExpiresAtMs } = expiry;

@@ -164,7 +164,13 @@ export class Checker {
       (each) => each.intent.op === intent.op && each.wire.nodeId !== wire.nodeId,
     );
     if (isRepeated && isSuccess(answer) && (intent.op === 'acquire' || intent.op === 'release')) {
-      if (this.#predict(owner, delivery, true) !== false) return this.count('repeated replies');
+      const hasReleased = owner.deliveries.some(
+        (each) => each !== delivery && each.intent.op === 'release' && each.outcome !== 'refused',
+      );
+      const isTrue = intent.op === 'release' && hasReleased;
+      if (isTrue || this.#predict(owner, delivery, true) !== false) {
+        return this.count('repeated replies');
+      }
     }
     const refusal = findRefusal(owner, delivery);
     if (refusal !== undefined) return this.#except(owner, refusal);
@@ -213,8 +219,11 @@ export class Checker {
     const nodeIds = ids.filter((id) => !down.has(id) && servers.isConnected(id));
     if (nodeIds.length < this.#quorum) return false;
     const readIds = servers.isSeparate ? ids : [timeline.prng.pick(nodeIds)];
+    const position = this.#position;
     const views = readIds.flatMap((nodeId) => this.#readEnds(key, nodeId) ?? []);
     if (views.length === 0) return false;
+    // A request that was answered during the read may have run after it.
+    if (position !== this.#position) return this.#read(key);
     // The leader has committed a read, so no request from before a failover can still run.
     for (const delivery of this.#unknown) {
       const { nodeId } = delivery.wire;
@@ -246,8 +255,7 @@ export class Checker {
     if (!Array.isArray(answer)) return undefined;
     const [clockLeftMs, leftMs, ...members] = answer;
     const { nowMs } = timeline;
-    this.#lagMs = nowMs - (clockMs - clockLeftMs);
-    this.#lagReadMs = nowMs;
+    this.#noteLag(nowMs - (clockMs - clockLeftMs));
     const ends = new Map<string, number>();
     for (let at = 0; at < members.length; at += 2) {
       const scoreMs = members[at + 1] === '' ? Infinity : members[at + 1] - wallStartMs;
@@ -255,6 +263,18 @@ export class Checker {
       if (endMs > nowMs + roundingMs) ends.set(members[at], endMs);
     }
     return ends;
+  }
+
+  /** The lag shrinks if a leader fails while its clock is paused: its successor's has run on. */
+  #noteLag(lagMs: number): void {
+    const nowMs = this.#nowMs();
+    const owners = lagMs !== this.#lagMs ? [...this.#owners.values()] : [];
+    for (const each of owners.flat().flatMap(({ deliveries }) => deliveries)) {
+      if (each.doneMs < this.#lagReadMs) continue;
+      each.lagMs = Math.min(each.lagMs, Math.max(lagMs - (nowMs - each.readMs), 0));
+    }
+    this.#lagMs = lagMs;
+    this.#lagReadMs = nowMs;
   }
 
   /** @param isAlone whether `endMs` is the time until which the key refuses readers */
@@ -276,7 +296,7 @@ export class Checker {
     });
     const freeMs = medianOf(freeAt);
     if (endMs <= freeMs + roundingMs || this.#diverged.has(owner.key)) return;
-    const exception = findException(owner, endMs - roundingMs, this.#lagMs);
+    const exception = findException(owner, endMs - roundingMs, { lagMs: this.#lagMs, freeMs });
     const change = freeMs === 0 && !isAlone ? 'release' : 'change';
     const kind = isBalanced ? (`${change} without effect` as const) : 'lock stays';
     if (exception === undefined) this.#report(kind, owner, `${text}, instead of ${freeMs}`);
@@ -305,7 +325,7 @@ export class Checker {
   #reportUnlessExcepted(kind: Violation['kind'], owner: Owner, message: string): void {
     if (this.#diverged.has(owner.key)) return;
     for (const each of this.#ownersOf(owner.key)) {
-      const exception = findException(each, this.#nowMs(), this.#lagMax());
+      const exception = findException(each, this.#nowMs(), { lagMs: this.#lagMax() });
       if (exception !== undefined && each.group.isBalanced) return this.#except(each, exception);
     }
     this.#report(kind, owner, message);

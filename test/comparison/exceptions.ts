@@ -13,8 +13,13 @@ const severalNodes = 'one address has acquired through several nodes';
  * Returns the name of the case that lets the owner's lock stay until `endMs`, if there is one.
  *
  * @param lagMs see `copyOf`
+ * @param freeMs when a rival would get the lock from separate servers
  */
-export function findException(owner: Owner, endMs: number, lagMs: number): string | undefined {
+export function findException(
+  owner: Owner,
+  endMs: number,
+  { lagMs, freeMs = 0 }: { readonly lagMs: number; readonly freeMs?: number },
+): string | undefined {
   if (owner.group.isBalanced) return isOutvoted(owner, lagMs) ? severalNodes : undefined;
   // With one address, each of these requests would have to leave such a lease.
   const causes = owner.deliveries.filter(
@@ -23,9 +28,14 @@ export function findException(owner: Owner, endMs: number, lagMs: number): strin
       endMs <= each.doneMs + (each.intent.ttlMs ?? 0) + lagSince(each, lagMs),
   );
   const isLast = (each: Delivery): boolean => !isFollowedByWeaker(owner, each);
-  const last = causes.filter((each) => isLast(each) && !isKnownToBeLate(owner, each));
+  // An extension has to apply as long as a majority of the nodes has missed the release.
+  const extendsHold = (each: Delivery): boolean =>
+    each.intent.op === 'extend' && each.readMs < freeMs;
+  const last = causes.filter(
+    (each) => isLast(each) && (extendsHold(each) || !isKnownToBeLate(owner, each)),
+  );
   if (last.length === 0) return undefined;
-  return owner.askedMs > 0
+  return owner.askedMs > 0 || last.some(extendsHold)
     ? 'a minority has asked for more'
     : 'an acquisition follows the releases';
 }

@@ -29,7 +29,7 @@ export interface Delivery {
   readonly readAt: number;
   readonly readMs: number;
   /** How far the cluster's clock was behind at least. Failovers stop it. */
-  readonly lagMs: number;
+  lagMs: number;
   /** Infinity as long as the request may still run. */
   doneAt: number;
   doneMs: number;

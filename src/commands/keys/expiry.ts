@@ -179,7 +179,8 @@ function setExpiry(context: KeyContext, args: readonly ByteString[], format: Exp
   if (lease?.type === 'holders') return WRONG_TYPE;
   if (lease === undefined || !areMet(conditions, lease, expiresAtMs)) return ZERO;
   if (isPast(context, expiresAtMs)) keyspace.delete(db, key);
-  else if (!isRepeated(lease, expiresAtMs, format)) keyspace.setExpiry(lease, expiresAtMs);
+  else if (isRepeated(lease, expiresAtMs, format)) keyspace.repeatExpiry(lease);
+  else keyspace.setExpiry(lease, expiresAtMs);
   return ONE;
 }
 

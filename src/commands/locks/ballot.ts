@@ -146,6 +146,12 @@ export class Ballot implements KeyMask {
     return true;
   }
 
+  /** The last node of a list may ask for the shorter expiry that the others have already set. */
+  repeatsExpiry({ db, key }: Lease): void {
+    const used = this.#find(db, key);
+    if (used !== undefined && this.#holds(used)) used.isWritten = true;
+  }
+
   grantIdOf(key: ByteString, value: ByteString, id: ByteString): ByteString {
     const request = this.#request;
     if ((request.context.protocolVersion ?? 0) < firstVoteVersion) return id;

@@ -305,6 +305,17 @@ describe('expiry', () => {
     expect(ask(1, 'PTTL', 'k')).toBe(60_000);
   });
 
+  test('the last node counts as shortened if it repeats the Unix time of the others', () => {
+    const { ask, through, acquire, extend, release, holder } = start();
+    acquire([1, 2, 3], { ttlMs: 300_000 });
+    const atMs = `${Number(ask(1, 'PEXPIRETIME', 'k')) - 290_000}`;
+    const shorten = ifOwner("return redis.call('pexpireat', KEYS[1], ARGV[2])");
+    expect(through([1, 2, 3], 'EVAL', shorten, '1', 'k', owner, atMs)).toEqual([1, 1, 1]);
+    extend([1], 600_000);
+    release([2]);
+    expect([holder(), ask(1, 'TTL', 'k')]).toEqual([owner, 10]);
+  });
+
   test('a client that uses only one node can shorten it', () => {
     const { ask, acquire, extend } = start();
     acquire([1]);
