@@ -366,7 +366,6 @@ export class Cluster {
     return pin === undefined || this.#options.monotonicMs() > pin.untilMs ? undefined : pin.nodeId;
   }
 
-  /** Sends a request to the partition's leader. It is lost if there is none, so callers retry. */
   #sendToAll(message: ControlMessage): void {
     const body = encodeControl(message);
     for (const peer of this.peers.keys()) {
@@ -374,6 +373,7 @@ export class Cluster {
     }
   }
 
+  /** Sends a request to the partition's leader. It is lost if there is none, so callers retry. */
   #sendToLeader({ raft }: Partition, request: ControlMessage): void {
     const leader = raft.leader === NO_REPLICA ? this.#options.nodeId : nodeOf(raft.leader);
     if (leader !== this.#options.nodeId) this.#options.sendControl(leader, encodeControl(request));

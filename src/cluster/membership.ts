@@ -178,7 +178,7 @@ interface Attempt {
   isDone: boolean;
 }
 
-/** Waits until this node's replica of partition 0 is up to date; see `Forwarder.catchUp`. */
+/** Waits until this node's replica of partition 0 is up to date; see `Router.catchUp`. */
 export type CatchUp = (done: (failure?: ErrorReply) => void) => void;
 
 /**

@@ -128,7 +128,7 @@ export class Partition {
   /**
    * The last entry whose key events aren't published, because this replica only replays it after a
    * start. Infinite until the first entry is appended. Derived from that entry's AppendEntries: if
-   * events had to wait for a read index (`Forwarder.catchUp`), new ones would be lost.
+   * events had to wait for a read index (`Router.catchUp`), new ones would be lost.
    */
   #replayedIndex = Number.POSITIVE_INFINITY;
   #lostToken: Token;
