@@ -15,7 +15,8 @@ import { tokenAfterFork, tokenLeap } from './restored-tokens.ts';
 /*
  * Whatever may have forked history makes tokens leap: a restore, a repair, a move, and a folder
  * that is a copy. Each stores `tokenAfterFork` in the identity file, and the node raises the tokens
- * of a partition to it before it grants anything as its leader.
+ * of a partition to it before it grants anything as its leader. In a cluster, terms leap as well,
+ * so that a node with the other history recognizes the fork (`findFork`).
  *
  * A folder recognizes a copy by the file `original`, which contains its own time of creation. A
  * copy of that file has another one. Snapshots of a volume keep it, so they show only as a move.
@@ -84,8 +85,10 @@ export function markOriginal(folder: string): void {
     fs.writeFileSync(draft, '');
     fs.writeFileSync(draft, birthOf(draft), { flush: true });
     fs.renameSync(draft, file);
-    // Without times of creation, Node reports the last change, and every folder would be a copy.
-    if (isCopy(folder)) fs.rmSync(file);
+    // Without times of creation, Node reports the last change, so `chown` would make a copy. The
+    // folder shows that even if the file was created and renamed within one tick of the clock.
+    const { birthtimeNs, ctimeNs } = fs.statSync(folder, { bigint: true });
+    if (isCopy(folder) || birthtimeNs === ctimeNs) fs.rmSync(file);
   } catch {
     // A full disk mustn't prevent the start. The old file, if any, is still there.
   }
