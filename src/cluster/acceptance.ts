@@ -4,11 +4,10 @@ import { timing } from '../base/timing.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import { type Token, tokenOf } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { Raft } from '../raft/raft.ts';
 import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import { haveSameSettings } from './admission.ts';
-import { findMemberIn, membersOf } from './member-record.ts';
+import { findMemberIn, type Member, membersOf } from './member-record.ts';
 
 /*
  * A node grants nothing until a majority of the voters that it was told about has accepted its
@@ -17,12 +16,12 @@ import { findMemberIn, membersOf } from './member-record.ts';
  * An election ensures that, unless the node is the only voter, as after `restore` or `grow`, or in
  * a copy of its folder from that time. Such a node could be the second leader of an old cluster. So
  * it doesn't campaign until the others have answered what they would say in an election: a node
- * accepts if it has no data, or no more than this one.
+ * accepts if it has no data, or no more than this one. Learners don't count, but they can object.
  *
  * Copied folders (`recovery/fork.ts`) don't vouch for each other. If they elected a leader while a
- * node with later entries is down, they would reuse its terms, and Raft would splice the two logs.
- * So a copy campaigns only after a voter that is no copy has answered, or all voters have. It also
- * reports its leap, because its vote may elect a node that lacks some grants.
+ * node with later entries is down, they would forget its locks. So a copy campaigns only after a
+ * voter that is no copy has answered, or all voters have. It also reports its leap, because its
+ * vote may elect a node that lacks some grants.
  */
 
 /** The end of a replica's log. */
@@ -57,6 +56,8 @@ export interface AcceptanceOptions {
   readonly nodeId: number;
   readonly partitions: readonly Partition[];
   readonly peers: ReadonlyMap<number, string>;
+  /** The nodes in `--peers`. Some of them may have joined after this data was written. */
+  readonly listedNodeIds?: readonly number[] | undefined;
   readonly copy?: FolderCopy | undefined;
   readonly log: Log;
   /** Called after a partition has begun its election. */
@@ -71,7 +72,9 @@ const patienceTicks = 1_000 / timing.tickMs;
 /** Holds back the elections of partitions that start with this node as only voter, or as a copy. */
 export class Acceptance {
   readonly #options: AcceptanceOptions;
+  /** The other nodes that are meant to vote. */
   readonly #others: readonly number[];
+  readonly #learners: readonly number[];
   readonly #answers = new Map<number, Answer>();
   #held: readonly Partition[];
   #copy: FolderCopy | undefined;
@@ -79,13 +82,16 @@ export class Acceptance {
   #tickCount = 0;
 
   constructor(options: AcceptanceOptions) {
-    const { nodeId, partitions, peers } = options;
-    const alone = partitions.filter(({ raft }) => isOnlyVoter(raft));
+    const { nodeId, partitions } = options;
+    const alone = partitions.filter(({ raft }) => raft.isOnlyVoter);
     const [meta] = partitions;
-    const told = meta === undefined || alone.length === 0 ? [] : votersToBe(meta, peers);
+    const roles = meta === undefined || alone.length === 0 ? [] : [...rolesOf(meta, options)];
+    const othersAs = (wanted: Member['role']) =>
+      roles.filter(([id, role]) => id !== nodeId && role === wanted).map(([id]) => id);
     this.#options = options;
-    this.#others = told.filter((id) => id !== nodeId);
-    this.#held = this.#others.length === 0 ? [] : alone;
+    this.#others = othersAs('voter');
+    this.#learners = othersAs('learner');
+    this.#held = this.#others.length + this.#learners.length === 0 ? [] : alone;
     this.#copy = options.copy;
     this.#heldCopies = partitions.filter((each) => options.copy && !alone.includes(each));
     for (const { raft } of [...this.#held, ...this.#heldCopies]) raft.holdElections(true);
@@ -144,21 +150,22 @@ export class Acceptance {
 
   #decide(): void {
     const answers = this.#answersOf(this.#others);
-    const isComplete = answers.length === this.#others.length;
+    const allAnswers = [...answers, ...this.#answersOf(this.#learners)];
+    const isComplete = allAnswers.length === this.#others.length + this.#learners.length;
     const mayCount = isComplete || this.#tickCount >= patienceTicks;
     const held: Partition[] = [];
     for (const partition of this.#held) {
       const { id, raft } = partition;
-      const verdicts = answers.map((answer) => verdictOf(answer, partition));
-      const acceptCount = 1 + verdicts.filter((verdict) => verdict === 'accepts').length;
+      const verdicts = allAnswers.map((answer) => verdictOf(answer, partition));
+      const acceptCount = 1 + answers.filter((it) => verdictOf(it, partition) === 'accepts').length;
       const isAhead = verdicts.includes('leads') || verdicts.includes('knows more');
-      if (!isOnlyVoter(raft)) raft.holdElections(false);
+      if (!raft.isOnlyVoter) raft.holdElections(false);
       else if (mayCount && !isAhead && 2 * acceptCount > 1 + this.#others.length) {
         raft.holdElections(false);
         raft.campaign();
         this.#options.onProgress();
       } else held.push(partition);
-      if (!isComplete || !isOnlyVoter(raft) || !isAhead || verdicts.includes('leads')) continue;
+      if (!isComplete || !raft.isOnlyVoter || !isAhead || verdicts.includes('leads')) continue;
       const what = `another node has later entries of partition ${id} than this, its only voter`;
       const advice =
         'this data folder must be an old copy. Nothing is lost: stop all nodes, and restore the ' +
@@ -207,16 +214,20 @@ function verdictOf(
   const order = end.lastTerm - raft.lastTerm || end.lastIndex - raft.lastIndex;
   if (order <= 0) return 'accepts';
   if (end.isVoter) return 'leads';
-  // A leader sends entries before it has written them, so a crash may leave a learner ahead.
-  return end.lastTerm <= raft.term ? 'accepts' : 'knows more';
+  // An only voter sends no entry before it has written it. But an earlier leader may have left a
+  // learner ahead.
+  const isOwnTerm = end.lastTerm === raft.term && raft.votedFor === raft.self;
+  return isOwnTerm || end.lastTerm > raft.term ? 'knows more' : 'accepts';
 }
 
-function isOnlyVoter({ configuration: { voters, outgoing }, self }: Raft): boolean {
-  return voters.length === 1 && voters[0] === self && outgoing.length === 0;
-}
-
-/** Returns the nodes that are meant to vote, by the whole log, which isn't applied yet. */
-function votersToBe(meta: Partition, peers: ReadonlyMap<number, string>): readonly number[] {
+/**
+ * Returns the role of each node, by the whole log, which isn't applied yet. A node that only
+ * `--peers` names may have become a voter since.
+ */
+function rolesOf(
+  meta: Partition,
+  { peers, listedNodeIds = [] }: AcceptanceOptions,
+): ReadonlyMap<number, Member['role']> {
   const roles = new Map(membersOf(meta.keyspace.committed).map((it) => [it.nodeId, it.role]));
   for (const { kind, payload } of meta.raft.findEntriesAfter(meta.appliedIndex, Infinity) ?? []) {
     for (const effect of kind === 'effects' ? decodeEffects(payload) : []) {
@@ -224,6 +235,7 @@ function votersToBe(meta: Partition, peers: ReadonlyMap<number, string>): readon
       if (member !== undefined) roles.set(member.nodeId, member.role);
     }
   }
-  if (roles.size === 0) return [...peers.keys()];
-  return [...roles.keys()].filter((nodeId) => roles.get(nodeId) === 'voter');
+  const told = [...(roles.size === 0 ? peers.keys() : []), ...listedNodeIds];
+  for (const nodeId of told) if (!roles.has(nodeId)) roles.set(nodeId, 'voter');
+  return roles;
 }

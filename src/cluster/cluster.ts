@@ -455,6 +455,8 @@ export interface ClusterStart {
   readonly markRollback: (proof: FencepostError) => FencepostError;
   /** See `AddressBookOptions`. */
   readonly isMoving?: boolean;
+  /** See `AcceptanceOptions`. */
+  readonly listedNodeIds?: readonly number[];
   readonly copy?: FolderCopy | undefined;
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;

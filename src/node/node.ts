@@ -8,6 +8,7 @@ import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
+import { tokenOf } from '../keyspace/lease.ts';
 import type { Partition, PartitionListener } from '../partition/partition.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
@@ -20,6 +21,7 @@ import {
   recoverPartitions,
   reopenDamaged,
 } from '../recovery/open-data.ts';
+import { tokenLeap } from '../recovery/restored-tokens.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
@@ -162,6 +164,10 @@ async function load(
     const copy = await leapIfForked(store, { folder, isMoving, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
+    if (isMoving || copy !== undefined) {
+      const lostToken = tokenOf(store.identity.lossCount * tokenLeap);
+      for (const partition of partitions) partition.raiseLostToken(lostToken);
+    }
     return { ...data, cluster: data.cluster && { ...data.cluster, copy }, partitions };
   } catch (failure) {
     await store.close();

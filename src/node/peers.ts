@@ -15,7 +15,15 @@ import { isReachable } from '../commands/server/node-state.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Output } from '../raft/replica.ts';
-import { type Index, NO_REPLICA, nodeOf, type ReplicaId } from '../raft/types.ts';
+import {
+  type Entry,
+  type Index,
+  NO_REPLICA,
+  nodeOf,
+  noEntries,
+  type ReplicaId,
+  type Term,
+} from '../raft/types.ts';
 import {
   decodeSnapshotPart,
   SnapshotReceiver,
@@ -92,6 +100,7 @@ export class ClusterParts {
       settings: options.settings,
       peers: start.peers,
       isMoving: start.isMoving,
+      listedNodeIds: start.listedNodeIds,
       copy: start.copy,
       clientAddress: start.clientAddress,
       clientTlsPort: start.clientTlsPort,
@@ -337,6 +346,9 @@ export class Peers implements PeerPort {
       case 'raft':
         checkReplica(packet.from, nodeId, packet.message.kind);
         if (packet.message.kind === 'append-entries') {
+          const { term, previousIndex, previousTerm, entries } = packet.message;
+          const previous = { index: previousIndex, term: previousTerm };
+          if (this.#refusesFork(packet, term, previous, entries)) return;
           this.#options.partitions[packet.partition]?.admit(packet.message.entries);
         }
         return this.#receiveRaft(engine, packet);
@@ -349,6 +361,7 @@ export class Peers implements PeerPort {
       case 'snapshot': {
         const part = decodeSnapshotPart(packet.body);
         if (part.kind === 'begin') checkReplica(part.from, nodeId, 'a snapshot');
+        if (part.kind === 'begin' && this.#refusesFork(part, part.term, part.checkpoint)) return;
         const isAnswer = part.kind === 'taken' || part.kind === 'given-up';
         if (isAnswer) this.#sender.receive(nodeId, part);
         else this.#receiver.receive(nodeId, part);
@@ -357,6 +370,27 @@ export class Peers implements PeerPort {
       default:
         return assertNever(packet);
     }
+  }
+
+  /** Ends this node if a leader's entries contradict those that it has committed. */
+  #refusesFork(
+    { partition, from, to }: Pick<RaftPacket, 'partition' | 'from' | 'to'>,
+    leaderTerm: Term,
+    first: Pick<Entry, 'index' | 'term'>,
+    following: readonly Entry[] = noEntries,
+  ): boolean {
+    const raft = this.#options.partitions[partition]?.raft;
+    if (raft?.self !== to) return false;
+    // Where two logs have the same term, they match up to there (thesis 3.5).
+    const count = Math.min(following.length, raft.commitIndex - first.index);
+    const proof = raft.findFork(leaderTerm, (count > 0 ? following[count - 1] : first) ?? first);
+    if (proof === undefined) return false;
+    const message =
+      `node ${nodeOf(from)} leads partition ${partition}, but lacks entries that this node has ` +
+      `committed (${proof}), so some nodes were started from old copies. Keep all data folders, ` +
+      'and decide which data continues: see docs/operate/recover.md#a-node-is-not-accepted';
+    this.#options.onExpelled(new FencepostError('NOT_ACCEPTED', message));
+    return true;
   }
 
   #receiveRaft(engine: Engine, packet: RaftPacket): void {

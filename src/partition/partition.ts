@@ -363,9 +363,10 @@ export class Partition {
     this.#held.seal({ index: this.raft.lastIndex, readId, sinceMs, isEarly });
   }
 
-  /** Makes tokens start above `token` when this replica next becomes the leader. */
+  /** Makes tokens start above `token` when this replica is next elected. Its term leaps too. */
   raiseLostToken(token: Token): void {
     if (token > this.#lostToken) this.#lostToken = token;
+    this.raft.leapTerm(termAfterFork(token));
   }
 
   /** Applies committed entries and releases the outcomes that were waiting for them. */
@@ -683,4 +684,12 @@ export class Partition {
     this.receipts.drop();
     loseAll(turn, 'dropped', leaderLost);
   }
+}
+
+/**
+ * Returns about one term for each second of a leap (`recovery/restored-tokens.ts`), so that two
+ * histories share no term. Clients see terms as epochs, which some of them parse as 32-bit numbers.
+ */
+function termAfterFork(token: Token): Term {
+  return termOf(Math.min(Math.floor(token / 2 ** 18), 2 ** 30));
 }

@@ -27,6 +27,10 @@ export function isVoterIn({ voters, outgoing }: Configuration, id: ReplicaId): b
   return voters.includes(id) || outgoing.includes(id);
 }
 
+export function isOnlyVoterIn({ voters, outgoing }: Configuration, id: ReplicaId): boolean {
+  return voters.length === 1 && voters[0] === id && outgoing.length === 0;
+}
+
 /** Returns all members except `self`, ordered by replica id. Messages are sent in this order. */
 export function peersOf(configuration: Configuration, self: ReplicaId): readonly ReplicaId[] {
   const { voters, outgoing, learners } = configuration;

@@ -225,7 +225,7 @@ function becomeCandidate(replica: Replica): void {
   assert(replica.mayCampaign, 'only voters start elections');
   leaveRole(replica);
   resetElectionTimer(replica);
-  enterTerm(replica, termOf(replica.term + 1));
+  enterTerm(replica, termOf(Math.max(replica.term + 1, replica.candidacyTermMin)));
   replica.hardState.voteFor(replica.self);
   replica.role = 'candidate';
   replica.leader = NO_REPLICA;

@@ -1,5 +1,6 @@
 import { assert, assertNever } from '../base/errors.ts';
 import { endBatch } from './batching.ts';
+import { isOnlyVoterIn } from './configuration.ts';
 import {
   becomeFollower,
   countOwnVote,
@@ -45,6 +46,7 @@ import {
   replyWritten,
   sendDueAppends,
 } from './replication.ts';
+import { findFork } from './rollback.ts';
 import {
   compact,
   receiveSnapshot,
@@ -98,6 +100,10 @@ export class Raft {
 
   get term(): Term {
     return this.#replica.term;
+  }
+
+  get votedFor(): ReplicaId {
+    return this.#replica.hardState.votedFor;
   }
 
   /** The leader of the current term, or `NO_REPLICA` if it is unknown. */
@@ -166,6 +172,10 @@ export class Raft {
     return this.#replica.configuration;
   }
 
+  get isOnlyVoter(): boolean {
+    return isOnlyVoterIn(this.configuration, this.self);
+  }
+
   /**
    * Whether this replica is the leader and has committed the no-op of its term. Before that it
    * doesn't know which entries are committed. Commands may run only after the no-op has also been
@@ -213,6 +223,16 @@ export class Raft {
   /** A replica that is held starts no election. It still votes, and follows a leader. */
   holdElections(isHeld: boolean): void {
     this.#replica.isHeld = isHeld;
+  }
+
+  /** Makes the next candidacy skip the terms below `term`, which another history may have used. */
+  leapTerm(term: Term): void {
+    this.#replica.candidacyTermMin = Math.max(this.#replica.candidacyTermMin, term);
+  }
+
+  /** See `findFork`. */
+  findFork(leaderTerm: Term, entry: Pick<Entry, 'index' | 'term'>): string | undefined {
+    return findFork(this.#replica, leaderTerm, entry);
   }
 
   /** Starts an election, if this replica is a voter and not the leader. */
@@ -378,6 +398,9 @@ export class Raft {
     const replica = this.#replica;
     if (!replica.durability.acknowledge(index, term)) return;
     if (replica.leadership !== undefined) {
+      // The learners of an only voter have waited for this write.
+      const { peers } = replica.leadership;
+      if (peers.size > 0 && this.isOnlyVoter) replica.leadership.isSendDue = true;
       advanceCommit(replica, replica.leadership);
       advanceWritten(replica, replica.leadership);
       maybeSendTimeoutNow(replica);

@@ -1,6 +1,7 @@
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { waitsForBatch } from './batching.ts';
+import { isOnlyVoterIn } from './configuration.ts';
 import { becomeFollower, restartElectionTimer } from './election.ts';
 import type {
   AppendAccepted,
@@ -51,11 +52,19 @@ export function appendEntry(
 export function sendDueAppends(replica: Replica, leadership: Leadership): void {
   if (!leadership.isSendDue) return;
   leadership.isSendDue = false;
-  const { lastIndex } = replica.log;
+  const lastIndex = sendableIndex(replica);
   for (const peer of leadership.peers.values()) {
     if (!peer.maySend(lastIndex) || waitsForBatch(replica, leadership, peer)) continue;
     while (peer.maySend(lastIndex)) sendAppend(replica, peer, limits.appendBytesMax);
   }
+}
+
+/**
+ * Returns the last entry that followers may get. An only voter writes its entries first, which
+ * delays no commit. So a learner with more of its entries proves that it was rolled back.
+ */
+function sendableIndex({ configuration, self, durability, log }: Replica): Index {
+  return isOnlyVoterIn(configuration, self) ? durability.durableIndex : log.lastIndex;
 }
 
 /** Probes a follower again after a message or its reply was lost. */
@@ -78,7 +87,9 @@ function sendAppend(replica: Replica, peer: Progress, bytesMax: number): void {
     replica.snapshotRequests.add({ to: peer.id, term: replica.term, session: peer.session });
     return;
   }
-  const entries = bytesMax === 0 ? noEntries : log.sliceBytes(peer.nextIndex, bytesMax);
+  const batch = bytesMax === 0 ? noEntries : log.sliceBytes(peer.nextIndex, bytesMax);
+  const countMax = Math.max(0, sendableIndex(replica) - previousIndex);
+  const entries = batch.length > countMax ? batch.slice(0, countMax) : batch;
   const isEarly = entries.length > 0 && previousIndex < (replica.leadership?.earlyIndex ?? 0);
   const message: AppendEntries = {
     kind: 'append-entries',

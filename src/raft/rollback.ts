@@ -2,7 +2,7 @@ import { assertNever } from '../base/errors.ts';
 import type { AppendEntries, Heartbeat, Message } from './message.ts';
 import type { Replica } from './replica.ts';
 import { findPeer } from './replication.ts';
-import { indexOf, type ReplicaId } from './types.ts';
+import { type Entry, indexOf, type ReplicaId, type Term } from './types.ts';
 
 /**
  * Finds proof that this replica has forgotten something that it had stored and told others, as
@@ -45,6 +45,25 @@ export function findRollback(
     default:
       return assertNever(message);
   }
+}
+
+/**
+ * Finds proof that a leader lacks an entry that this replica has committed, because old copies of
+ * other replicas have elected it. If this replica followed it, the two logs would be spliced.
+ *
+ * @param entry an entry of the leader's log, or the last one of its snapshot
+ */
+export function findFork(
+  replica: Replica,
+  leaderTerm: Term,
+  { index, term }: Pick<Entry, 'index' | 'term'>,
+): string | undefined {
+  const { log, commitIndex } = replica;
+  if (leaderTerm < replica.term || index > commitIndex) return undefined;
+  // A compacted entry has at most the term of the log's base.
+  const known = log.findTerm(index);
+  const fits = known === undefined ? term <= (log.findTerm(log.baseIndex) ?? 0) : term === known;
+  return fits ? undefined : `its entry ${index} has the term ${term}`;
 }
 
 /** A heartbeat commits only entries that this replica has acknowledged in the same term. */

@@ -352,7 +352,8 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   storeSecret(options.dataFolder, secret);
   const common = commonPartsOf(withPeers(flags, nodeId, peers), options.dataFolder, incarnation);
   const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...common };
-  return { store, partitionCount, founders, cluster: start };
+  const listedNodeIds = [...(flags?.peers.keys() ?? [])];
+  return { store, partitionCount, founders, cluster: { ...start, listedNodeIds } };
 }
 
 /** The folder holds either the only data, or that of a member which once started without flags. */

@@ -1,11 +1,12 @@
-import { expect, test } from 'vitest';
-import { Acceptance, type LogEnd } from '../../src/cluster/acceptance.ts';
+import { expect, test, vi } from 'vitest';
+import { Acceptance, type AcceptanceOptions, type LogEnd } from '../../src/cluster/acceptance.ts';
 import { RefusalWatch } from '../../src/cluster/admission.ts';
 import { memberKey } from '../../src/cluster/member-record.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
 
 const peers = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${id}`]));
@@ -22,16 +23,28 @@ function entryOf(nodeId: number, role: string) {
   return { kind: 'effects', payload: encodeEffects([{ kind: 'put', lease, minted: true }]) };
 }
 
-/** Node 1 is the only voter of two partitions, in term 5, and their logs end at index 10. */
-function start(entries: readonly object[] = []) {
+interface Start extends Pick<AcceptanceOptions, 'copy' | 'listedNodeIds'> {
+  readonly voters?: readonly number[];
+  readonly votedFor?: number;
+}
+
+/** Node 1 votes in two partitions, by default alone. It led term 5, and has 10 entries of each. */
+function start(
+  entries: readonly object[] = [],
+  { voters = [1], votedFor = 1, ...rest }: Start = {},
+) {
   const isHeld = [false, false];
+  const lostTokens = [0, 0];
   const partitions = [0, 1].map((id) => ({
     id,
     appliedIndex: 0,
+    raiseLostToken: (token: number) => lostTokens.splice(id, 1, token),
     keyspace: { committed: new CommittedState(1) },
     raft: {
-      ...{ self: 1, term: 5, lastTerm: 5, lastIndex: 10 },
-      configuration: { voters: [1], outgoing: [] },
+      ...{ self: replicaOf(1, 1), term: 5, lastTerm: 5, lastIndex: 10, leader: NO_REPLICA },
+      votedFor: replicaOf(votedFor, 1),
+      isOnlyVoter: voters.length === 1,
+      configuration: { voters: voters.map((nodeId) => replicaOf(nodeId, 1)), outgoing: [] },
       findEntriesAfter: () => entries,
       holdElections: (is: boolean) => isHeld.splice(id, 1, is),
       campaign: () => undefined,
@@ -40,6 +53,7 @@ function start(entries: readonly object[] = []) {
   const rejections: string[] = [];
   const acceptance = new Acceptance({
     ...{ nodeId: 1, partitions, peers, log: () => undefined, onProgress: () => undefined },
+    ...rest,
     onRejected: ({ code }) => rejections.push(code),
   });
   const heldAfter = (tickCount: number): readonly boolean[] => {
@@ -47,7 +61,7 @@ function start(entries: readonly object[] = []) {
     return isHeld;
   };
   const report = (nodeId: number, end: LogEnd) => acceptance.receive(nodeId, [end, end]);
-  return { acceptance, heldAfter, report, rejections };
+  return { acceptance, heldAfter, report, rejections, lostTokens };
 }
 
 test('an only voter waits for the other nodes, however long they are silent', () => {
@@ -72,7 +86,12 @@ test('an empty node with other peers has to join first', () => {
 
 test.each([
   ['a voter that is behind', { lastTerm: 4, lastIndex: 20, isVoter: true }, false, []],
-  ['a learner with unwritten entries', { lastTerm: 5, lastIndex: 11, isVoter: false }, false, []],
+  [
+    'a learner that is ahead',
+    { lastTerm: 5, lastIndex: 11, isVoter: false },
+    true,
+    ['NOT_ACCEPTED'],
+  ],
   ['a voter that is ahead', { lastTerm: 5, lastIndex: 11, isVoter: true }, true, []],
   [
     'a learner of a later term',
@@ -87,9 +106,55 @@ test.each([
   expect([heldAfter(30), rejections]).toEqual([[isHeld, isHeld], expected]);
 });
 
-test("it doesn't wait for learners", () => {
-  const entries = [entryOf(1, 'voter'), entryOf(2, 'learner'), entryOf(3, 'removed')];
-  expect(start(entries).heldAfter(0)).toEqual([false, false]);
+const withLearner = [entryOf(1, 'voter'), entryOf(2, 'learner'), entryOf(3, 'removed')];
+
+test('it waits only a second for a learner, and not at all for a removed node', () => {
+  const { heldAfter } = start(withLearner, { listedNodeIds: [1, 2, 3] });
+  expect([...heldAfter(1), ...heldAfter(20)]).toEqual([true, true, false, false]);
+  const alone = start(withLearner.toSpliced(1, 1), { listedNodeIds: [1, 3] });
+  expect(alone.heldAfter(0)).toEqual([false, false]);
+});
+
+test.each([
+  [1, ['NOT_ACCEPTED']],
+  [3, []],
+])('if a learner has more entries of a term that node %i led, the errors are %j', (id, errors) => {
+  const { heldAfter, report, rejections } = start(withLearner, { votedFor: id });
+  report(2, { lastTerm: 5, lastIndex: 11, isVoter: false, copyToken: 0 });
+  expect([heldAfter(1)[1], rejections]).toEqual([errors.length > 0, errors]);
+});
+
+test('it waits for a majority of the nodes that only --peers names', () => {
+  const { heldAfter, report } = start([entryOf(1, 'voter')], { listedNodeIds: [1, 2, 3] });
+  expect(heldAfter(1_000)).toEqual([true, true]);
+  report(2, { lastTerm: 0, lastIndex: 0, isVoter: false, copyToken: 0 });
+  expect(heldAfter(1)).toEqual([false, false]);
+});
+
+const sameEnd = { lastTerm: 5, lastIndex: 10, isVoter: true };
+const [original, copied] = [0, 7].map((copyToken) => ({ ...sameEnd, copyToken }));
+
+test.each([
+  ['silence', [], true],
+  ['another copy', [copied], true],
+  ['an original', [original], false],
+  ['a node that has just joined', [{ ...original, isVoter: false }], true],
+  ['a copy on each node', [copied, copied], false],
+  ['a voter that is ahead', [copied, { ...original, lastIndex: 11 }], true],
+])('%s decides whether a copy waits', (_, ends, isHeld) => {
+  const accept = vi.fn();
+  const copy = { lostToken: tokenOf(9), accept };
+  const { acceptance, heldAfter, report } = start([], { voters: [1, 2, 3], copy });
+  for (const [at, end] of ends.entries()) report(at + 2, end as LogEnd);
+  expect(heldAfter(100)).toEqual([isHeld, isHeld]);
+  expect(accept).toHaveBeenCalledTimes(isHeld ? 0 : 1);
+  expect(acceptance.logEnds[1]?.copyToken).toBe(isHeld ? 9 : 0);
+});
+
+test('an original leaps with a copy, whose vote may elect it', () => {
+  const { report, lostTokens } = start([], { voters: [1, 2, 3] });
+  report(2, { ...sameEnd, copyToken: 7 });
+  expect(lostTokens).toEqual([7, 7]);
 });
 
 test.each([

@@ -74,3 +74,39 @@ describe('it is no proof if', () => {
     expect(driver.raft.term).toBe(5);
   });
 });
+
+describe('after a fork', () => {
+  test.each([
+    [9, 4, 9, true],
+    [9, 2, 9, true],
+    [9, 4, 2, false],
+    [9, 1, 1, false],
+    [9, 5, 9, false],
+    [1, 4, 1, false],
+  ])(
+    'a leader of term %i whose entry %i has the term %i is refused: %s',
+    (led, index, term, is) => {
+      const { raft } = new Driver({ log: [1, 1, 2, 2, 2], compacted: 4 });
+      const proof = raft.findFork(termOf(led), { index: indexOf(index), term: termOf(term) });
+      expect(proof !== undefined).toBe(is);
+    },
+  );
+
+  test('the next candidacy skips terms, and later ones continue from there', () => {
+    const driver = new Driver({ log: [1] });
+    driver.raft.leapTerm(termOf(1_000));
+    expect([driver.raft.term, driver.elect().raft.term]).toEqual([1, 1_000]);
+    driver.step(2, { kind: 'stale-term', term: termOf(1_001) }).sync();
+    expect(driver.elect().raft.term).toBe(1_002);
+  });
+});
+
+test('an only voter sends an entry to a learner only after it has written it', () => {
+  const driver = new Driver({ voters: [1], learners: [2] }).elect([]).sync();
+  const { session = 0 } = driver.sent('append-entries')[0] ?? {};
+  driver.accept(2, 1, session).sync().sent('append-entries');
+  driver.raft.propose('effects', Buffer.from('grant'), 1);
+  expect(driver.take().sent('append-entries')).toEqual([]);
+  driver.raft.appended(indexOf(2), termOf(1));
+  expect(driver.take().sent('append-entries')).toMatchObject([{ entries: [{ index: 2 }] }]);
+});
