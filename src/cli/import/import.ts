@@ -24,6 +24,11 @@ interface Job {
   readonly report: Report;
 }
 
+const recordsWarning =
+  "Warning: Fencepost's user may not record the imported keys, so a later import can bring back " +
+  'keys that were deleted or lowered. Allow it KREAD, KWRITE and PEXPIRETIME, and end its key ' +
+  'patterns with *.';
+
 /**
  * `fencepost import`: copies the matching keys of Redis, which it only reads. It can be interrupted
  * and repeated at any time; `merge-script.ts` has the rules for keys that already exist.
@@ -56,6 +61,7 @@ export async function importKeys(url: string, flags: ImportFlags): Promise<numbe
       const matched = await copyFrom(master, { patterns, database, target, report });
       for (const pattern of matched) unmatched.delete(pattern);
     }
+    if (target.lacksRecords) report.note(recordsWarning);
     await confirmMasters(masters);
     return report.finish([...unmatched]) ? exitCodes.done : exitCodes.incomplete;
   } catch (failure) {

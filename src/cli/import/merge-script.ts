@@ -7,7 +7,8 @@
  * that an import has seen in Fencepost. If that is now lower, the import leaves it so.
  *
  * KEYS: the key; its record; for a hash without an expiry, the record of each field of the chunk;
- * and for a collection of several chunks, its draft.
+ * and for a collection of several chunks, its draft. If the user may not access the records, the
+ * key stands in for each of them.
  * ARGV: the mode, the type, the time to live or -1, the number of elements, the index of this
  * chunk's first element, and the chunk.
  *
@@ -18,7 +19,8 @@
  *
  * The reply is an outcome or a reason to skip the key, and a detail. In addition, `staged` asks for
  * the next chunk, and `appeared` means that the key was created while the draft was written. `kept`
- * is a conflict after which the other chunks must still be merged.
+ * is a conflict after which the other chunks must still be merged. `unrecorded` precedes the reply
+ * if the user lacks a permission for records, which 0.3.0 didn't need.
  */
 export const mergeScript = `
 local key, record = KEYS[1], KEYS[2]
@@ -30,16 +32,22 @@ local sizeCommand = ({hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD
 local fieldCount = kind == 'hash' and not expires and (#ARGV - first + 1) / 2 or 0
 local draft = KEYS[3 + fieldCount]
 
+local may = redis.acl_check_cmd
+local mayRecall = record ~= key and may('KREAD', record) and may('PEXPIRETIME', key)
+local mayRemember = mayRecall and may('KWRITE', record, '')
+
 local function recordAt(at)
   return kind == 'hash' and KEYS[3 + (at - first) / 2] or record
 end
 
+local function recall(name) return mayRecall and redis.call('KREAD', name) end
+
 local function remember(name, text)
-  if mode ~= 'dry-run' then redis.call('KWRITE', name, text) end
+  if mayRemember and mode ~= 'dry-run' then redis.call('KWRITE', name, text) end
 end
 
 -- Log time and the wall clock drift apart, so a recorded expiry is precise to a second.
-local function expiry() return redis.call('PEXPIRETIME', key) end
+local function expiry() return mayRecall and redis.call('PEXPIRETIME', key) or -1 end
 local function rememberExpiry() remember(record, string.format('@%.0f', expiry() - 1000)) end
 
 -- Lua's numbers are exact only up to 2^53, so counters are compared as text.
@@ -83,7 +91,9 @@ end
 
 -- An increment marks a hash as a counter. It also removes the expiry that max-ttl gives new keys.
 local function keepForever()
-  if hasOnlyCounters() then redis.call('HINCRBY', key, ARGV[first], 0) end
+  if hasOnlyCounters() and may('HINCRBY', key, '', 0) then
+    redis.call('HINCRBY', key, ARGV[first], 0)
+  end
   if redis.call('PTTL', key) == -1 then return true end
   local fields = kind == 'hash' and redis.call('HGETALL', key) or {}
   for at = 1, #fields, 2 do
@@ -138,7 +148,7 @@ end
 
 -- Returns whether a client has deleted or lowered a counter since an earlier import.
 local function isLowered(name, own)
-  local highest = redis.call('KREAD', name)
+  local highest = recall(name)
   return highest and isCounter(highest) and (not own or isLess(own, highest))
 end
 
@@ -179,7 +189,7 @@ local function merge(recorded)
     end
   end
   for _, each in ipairs(highest) do
-    if redis.call('KREAD', each[1]) ~= each[2] then remember(each[1], each[2]) end
+    if recall(each[1]) ~= each[2] then remember(each[1], each[2]) end
   end
   if isKept then
     return {'kept', 'a counter was lowered or deleted in Fencepost after an earlier import'}
@@ -197,25 +207,32 @@ local function merge(recorded)
   return {ttl - left > 1000 and 'extended' or 'unchanged'}
 end
 
--- A script that misses a key and then creates it has acquired a lock. MEMORY USAGE is no miss.
-local isNewCounter = not expires and hasOnlyCounters() and not redis.call('MEMORY', 'USAGE', key)
-local found = isNewCounter and 'none' or redis.call('TYPE', key).ok
-local recorded = redis.call('KREAD', record)
-if found == 'none' then
-  if recorded then
-    return {'conflict', 'it was deleted or has expired in Fencepost after an earlier import'}
+local function decide()
+  -- A script that misses a key and then creates it has acquired a lock. MEMORY USAGE is no miss.
+  local isNewCounter = not expires and hasOnlyCounters() and may('MEMORY', 'USAGE', key)
+    and not redis.call('MEMORY', 'USAGE', key)
+  local found = isNewCounter and 'none' or redis.call('TYPE', key).ok
+  local recorded = recall(record)
+  if found == 'none' then
+    if recorded then
+      return {'conflict', 'it was deleted or has expired in Fencepost after an earlier import'}
+    end
+    if mode == 'write' then return create() end
+    if mode == 'dry-run' then return {'copied'} end
+    return {'changing', 'it was deleted in Fencepost while it was compared'}
   end
-  if mode == 'write' then return create() end
-  if mode == 'dry-run' then return {'copied'} end
-  return {'changing', 'it was deleted in Fencepost while it was compared'}
+  if draft and offset > 0 then
+    redis.call('DEL', draft)
+    return {'appeared'}
+  end
+  if not recorded then
+    if expiry() < 0 then remember(record, '-') else rememberExpiry() end
+  end
+  if found ~= kind then return {'conflict', 'it has the type ' .. found .. ' in Fencepost'} end
+  return merge(recorded)
 end
-if draft and offset > 0 then
-  redis.call('DEL', draft)
-  return {'appeared'}
-end
-if not recorded then
-  if expiry() < 0 then remember(record, '-') else rememberExpiry() end
-end
-if found ~= kind then return {'conflict', 'it has the type ' .. found .. ' in Fencepost'} end
-return merge(recorded)
+
+local reply = decide()
+if not mayRemember then table.insert(reply, 1, 'unrecorded') end
+return reply
 `;

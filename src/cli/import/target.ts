@@ -31,6 +31,8 @@ const scriptSha1 = createHash('sha1').update(mergeScript).digest('hex');
 /** Writes keys to Fencepost. It repeats a request through other nodes until one replies. */
 export class Target {
   readonly database: number;
+  /** Whether the user's permissions have prevented a record. */
+  lacksRecords = false;
   readonly #nodes: Nodes;
   readonly #limitMs: number;
   readonly #isDryRun: boolean;
@@ -92,9 +94,15 @@ export class Target {
       const hasFields = type === 'hash' && ttlMs === -1;
       const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
       const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
-      const keys = [key, ...records, ...(isMerging ? [] : draft)];
       const args: Words = [isMerging ? 'merge' : mode, type, ttlMs, count, chunk.offset];
-      const [kind, detail] = await this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
+      const runWith = (names: readonly string[]) => {
+        const keys = [key, ...names, ...(isMerging ? [] : draft)];
+        return this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
+      };
+      const [kind, detail] = await runWith(records).catch((failure: unknown) => {
+        if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
+        return runWith(records.map(() => key));
+      });
       if (kind === 'staged') continue;
       if (kind === 'appeared') return await this.#write(copy, 'merge');
       if (kind === 'copied') return { kind, key };
@@ -121,7 +129,10 @@ export class Target {
         return this.#request(key, [`EVAL${suffix}`, mergeScript, ...args]);
       },
     );
-    return [reply].flat().map(String);
+    const words = [reply].flat().map(String);
+    if (words[0] !== 'unrecorded') return words;
+    this.lacksRecords = true;
+    return words.slice(1);
   }
 
   async #request(key: string, words: Words): Promise<unknown> {

@@ -53,6 +53,24 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     expect(second).toMatchObject({ code: 0, summary: { copied: 0, raised: 0, skipped: 0 } });
   });
 
+  test.each([
+    ['~*:key +@all', true],
+    ['~* +@all -kread -kwrite -pexpiretime -memory -hincrby', true],
+    ['~* +@all -kwrite', true],
+    ['~* +@lock', false],
+  ])('a user with "%s" imports; without records: %s', async (rules, lacksRecords) => {
+    await say(redis, 'SET n:key 7', 'SET lock:key ann PX 600000', 'HSET h:key f 1');
+    await say(fencepost, `ACL SETUSER old reset on >secret ${rules}`);
+    const login = ['--url', `redis://old:secret@${fencepost.address}`];
+    const first = await runImport(redis.address, ...login);
+    expect(first).toMatchObject({ code: 0, summary: { copied: 3 } });
+    expect(String(first.summary?.notes).includes('may not record')).toBe(lacksRecords);
+    await say(redis, 'INCR n:key', 'HINCRBY h:key f 1');
+    const second = await runImport(redis.address, ...login);
+    expect(second).toMatchObject({ code: 0, summary: { raised: 2 } });
+    expect(await say(fencepost, 'GET n:key', 'HGET h:key f')).toEqual(['8', '2']);
+  });
+
   test('a second run brings back nothing that was deleted, used or shortened', async () => {
     await say(redis, 'SET lock ann', 'RPUSH permit p', 'MSET permits 3 token 7 old 7 held ann');
     await say(redis, 'SET lease ann PX 900000', 'HSET h deleted 1 lowered 5 token 5');
