@@ -182,7 +182,7 @@ export function cutLog(plan: RepairPlan, lossCount?: number): string {
   const identity = { ...nextIdentity(plan), ...(lossCount !== undefined && { lossCount }) };
   const file = folders.identity(folder);
   if (plan.examination.identity !== undefined) createIdentity(disk, file, identity);
-  const side = moveCutAside(plan, path.join(folder, `cut-${numberOf(nextIdentity(plan))}`));
+  const side = moveCutAside(plan, unusedCutFolder(plan, identity));
   const end = beginSegment(plan, identity);
   const partitions = plan.losses.map(({ partition, keptIndex, checkpoint }) => {
     const floor: PartitionFloor = { index: keptIndex, checkpoint };
@@ -216,9 +216,12 @@ function nextIdentity(plan: RepairPlan): IdentityRecord {
   };
 }
 
-/** Returns a number that increases with every repair. */
-function numberOf({ incarnation, lossCount }: IdentityRecord): number {
-  return Math.max(incarnation, Math.floor(lossCount) + 1);
+/** Segment names repeat after a cut, so each repair needs a folder of its own. */
+function unusedCutFolder({ disk, folder }: RepairPlan, { incarnation }: IdentityRecord): string {
+  for (let number = Math.max(2, incarnation); ; number += 1) {
+    const side = path.join(folder, `cut-${number}`);
+    if (!disk.existsSync(side)) return side;
+  }
 }
 
 /** Moves the part of the log after the cut to the folder `side`. */
@@ -226,7 +229,7 @@ function moveCutAside(plan: RepairPlan, side: string): string {
   const { disk } = plan;
   const folder = folders.log(plan.folder);
   const { segment, offset } = plan.cutAt;
-  if (!disk.existsSync(side)) disk.mkdirSync(side);
+  disk.mkdirSync(side);
   for (const sequence of listSegments(disk, folder)) {
     if (sequence < segment) continue;
     const name = segmentFileName(sequence);

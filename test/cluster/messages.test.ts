@@ -84,3 +84,10 @@ test('a checkpoint stores the members of the group', () => {
   const founding = encodeCheckpointMeta({ configuration, keyspace: undefined });
   expect(decodeCheckpointMeta(founding)).toEqual({ configuration, keyspace: undefined });
 });
+
+test('decodes the ends of logs as they were encoded', () => {
+  const end = { lastTerm: 2 ** 30, lastIndex: 9, isVoter: true, copyToken: 2 ** 52 + 2 ** 51 };
+  const ends = [end, { ...end, isVoter: false, copyToken: 0 }];
+  const message = { kind: 'logs', nodeId: 2, ends } as const;
+  expect(decodeControl(encodeControl(message))).toEqual(message);
+});

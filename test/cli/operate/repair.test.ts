@@ -96,6 +96,20 @@ describe('fencepost repair', () => {
     expect(treeOf(folder)).toEqual(before);
   });
 
+  test('keeps tokens on the clock through a second --restored', async () => {
+    const folder = temporaryFolder();
+    await writeData(folder);
+    const copy = path.join(temporaryFolder(), 'copy');
+    fs.cpSync(folder, copy, { recursive: true });
+    const tokenOf = async (data: string) =>
+      Number(/above (\d+)/.exec((await run(data, { restored: true })).text)?.[1]);
+    const tokens = [await tokenOf(folder), await tokenOf(folder), await tokenOf(folder)];
+    // Less than a minute of the clock, where a further leap would be 50 days.
+    const spread = Math.max(...tokens) - (await tokenOf(copy));
+    expect(spread).toBeLessThan(15_000_000);
+    expect(tokens).toEqual(tokens.toSorted((one, other) => one - other));
+  });
+
   test('rejects --restored for a cluster node', async () => {
     const folder = temporaryFolder();
     const peers = new Map([[2, '127.0.0.1:1']]);
