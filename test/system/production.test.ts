@@ -1,17 +1,18 @@
 import { execFile } from 'node:child_process';
-import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import { get } from 'node:https';
+import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Redis, type RedisOptions } from 'ioredis';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { reservePorts } from '../harness/free-port.ts';
+import { buildRelease, isInHistory } from '../harness/release-build.ts';
 import { RunningProcess } from '../harness/running-process.ts';
-import { startServer } from '../harness/server-process.ts';
+import { redisIsMissing, startServer } from '../harness/server-process.ts';
 
 /*
  * Runs docs/operate/production.md. The machines are loopback addresses with a folder each. The
@@ -65,12 +66,13 @@ async function paste(script: string): Promise<string> {
   return (await promisify(execFile)('sh', ['-ec', script], options)).stdout;
 }
 
-function startUnit(machine: number): RunningProcess {
+function startUnit(machine: number, build = root): RunningProcess {
   const setting = (name: string) =>
     here(new RegExp(`^${name}=-?(.*)`, 'm').exec(unit)?.[1] ?? '', machine);
   const lines = fs.readFileSync(setting('EnvironmentFile'), 'utf8').trim().split('\n');
   const env = Object.fromEntries(lines.map((line) => line.split('=')));
-  const command = ['env', '-u', 'FENCEPOST_HTTP_PORT', ...setting('ExecStart').split(' ')];
+  const start = setting('ExecStart').replace(root, build);
+  const command = ['env', '-u', 'FENCEPOST_HTTP_PORT', ...start.split(' ')];
   return new RunningProcess({ command, env });
 }
 
@@ -125,116 +127,185 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
   expect(await paste(here(blocksOf(6).join('')))).toMatch(/^saved \d+ bytes.*LAST TOKEN/s);
 });
 
-/** Uses a lock and a counter with the names of docs/migrate.md, through the first machine. */
-function startWorker(
-  options: Pick<RedisOptions, 'port' | 'username' | 'password' | 'tls'>,
-  seen: { tokens: number[]; holderCount: number },
-) {
-  const redis = new Redis({
-    host: '127.0.0.1',
-    maxRetriesPerRequest: null,
-    retryStrategy: () => 50,
-    ...options,
-  });
-  const release = "if redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) end";
-  const problems: string[] = [];
-  let isRunning = true;
-  let lastMs = monotonicMs();
-  let pauseMs = 0;
-  const runJob = async (owner: string): Promise<void> => {
-    await redis.set('app:report', owner, 'PX', 60_000, 'NX');
-    // The reply may have been lost in a restart.
-    if ((await redis.get('app:report')) !== owner) return;
-    seen.holderCount += 1;
-    if (seen.holderCount > 1) problems.push('two holders');
-    await redis
-      .incr('token:app:report')
-      .then((token) => seen.tokens.push(token))
-      .finally(() => (seen.holderCount -= 1));
-    pauseMs = Math.max(pauseMs, monotonicMs() - lastMs);
-    lastMs = monotonicMs();
-    await redis.eval(release, 1, 'app:report', owner);
-  };
-  const owner = randomUUID();
-  const done = (async () => {
-    redis.on('error', () => {});
-    while (isRunning) {
-      await runJob(owner).catch(
-        ({ message }) => /^(NO|WRONG)/.test(message) && problems.push(message),
-      );
-      await elapse(20);
+const migration = fs.readFileSync(join(root, 'docs/migrate.md'), 'utf8');
+const upgrade = fs.readFileSync(join(root, 'docs/operate/upgrade.md'), 'utf8');
+
+type WithLock = (name: string, work: (token: number) => Promise<void>) => Promise<void>;
+
+/** Runs the versions of the application in docs/migrate.md, with their real libraries. */
+class Application {
+  readonly problems: string[] = [];
+  pauseMs = 0;
+  jobCount = 0;
+  #lastMs: number | undefined;
+  #lastToken = 0;
+  #isHeld = false;
+  #stopWorkers: (() => Promise<void>)[] = [];
+
+  /** Replaces two workers, one after the other. Version 0 uses only Redis. */
+  async deploy(version: number, env: object, tls?: RedisOptions['tls']): Promise<void> {
+    for (const at of [0, 1]) {
+      const stopOld = this.#stopWorkers[at];
+      this.#stopWorkers[at] = this.#startWorker(version, env, tls);
+      await this.untilUsed();
+      await stopOld?.();
     }
-    await redis.eval(release, 1, 'app:report', owner);
-    redis.disconnect();
-  })();
-  return async () => {
-    isRunning = false;
-    await done;
-    console.log(`the longest pause of a worker: ${Math.round(pauseMs)} ms`);
-    return problems;
-  };
+  }
+
+  async untilUsed(): Promise<void> {
+    const { jobCount } = this;
+    await expect.poll(() => this.jobCount, { timeout: 60_000 }).toBeGreaterThan(jobCount + 5);
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.#stopWorkers.splice(0).map((stop) => stop()));
+  }
+
+  #startWorker(version: number, env: object, tls: RedisOptions['tls']): () => Promise<void> {
+    const [clients, ...versions] = [...migration.matchAll(/^```js\n(.*?)^```$/gms)];
+    const code = `${clients?.[1]}${versions[version]?.[1]}`.replace(/^import .*|^export /gm, '');
+    const connections: Redis[] = [];
+    function connect(url: string): Redis {
+      const options = url.startsWith('rediss:') && tls !== undefined ? { tls } : {};
+      const connection = new Redis(url, options).on('error', () => {});
+      connections.push(connection);
+      return connection;
+    }
+    const { default: Redlock } = createRequire(join(root, 'compat/package.json'))('redlock5');
+    const load = new Function('Redis', 'Redlock', 'process', `${code}\nreturn withLock;`);
+    const withLock: WithLock = load(connect, Redlock, { env });
+    let isRunning = true;
+    const done = (async () => {
+      for (; isRunning; await elapse(20)) {
+        await withLock('app:report', (token) => this.#runJob(token)).catch(
+          ({ message }) => /^(NO|WRONG)/.test(message) && this.problems.push(message),
+        );
+      }
+      for (const connection of connections) connection.disconnect();
+    })();
+    return () => {
+      isRunning = false;
+      return done;
+    };
+  }
+
+  async #runJob(token: number): Promise<void> {
+    if (this.#isHeld) this.problems.push('two holders');
+    if (token <= this.#lastToken) this.problems.push(`token ${token} after ${this.#lastToken}`);
+    const nowMs = monotonicMs();
+    this.pauseMs = Math.max(this.pauseMs, nowMs - (this.#lastMs ?? nowMs));
+    this.#lastMs = nowMs;
+    this.#lastToken = token;
+    this.#isHeld = true;
+    await elapse(5);
+    this.#isHeld = false;
+    this.jobCount += 1;
+  }
 }
 
-test.skipIf(!isLinux)(
-  'an application runs while its node grows, and gets TLS and users',
-  { tags: 'nightly', timeout: 240_000 },
-  async () => {
-    await Promise.all(nodes.map((node) => node.end('SIGKILL')));
-    for (const id of [1, 2, 3])
-      fs.rmSync(here('/var/lib/fencepost', id), { recursive: true, force: true });
-    const [settings = '', grow = '', wait = ''] = blocksOf('Keep the data');
+function installCommand(build: string): void {
+  fs.rmSync(join(folder, 'bin/fencepost'));
+  fs.symlinkSync(join(build, 'bin/fencepost.js'), join(folder, 'bin/fencepost'));
+}
+
+/** Runs steps 1 and 2 of the page on empty machines, with the settings of a single node. */
+async function prepareMachines(password: string): Promise<void> {
+  await Promise.all(nodes.map((node) => node.end('SIGKILL')));
+  fs.mkdirSync(join(folder, 'fencepost'), { recursive: true });
+  fs.writeFileSync(join(folder, 'fencepost/password'), `${password}\n`);
+  const [settings = ''] = blocksOf('Keep the data');
+  await paste(here(blocksOf(1).join('')).replace('mkdir', 'mkdir -p') + here(settings));
+  for (const id of [1, 2, 3]) {
+    fs.rmSync(join(folder, `machine-${id}`), { recursive: true, force: true });
+    fs.mkdirSync(here('/etc/systemd/system', id), { recursive: true });
+    fs.mkdirSync(here('/var/lib', id), { recursive: true });
+    await paste(here(blocksOf(2)[1]?.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`) ?? '', id));
+  }
+}
+
+/** Migrates the application from Redis, and returns the address of that server. */
+async function migrate(application: Application, FENCEPOST_URL: string): Promise<string> {
+  const redis = await startServer({ kind: 'redis' });
+  onTestFinished(() => redis.stop().then(() => undefined));
+  const env = { REDIS_URL: `redis://127.0.0.1:${redis.port}`, FENCEPOST_URL };
+  const run = (name: string) => {
+    const [line] = new RegExp(`^fencepost ${name} .*`, 'm').exec(migration) ?? [];
+    return paste(`REDIS_URL='${env.REDIS_URL}' FENCEPOST_URL='${FENCEPOST_URL}'\n${line}`);
+  };
+  await application.deploy(0, env);
+  await run('check');
+  await application.deploy(1, env);
+  await run('import');
+  await application.deploy(2, env);
+  return env.REDIS_URL;
+}
+
+test.skipIf(!isLinux || redisIsMissing || !isInHistory('cbe0c65c')).for(['single node', 'cluster'])(
+  'an application runs through its migration, grow, TLS, users, and an upgrade of the %s',
+  { tags: 'nightly', timeout: 480_000 },
+  async (upgraded) => {
+    const [, grow = '', wait = ''] = blocksOf('Keep the data');
     const [open = '', load = '', close = '', turnOff = ''] = blocksOf('Add TLS');
     const password = 'a $ecret|&';
-    fs.writeFileSync(join(folder, 'fencepost/password'), `${password}\n`);
-    await paste(here(blocksOf(1).join('')).replace('mkdir', 'mkdir -p') + here(settings));
-    for (const id of [1, 2, 3]) {
-      fs.mkdirSync(here('/etc/systemd/system', id), { recursive: true });
-      fs.mkdirSync(here('/var/lib', id), { recursive: true });
-      await paste(
-        here(blocksOf(2)[1]?.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`) ?? '', id),
-      );
-    }
+    let build = `${await buildRelease('cbe0c65c')}/`;
+    await prepareMachines(password);
     const port = ports.get('7379') ?? 0;
     const args = ['--requirepass-file', join(folder, 'fencepost/password')];
-    const single = await startServer({ dataFolder: join(folder, 'data'), port, args });
-    const seen = { tokens: [] as number[], holderCount: 0 };
-    const untilUsed = async () => {
-      const { length } = seen.tokens;
-      await expect.poll(() => seen.tokens.length).toBeGreaterThan(length + 5);
+    const startSingle = () => startServer({ dataFolder: join(folder, 'data'), port, args, build });
+    const units: (RunningProcess | undefined)[] = [await startSingle()];
+    const application = new Application();
+    onTestFinished(async () => {
+      await application.stop();
+      await Promise.all(units.map((each) => each?.end('SIGKILL')));
+    });
+    const oldUrl = `redis://:${encodeURIComponent(password)}@127.0.0.1:${port}`;
+    const REDIS_URL = await migrate(application, oldUrl);
+    if (upgraded === 'single node') {
+      build = root;
+      await units[0]?.end('SIGTERM');
+      units[0] = await startSingle();
+      await application.untilUsed();
+    }
+    installCommand(build);
+    for (const id of [2, 3]) units[id - 1] = startUnit(id, build);
+    for (const each of units) await expect.poll(() => each?.output).not.toBe('');
+    let restartMs = 0;
+    const restart = async (id: number, status: string, meanwhile = '') => {
+      const startMs = monotonicMs();
+      await units[id - 1]?.end('SIGTERM');
+      await paste(meanwhile);
+      units[id - 1] = startUnit(id, build);
+      await expect.poll(() => units[id - 1]?.output).toContain('ready on');
+      restartMs = Math.max(restartMs, monotonicMs() - startMs);
+      await paste(status);
+      await application.untilUsed();
     };
-    const stopOld = startWorker({ port, password }, seen);
-    await untilUsed();
-    const units = [undefined, startUnit(2), startUnit(3)];
-    nodes.push(...units.filter((each) => each !== undefined));
-    await single.stop();
-    await paste(here(grow));
     const restartAll = async (script: string, status: string) => {
-      for (const id of [1, 2, 3]) {
-        await paste(here(script, id));
-        await units[id - 1]?.end('SIGTERM');
-        units[id - 1] = startUnit(id);
-        nodes.push(...units.slice(id - 1, id).filter((each) => each !== undefined));
-        await paste(status);
-        await untilUsed();
-        if (script === '') return;
-      }
+      for (const id of [1, 2, 3]) await paste(here(script, id)).then(() => restart(id, status));
     };
-    await restartAll('', here(wait));
+    await restart(1, here(wait), here(grow));
     await restartAll(open, here(wait));
     await paste(here(`${wait}${load}`));
-    await untilUsed();
     const read = (name: string) => fs.readFileSync(join(folder, name), 'utf8').trim();
-    const tls = { ca: read('ca.crt'), servername: 'locks.internal' };
-    const login = { username: 'app', password: read('app.password') };
-    const stopNew = startWorker({ port: ports.get('7380') ?? 0, tls, ...login }, seen);
-    await untilUsed();
-    expect(await stopOld()).toEqual([]);
-    const asAdmin = here(turnOff.replace(/^fencepost call.*/m, wait.split('\n')[1] ?? ''));
-    await restartAll(close, asAdmin);
+    const FENCEPOST_URL = here(`rediss://app:${read('app.password')}@10.0.0.1:7380`);
+    await application.deploy(2, { REDIS_URL, FENCEPOST_URL }, { ca: read('ca.crt') });
+    const login = here(turnOff.replace(/^fencepost call.*/m, ''));
+    const status = `${login}${/^until .*/m.exec(upgrade)?.[0]}\n`;
+    await restartAll(close, status);
     await paste(here(turnOff));
-    await untilUsed();
-    expect(await stopNew()).toEqual([]);
-    expect(seen.tokens).toEqual([...new Set(seen.tokens)].toSorted((one, other) => one - other));
-    expect(await paste(`${asAdmin}fencepost call ACL LIST`)).toContain('user default off');
+    if (upgraded === 'cluster') {
+      build = root;
+      await restartAll('', status);
+    }
+    await application.untilUsed();
+    await application.stop();
+    const { pauseMs, jobCount, problems } = application;
+    const times = `${Math.round(pauseMs)} ms, longest restart: ${Math.round(restartMs)} ms`;
+    console.log(`${jobCount} jobs, longest pause: ${times}`);
+    expect(problems).toEqual([]);
+    // ioredis waits up to 5 s before it reconnects. A lost lease would pause the jobs for 30 s.
+    expect(pauseMs).toBeLessThan(restartMs + 10_000);
+    expect(await paste(`${status}fencepost call ACL LIST`)).toContain('user default off');
+    expect(await paste(`${login}fencepost call INFO`)).toContain('cluster_protocol_version:14');
   },
 );
