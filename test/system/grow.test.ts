@@ -83,7 +83,7 @@ test('a folder that a member created without its flags is not grown', async () =
   await Promise.all([2, 3].map((id) => group.end(id, 'SIGKILL')));
   expect(await grow(1, '--peers', group.peers())).toMatchObject({
     code: 64,
-    stderr: expect.stringMatching(/node 2 at .*not reachable.*If the cluster already exists/),
+    stderr: expect.stringMatching(/node 2 at .*not reachable.*Nothing was changed/),
   });
   for (const id of [2, 3]) rmSync(group.place(id).folder, { recursive: true });
   launchOthers((id) => [...group.foundingFlags(id), '--join', 'yes']);
