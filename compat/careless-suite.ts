@@ -185,7 +185,7 @@ async function keepsLeases(setup: Setup): Promise<void> {
   expect((await observe(setup)).owner, 'the owner after the next release').toBeNull();
   const findings = await scene.findings();
   expect(namesIn(findings)).toEqual(new Set([lateName]));
-  expect(findings[0]).toMatchObject({ key, isSerious: isBlockProven(setup), guarded: 1 });
+  expect(findings[0]).toMatchObject({ key, isSerious: true, guarded: 1 });
 }
 
 async function appliesExtension(setup: Setup): Promise<void> {
@@ -195,6 +195,7 @@ async function appliesExtension(setup: Setup): Promise<void> {
 }
 
 async function blocksExtension(setup: Setup): Promise<void> {
+  const { lateName, victimName } = setup;
   const { late, next } = await overtake(setup);
   const before = await observe(setup);
   // The guard refuses a SET with an error, which libraries wrap in their own.
@@ -204,7 +205,8 @@ async function blocksExtension(setup: Setup): Promise<void> {
   await next.release();
   expect((await observe(setup)).owner, 'the owner after its own release').toBeNull();
   expect(await setup.scene.findings()).toMatchObject([
-    { clientName: setup.lateName, isSerious: isBlockProven(setup), guarded: 1 },
+    // Unnamed connections of one host may be a pool, and only a release can be one too many.
+    { clientName: lateName, isSerious: lateName !== victimName, guarded: 1 },
   ]);
 }
 
@@ -238,9 +240,4 @@ async function observe({ scene, key }: Setup): Promise<Omit<ObservedLock, 'ttlMs
 
 function namesIn(findings: readonly ReportedFinding[]): ReadonlySet<string> {
   return new Set(findings.map(({ clientName }) => clientName));
-}
-
-/** Unnamed connections of one host may be a pool, and a blocked change leaves no victim. */
-function isBlockProven({ lateName, victimName }: Setup): boolean {
-  return lateName !== victimName;
 }

@@ -57,11 +57,12 @@ describe.skipIf(targetKind !== 'fencepost')('the doctor', () => {
       ]);
     });
 
-    // Without NX, these are the commands of a cache.
+    // Without NX, these are the commands of a cache, unless the guard declares the key a lock.
     test.each(guardings)('accepts a plain SET over a plain SET of %s keys', async (guarding) => {
       const scene = newScene(guarding);
       expect((await race(scene, mistake)).outcome).toBe('OK');
-      expect(await scene.findings()).toEqual([]);
+      const possible = { kind: 'lock-taken-away', clientName: 'broken', isSerious: false };
+      expect(await scene.findings()).toMatchObject(guarding === 'guarded' ? [possible] : []);
     });
   });
 

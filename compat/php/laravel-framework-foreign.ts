@@ -23,8 +23,8 @@ describePhp({ name: 'The Laravel framework', debianPackages: ['php-laravel-frame
       await expectNothingSerious(application);
     });
 
-    // The last request has the connection of the expired timer, which the doctor takes as proof.
-    test.fails('so does a login through a persistent connection', async () => {
+    // The last request has the connection of the expired timer.
+    test('so does a login through a persistent connection', async () => {
       const application = await deploy();
       await logIn(application, { isPersistent: true });
       await expectNothingSerious(application);

@@ -15,8 +15,7 @@ const environment = prepareEnvironment('celery', { protocol: 3 });
 
 if (environment !== undefined) {
   describeFramework('Celery with Django', [environment.python, driver], (deploy) => {
-    // The doctor takes a pickled value for that of a cache, which may be cleared and then deleted.
-    test.fails('cache.clear() is named if it ends a lock', async () =>
+    test('cache.clear() is named if it ends a lock', async () =>
       expectClearingIsNamed(await deploy()));
 
     test("after a lost job, cache.touch still extends another machine's lock", async () => {

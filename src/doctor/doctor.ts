@@ -30,11 +30,12 @@ import { Lapses, type NewLapse } from './lapses.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
 import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
-import type { RedlockProblem } from './wording.ts';
+import type { RedlockReport } from './wording.ts';
 
 /** The parts of the server that a doctor uses. */
 export interface DoctorHost {
   readonly observer: { doctorEvent(event: DoctorEvent): void };
+  readonly guardedLocks?: ((key: ByteString) => boolean) | undefined;
   wallMicros(): number;
 }
 
@@ -42,8 +43,6 @@ type ClientWork = { readonly caller: Holder } & (
   | ({ readonly kind: 'command' } & Call)
   | { readonly kind: 'transaction'; readonly queue: readonly Call[] }
 );
-
-export type RedlockReport = readonly [Lease, RedlockProblem];
 
 const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMicros: () => 0 };
 
@@ -91,6 +90,10 @@ export class Doctor implements LockWatcher, DoctorState {
     return this.#habits.size === 0 ? NO_HABITS : (this.#habits.get(patternIdOf(key)) ?? NO_HABITS);
   }
 
+  isGuarded(key: ByteString): boolean {
+    return this.#host.guardedLocks?.(key) === true;
+  }
+
   /** Examines a request that has just run, and adds the notes about it to the turn's effects. */
   examine(
     keyspace: Keyspace,
@@ -100,9 +103,7 @@ export class Doctor implements LockWatcher, DoctorState {
   ): void {
     if (work.caller.peerAddress === '') return;
     const calls = work.kind === 'command' ? [work] : work.queue;
-    const examination = new Examination(this, keyspace, work.caller, calls);
-    if (redlock !== undefined) examination.reportRedlock(...redlock);
-    examination.run(runner);
+    new Examination(this, keyspace, work.caller, calls).run(runner, redlock);
   }
 
   /** Publishes a finding of the votes or the guard. It is rolled back with its request. */

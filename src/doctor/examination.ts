@@ -13,7 +13,7 @@ import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owner
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import { findSuspicion, type Suspicion } from './suspicion.ts';
-import type { RedlockProblem } from './wording.ts';
+import type { RedlockReport } from './wording.ts';
 
 /** A command of a request. */
 export interface Call {
@@ -27,6 +27,7 @@ export interface DoctorState {
   readonly recent: RecentRequests;
   readonly wallMs: number;
   habitsOf(key: ByteString): Habits;
+  isGuarded(key: ByteString): boolean;
   publish(keyspace: Keyspace, note: Note): void;
 }
 
@@ -77,12 +78,12 @@ export class Examination {
 
   /** Returns whether one of the owners is an argument of the request. */
   names(owners: readonly ByteString[]): boolean {
-    const values = this.#values ?? new Set(this.#calls.flatMap(valuesOf));
-    this.#values = values;
-    return owners.some((owner) => values.has(owner));
+    this.#values ??= new Set(this.#calls.flatMap(valuesOf));
+    return owners.some((owner) => this.#values?.has(owner));
   }
 
-  run(runner: CommandRunner): void {
+  run(runner: CommandRunner, redlock: RedlockReport | undefined): void {
+    if (redlock !== undefined) this.#report.redlock(...redlock);
     const { encounters } = this.keyspace;
     for (const encounter of withoutRepeats(encounters)) {
       const { kind, lease } = encounter;
@@ -98,10 +99,6 @@ export class Examination {
       else if (name === 'set' || name === 'setnx') this.#examineFill(call);
       if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, name, runner);
     }
-  }
-
-  reportRedlock(lease: Lease, problem: RedlockProblem): void {
-    this.#report.redlock(lease, problem);
   }
 
   get #report(): Reporter {
@@ -121,12 +118,14 @@ export class Examination {
   }
 
   #examineChange(lease: Lease, after: Lease | undefined): void {
-    const { recent } = this.state;
+    const { recent, lapses } = this.state;
     const { nowMs } = this.keyspace;
     const change = changeBetween(lease, after);
     if (change === undefined || (after !== undefined && isCount(lease, after))) return;
     const isOwn = isGrantTo(lease, this.#caller) && !this.#isForce();
     if (isOwn || !this.#examineIntrusion(lease, change, after)) {
+      const lapse = change === 'release' ? lapses.find(lease.key)?.lastMet : undefined;
+      if (lapse?.metToken === lease.token) this.#report.surplus(lapse, lease);
       if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
       if (recent.hasRead(this.#caller, lease.key, lease.token, nowMs) && looksRandom(lease.value)) {
         recent.noteChecker(this.sender, lease.key);
@@ -167,9 +166,10 @@ export class Examination {
       if (isClaimed(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
     } else {
       // A cache may use NX, or hold random values. Only both together suggest a lock.
+      const isDeclared = isClaimed(lease) || state.isGuarded(lease.key);
       const areOwners =
         after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
-      if (areOwners && isClaimed(lease) && !isClaimed(after)) report.overwritten(lease);
+      if (areOwners && isDeclared && !isClaimed(after)) report.overwritten(lease);
       else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
     }
     return !isOwnClient;
@@ -238,9 +238,9 @@ export class Examination {
       const isWatched = keyspace.isWatched(db, key);
       if (!isWatched && !state.recent.isChecker(this.sender, key)) continue;
       const suspicion = findSuspicion(this, { db, key }, lease, 'check');
-      if (suspicion?.isProven !== true || suspicion.lapse.reported !== undefined) continue;
-      if (isWatched || suspicion.lapse.owners.some(looksRandom))
-        this.#report.late(suspicion, 'check');
+      if (suspicion?.isProven !== true || suspicion.lapse.reported === 'proven') continue;
+      const { lapse } = suspicion;
+      if (isWatched || lapse.owners.some(looksRandom)) this.#report.late(suspicion, 'check');
     }
   }
 
@@ -298,8 +298,9 @@ export class Examination {
     const isEvident = lapse.ending !== 'expired' || isLeftOver || lapse.owners.some(looksRandom);
     // Threads with one constant owner seem to retry, but then no release would be left over.
     if (isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
-    const isResent = state.recent.mayBeRetry(keyspace.nowMs);
-    if (isEvident && !isResent) this.#report.late(suspicion, action);
+    // A client may send a release again that had no reply before a failover.
+    const isResent = state.recent.mayBeRetry(keyspace.nowMs, lapse.lease, keyspace.nowMs);
+    if (isEvident) this.#report.late({ lapse, isProven: suspicion.isProven && !isResent }, action);
     else if (action === 'release') this.#report.settled(lapse);
   }
 

@@ -41,7 +41,7 @@ export class Groups {
     const added: Group = {
       count: finding.isRepeated ? 0 : 1,
       overlapCount: Number(finding.isOverlap),
-      guardedCount: Number(finding.isGuarded),
+      guardedCount: Number(finding.isGuarded && !finding.isRepeated),
       firstMs: atMs,
       lastMs: atMs,
       worst: finding,

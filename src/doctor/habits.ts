@@ -22,7 +22,7 @@ const handoverWeight = 8;
 const regularWeight = 12;
 
 /** About 50 releases by their holders undo any number of handovers. */
-const weightMax = 64;
+export const weightMax = 64;
 
 export function isRegular(weight: number): boolean {
   return weight >= regularWeight;
@@ -49,24 +49,31 @@ export function afterRelease(habits: Habits, handover: keyof Habits | undefined)
 
 /**
  * Returns a number below `limits.keyPatternCountMax` that the keys of one pattern share: a hash of
- * the parts that contain no ID. Unlike `patternOf`, it is quick enough for every release.
+ * the key without its IDs. The words before an ID stay, as in `job-17` and `job17`. Unlike
+ * `patternOf`, it is quick enough for every release.
  */
 export function patternIdOf(key: ByteString): number {
+  // Laravel's throttle keeps a timer next to its counter. Alone, it would look like a lock.
+  const length = key.length - (key.endsWith(':timer') ? ':timer'.length : 0);
   let hash = 0;
-  let withPart = 0;
+  let beforePart = 0;
+  let beforeWord = 0;
   let isId = false;
-  for (let at = 0; at < key.length && at < limits.keyPatternBytesMax; at += 1) {
+  for (let at = 0; at < length && at < limits.keyPatternBytesMax; at += 1) {
     const code = key.charCodeAt(at);
     if (isSeparator[code] === 1) {
-      if (!isId) hash = withPart;
-      withPart = hash;
+      beforePart = hash;
+      beforeWord = hash;
       isId = false;
-    } else {
-      isId ||= (code >= 0x30 && code <= 0x39) || code === 0x40;
-      withPart = Math.imul(withPart ^ code, 0x01000193);
-    }
+    } else if (code === 0x40) {
+      hash = beforePart;
+      beforeWord = beforePart;
+      isId = true;
+    } else if (code >= 0x30 && code <= 0x39) isId = true;
+    else hash = isId ? beforeWord : Math.imul(hash ^ code, 0x01000193);
+    if (code === 0x2d || code === 0x2e) beforeWord = hash;
   }
-  return (Math.imul(isId ? hash : withPart, 0x9e3779b1) >>> 8) % limits.keyPatternCountMax;
+  return (Math.imul(hash, 0x9e3779b1) >>> 8) % limits.keyPatternCountMax;
 }
 
 /** The hyphen isn't one, because the short groups of a UUID often have no digit. */

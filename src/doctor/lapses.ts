@@ -46,6 +46,8 @@ export interface KeyLapses {
   readonly bytes: number;
   lastEnded: Successor | undefined;
   lastReleased: Successor | undefined;
+  /** The lapse whose holder has last met a later lease. */
+  lastMet?: Lapse;
 }
 
 /** Estimated memory use of a lapse, excluding its key and value. */
@@ -143,8 +145,10 @@ export class Lapses {
   }
 
   update(key: ByteString, update: LapseUpdate): void {
-    const lapse = this.find(key)?.all.find((each) => isOf(each, update));
-    if (lapse === undefined) return;
+    const known = this.find(key);
+    const lapse = known?.all.find((each) => isOf(each, update));
+    if (known === undefined || lapse === undefined) return;
+    if (update.metToken !== undefined) known.lastMet = lapse;
     if (lapse.reported !== 'proven') lapse.reported = update.reported ?? lapse.reported;
     lapse.isReleased ||= update.isReleased;
     lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);

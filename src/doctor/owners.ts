@@ -34,7 +34,11 @@ export function looksLikeData(value: ByteString): boolean {
 /** Returns whether a change has incremented or decremented the value. */
 export function isCount(before: Lease, after: Lease): boolean {
   if (after.token === before.token || after.expiresAtMs !== before.expiresAtMs) return false;
-  return [before, after].every(({ value }) => /^-?[0-9.]{1,20}$/.test(value));
+  return isNumber(before.value) && isNumber(after.value);
+}
+
+export function isNumber(value: ByteString): boolean {
+  return /^-?[0-9.]{1,20}$/.test(value);
 }
 
 /**

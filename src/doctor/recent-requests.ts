@@ -41,6 +41,8 @@ export class RecentRequests {
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
+  /** By `patternIdOf`. */
+  readonly #withSurplus = new Set<number>();
   #hasReadings = false;
   #extensions = new Map<ByteString, Extension>();
   #olderExtensions = new Map<ByteString, Extension>();
@@ -75,6 +77,15 @@ export class RecentRequests {
 
   isChecker(client: Client, key: ByteString): boolean {
     return this.#checkers.find(idOfChecker(client, key)) !== undefined;
+  }
+
+  /** Records that a lease got two releases, which shows that holders release such keys. */
+  noteSurplus(key: ByteString): void {
+    this.#withSurplus.add(patternIdOf(key));
+  }
+
+  hasHadSurplus(key: ByteString): boolean {
+    return this.#withSurplus.has(patternIdOf(key));
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {
@@ -134,14 +145,12 @@ export class RecentRequests {
   /**
    * Returns whether a request may have been sent in time, and delayed by a failover.
    *
-   * @param lease by default, any request counts
+   * @param endMs the time until which the request was in time
    */
-  mayBeRetry(nowMs: number, lease?: Lease): boolean {
+  mayBeRetry(nowMs: number, lease: Lease, endMs = lease.serverExpiresAtMs): boolean {
     return this.#failovers.some(
       ({ fromMs, untilMs }) =>
-        nowMs - untilMs <= limits.retryMsMax &&
-        (lease === undefined ||
-          (grantedAtMs(lease) <= untilMs && fromMs < lease.serverExpiresAtMs)),
+        nowMs - untilMs <= limits.retryMsMax && grantedAtMs(lease) <= untilMs && fromMs < endMs,
     );
   }
 }

@@ -2,10 +2,10 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { Change } from '../keyspace/lock-watcher.ts';
-import { clientOf, findAcquirer } from './client.ts';
+import { clientOf, findAcquirer, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
-import { findHandover, withHandovers } from './habits.ts';
+import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
 import { looksLikeData } from './owners.ts';
@@ -21,6 +21,7 @@ import {
   type RedlockProblem,
   redlockSentence,
   successorSentence,
+  surplusSentence,
   takenSentence,
 } from './wording.ts';
 
@@ -78,6 +79,7 @@ export class Reporter {
     const finding = isSilent
       ? undefined
       : this.#finding('lock-taken-away', current, sentences, details);
+    const isFault = isProven || suspicion.isLikely;
     const reported = isSilent ? undefined : isProven ? 'proven' : 'possible';
     this.#update(
       lapse,
@@ -88,10 +90,7 @@ export class Reporter {
           ? this.#victim(current, isProven ? 'taken' : 'suspected', reported)
           : undefined,
         // A pool has other handovers too, but a chain of victims must not pass for one.
-        handovers:
-          (isProven || suspicion.mayBePool) && change === 'release'
-            ? this.#noHandover(current)
-            : undefined,
+        handovers: isFault && change === 'release' ? this.#noHandover(current) : undefined,
         cutToken: isProven && change === 'shorten' ? current.token : undefined,
       },
     );
@@ -114,6 +113,17 @@ export class Reporter {
     this.#update(lapse, update, { finding, isWithheld: true });
   }
 
+  /** A holder has released its lease. That proves that a blocked release wasn't its own. */
+  surplus(lapse: Lapse, lease: Lease): void {
+    const { sender } = this.#request;
+    const isOwn = isSameProcess(sender, findAcquirer(lease));
+    if (!isOwn || !lapse.isReleased || lapse.reported !== 'possible') return;
+    const details = { client: lapse.holder, isOverlap: true, isGuarded: true, isRepeated: true };
+    const sentence = surplusSentence(lapse.holder, sender);
+    const finding = this.#finding('late-holder', lease, [sentence], details);
+    this.#update(lapse, { isReleased: true }, { finding });
+  }
+
   /** The request has replaced the random owner of another connection with its own. */
   overwritten(lease: Lease): void {
     const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), false);
@@ -132,11 +142,8 @@ export class Reporter {
 
   /** The request has filled a cache with NX. */
   fill(lease: Lease): void {
-    const habits = this.#request.state.habitsOf(lease.key);
-    const count = 2;
-    const addsAll = withHandovers(habits, 'clients', count + 1).clients;
-    if (addsAll === withHandovers(habits, 'clients', count).clients) return;
-    this.#note(lease, { handovers: { kind: 'clients', count } });
+    const { clients } = withHandovers(this.#request.state.habitsOf(lease.key), 'clients', 2);
+    if (clients < weightMax) this.#note(lease, { handovers: { kind: 'clients', count: 2 } });
   }
 
   closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
@@ -166,8 +173,10 @@ export class Reporter {
   #reportLoss({ lapse, isProven }: Suspicion, action: Action, current: Lease | undefined): void {
     const { lease, ending, endedBy, reported } = lapse;
     if (endedBy === undefined || ending === 'expired' || ending === 'forced') return;
-    if (reported === 'proven' || (!isProven && (reported || looksLikeData(lease.value)))) return;
-    const { keyspace } = this.#request;
+    const mayBeCache = looksLikeData(lease.value) && ending !== 'flushed';
+    if (reported === 'proven' || (!isProven && (reported || mayBeCache))) return;
+    const { state, keyspace } = this.#request;
+    if (isProven && ending === 'suspected' && !current) state.recent.noteSurplus(lease.key);
     const isOverlap =
       isProven && !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
     const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);

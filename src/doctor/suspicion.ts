@@ -1,9 +1,10 @@
+import { isClaimed } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { findAcquirer, hasOwnName, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { isRegular } from './habits.ts';
 import type { Lapse } from './lapses.ts';
-import { looksRandom, ownersOf } from './owners.ts';
+import { isNumber, looksRandom, ownersOf } from './owners.ts';
 import type { Action } from './wording.ts';
 
 /** The lapse that a request seems to belong to. */
@@ -11,8 +12,8 @@ export interface Suspicion {
   readonly lapse: Lapse;
   /** False if a correct program could have sent the request. */
   readonly isProven: boolean;
-  /** Whether only the connection distinguishes the sender from the holder, as it does in a pool. */
-  readonly mayBePool?: boolean;
+  /** Set if it comes from the process of the lapse, so that it shouldn't count as a handover. */
+  readonly isLikely?: boolean;
 }
 
 /** A key whose last leases have all expired is a throttle or a cache, as far as proof goes. */
@@ -30,11 +31,12 @@ export function findSuspicion(
   action: Action,
 ): Suspicion | undefined {
   const { state, sender, keyspace } = request;
-  const all = state.lapses.of(subject, keyspace.nowMs);
   // A request that has failed or was blocked may be sent again.
-  const own = all.filter(({ holder, isReleased, metToken }) => {
-    return (!isReleased || metToken === current?.token) && isSameClient(holder, sender);
-  });
+  const own = state.lapses
+    .of(subject, keyspace.nowMs)
+    .filter(({ holder, isReleased, metToken }) => {
+      return (!isReleased || metToken === current?.token) && isSameClient(holder, sender);
+    });
   if (own.length === 0) return undefined;
   const named = own.findLast(({ owners }) => request.names(owners));
   if (current !== undefined && request.names(ownersOf(current))) {
@@ -44,7 +46,7 @@ export function findSuspicion(
 
   const { clients, connections } = state.habitsOf(subject.key);
   if (isRegular(clients)) return undefined;
-  const locks = own.filter(({ isLock }) => isLock);
+  const locks = own.filter((it) => it.isLock || (action === 'check' && wasOverwritten(it)));
   const here = locks.findLast(({ holder }) => holder.address === sender.address);
   const lapse = here ?? locks.at(-1);
   if (lapse === undefined) return undefined;
@@ -54,24 +56,33 @@ export function findSuspicion(
     // Only its connection can distinguish the sender from the holder, and a pool blurs that.
     if (here === undefined || isSameProcess(sender, holder)) return undefined;
     if (isRegular(connections) || action === 'extend') return undefined;
-    if (action !== 'check') return { lapse, isProven: false, mayBePool: true };
   }
   if (!isSameProcess(sender, lapse.holder)) {
     return current === undefined && !hasOwnName(sender) && lapse.ending !== 'expired'
       ? undefined
       : { lapse, isProven: false };
   }
-  const releasedToken = state.lapses.find(subject.key)?.lastReleased?.token ?? 0;
-  const expired = all.filter((it) => it.ending === 'expired' && it.lease.token > releasedToken);
+  // In a handover, each lease gets one release. One that finds the key free is one too many.
+  if (lapse.ending === 'suspected' && current === undefined) return { lapse, isProven: true };
   const isPlain = clients === 0 && !(isOwnClient && connections > 0);
-  return { lapse, isProven: expired.length < expiredInARowMax && isProof(lapse, isPlain, current) };
+  const mayBePool = isOwnClient && action !== 'check';
+  const isDoubtful = mayBePool || mayBeNoLock(request, lapse, current);
+  const isProven = isPlain && (!isDoubtful || state.recent.hasHadSurplus(subject.key));
+  return { lapse, isProven, isLikely: isPlain || mayBePool };
 }
 
-/** @param isPlain whether no lease of such a key has been handed over */
-function isProof({ ending, owners }: Lapse, isPlain: boolean, current: Lease | undefined): boolean {
-  // A cache may have been filled with NX before the flush, and be invalidated after it.
-  if (ending === 'flushed') return isPlain && owners.some(looksRandom);
-  // The change that ended this lease has counted as a handover. In a handover, each lease gets one
-  // release, so only a release that finds the key free is one too many.
-  return ending === 'suspected' ? current === undefined : isPlain;
+function wasOverwritten({ ending, lease }: Lapse): boolean {
+  return ending === 'overwritten' && isClaimed(lease);
+}
+
+/** Returns whether the request may finish a job, reset a throttle or invalidate a cache. */
+function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefined): boolean {
+  const { lease, owners, ending } = lapse;
+  if (ending === 'suspected') return true;
+  if (owners.some(looksRandom)) return false;
+  if (ending === 'flushed') return true;
+  if (current !== undefined && isNumber(lease.value) && !request.names(owners)) return true;
+  const { all = [], lastReleased } = request.state.lapses.find(lease.key) ?? {};
+  const since = all.filter((it) => it.lease.token > (lastReleased?.token ?? 0));
+  return since.filter((it) => it.ending === 'expired').length >= expiredInARowMax;
 }

@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
-import { defaultUserName } from '../keyspace/lease.ts';
+import { defaultUserName, type Lease } from '../keyspace/lease.ts';
 import { type Client, hasOwnName, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
@@ -12,6 +12,8 @@ export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
 
 /** Why the requests of a Redlock library got no votes. */
 export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-members';
+
+export type RedlockReport = readonly [Lease, RedlockProblem];
 
 const remedies: Readonly<Record<FindingKind, string>> = {
   'lock-taken-away':
@@ -30,7 +32,8 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'library a list of all nodes, or see docs/clients.md#a-lock-that-stays.',
   'close-call': 'Give the lease more time, or extend it earlier.',
   'guard-does-not-fit':
-    'If the program means to use these keys so, leave them out of the guarded patterns.',
+    'If the program means to use these keys so, leave them out of the guarded patterns. ' +
+    'Otherwise fix its releases, and the guard returns automatically.',
 };
 
 export function remedyOf({ kind, isPossible, fitsGuard }: Finding): string {
@@ -68,10 +71,7 @@ export function lateSentence(client: Client, action: Action, lapse: Lapse, atMs:
 }
 
 /** A lease that began after a lapse. */
-export interface Successor {
-  readonly holder: Client | undefined;
-  readonly isCurrent: boolean;
-}
+type Successor = { readonly holder: Client | undefined; readonly isCurrent: boolean };
 
 export function successorSentence(next: Successor | undefined, isOverlap: boolean): string {
   if (next === undefined) return 'No other lease began meanwhile.';
@@ -118,6 +118,11 @@ export const misfitSentence =
   "release or overwrite each other's leases, or count with them.";
 
 export const guardedSentence = 'The guard withheld the change.';
+
+export function surplusSentence(late: Client, holder: Client): string {
+  const sent = `${nameOf(late)} released it after its lease had ended. ${guardedSentence}`;
+  return `${sent} ${nameOf(holder)} held it, and released it later, so both were working.`;
+}
 
 export function overwriteSentence(
   client: Client,

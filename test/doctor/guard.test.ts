@@ -253,7 +253,9 @@ describe('promise 2: an expired lease prolongs at most one later lease', () => {
 
 describe('promise 4: keys that are handed over or counted have no suspects', () => {
   function isProtected(clinic: Clinic): boolean {
-    return clinic.handOver('k:0').billing.say('DEL k:0') === 0;
+    // A new leader keeps leases beyond their expiry for a moment.
+    expect(clinic.wait(5_000).handOver('k:0').cron.say('GET k:0')).toBe('b');
+    return clinic.billing.say('DEL k:0') === 0;
   }
 
   function handOverJobs(clinic: Clinic, count: number): void {
@@ -291,6 +293,31 @@ describe('promise 4: keys that are handed over or counted have no suspects', () 
     for (const key of keys) clinic.mailer.say(`SET ${key} b NX PX 9000`);
     expect(clinic.cron.say(`DEL ${keys.join(' ')}`)).toBe(50);
     expect(isProtected(clinic)).toBe(true);
+  });
+
+  test("a DEL doesn't count if the holder then releases the lock too, under any leader", () => {
+    const clinic = guarded(3);
+    for (const leader of [2, 1, 2]) {
+      clinic.mailer.say('SET k:1 b NX PX 9000');
+      for (const line of ['SET k:1 c NX PX 9000', 'DEL k:1']) clinic.cron.say(line);
+      clinic.cluster.lead(leader);
+      clinic.mailer.say('DEL k:1');
+    }
+    expect(isProtected(clinic)).toBe(true);
+    expect(clinic.summary().join()).not.toContain('guard-does-not-fit');
+  });
+
+  test('two machines that release the leases of each other in turn', () => {
+    const clinic = guarded();
+    const { mailer, cron } = clinic;
+    for (const [web, worker] of [
+      [mailer, cron],
+      [cron, mailer],
+    ] as const) {
+      web.say('SET k:1 job NX PX 9000');
+      worker.say('DEL k:1');
+    }
+    expect(isProtected(clinic)).toBe(false);
   });
 
   test('the guard returns once holders release their own leases again', () => {

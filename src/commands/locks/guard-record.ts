@@ -22,6 +22,8 @@ export interface Suspect extends Sender {
   readonly untilMs: number;
   /** The token of the only lease that is protected from it: 0 until it meets one; -1 for none. */
   readonly protects: number;
+  /** Set if the end of its lease has counted as this handover, which its own release disproves. */
+  readonly handover?: keyof Habits | undefined;
 }
 
 export interface KeyRecord {

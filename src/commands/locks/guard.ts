@@ -184,6 +184,10 @@ export class Guard {
     const patternId = patternIdOf(lease.key);
     if (counted.has(patternId)) return;
     counted.add(patternId);
+    if (handover !== undefined && !isRegular(readHabits(keyspace, lease)[handover])) {
+      const { suspects } = readKeyRecord(keyspace, lease);
+      this.#addSuspect(keyspace, { ...lease, expiresAtMs: keyspace.nowMs }, suspects, -1, handover);
+    }
     this.#changeHabits(keyspace, lease, sender, (habits) => afterRelease(habits, handover));
   }
 
@@ -193,7 +197,7 @@ export class Guard {
    */
   #passesBlame(keyspace: Keyspace, lease: Lease, sender: Sender): boolean {
     const { suspects } = readKeyRecord(keyspace, lease);
-    const at = suspects.findIndex((suspect) => isSameProcess(suspect, sender));
+    const at = suspects.findIndex((each) => !each.handover && isSameProcess(each, sender));
     if (at < 0 || isRegular(readHabits(keyspace, lease).clients)) return false;
     // A pool has to become known, although each of its connections may once have lost a lease.
     const isPool = isSameClient(sender, findAcquirer(lease)) && hasOwnName(sender);
@@ -208,6 +212,7 @@ export class Guard {
     lease: Lease,
     others: readonly Suspect[],
     protects: number,
+    handover?: keyof Habits,
   ): void {
     const holder = findAcquirer(lease);
     if (holder === undefined || keyspace.isFull) return;
@@ -215,7 +220,7 @@ export class Guard {
     if (!admitSuspect(keyspace, lease, this.#suspectCountMax)) return;
     const { value } = lease;
     const owner = mayBeUnique(value) || value.length > limits.uniqueOwnerBytesMax ? '' : value;
-    const suspect = { ...holder, owner, untilMs: rememberedUntilMs(lease), protects };
+    const suspect = { ...holder, owner, untilMs: rememberedUntilMs(lease), protects, handover };
     writeKeyRecord(keyspace, lease, { suspects: [...others, suspect] });
   }
 
@@ -237,11 +242,19 @@ export class Guard {
   }
 }
 
-/** A release of a free key is the one that a suspect still owed. */
+/**
+ * A release of a free key is the one that a suspect still owed. If another client has ended its
+ * lease, such as a worker that was refused the lock, that was therefore no handover.
+ */
 function acquit({ keyspace, db, caller }: KeyContext, key: ByteString): void {
   const { suspects } = readKeyRecord(keyspace, { db, key });
   const at = suspects.findIndex((suspect) => isSameProcess(suspect, senderOf(caller)));
-  if (at >= 0) writeKeyRecord(keyspace, { db, key }, { suspects: suspects.toSpliced(at, 1) });
+  if (at < 0) return;
+  writeKeyRecord(keyspace, { db, key }, { suspects: suspects.toSpliced(at, 1) });
+  const handover = suspects[at]?.handover;
+  if (handover === undefined) return;
+  const habits = withHandovers(readHabits(keyspace, { db, key }), handover, -1);
+  writeHabits(keyspace, { db, key }, habits);
 }
 
 /** A value that was stored without a condition is no lock, and a lock without expiry could stay. */

@@ -1,0 +1,148 @@
+import { describe, expect, test } from 'vitest';
+import { Clinic, type Patient, RANDOM_A, RANDOM_B } from './clinic.ts';
+
+/* Requests that a correct program could have sent, and the further evidence that proves a fault. */
+
+const PICKLED = '\x80\x05\x88.';
+
+describe('a number is no owner', () => {
+  test('so the reset of a throttle is only possibly late', () => {
+    const clinic = new Clinic().handOver('k', ['1', '1']);
+    clinic.billing.say('DEL k');
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
+  });
+
+  test.each(['1', PICKLED])('but a surplus release proves a chain of victims of %j', (value) => {
+    const clinic = new Clinic().handOver('k', [value, value]);
+    const { billing, mailer, cron } = clinic;
+    for (const [late, next] of [
+      [billing, cron],
+      [mailer, billing],
+      [cron, mailer],
+    ] as const) {
+      late.say('DEL k');
+      next.say(`SET k ${value} NX PX 9000`);
+    }
+    billing.say('DEL k');
+    expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+    mailer.say('DEL k');
+    expect(clinic.groups()[0]).toMatchObject({ 'client-name': 'billing', serious: 1 });
+  });
+
+  test("and Laravel's timer belongs to its counter, however often it is reset", () => {
+    const clinic = new Clinic();
+    const { billing, mailer } = clinic;
+    for (const client of [billing, mailer]) {
+      clinic.wait(1_500);
+      for (const line of ['SET k:timer 1700000000 NX PX 1000', 'SET k 0 NX PX 1000', 'INCR k']) {
+        client.say(line);
+      }
+    }
+    for (const client of [billing, mailer]) client.say('DEL k k:timer');
+    expect(clinic.summary()).toEqual([]);
+  });
+});
+
+test.each([
+  [RANDOM_A, 'lock-taken-away billing 1 !'],
+  ['sent', 'lock-taken-away billing 1'],
+])('after three expiries in a row, the DEL of the owner %s is %s', (owner, expected) => {
+  const clinic = new Clinic();
+  for (let round = 0; round < 2; round += 1) {
+    clinic.billing.say(`SET k ${owner}${round} NX PX 1000`);
+    clinic.wait(1_500);
+  }
+  clinic.handOver('k', [owner, RANDOM_B]).billing.say('DEL k');
+  expect(clinic.summary()).toEqual([expected]);
+});
+
+test('a flush is possibly a fault once the holder of a serialized value deletes it', () => {
+  const clinic = new Clinic();
+  clinic.mailer.say(`SET k ${PICKLED} NX PX 9000`);
+  clinic.cron.say('FLUSHDB');
+  expect(clinic.summary()).toEqual([]);
+  clinic.mailer.say('DEL k');
+  expect(clinic.summary()).toEqual(['lock-taken-away cron 1']);
+});
+
+describe('between unnamed connections of one host', () => {
+  function deleteLate(clinic: Clinic, key: string): Patient {
+    const [late, holder] = [clinic.open(), clinic.open()];
+    late.say(`SET ${key} ${RANDOM_A} NX PX 1000`);
+    clinic.wait(1_500);
+    holder.say(`SET ${key} ${RANDOM_B} NX PX 9000`);
+    late.say(`DEL ${key}`);
+    return holder;
+  }
+
+  test('the connection is proof once such keys have had a surplus release', () => {
+    const clinic = new Clinic();
+    deleteLate(clinic, 'job:1').say('DEL job:1');
+    expect(clinic.groups()).toMatchObject([{ count: 1, serious: 1, overlaps: 0 }]);
+    deleteLate(clinic, 'job:2');
+    deleteLate(clinic, 'report');
+    expect(clinic.groups()).toMatchObject([
+      { pattern: 'job:*', count: 2, overlaps: 1 },
+      { pattern: 'report', serious: 0 },
+    ]);
+  });
+
+  test("a blocked release is proven late by the holder's own release", () => {
+    const clinic = new Clinic({ guard: 'k', nodeCount: 3 });
+    const holder = deleteLate(clinic, 'k');
+    const finding = { kind: 'late-holder', count: 1, guarded: 1 };
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0 }]);
+    clinic.cluster.lead(2);
+    expect(holder.say('DEL k')).toBe(1);
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 1, overlaps: 1 }]);
+  });
+
+  test("a pool's surplus release is possibly late, also soon after a failover", () => {
+    const clinic = new Clinic({ nodeCount: 3 });
+    clinic.wait(100).cluster.lead(2);
+    const [one, two] = [clinic.open(), clinic.open()];
+    for (let round = 0; round < 4; round += 1) {
+      clinic.wait(1_500);
+      one.say(`SET k ${RANDOM_A}${round} NX PX 1000`);
+      if (round !== 2) two.say('DEL k');
+    }
+    expect(clinic.summary()).toEqual([]);
+    two.say('DEL k');
+    expect(clinic.summary()).toEqual(['late-holder 1']);
+  });
+});
+
+test.each([
+  ['before', 'late-holder billing 1'],
+  ['after', 'late-holder billing 1 !'],
+])('a surplus release of a lease from %s a failover is %s', (time, expected) => {
+  const clinic = new Clinic({ nodeCount: 3 }).wait(100);
+  if (time === 'after') clinic.cluster.lead(2);
+  clinic.wait(5_000).handOver().mailer.say('DEL k');
+  if (time === 'before') clinic.cluster.lead(2);
+  clinic.billing.say('DEL k');
+  expect(clinic.summary()).toEqual([expected]);
+});
+
+describe('an overwritten random owner', () => {
+  test('is possibly a lock without NX, if its key is guarded', () => {
+    const clinic = new Clinic({ guard: 'k' });
+    for (const key of ['k', 'other']) {
+      clinic.mailer.say(`SET ${key} ${RANDOM_B} PX 9000`);
+      expect(clinic.billing.say(`SET ${key} ${RANDOM_A} PX 9000`)).toBe('OK');
+    }
+    expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', key: 'k', serious: 0 }]);
+  });
+
+  test.each([
+    ['NX PX', 'lock-taken-away billing 1 !'],
+    ['PX', 'lock-taken-away billing 1'],
+  ])('of SET %s is %s after the GET of a holder that compares owners', (options, expected) => {
+    const clinic = new Clinic(options === 'PX' ? { guard: 'k' } : {});
+    const acquire = `SET k ${RANDOM_B} ${options} 9000`;
+    for (const line of [acquire, 'GET k', 'DEL k', acquire]) clinic.mailer.say(line);
+    clinic.billing.say(`SET k ${RANDOM_A} PX 9000`);
+    clinic.mailer.say('GET k');
+    expect(clinic.summary()).toEqual([expected]);
+  });
+});
