@@ -179,9 +179,8 @@ export class Doctor implements LockWatcher, DoctorState {
       if (!isClaimed(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
       if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
       const ended = leaseOf({ ...lease, expiresAtMs: atMs });
-      const isShared = !isExclusive(lease);
-      const rest = { isLock: true, isShared, reported: undefined, isRetried: false };
-      this.#addLapse(ended, { ending: 'flushed', endedBy, ...rest });
+      const rest = { isLock: true, reported: undefined, isRetried: false };
+      this.#addLapse(ended, { ending: 'flushed', endedBy, isShared: !isExclusive(lease), ...rest });
     }
   }
 

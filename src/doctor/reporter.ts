@@ -142,8 +142,11 @@ export class Reporter {
 
   /** The request has filled a cache with NX. */
   fill(lease: Lease): void {
-    const { clients } = withHandovers(this.#request.state.habitsOf(lease.key), 'clients', 2);
-    if (clients < weightMax) this.#note(lease, { handovers: { kind: 'clients', count: 2 } });
+    const { state } = this.#request;
+    const isKnown = withHandovers(state.habitsOf(lease.key), 'clients', 2).clients === weightMax;
+    // A replica that has missed the earlier notes mustn't blame a lapse of this key as a leader.
+    if (isKnown && state.lapses.find(lease.key) === undefined) return;
+    this.#note(lease, { handovers: { kind: 'clients', count: 2 } });
   }
 
   closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
