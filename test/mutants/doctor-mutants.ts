@@ -9,8 +9,7 @@ function mutant(name: string, breaks: string, edit: Edit, nodes = 1): Mutant {
   return { name, breaks, edits: [edit], nodes, catcher: 'careless' };
 }
 
-/** Mutants for the rules of the doctor and of `--guard-locks`. */
-export const doctorMutants: readonly Mutant[] = [
+const guardMutants: readonly Mutant[] = [
   mutant('guard-blocks-extension', 'promise 1: the guard blocks the longer expiry of a suspect', {
     file: guard,
     from: "change === undefined || change === 'extend'",
@@ -92,6 +91,11 @@ export const doctorMutants: readonly Mutant[] = [
     from: "change !== 'replace' || isChecked",
     to: 'true || isChecked',
   }),
+];
+
+/** Mutants for the rules of the doctor and of `--guard-locks`. */
+export const doctorMutants: readonly Mutant[] = [
+  ...guardMutants.map((each): Mutant => ({ ...each, needs: ['guarded-clients'] })),
   mutant('taking-unreported', 'a lock that a late holder takes away is not reported', {
     file: examination,
     from: 'report.taken(suspicion, lease, change);',

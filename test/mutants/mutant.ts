@@ -26,6 +26,8 @@ export const catchers = [
 
 export type Catcher = (typeof catchers)[number];
 
+type ClientKind = 'batch' | 'ephemeral' | 'transaction' | 'guarded';
+
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {
   /**
@@ -47,7 +49,7 @@ export interface Mutant {
   /** For the comparison: runs only the libraries whose name contains this text. */
   readonly client?: string;
   /** Faults and clients that the bug needs. Seeds without them are skipped. */
-  readonly needs?: readonly (FaultKind | `${'batch' | 'ephemeral' | 'transaction'}-clients`)[];
+  readonly needs?: readonly (FaultKind | `${ClientKind}-clients`)[];
   /** The first seed to try. For a rare bug, this is a seed that is known to catch it. */
   readonly seed?: number;
 }

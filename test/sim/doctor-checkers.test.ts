@@ -230,7 +230,7 @@ describe('GuardChecker', () => {
 test('the key patterns of the programs share no habits', () => {
   // The cast is safe: these are the keys of that object.
   const keys = (Object.keys(programs) as ProgramName[]).flatMap((name) =>
-    Array.from({ length: 26 }, (_, at) => keyOfJob(name, at * jobsPerPattern, 0)),
+    Array.from({ length: 26 }, (_, at) => keyOfJob(name, at * jobsPerPattern(name), 0)),
   );
   expect(new Set(keys.map(patternIdOf)).size).toBe(keys.length);
 });

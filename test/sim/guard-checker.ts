@@ -9,7 +9,7 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';
-import { isCarelessKey, isProgramKey, keyOfJob, type ProgramName } from './programs.ts';
+import { isCarelessKey, isCounterKey, isProgramKey, keyOfJob, type ProgramName } from './programs.ts';
 import type { Span } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
@@ -50,6 +50,8 @@ interface Hold extends Sender {
   readonly job: Job;
   lease: Lease;
   isShortened: boolean;
+  /** Whether another job has shortened it, so that its holder is a victim rather than late. */
+  isCut?: boolean;
   /** Whether the log shows that the guard has withheld a change of it. */
   isProtected: boolean;
   /** Whether a reply shows that the guard has blocked its release, or a shorter expiry. */
@@ -222,7 +224,7 @@ export class GuardChecker {
     const { kind, key, message } = finding;
     const describe = (): string => `${message} (entry ${entry.index})`;
     lock.pattern.isMisfit ||= kind === 'guard-does-not-fit';
-    if (kind === 'guard-does-not-fit' && isCarelessKey(key)) {
+    if (kind === 'guard-does-not-fit' && !isCounterKey(key)) {
       check(lock.pattern.handoverCount > 1, 'one handover leaves the guard on', describe);
     }
     if (!isSerious(finding)) return;
@@ -276,6 +278,7 @@ export class GuardChecker {
     if (job !== hold.job) {
       this.#intrusions.set(`${sender.client} ${job.key}`, entry.index);
       if (isEnded) hold.takenBy = sender.client;
+      else hold.isCut ||= isShorter;
       const change = after !== undefined && isEnded ? 'replace' : 'release';
       if (isCarelessKey(job.key) && (isEnded || isShorter)) {
         this.#checkIntrusion({ job, sender, hold, change, entry });
@@ -353,7 +356,7 @@ export class GuardChecker {
       return check(!isOwn, "the guard never refuses the holder's SET XX", describe);
     }
     const lapse = job.hold?.lapse;
-    if (args[0] === 'EVAL' && lapse?.isExpiry && !abortsDryRuns) {
+    if (args[0] === 'EVAL' && lapse?.isExpiry && !job.hold?.isCut && !abortsDryRuns) {
       const isOpen = !this.#hasOtherRelease(job, request, lapse.atMicros);
       if (isOpen) this.#expectFinding('late-holder', job, request, describe);
     }

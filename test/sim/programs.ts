@@ -75,12 +75,15 @@ export type ProgramName = keyof typeof programs;
 
 /** Returns the key of a program's job. New patterns repeat the time in which the server learns. */
 export function keyOfJob(program: ProgramName, jobCount: number, at: 0 | 1): string {
-  const letter = String.fromCharCode(0x61 + (Math.floor(jobCount / jobsPerPattern) % 26));
+  const letter = String.fromCharCode(0x61 + (Math.floor(jobCount / jobsPerPattern(program)) % 26));
   // Each partition learns on its own, so a hash tag keeps a pattern in one.
   return `app-${program}-{${letter}}:${at}`;
 }
 
-export const jobsPerPattern = 150;
+/** The guard can harm a correct program only until it has learned the program's habits. */
+export function jobsPerPattern(program: ProgramName): number {
+  return program === 'careless' ? 150 : 50;
+}
 
 export function isProgramKey(key: string): boolean {
   return key.startsWith('app-');
@@ -88,6 +91,10 @@ export function isProgramKey(key: string): boolean {
 
 export function isCarelessKey(key: string): boolean {
   return key.startsWith('app-careless-');
+}
+
+export function isCounterKey(key: string): boolean {
+  return key.startsWith('app-counter-');
 }
 
 /**
