@@ -243,6 +243,23 @@ describe('promise 2: an expired lease prolongs at most one later lease', () => {
     },
   );
 
+  test('if an operator forces the prolonged lease', () => {
+    const clinic = guarded().handOver();
+    expect(clinic.billing.say('DEL k')).toBe(0);
+    clinic.cron.say('KFORCE k');
+    clinic.billing.say('SET k c NX PX 9000');
+    expect(clinic.mailer.say('DEL k')).toBe(1);
+  });
+
+  test('and none if its holder has shortened it before KFORCE', () => {
+    const clinic = guarded();
+    clinic.billing.say('SET k a NX PX 9000');
+    clinic.billing.say('PEXPIRE k 1000');
+    clinic.cron.say('KFORCE k');
+    clinic.mailer.say('SET k b NX PX 9000');
+    expect(clinic.billing.say('DEL k')).toBe(1);
+  });
+
   test('and none after its late release has found the key free', () => {
     const clinic = guarded();
     clinic.billing.say('SET k a NX PX 1000');

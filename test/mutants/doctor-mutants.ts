@@ -78,8 +78,8 @@ const guardMutants: readonly Mutant[] = [
   }),
   mutant('forced-lease-forgotten', 'a lease that KFORCE ends leaves no suspect', {
     file: guard,
-    from: 'expiresAtMs: keyspace.nowMs }, suspects, 0);',
-    to: 'expiresAtMs: keyspace.nowMs }, suspects, -1);',
+    from: 'return this.leaseExpired(keyspace, { ...lease, expiresAtMs: keyspace.nowMs });',
+    to: 'return;',
   }),
   mutant('guard-keeps-endless-lease', 'the guard protects a lease without an expiry', {
     file: guard,

@@ -133,7 +133,7 @@ export class Guard {
     });
   }
 
-  /** Called on the leader, after it has expired a lease. */
+  /** Called on the leader, after it has expired or forced a lease. */
   leaseExpired(keyspace: Keyspace, lease: Lease): void {
     if (!isClaimed(lease) || !this.#guards(lease.key)) return;
     const { suspects, mark: stored } = readKeyRecord(keyspace, lease);
@@ -173,8 +173,7 @@ export class Guard {
     const after = keyspace.peek(lease.db, lease.key);
     if (after !== undefined) return maybeMark(keyspace, lease, after);
     if (call.command.name === 'kforce') {
-      const { suspects } = readKeyRecord(keyspace, lease);
-      return this.#addSuspect(keyspace, { ...lease, expiresAtMs: keyspace.nowMs }, suspects, 0);
+      return this.leaseExpired(keyspace, { ...lease, expiresAtMs: keyspace.nowMs });
     }
     // Native scripts bypass the commands, so a release that names its owner never counts.
     if (call.command.group === 'lease' || namesOwner(call, lease)) return;
