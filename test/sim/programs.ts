@@ -16,8 +16,6 @@ export interface Run {
   readonly prng: Prng;
   readonly key: string;
   readonly owner: string;
-  /** The number of this worker's jobs in a row that were refused their lock. */
-  readonly refusals: { count: number };
   nowMs(): number;
   /** Declares that the job relies on its lock at this moment. */
   relyOnLock(): void;
@@ -28,8 +26,8 @@ export interface Run {
 const ttlsMs = [200, 1_000, 4_000];
 const lockMs = 3_000;
 const crashOneIn = 8;
-/** After this many refusals in a row, a careless worker forces the lock, which may be endless. */
-const refusalCountMax = 30;
+/** After one in this many refusals, a careless worker forces the lock, which may be endless. */
+const forceOneIn = 20;
 
 /**
  * Programs that are correct on Redis, although their keys expire and other connections change them.
@@ -101,20 +99,18 @@ export function isCounterKey(key: string): boolean {
  * Uses locks as many tutorials do: `SET NX PX`, work that sometimes outlasts the lease, and a plain
  * `DEL`. Only the second key is sometimes acquired without an expiry.
  */
-function* careless({ prng, key, owner, refusals, strikeAfter }: Run): Steps {
+function* careless({ prng, key, owner, strikeAfter }: Run): Steps {
   const ttlMs = prng.pick(ttlsMs);
   const expiry = key.endsWith('1') && prng.oneIn(10) ? [] : ['PX', `${ttlMs}`];
   if ((yield ask('SET', key, owner, 'NX', ...expiry)).kind === 'null') {
-    refusals.count += 1;
-    if (refusals.count % refusalCountMax === 0) yield ask('KFORCE', key);
+    if (prng.oneIn(forceOneIn)) yield ask('KFORCE', key);
     return;
   }
-  refusals.count = 0;
   for (;;) {
     const isSlow = prng.oneIn(4);
     const micros = 1_000 * (isSlow ? prng.between(ttlMs, 3 * ttlMs) : prng.below(ttlMs));
-    // Failovers have to fall between an expiry and a late request.
-    if (isSlow && prng.oneIn(40)) strikeAfter(prng.below(micros));
+    // Failovers have to fall between an expiry and a late request, or delay a punctual one.
+    if (prng.oneIn(40)) strikeAfter(isSlow ? prng.below(micros) : micros);
     yield { kind: 'work', micros };
     if (prng.oneIn(40)) return;
     if (!prng.oneIn(4)) break;

@@ -133,7 +133,7 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
 
 type Worker = Pick<WorkerClientOptions, 'programs' | 'host' | 'runnerHost' | 'poolSize' | 'naming'>;
 
-/** Returns the careless workers, and three that share two of the correct programs. */
+/** Returns the careless workers, and three that share two or all of the correct programs. */
 function workersOf(profile: Profile, prng: Prng): readonly Worker[] {
   const { workerClientCount = 0, hasTwins = false } = profile;
   if (workerClientCount === 0) return [];
@@ -151,6 +151,6 @@ function workersOf(profile: Profile, prng: Prng): readonly Worker[] {
   const names = Object.keys(correctPrograms) as ProgramName[];
   return [
     ...workers(workerClientCount, '203.0.113', ['careless']),
-    ...workers(3, '192.0.2', [prng.pick(names), prng.pick(names)]),
+    ...workers(3, '192.0.2', prng.oneIn(3) ? [prng.pick(names), prng.pick(names)] : names),
   ];
 }

@@ -27,7 +27,6 @@ const retryMicros = 300_000;
 export class WorkerClient {
   readonly #options: WorkerClientOptions;
   readonly #connections: Readonly<Record<'pool' | 'runner', readonly ClientConnection[]>>;
-  readonly #refusals = { count: 0 };
   #epoch = 0;
   #waitsOn: ClientConnection | undefined;
 
@@ -63,7 +62,6 @@ export class WorkerClient {
       prng,
       key: job.key,
       owner: job.owner,
-      refusals: this.#refusals,
       nowMs: () => scheduler.nowMs,
       relyOnLock: () => checker.relies(job),
       strikeAfter: (micros) => scheduler.after(micros, strikeNow),
