@@ -9,7 +9,13 @@ import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';
-import { isCarelessKey, isCounterKey, isProgramKey, keyOfJob, type ProgramName } from './programs.ts';
+import {
+  isCarelessKey,
+  isCounterKey,
+  isProgramKey,
+  keyOfJob,
+  type ProgramName,
+} from './programs.ts';
 import type { Span } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
