@@ -155,6 +155,13 @@ describe('a SET', () => {
     expect(billing.exec('SET k2 c')).toEqual(['OK']);
   });
 
+  test("is refused although another client watches the key, which isn't replicated", () => {
+    const { mailer, billing, cron } = guarded();
+    mailer.say('SET k b NX PX 9000');
+    cron.say('WATCH k');
+    expect(billing.say('SET k c PX 9000')).toEqual(LOCKED);
+  });
+
   test('is no longer refused once two holders have left their leases to expire', () => {
     const clinic = guarded();
     const replies = [1, 2, 3].map((id) => {
@@ -243,6 +250,16 @@ describe('promise 2: an expired lease prolongs at most one later lease', () => {
     },
   );
 
+  test('and none if its holder has shortened it with a well-known script', () => {
+    const script =
+      'if redis.call("get",KEYS[1]) == ARGV[1] then ' +
+      'return redis.call("pexpire",KEYS[1],ARGV[2]) else return 0 end';
+    const clinic = guarded();
+    clinic.billing.say(`SET k ${RANDOM_A} NX PX 3600000`);
+    expect(clinic.billing.eval(script, `k ${RANDOM_A} 1000`)).toBe(1);
+    expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
+  });
+
   test('if an operator forces the prolonged lease', () => {
     const clinic = guarded().handOver();
     expect(clinic.billing.say('DEL k')).toBe(0);
@@ -290,6 +307,15 @@ describe('promise 4: keys that are handed over or counted have no suspects', () 
     expect(isProtected(clinic)).toBe(false);
     expect(clinic.summary()).toEqual(['guard-does-not-fit cron 1']);
     expect(JSON.stringify(clinic.groups())).not.toContain('--guard-locks');
+  });
+
+  test('also if their releases name an owner that all jobs have', () => {
+    const clinic = guarded();
+    for (let id = 1; id <= 5; id += 1) {
+      clinic.mailer.say(`SET k:${id} 1 NX PX 9000`);
+      expect(clinic.cron.say(`DELIFEQ k:${id} 1`)).toBe(1);
+    }
+    expect(isProtected(clinic)).toBe(false);
   });
 
   test('counters', () => {

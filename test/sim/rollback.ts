@@ -88,6 +88,7 @@ export class RollbackChecker {
 
   /** Called when a process has ended on its own. */
   ended(reason: string): void {
+    check(!reason.startsWith('NOT_ACCEPTED'), 'no node is refused', () => reason);
     const isReported = reason.includes('was rolled back');
     check(!isReported || this.isActive, 'only a node that was rolled back says so', () => reason);
     if (!isReported) return;

@@ -52,10 +52,6 @@ export function isGuardRecord({ key }: Lease): boolean {
   return key.startsWith('guard ');
 }
 
-export function hasKeyRecord(keyspace: Keyspace, { db, key }: Subject): boolean {
-  return find(keyspace, db, keyPrefix + key) !== undefined;
-}
-
 export function readKeyRecord(keyspace: Keyspace, { db, key }: Subject): KeyRecord {
   const stored = find(keyspace, db, keyPrefix + key);
   if (stored === undefined) return NO_RECORD;

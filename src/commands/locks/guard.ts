@@ -29,7 +29,6 @@ import { type Command, type KeyCommand, keysOf } from '../command.ts';
 import type { KeyContext, ServerPort } from '../context.ts';
 import {
   admitSuspect,
-  hasKeyRecord,
   type KeyRecord,
   type Mark,
   readHabits,
@@ -124,13 +123,9 @@ export class Guard {
     return reply;
   }
 
-  /** Returns whether a script has to ask the guard although it compares the owner. */
-  mayBlockOwner({ keyspace, db }: KeyContext, keys: readonly ByteString[]): boolean {
-    if (this.server.guardedLocks === undefined) return false;
-    return keys.some((key) => {
-      if (!hasKeyRecord(keyspace, { db, key })) return false;
-      return !mayBeUnique(keyspace.findStored(db, key)?.value ?? '');
-    });
+  /** Returns whether the guard has to see the commands of a script with these keys. */
+  guardsAny(keys: readonly ByteString[], meter: Meter): boolean {
+    return this.server.guardedLocks !== undefined && keys.some((key) => this.#guards(key, meter));
   }
 
   /** Called on the leader, after it has expired or forced a lease. */
@@ -175,8 +170,9 @@ export class Guard {
     if (call.command.name === 'kforce') {
       return this.leaseExpired(keyspace, { ...lease, expiresAtMs: keyspace.nowMs });
     }
-    // Native scripts bypass the commands, so a release that names its owner never counts.
-    if (call.command.group === 'lease' || namesOwner(call, lease)) return;
+    // Only the releases that the guard could block count.
+    if (call.command.group === 'lease') return;
+    if (namesOwner(call, lease) && mayBeUnique(lease.value)) return;
     const sender = senderOf(caller);
     const handover = findHandover(findAcquirer(lease), sender);
     if (handover !== undefined && this.#passesBlame(keyspace, lease, sender)) return;
@@ -290,8 +286,7 @@ function findBlock(call: Call, lease: Lease): Block | undefined {
     const spent = suspects.map((each) => (each === suspect ? { ...each, protects: token } : each));
     return { lease, change, record: { suspects: spent, mark: { ...mark, release: 'blocked' } } };
   }
-  const isChecked =
-    isNamed || context.within === 'script' || keyspace.isWatched(lease.db, lease.key);
+  const isChecked = isNamed || context.within === 'script' || context.within === 'transaction';
   if (change !== 'replace' || isChecked || hasOption(call, /^ifdeq$/i)) return undefined;
   if (isOwnClient && (hasOwnName(sender) || hasOption(call, /^xx$/i))) return undefined;
   return { lease, change, record: { suspects, mark: { ...mark, handover } } };

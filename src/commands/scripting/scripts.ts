@@ -248,7 +248,7 @@ function counterOf({ server: { observer, timeLimit } }: KeyContext): CallCounter
 function mustInterpret(context: KeyContext, { readOnly, keys }: ScriptCall): boolean {
   if (readOnly || context.within === 'dry-run') return true;
   if (context.server.observer.monitors.isActive || !allowsKnownScripts(context)) return true;
-  return context.guard?.mayBlockOwner(context, keys) === true;
+  return context.guard?.guardsAny(keys, context.meter) === true;
 }
 
 /** Whether the user may run all commands that the well-known scripts call. */
