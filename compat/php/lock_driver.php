@@ -131,12 +131,16 @@ final class SymfonySession implements Session
         return [$key, (new LockFactory($store))->createLockFromKey($key, $ttl, autoRelease: false)];
     }
 
-    /** KGET doesn't know the owners in a sorted set, so a script checks them. */
+    /**
+     * KGET doesn't know the owners in a sorted set, so a script checks them. It gets a hash of the
+     * owner: a node without a vote would answer for the owner as a server that lacks the lock.
+     */
     private function findToken(Key $key): ?int
     {
-        $script = "return redis.call('ZSCORE', KEYS[1], ARGV[1])
-            and redis.call('KGET', KEYS[1])[4]";
-        $args = [(string) $key, $key->getState(SymfonyStore::class)];
+        $script = "for _, member in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do
+            if redis.sha1hex(member) == ARGV[1] then return redis.call('KGET', KEYS[1])[4] end
+        end";
+        $args = [(string) $key, sha1($key->getState(SymfonyStore::class))];
         $redis = $this->connections[0];
 
         return $redis instanceof Predis\Client
