@@ -31,6 +31,7 @@ jobs:
           - fuzz
           - chaos
           - porcupine
+          - operator
           - compat
           - newest-node
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
