@@ -286,6 +286,7 @@ describe('FindingChecker', () => {
 
   test.each([
     [{ kind: 'lock-taken-away', key: 'lock:0' }, 'a taken lock was taken'],
+    [{ kind: 'lock-taken-away', key: 'scratch:0' }, 'a taken lock was taken'],
     [{ kind: 'close-call' }, 'a close call was close'],
     [{ kind: 'no-expiry' }, 'a lock without an expiry has none'],
     [{ kind: 'redlock-without-quorum' }, 'Redlock lists that get votes cause no finding'],

@@ -1,5 +1,7 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { assertNever } from '../../src/base/errors.ts';
+import { mayBeUnique } from '../../src/commands/locks/levels.ts';
+import { findAcquirer } from '../../src/doctor/client.ts';
 import type { Finding } from '../../src/doctor/finding.ts';
 import type { LapseUpdate } from '../../src/doctor/note.ts';
 import { grantedAtMs } from '../../src/keyspace/grant.ts';
@@ -91,7 +93,7 @@ export class FindingChecker {
       case 'late-holder':
         return this.#checkLateHolder(finding, lapse, place, describe);
       case 'lock-taken-away':
-        return check(wasTaken(finding, recent), 'a taken lock was taken', describe);
+        return check(wasTaken(finding, all), 'a taken lock was taken', describe);
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
       case 'no-expiry': {
@@ -109,8 +111,10 @@ export class FindingChecker {
         const hasVotes = redlockKeys.some((key) => key === finding.key);
         return check(isHeld && hasVotes, 'an outvoted lease has votes, and stays', describe);
       }
-      case 'guard-does-not-fit':
-        return check(isProgramKey(finding.key), 'the guard fits locks with owners', describe);
+      case 'guard-does-not-fit': {
+        const isTrue = isProgramKey(finding.key) || recent.some((it) => isHandover(finding, it));
+        return check(isTrue, 'the guard fits locks with owners', describe);
+      }
       default:
         return assertNever(finding.kind);
     }
@@ -200,11 +204,20 @@ export class FindingChecker {
   }
 }
 
-function wasTaken({ key }: Finding, recent: readonly Version[]): boolean {
+/** The holder may notice its loss many entries later. */
+function wasTaken({ key }: Finding, versions: readonly Version[]): boolean {
   // `GuardChecker` knows the job of each lease and request of a worker.
   if (isProgramKey(key)) return true;
   // `FlushClient` deletes the keys of others. All remaining clients name their owner.
-  return key.startsWith('scratch:') && recent.length > 1 && recent.some(({ lease }) => lease);
+  const endsEarly = ({ lease, isExpiry }: Version, at: number): boolean =>
+    lease === undefined && !isExpiry && versions[at - 1]?.lease !== undefined;
+  return key.startsWith('scratch:') && versions.some(endsEarly);
+}
+
+/** A client may reconnect from another host, and a short owner doesn't show who it is. */
+function isHandover({ client }: Finding, { lease }: Version): boolean {
+  if (lease === undefined || mayBeUnique(lease.value)) return false;
+  return findAcquirer(lease)?.host !== client.host;
 }
 
 /** Returns whether the entry changes a lease that had less than a tenth of its time left. */
