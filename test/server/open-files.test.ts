@@ -175,9 +175,12 @@ describe.runIf(process.platform === 'linux')('a server with 256 descriptors', ()
   });
 
   test('does not start with much fewer', async () => {
-    const few = ['sh', '-c', 'ulimit -n 110 && exec "$@"', 'sh'];
-    await expect(startServer({ wrapper: few, args: ['--http-port', '-1'] })).rejects.toThrow(
-      /the limit of open files is 110, which leaves no room for clients; raise it to at least/,
+    // Each address adds to the reserve, so the limit can be high enough to load the modules.
+    const hosts = Array.from({ length: 16 }, (_, at) => `127.0.0.${at + 1}`).join();
+    const few = ['sh', '-c', 'ulimit -n 170 && exec "$@"', 'sh'];
+    const args = ['--http-port', '-1', '--host', hosts];
+    await expect(startServer({ wrapper: few, args })).rejects.toThrow(
+      /the limit of open files is 170, which leaves no room for clients; raise it to at least/,
     );
   });
 

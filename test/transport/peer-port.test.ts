@@ -87,7 +87,7 @@ describe('a peer port', () => {
     const peer = await openNode(1);
     peer.dial(node);
     await peer.untilText('refused', '2 NOT_READY');
-    expect(node.texts('log').some((text) => text.startsWith('info refused a peer'))).toBe(true);
+    expect(node.texts('log').some((text) => text.startsWith('debug refused a peer'))).toBe(true);
     expect(warnings(node)).toEqual([]);
   });
 
