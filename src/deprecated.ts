@@ -108,8 +108,10 @@ interface LeaseGrant {
   readonly sentAtMs: number;
 }
 
-/** A holder trusts only this share of the time to live, because clocks run at different rates. */
-const trustedShare = 0.9;
+/**
+ * A holder trusts only this fraction of the time to live, because clocks run at different rates.
+ */
+const trustedFraction = 0.9;
 
 /** A Node.js timer with a longer delay fires immediately. */
 const timerMsMax = 2 ** 31 - 1;
@@ -137,7 +139,7 @@ export class Lease {
     this.owner = grant.owner;
     this.token = grant.token;
     this.#ttlMs = grant.ttlMs;
-    this.#trustedUntilMs = grant.sentAtMs + grant.ttlMs * trustedShare;
+    this.#trustedUntilMs = grant.sentAtMs + grant.ttlMs * trustedFraction;
   }
 
   /** How much longer the holder may rely on the lease; 0 once it may not. */
@@ -163,7 +165,7 @@ export class Lease {
       return false;
     }
     this.#ttlMs = ttlMs;
-    this.#trustedUntilMs = sentAtMs + ttlMs * trustedShare;
+    this.#trustedUntilMs = sentAtMs + ttlMs * trustedFraction;
     return true;
   }
 

@@ -146,7 +146,7 @@ export const limits = {
   /** Maximum number of HTTP clients that receive lock events. */
   httpEventStreamCountMax: 64,
   /** Such a client is disconnected if its connection has accepted no data for this long. */
-  httpEventStallMs: 30_000,
+  httpEventTimeoutMs: 30_000,
   /** Number of locks whose latest events are remembered for each of these clients. */
   httpEventLockCountMax: 1_000,
   /** Number of changed locks that an HTTP client is told about in each `httpEventPauseMs`. */
@@ -250,7 +250,7 @@ export const limits = {
    * among the data partitions.
    */
   checkpointLogBytes: 32 * 1024 * 1024,
-  /** Lower limit for a partition's share of `checkpointLogBytes`. */
+  /** Lower limit for a partition's part of `checkpointLogBytes`. */
   checkpointLogBytesMin: 1024 * 1024,
   /** Number of changed rows after which a checkpoint is written, however short the log is. */
   checkpointRowCount: 400_000,
@@ -380,9 +380,9 @@ export const limits = {
    * Time for which such a node leaves a handshake of node-redis unanswered. The library reloads its
    * slot map once it has failed to reconnect for 5 s.
    */
-  stallMs: 5_500,
-  /** Maximum number of clients, by host and library, whose handshakes it stalls. */
-  stalledClientCountMax: 10_000,
+  muteMs: 5_500,
+  /** Maximum number of clients, by host and library, whose handshakes it mutes. */
+  mutedClientCountMax: 10_000,
   /** Maximum number of master names that a node remembers from the requests of Sentinel clients. */
   masterNameCountMax: 64,
   /** Maximum length of such a name. */

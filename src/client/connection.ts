@@ -220,7 +220,7 @@ export class Connection {
   get isStuck(): boolean {
     const { status } = this.#redis;
     if (this.#pendingCount === 0 || status === 'connect') return false;
-    if (status === 'connecting') return this.#connector.isStalled(silentMsMin);
+    if (status === 'connecting') return this.#connector.isOverdue(silentMsMin);
     return performance.now() - this.#silentSinceMs > this.#silentMsMax;
   }
 

@@ -58,7 +58,7 @@ export class Connector extends AbstractConnector {
   }
 
   /** Whether another attempt may be faster. It would wait for the same lookup, though. */
-  isStalled(limitMs: number): boolean {
+  isOverdue(limitMs: number): boolean {
     if (this.#inquiry !== undefined) return this.#inquiry.isStuck;
     return this.#stepStartMs !== undefined && performance.now() - this.#stepStartMs > limitMs;
   }

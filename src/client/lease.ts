@@ -51,8 +51,10 @@ export function publish(kind: keyof typeof channels, event: LockEvent): void {
   channels[kind].publish(event);
 }
 
-/** The holder trusts a lease only for this share of its time to live, to allow for clock drift. */
-const trustedShare = 0.9;
+/**
+ * The holder trusts a lease only for this fraction of its time to live, to allow for clock drift.
+ */
+const trustedFraction = 0.9;
 
 /** The minimum time to wait for the first reply when acquiring a lock. */
 const firstReplyMsMin = 1_000;
@@ -86,7 +88,7 @@ export class Lease {
 
   /** Returns how much longer a grant can be trusted; 0 if no longer. */
   trustedMs({ sentAtMs }: Confirmation): number {
-    return Math.max(0, sentAtMs + this.options.ttlMs * trustedShare - performance.now());
+    return Math.max(0, sentAtMs + this.options.ttlMs * trustedFraction - performance.now());
   }
 
   /**

@@ -2,8 +2,8 @@ import { LockLostError, type LossReason } from './errors.ts';
 import { type Confirmation, type Lease, type LockEvent, publish } from './lease.ts';
 import { randomPauseMs, timerMsMax } from './nodes.ts';
 
-/** A lease is extended after this share of its time to live. */
-const extensionShare = 1 / 3;
+/** A lease is extended after this fraction of its time to live. */
+const extensionFraction = 1 / 3;
 
 export interface LockOptions {
   readonly lease: Lease;
@@ -104,7 +104,7 @@ export class Lock implements AsyncDisposable {
 
   #scheduleExtension(): void {
     const { ttlMs } = this.#lease.options;
-    const dueMs = this.#grant.sentAtMs + ttlMs * extensionShare - performance.now();
+    const dueMs = this.#grant.sentAtMs + ttlMs * extensionFraction - performance.now();
     this.#extendAfter(Math.min(dueMs, this.trustedMs));
   }
 

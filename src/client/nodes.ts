@@ -55,9 +55,9 @@ export interface Node {
 
 /**
  * How promising a node is, best first. An `announced` address has never replied, and behind NAT it
- * never will. A `doubtful` one was configured or has replied, but not since its last failure.
+ * never will. An `unconfirmed` one was configured or has replied, but not since its last failure.
  */
-const standings = ['working', 'doubtful', 'announced'] as const;
+const standings = ['working', 'unconfirmed', 'announced'] as const;
 
 interface SlotRange {
   readonly first: number;
@@ -293,7 +293,7 @@ export class Nodes {
   #avoid(node: Node): void {
     const nowMs = performance.now();
     node.avoidUntilMs = nowMs + avoidMs;
-    if (node.standing === 'working') node.standing = 'doubtful';
+    if (node.standing === 'working') node.standing = 'unconfirmed';
     this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + refreshMs.afterFailure);
   }
 
@@ -352,7 +352,7 @@ export class Nodes {
 
   #nodeAt(address: string): Node {
     const known = this.#nodes.get(address);
-    const standing = this.#configured.includes(address) ? 'doubtful' : 'announced';
+    const standing = this.#configured.includes(address) ? 'unconfirmed' : 'announced';
     const node = known ?? {
       address,
       connection: undefined,

@@ -6,15 +6,15 @@ import {
   type Refusal,
   refusalCodes,
 } from '../transport/handshake.ts';
-import { findClaim, type GrantedClaim, type Member, usedIncarnation } from './member-record.ts';
+import { type Assignment, findClaim, type Member, usedIncarnation } from './member-record.ts';
 
 /** The state that a node checks a peer's hello against. */
 export interface AdmissionContext {
   readonly self: PeerHello;
   /** The recorded members; empty until the first leader of partition 0 has written them. */
   readonly members: readonly Member[];
-  /** The last incarnation granted to the peer. */
-  readonly grant: GrantedClaim | undefined;
+  /** The last incarnation assigned to the peer. */
+  readonly assignment: Assignment | undefined;
   /**
    * Whether any partition's configuration contains this replica of the peer. The member record may
    * be out of date.
@@ -38,8 +38,8 @@ export const refusalCode = {
   removed: 'REMOVED',
   /** This node doesn't know the members yet. */
   notReady: 'NOT_READY',
-  /** The leader of partition 0 has to grant the incarnation first. */
-  notGranted: 'NOT_GRANTED',
+  /** The leader of partition 0 has to assign the incarnation first. */
+  notAssigned: 'NOT_GRANTED',
 } as const;
 
 /**
@@ -50,7 +50,7 @@ export const refusalCode = {
  */
 export function refusalOf(
   hello: PeerHello,
-  { self, members, grant, takesPart }: AdmissionContext,
+  { self, members, assignment, takesPart }: AdmissionContext,
 ): Refusal | undefined {
   const { nodeId, incarnation, waiting } = hello;
   if (nodeId === self.nodeId) return sameNodeRefusal(nodeId);
@@ -62,7 +62,9 @@ export function refusalOf(
   }
   const member = members.find((each) => each.nodeId === nodeId);
   if (waiting !== undefined && !isFounder) {
-    return members.length === 0 ? notReady(self) : refusalOfClaim(hello, { self, member, grant });
+    return members.length === 0
+      ? notReady(self)
+      : refusalOfClaim(hello, { self, member, assignment });
   }
   if (member === undefined) return undefined;
   if (incarnation < member.incarnation) {
@@ -81,28 +83,32 @@ export function sameNodeRefusal(nodeId: number): Refusal {
   return { code: refusalCode.sameNode, text };
 }
 
-/** Accepts a node without data only if its incarnation was granted to its claim. */
+/** Accepts a node without data only if its incarnation was assigned to its claim. */
 function refusalOfClaim(
   hello: PeerHello,
   {
     self,
     member,
-    grant,
-  }: { readonly member: Member | undefined } & Pick<AdmissionContext, 'self' | 'grant'>,
+    assignment,
+  }: { readonly member: Member | undefined } & Pick<AdmissionContext, 'self' | 'assignment'>,
 ): Refusal | undefined {
   const { nodeId, incarnation } = hello;
   const claim = findClaim(hello);
-  if (claim !== undefined && grant?.incarnation === incarnation && grant.claim === claim) {
+  if (
+    claim !== undefined &&
+    assignment?.incarnation === incarnation &&
+    assignment.claim === claim
+  ) {
     return undefined;
   }
-  const used = usedIncarnation(member, grant);
+  const used = usedIncarnation(member, assignment);
   if (incarnation <= used) {
     const text = `incarnation ${used} of node ${nodeId} is already in use by a replica with data`;
     return { code: refusalCode.usedIncarnation, text, usedIncarnation: used, isTemporary: true };
   }
   const what = `incarnation ${incarnation} of node ${nodeId}`;
   const text = `node ${self.nodeId} has asked the leader to grant ${what}`;
-  return { code: refusalCode.notGranted, text, isTemporary: true };
+  return { code: refusalCode.notAssigned, text, isTemporary: true };
 }
 
 function notReady({ nodeId }: PeerHello): Refusal {

@@ -110,7 +110,7 @@ export type Entry =
   | { readonly kind: 'founder'; readonly founding: Founding }
   | {
       readonly kind: 'joined';
-      /** The incarnation granted to this node. */
+      /** The incarnation assigned to this node. */
       readonly incarnation: number;
       /** The hello of the member that admitted the node. */
       readonly member: PeerHello;
@@ -430,7 +430,7 @@ export class Bootstrap implements WaitingNode {
 /** Refusals that come only from members of a cluster that this node may join. */
 const joinCodes = new Set<string>([
   refusalCode.notReady,
-  refusalCode.notGranted,
+  refusalCode.notAssigned,
   refusalCode.usedIncarnation,
 ]);
 

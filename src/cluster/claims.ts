@@ -3,7 +3,7 @@ import type { Partition } from '../partition/partition.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import { refusalCode } from './admission.ts';
 import type { ControlMessage } from './control-message.ts';
-import { type Claim, findClaim, grantClaim, membersOf } from './member-record.ts';
+import { assignIncarnation, type Claim, findClaim, membersOf } from './member-record.ts';
 
 interface ClaimsOptions {
   readonly meta: Partition;
@@ -26,10 +26,10 @@ export class Claims {
     this.#options = options;
   }
 
-  /** Queues the claim of a node that was refused because its incarnation isn't granted yet. */
+  /** Queues the claim of a node that was refused because its incarnation isn't assigned yet. */
   enqueue(hello: PeerHello, refusal: Refusal): void {
     const claim = findClaim(hello);
-    if (claim === undefined || refusal.code !== refusalCode.notGranted) return;
+    if (claim === undefined || refusal.code !== refusalCode.notAssigned) return;
     const { nodeId, incarnation } = hello;
     if (!this.#waiting.has(nodeId) && this.#waiting.size >= limits.peerCountMax) return;
     this.#waiting.set(nodeId, { nodeId, incarnation, claim });
@@ -38,18 +38,21 @@ export class Claims {
   /** Called every tick, during a turn. */
   tick(): void {
     for (const claim of this.#waiting.values()) {
-      if (this.#options.meta.ready) this.grant(claim);
+      if (this.#options.meta.ready) this.assign(claim);
       else this.#options.pass({ kind: 'claim', ...claim });
     }
     this.#waiting.clear();
   }
 
-  /** Grants a claim once the founders are recorded, unless a node with this id is still alive. */
-  grant(claim: Claim): void {
+  /**
+   * Assigns the claimed incarnation once the founders are recorded, unless a node with this id is
+   * still alive.
+   */
+  assign(claim: Claim): void {
     const { meta, isAlive, onProgress } = this.#options;
     if (!meta.ready || membersOf(meta.keyspace.committed).length === 0) return;
     if (isAlive(claim.nodeId)) return;
-    grantClaim(meta.keyspace, claim);
+    assignIncarnation(meta.keyspace, claim);
     onProgress();
   }
 }

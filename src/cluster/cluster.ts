@@ -24,7 +24,7 @@ import {
 } from './leadership.ts';
 import { MemberMemories, type MemberMemory } from './member-memory.ts';
 import {
-  findGrant,
+  findAssignment,
   findMember,
   findProtocolVersion,
   isLastVoter,
@@ -189,7 +189,7 @@ export class Cluster {
     const refusal = refusalOf(hello, {
       self,
       members: this.members,
-      grant: meta && findGrant(meta.keyspace.committed, hello.nodeId),
+      assignment: meta && findAssignment(meta.keyspace.committed, hello.nodeId),
       takesPart: isInAnyConfiguration(
         partitions,
         (id) => id === replicaOf(hello.nodeId, hello.incarnation),
@@ -275,7 +275,7 @@ export class Cluster {
       case 'member':
         return this.setMember(message);
       case 'claim':
-        return this.#claims?.grant(message);
+        return this.#claims?.assign(message);
       case 'maxmemory':
         return this.#memories?.record(message);
       case 'settings':

@@ -18,7 +18,7 @@ export type ControlMessage =
       /** Empty to keep the recorded address. */
       readonly address: string;
     }
-  /** To the leader of partition 0: grant an incarnation to a node without data. */
+  /** To the leader of partition 0: assign an incarnation to a node without data. */
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)

@@ -121,9 +121,9 @@ export function isLastVoter(
  *
  * The node generates a random claim for this attempt and sends it to its peers with the incarnation
  * it asks for. A peer's own record may be out of date, so it forwards the claim to the leader of
- * partition 0, which grants each incarnation at most once through a log entry. A peer accepts the
- * node once that entry is committed and contains this claim. Even a stale grant is unique for its
- * incarnation, so a partitioned peer can delay a node but never admit two with the same
+ * partition 0, which assigns each incarnation at most once through a log entry. A peer accepts the
+ * node once that entry is committed and contains this claim. Even a stale assignment is unique for
+ * its incarnation, so a partitioned peer can delay a node but never admit two with the same
  * incarnation.
  */
 export interface Claim {
@@ -135,8 +135,8 @@ export interface Claim {
 /** The incarnation of every founder of a cluster. */
 export const firstIncarnation = 1;
 
-/** The last incarnation granted to a node. `claim` is empty for a founder. */
-export type GrantedClaim = Pick<Claim, 'incarnation' | 'claim'>;
+/** The last incarnation assigned to a node. `claim` is empty for a founder. */
+export type Assignment = Pick<Claim, 'incarnation' | 'claim'>;
 
 const claimPattern = /^[0-9a-f]{32}$/;
 
@@ -156,45 +156,46 @@ export function findClaim({ waiting }: PeerHello): string | undefined {
 const keyPrefix = 'grant:';
 
 /**
- * Limits grants to node ids that never became members, because anyone with the secret could request
- * many.
+ * Limits assignments to node ids that never became members, because anyone with the secret could
+ * request many.
  */
-export const grantCountMax = 16 * limits.peerCountMax;
+export const assignmentCountMax = 16 * limits.peerCountMax;
 
 /**
- * Returns a node's last grant: the committed one from a `CommittedState`, or one that may still be
- * uncommitted from a `Keyspace`.
+ * Returns a node's last assignment: the committed one from a `CommittedState`, or one that may
+ * still be uncommitted from a `Keyspace`.
  */
-export function findGrant(
+export function findAssignment(
   state: Pick<CommittedState | Keyspace, 'find'>,
   nodeId: number,
-): GrantedClaim | undefined {
+): Assignment | undefined {
   const value = state.find(memberDb, `${keyPrefix}${nodeId}`)?.value;
   if (value === undefined) return undefined;
   const [incarnation, claim = ''] = value.split(' ');
   return { incarnation: Number(incarnation), claim };
 }
 
-/** Returns the highest incarnation that is recorded or granted for a node; 0 if there is none. */
+/** Returns the highest incarnation that is recorded or assigned for a node; 0 if there is none. */
 export function usedIncarnation(
   member: { readonly incarnation: number } | undefined,
-  grant: GrantedClaim | undefined,
+  assignment: Assignment | undefined,
 ): number {
-  return Math.max(member?.incarnation ?? 0, grant?.incarnation ?? 0);
+  return Math.max(member?.incarnation ?? 0, assignment?.incarnation ?? 0);
 }
 
-/** Grants an incarnation unless it is already in use. Only for the leader of partition 0. */
-export function grantClaim(keyspace: Keyspace, { nodeId, incarnation, claim }: Claim): void {
+/** Assigns an incarnation unless it is already in use. Only for the leader of partition 0. */
+export function assignIncarnation(keyspace: Keyspace, { nodeId, incarnation, claim }: Claim): void {
   const member = findMember(keyspace, nodeId);
-  const grant = findGrant(keyspace, nodeId);
-  if (incarnation <= usedIncarnation(member, grant) || incarnation > limits.incarnationMax) return;
-  const isNew = member === undefined && grant === undefined;
-  if (isNew && grantCount(keyspace.committed) >= grantCountMax) return;
-  putGrant(keyspace, { nodeId, incarnation, claim });
+  const assignment = findAssignment(keyspace, nodeId);
+  if (incarnation <= usedIncarnation(member, assignment) || incarnation > limits.incarnationMax)
+    return;
+  const isNew = member === undefined && assignment === undefined;
+  if (isNew && assignmentCount(keyspace.committed) >= assignmentCountMax) return;
+  putAssignment(keyspace, { nodeId, incarnation, claim });
 }
 
 /**
- * Writes the first member record of a cluster. It grants the first incarnation to every founder,
+ * Writes the first member record of a cluster. It assigns the first incarnation to every founder,
  * connected or not, because the partitions' configurations already contain it. So a node with an
  * empty folder can't claim it afterwards.
  */
@@ -202,15 +203,15 @@ export function recordFounders(keyspace: Keyspace, founders: readonly PeerAddres
   for (const { nodeId, address } of founders) {
     if (findMember(keyspace, nodeId) !== undefined) continue;
     recordMember(keyspace, { nodeId, role: 'voter', incarnation: 0, address });
-    putGrant(keyspace, { nodeId, incarnation: firstIncarnation, claim: '' });
+    putAssignment(keyspace, { nodeId, incarnation: firstIncarnation, claim: '' });
   }
 }
 
-function putGrant(keyspace: Keyspace, { nodeId, incarnation, claim }: Claim): void {
+function putAssignment(keyspace: Keyspace, { nodeId, incarnation, claim }: Claim): void {
   keyspace.put(memberDb, `${keyPrefix}${nodeId}`, `${incarnation} ${claim}`, NEVER);
 }
 
-function grantCount(committed: CommittedState): number {
+function assignmentCount(committed: CommittedState): number {
   let count = 0;
   for (const { key } of committed.list(memberDb)) if (key.startsWith(keyPrefix)) count += 1;
   return count;

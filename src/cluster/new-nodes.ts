@@ -68,7 +68,7 @@ const memberCodes = new Set<string>([
   refusalCodes.nodeIdInUse,
   refusalCode.otherCluster,
   refusalCode.usedIncarnation,
-  refusalCode.notGranted,
+  refusalCode.notAssigned,
   refusalCode.notReady,
 ]);
 

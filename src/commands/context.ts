@@ -232,7 +232,7 @@ export interface CommandObserver {
    * unknown command.
    */
   commandRefused(command: Command | undefined, refusal: ErrorReply): void;
-  /** Called for each finding, and for each change that the guard withholds. */
+  /** Called for each finding, and for each change that the guard blocks. */
   doctorEvent(event: DoctorEvent): void;
   /**
    * Called, in addition to `commandRefused`, for a Redis command that Fencepost lacks.

@@ -75,7 +75,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #state: 'open' | 'closing' | 'ended' | 'closed' = 'open';
   /** While it is closing: the wall-clock time at which that began, or of the last write. */
   #progressMs = 0;
-  #isStalled = false;
+  #isMuted = false;
   /** Whether `flush` will be called at the end of this turn. */
   #isFlushQueued = false;
   /** Whether `work` has stopped because of `#mustPause`. */
@@ -189,12 +189,12 @@ export class Connection implements ConnectionPort, Client, Backlog {
   }
 
   /**
-   * Runs requests until none is left, the turn is over, or this connection has used up its share.
+   * Runs requests until none is left, the turn is over, or this connection has used up its quota.
    */
   work(): void {
     const { dispatcher, turn, unauthenticated } = this.#services;
     turn.readClock();
-    let left = this.session.authenticated ? turn.share : unauthenticated.share;
+    let left = this.session.authenticated ? turn.quota : unauthenticated.quota;
     // In the queue of slow work, it runs only the command for which it is there.
     if (turn.isRunningSlow) left = 1;
     for (; this.#state === 'open'; left -= 1) {
@@ -332,17 +332,17 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.#suspend(loginDelayMs(count));
   }
 
-  stall(): void {
-    this.#isStalled = true;
+  mute(): void {
+    this.#isMuted = true;
   }
 
-  get isStalled(): boolean {
-    return this.#isStalled;
+  get isMuted(): boolean {
+    return this.#isMuted;
   }
 
-  endStall(): void {
-    if (!this.#isStalled) return;
-    this.#isStalled = false;
+  unmute(): void {
+    if (!this.#isMuted) return;
+    this.#isMuted = false;
     this.#queueFlush();
     this.#queueWork();
   }
@@ -469,7 +469,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
 
   /** Whether the connection runs no requests and writes nothing. */
   #isSuspended(): boolean {
-    return this.#cancelLoginDelay !== undefined || this.#isStalled;
+    return this.#cancelLoginDelay !== undefined || this.#isMuted;
   }
 
   /** Queues this connection, so that `work` is called when its turn comes. */

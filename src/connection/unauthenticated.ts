@@ -4,19 +4,19 @@ import type { Session } from '../commands/connection/session.ts';
 
 /**
  * All unauthenticated sessions of this node. Anyone who can reach the port can open them, so
- * together they get only as much as one client: a small share of each turn
- * (`Turn.unauthenticated`), and one share of memory for their requests.
+ * together they get only as much as one client: a small part of each turn
+ * (`Turn.unauthenticated`), and one budget of memory for their requests.
  */
 export class UnauthenticatedSessions {
   /** Requests that a session may run before the next session's turn: enough to authenticate. */
-  readonly share = 16;
-  /** How often each session has exceeded its share. The oldest connection comes first. */
+  readonly quota = 16;
+  /** How often each session has exceeded its quota. The oldest connection comes first. */
   readonly #excessCounts = new Map<Session, number>();
 
   /** The query buffer limit of each session. */
   get queryBytesMax(): number {
-    const share = limits.unauthenticatedTotalBytesMax / this.#excessCounts.size;
-    return Math.min(limits.unauthenticatedQueryBytesMax, share);
+    const bytesEach = limits.unauthenticatedTotalBytesMax / this.#excessCounts.size;
+    return Math.min(limits.unauthenticatedQueryBytesMax, bytesEach);
   }
 
   add(session: Session): void {
@@ -44,7 +44,7 @@ export class UnauthenticatedSessions {
   }
 
   /**
-   * Notes that a session has requests left after its share, and closes it if it floods the server.
+   * Notes that a session has requests left after its quota, and closes it if it floods the server.
    * Redis closes such a connection after about 500 requests.
    */
   countExcess(session: Session): void {

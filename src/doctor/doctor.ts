@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
-import { isClaimed, packedGrantOf } from '../keyspace/grant.ts';
+import { isAcquired, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import {
   type Holder,
@@ -66,10 +66,10 @@ export class Doctor implements LockWatcher, DoctorState {
 
   /** @param partitionCount the partitions of a node share the limits */
   constructor(partitionCount = 1) {
-    const shareOf = (limit: number): number => limit / Math.min(partitionCount, 32);
-    this.lapses = new Lapses(shareOf(limits.lapseBytesMax));
-    this.recent = new RecentRequests(shareOf(limits.recalledRequestCountMax));
-    this.groups = new Groups(Math.max(32, shareOf(limits.findingGroupCountMax)));
+    const partOf = (limit: number): number => limit / Math.min(partitionCount, 32);
+    this.lapses = new Lapses(partOf(limits.lapseBytesMax));
+    this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
+    this.groups = new Groups(Math.max(32, partOf(limits.findingGroupCountMax)));
   }
 
   start(host: DoctorHost): void {
@@ -115,7 +115,7 @@ export class Doctor implements LockWatcher, DoctorState {
     sentence: string,
   ): void {
     const finding = findingOf({ kind, db, key, client, atMs: this.wallMs, lateMs }, [sentence]);
-    const note = { db, key, client: clientOf(client), isWithheld: false, finding };
+    const note = { db, key, client: clientOf(client), isBlocked: false, finding };
     keyspace.publish(noteChannel, encodeNote(note), 'spublish');
   }
 
@@ -129,20 +129,20 @@ export class Doctor implements LockWatcher, DoctorState {
     const note = decodeNote(message);
     if (note === undefined) return;
     this.#applyToLapses(note);
-    const { db, key, client, finding, isWithheld, handovers } = note;
+    const { db, key, client, finding, isBlocked, handovers } = note;
     if (handovers !== undefined) {
       this.#setHabits(key, withHandovers(this.habitsOf(key), handovers.kind, handovers.count));
     }
     if (finding !== undefined) this.groups.add(finding);
-    if (!isOwn || (finding === undefined && !isWithheld)) return;
-    const withheld = isWithheld ? { db, key, client } : undefined;
-    this.#host.observer.doctorEvent({ finding, withheld });
+    if (!isOwn || (finding === undefined && !isBlocked)) return;
+    const blocked = isBlocked ? { db, key, client } : undefined;
+    this.#host.observer.doctorEvent({ finding, blocked });
   }
 
   leaseChanged({ lease, next, kind, cause, isShared }: LeaseChange): void {
     if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
     if (kind === 'expired') return this.leaseExpired(lease, isShared);
-    if (!isClaimed(lease) || isShared || cause?.kind === 'force') return;
+    if (!isAcquired(lease) || isShared || cause?.kind === 'force') return;
     const { key } = lease;
     if (next !== undefined) {
       if (endsEarlier(next, lease)) this.recent.mark(next, 'shortened');
@@ -162,7 +162,7 @@ export class Doctor implements LockWatcher, DoctorState {
       ending: 'expired',
       endedBy: undefined,
       // A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`.
-      isLock: isClaimed(lease) && mark !== 'shortened',
+      isLock: isAcquired(lease) && mark !== 'shortened',
       isShared: isShared || !isExclusive(lease),
       reported: mark === 'cut' ? 'proven' : undefined,
       isRetried: mark === 'unaware' || mark === 'no-quorum',
@@ -176,7 +176,7 @@ export class Doctor implements LockWatcher, DoctorState {
     for (const lease of committed.list(db)) {
       left -= 1;
       if (left < 0) return;
-      if (!isClaimed(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
+      if (!isAcquired(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
       if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
       const ended = leaseOf({ ...lease, expiresAtMs: atMs });
       const rest = { isLock: true, reported: undefined, isRetried: false };
@@ -187,7 +187,8 @@ export class Doctor implements LockWatcher, DoctorState {
   #addLapse(lease: Lease, fields: Omit<NewLapse, 'lease' | 'owners'>): void {
     if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
     const owners = ownersOf(lease);
-    if (isClaimed(lease) || owners.some(looksRandom)) this.lapses.add({ lease, owners, ...fields });
+    if (isAcquired(lease) || owners.some(looksRandom))
+      this.lapses.add({ lease, owners, ...fields });
   }
 
   #setHabits(key: ByteString, habits: Habits): void {

@@ -1,6 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { grantedAtMs, isClaimed, isForSession, isGrantTo } from '../keyspace/grant.ts';
+import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
@@ -142,7 +142,7 @@ export class Examination {
     const { state, sender, keyspace } = this;
     const report = this.#report;
     if (this.#isForce()) {
-      if (isClaimed(lease)) report.victim(lease, 'forced');
+      if (isAcquired(lease)) report.victim(lease, 'forced');
       return true;
     }
     const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
@@ -163,21 +163,21 @@ export class Examination {
     const isOwnClient = isSameClient(sender, holder);
     if (isRegular(habits.clients) || (isOwnClient && isRegular(habits.connections))) return false;
     if (after === undefined) {
-      if (isClaimed(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
+      if (isAcquired(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
     } else {
       // A cache may use NX, or hold random values. Only both together suggest a lock.
-      const isDeclared = isClaimed(lease) || state.isGuarded(lease.key);
+      const isDeclared = isAcquired(lease) || state.isGuarded(lease.key);
       const areOwners =
         after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
-      if (areOwners && isDeclared && !isClaimed(after)) report.overwritten(lease);
-      else if (areOwners || isClaimed(lease)) report.victim(lease, 'overwritten');
+      if (areOwners && isDeclared && !isAcquired(after)) report.overwritten(lease);
+      else if (areOwners || isAcquired(lease)) report.victim(lease, 'overwritten');
     }
     return !isOwnClient;
   }
 
   /** Returns the lapse to which a change of this lease seems to belong. */
   #suspect(lease: Lease, change: Change): Suspicion | undefined {
-    if (this.state.lapses.find(lease.key) === undefined || !isClaimed(lease)) return undefined;
+    if (this.state.lapses.find(lease.key) === undefined || !isAcquired(lease)) return undefined;
     // A script may have removed its owner from a collection before it deletes the rest.
     if (lease.type !== 'string' && this.hasScript) return undefined;
     return findSuspicion(this, lease, lease, change);
@@ -248,7 +248,7 @@ export class Examination {
   #examineFill({ db, args: [, key = ''] }: Call): void {
     if (!this.state.recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) return;
     const lease = this.keyspace.findStored(db, key);
-    if (lease !== undefined && isClaimed(lease)) this.#report.fill(lease);
+    if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
   }
 
   /** Finds late holders whose request has changed nothing. */
@@ -307,7 +307,7 @@ export class Examination {
   #isNamedBy(call: Call, { isRetried, isReleased, owners, holder, lease, ending }: Lapse): boolean {
     if (isRetried || isReleased || !valuesOf(call).some((it) => owners.includes(it))) return false;
     // A plain command with a random value may as well update a cache.
-    if (!isClaimed(lease) && ending === 'expired' && !isScript(call)) return false;
+    if (!isAcquired(lease) && ending === 'expired' && !isScript(call)) return false;
     return isSameClient(holder, this.sender) || owners.some(looksRandom);
   }
 
@@ -325,7 +325,7 @@ export class Examination {
   }
 
   #isLock(lease: Lease): boolean {
-    if (!isClaimed(lease) || looksLikeData(lease.value)) return false;
+    if (!isAcquired(lease) || looksLikeData(lease.value)) return false;
     return !isRegular(this.state.habitsOf(lease.key).clients);
   }
 

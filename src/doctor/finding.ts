@@ -53,7 +53,7 @@ export function findingOf(fields: FindingFields, sentences: readonly ByteString[
 export interface DoctorEvent {
   readonly finding: Finding | undefined;
   /** Set if the guard blocked a change. That isn't always a finding. */
-  readonly withheld: Pick<Finding, 'db' | 'key' | 'client'> | undefined;
+  readonly blocked: Pick<Finding, 'db' | 'key' | 'client'> | undefined;
 }
 
 /** Returns whether it is proven that two holders overlapped, or that a lock was taken away. */

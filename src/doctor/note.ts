@@ -25,7 +25,7 @@ export interface Note {
   /** The client of the request. */
   readonly client: Client;
   /** Whether the guard has blocked a change. */
-  readonly isWithheld: boolean;
+  readonly isBlocked: boolean;
   readonly finding?: Finding | undefined;
   readonly update?: LapseUpdate | undefined;
   readonly victim?: Victim | undefined;
@@ -81,15 +81,20 @@ const endings = [
 ] as const;
 const certainties = ['possible', 'proven'] as const;
 
-export function encodeNote(note: Note): ByteString {
-  return JSON.stringify(note);
+/** Nodes of 0.3.0 read and write `isBlocked` under another name. */
+type EncodedNote = Omit<Note, 'isBlocked'> & { readonly isWithheld: boolean };
+
+export function encodeNote({ isBlocked, ...fields }: Note): ByteString {
+  return JSON.stringify({ ...fields, isWithheld: isBlocked } satisfies EncodedNote);
 }
 
 /** Returns undefined for other messages, which a leader of an earlier release lets clients send. */
 export function decodeNote(message: ByteString): Note | undefined {
   try {
     const note: unknown = JSON.parse(message);
-    return hasNoteShape(note) ? (note as Note) : undefined;
+    if (!hasNoteShape(note)) return undefined;
+    const { isWithheld, ...fields } = note as EncodedNote;
+    return { ...fields, isBlocked: isWithheld };
   } catch {
     return undefined;
   }

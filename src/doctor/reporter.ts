@@ -102,7 +102,7 @@ export class Reporter {
       const sentences = [overwriteSentence(sender, findAcquirer(lease), true), guardedSentence];
       const finding = this.#finding('lock-taken-away', lease, sentences, { isGuarded: true });
       this.#judgedKeys.add(lease.key);
-      return this.#note(lease, { isWithheld: true, ...(change === 'replace' && { finding }) });
+      return this.#note(lease, { isBlocked: true, ...(change === 'replace' && { finding }) });
     }
     const { lapse } = suspicion;
     const isRepeated = lapse.reported !== undefined && lapse.metToken === lease.token;
@@ -110,7 +110,7 @@ export class Reporter {
     const isProven = suspicion.isProven && !looksLikeData(lease.value);
     const finding = isNew ? this.#lateFinding({ lapse, isProven }, change, lease, true) : undefined;
     const update = { isReleased: change === 'release', metToken: lease.token };
-    this.#update(lapse, update, { finding, isWithheld: true });
+    this.#update(lapse, update, { finding, isBlocked: true });
   }
 
   /** A holder has released its lease. That proves that a blocked release wasn't its own. */
@@ -264,6 +264,6 @@ export class Reporter {
 
   #note({ db, key }: Subject, fields: Partial<Note>): void {
     const { state, keyspace, sender } = this.#request;
-    state.publish(keyspace, { db, key, client: clientOf(sender), isWithheld: false, ...fields });
+    state.publish(keyspace, { db, key, client: clientOf(sender), isBlocked: false, ...fields });
   }
 }

@@ -1,4 +1,4 @@
-import { isClaimed } from '../keyspace/grant.ts';
+import { isAcquired } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { findAcquirer, hasOwnName, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
@@ -66,13 +66,13 @@ export function findSuspicion(
   if (lapse.ending === 'suspected' && current === undefined) return { lapse, isProven: true };
   const isPlain = clients === 0 && !(isOwnClient && connections > 0);
   const mayBePool = isOwnClient && action !== 'check';
-  const isDoubtful = mayBePool || mayBeNoLock(request, lapse, current);
-  const isProven = isPlain && (!isDoubtful || state.recent.hasHadSurplus(subject.key));
+  const isAmbiguous = mayBePool || mayBeNoLock(request, lapse, current);
+  const isProven = isPlain && (!isAmbiguous || state.recent.hasHadSurplus(subject.key));
   return { lapse, isProven, isLikely: isPlain || mayBePool };
 }
 
 function wasOverwritten({ ending, lease }: Lapse): boolean {
-  return ending === 'overwritten' && isClaimed(lease);
+  return ending === 'overwritten' && isAcquired(lease);
 }
 
 /** Returns whether the request may finish a job, reset a throttle or invalidate a cache. */

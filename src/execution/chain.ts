@@ -24,19 +24,19 @@ export type Admission = 'runs' | 'left' | Obstacle;
  * requests in order: those of different chains pass each other.
  *
  * A chain that can't finish within the turn takes its place in the scheduler like a connection. So
- * the clients of all nodes get the same share of a leader.
+ * the clients of all nodes get the same time on a leader.
  */
 export abstract class Chain implements Worker {
   isQueued = false;
   longRunCount = 0;
-  readonly lane: Lane;
+  readonly chainSet: ChainSet;
   #first: Request | undefined = undefined;
   #last: Request | undefined = undefined;
   #next: Request | undefined = undefined;
   #obstacle: Obstacle | undefined = undefined;
 
-  constructor(lane: Lane) {
-    this.lane = lane;
+  constructor(chainSet: ChainSet) {
+    this.chainSet = chainSet;
   }
 
   get first(): Request | undefined {
@@ -61,8 +61,8 @@ export abstract class Chain implements Worker {
   add(request: Request): void {
     assert(request.state === 'new', 'a request joins a chain once');
     request.chain = this;
-    request.position = this.lane.nextPosition();
-    request.arrivalMicros = this.lane.turn.nowMicros;
+    request.position = this.chainSet.nextPosition();
+    request.arrivalMicros = this.chainSet.turn.nowMicros;
     request.previous = this.#last;
     if (this.#last === undefined) this.#first = request;
     else this.#last.next = request;
@@ -72,7 +72,7 @@ export abstract class Chain implements Worker {
 
   /** Starts requests now if no other worker has to go first, and otherwise when its turn comes. */
   offer(): void {
-    this.lane.turn.offer(this);
+    this.chainSet.turn.offer(this);
     if (this.isQueued && this.#next !== undefined) this.setObstacle('turn');
   }
 
@@ -86,8 +86,8 @@ export abstract class Chain implements Worker {
    * @param admitted a request that the scheduler has already allowed to start
    */
   advance(admitted?: Request): void {
-    const { turn } = this.lane;
-    let left = turn.share;
+    const { turn } = this.chainSet;
+    let left = turn.quota;
     let mayRunSlow = turn.isRunningSlow;
     for (let request = this.#next; request !== undefined; request = this.#next) {
       const admission = this.admit(request);
@@ -143,13 +143,13 @@ export abstract class Chain implements Worker {
   protected setObstacle(obstacle: Obstacle | undefined): void {
     if (obstacle === this.#obstacle) return;
     this.#obstacle = obstacle;
-    if (obstacle === undefined) this.lane.backlog.delete(this);
-    else this.lane.backlog.add(this);
+    if (obstacle === undefined) this.chainSet.backlog.delete(this);
+    else this.chainSet.backlog.add(this);
   }
 
   #waitFor(obstacle: Obstacle): void {
     this.setObstacle(obstacle);
-    if (obstacle === 'turn') this.lane.turn.enqueue(this);
+    if (obstacle === 'turn') this.chainSet.turn.enqueue(this);
   }
 
   #remove(request: Request): void {
@@ -164,7 +164,7 @@ export abstract class Chain implements Worker {
 }
 
 /** The chains of one node's connections for one partition. */
-export class Lane {
+export class ChainSet {
   readonly turn: Turn;
   readonly nodeId: number;
   /** The chains with queued requests. */

@@ -17,11 +17,12 @@ export class RequestReceiver {
     this.#options = options;
   }
 
-  /** See `Lane.oldestQueuedMicros`. */
+  /** See `ChainSet.oldestQueuedMicros`. */
   get oldestQueuedMicros(): number {
     let micros = Number.POSITIVE_INFINITY;
     for (const { streams } of this.#nodes.values()) {
-      for (const { lane } of streams.values()) micros = Math.min(micros, lane.oldestQueuedMicros);
+      for (const { chainSet } of streams.values())
+        micros = Math.min(micros, chainSet.oldestQueuedMicros);
     }
     return micros;
   }
@@ -120,7 +121,7 @@ class SendingNode implements Origin {
       this.#outbox.shift();
       this.#outboxBytes -= body.length;
     }
-    for (const { lane } of this.streams.values()) lane.retry();
+    for (const { chainSet } of this.streams.values()) chainSet.retry();
   }
 
   tick(): void {

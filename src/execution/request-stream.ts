@@ -7,7 +7,7 @@ import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
 import { NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
-import { type Admission, Chain, Lane } from './chain.ts';
+import { type Admission, Chain, ChainSet } from './chain.ts';
 import { type Execution, TOO_MANY_SLOW } from './execution.ts';
 import type { PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionContext } from './partition-map.ts';
@@ -62,7 +62,7 @@ class ReceivedRequest extends Request {
  * wait is over, or when the client has read its replies.
  */
 export class RequestStream {
-  readonly lane: Lane;
+  readonly chainSet: ChainSet;
   readonly #context: PartitionContext;
   readonly #origin: Origin;
   readonly #options: RequestStreamOptions;
@@ -81,7 +81,7 @@ export class RequestStream {
   #isPatient = false;
 
   constructor(context: PartitionContext, origin: Origin, options: RequestStreamOptions) {
-    this.lane = new Lane(options.turn, origin.nodeId);
+    this.chainSet = new ChainSet(options.turn, origin.nodeId);
     this.#context = context;
     this.#origin = origin;
     this.#options = options;
@@ -120,7 +120,7 @@ export class RequestStream {
   /** Refuses requests whose deadline has passed, and extends the deadline of the others. */
   tick(): void {
     const { nowMs } = this.#options.clock;
-    for (const request of this.lane.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
+    for (const request of this.chainSet.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
       // A request without a deadline is sent again.
       if (request.hasDeadline) request.finish(NO_LEADER);
       else this.#leave(request, { kind: 'lost' });
@@ -128,7 +128,7 @@ export class RequestStream {
     for (const id of this.#answered.keys()) if (id < this.#oldestId) this.#answered.delete(id);
     if (nowMs - this.#renewedMs < limits.delayNoticeMs) return;
     this.#renewedMs = nowMs;
-    const isDelayed = [...this.lane.backlog].some(({ obstacle }) => obstacle !== 'leader');
+    const isDelayed = [...this.chainSet.backlog].some(({ obstacle }) => obstacle !== 'leader');
     if ((isDelayed || this.#origin.hasUnsentAnswers) && this.#isPatient) {
       this.#answer(this.#origin.lastId, { kind: 'delayed' });
     }
@@ -223,7 +223,7 @@ class ReceivedChain extends Chain {
   #largeBytes = 0;
 
   constructor(stream: RequestStream) {
-    super(stream.lane);
+    super(stream.chainSet);
     this.#stream = stream;
   }
 

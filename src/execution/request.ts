@@ -48,7 +48,7 @@ export class Request implements Waiter {
   chain: Chain | undefined = undefined;
   previous: Request | undefined = undefined;
   next: Request | undefined = undefined;
-  /** Orders the requests of a lane. */
+  /** Orders the requests of a `ChainSet`. */
   position = 0;
   /** The time of arrival by the clock of `Turn`, and the time of failure by the `WaitClock`. */
   arrivalMicros = 0;
@@ -116,7 +116,7 @@ export class Request implements Waiter {
 
   /** The node that the client is connected to. */
   get nodeId(): number {
-    return this.chain?.lane.nodeId ?? 0;
+    return this.chain?.chainSet.nodeId ?? 0;
   }
 
   get state(): RequestState {

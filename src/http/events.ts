@@ -54,7 +54,7 @@ export function addEventRoute(app: App, backend: () => Backend, admission: Admis
     }
     // Heartbeats keep the connection active, unless the client has stopped reading and the buffers
     // are full. Node.js then closes it.
-    c.env.incoming.socket.setTimeout(limits.httpEventStallMs);
+    c.env.incoming.socket.setTimeout(limits.httpEventTimeoutMs);
     const connections: Connection[] = [];
     const open = (onMessage?: (message: unknown) => void): Connection => {
       const connection = connect(c, backend(), onMessage);

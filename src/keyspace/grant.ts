@@ -173,7 +173,7 @@ const cancellableMark = 'w';
 const sessionMark = 's';
 
 /** The id of all other requests that acquire a lock only if it is free, such as SET NX. */
-export const claimId = 'n';
+export const acquiredId = 'n';
 
 /** The id of an increment that makes a key a counter; see `kindOf`. */
 export const counterId = 'c';
@@ -189,11 +189,11 @@ export function grantWithId(grant: PackedGrant, id: ByteString): PackedGrant {
 
 /** Returns the part of the request id that outlasts its request: how the key was written. */
 export function lastingIdOf(granted: Granted): ByteString {
-  if (isClaimed(granted)) return claimId;
+  if (isAcquired(granted)) return acquiredId;
   return [counterId, numberId].find((id) => isGrantOf(granted, id)) ?? '';
 }
 
-/** Follows an empty id or `claimId`, and precedes the number of a node. */
+/** Follows an empty id or `acquiredId`, and precedes the number of a node. */
 const nodeMark = 'v';
 
 /** Returns an id that also names the node through which the request has come. */
@@ -203,13 +203,13 @@ export function idWithNode(id: ByteString, nodeId: number): ByteString {
 
 /** Returns the node that the id names, or 0. */
 export function nodeOfGrant({ grant }: Granted): number {
-  const at = grant.startsWith(claimId) ? claimId.length : 0;
+  const at = grant.startsWith(acquiredId) ? acquiredId.length : 0;
   return grant[at] === nodeMark ? numberAt(grant, at + 1) : 0;
 }
 
 /** Returns whether the lease was acquired as a lock, and not stored as a value. */
-export function isClaimed(granted: Granted): boolean {
-  return granted.grant.startsWith(claimId) || isCancellable(granted);
+export function isAcquired(granted: Granted): boolean {
+  return granted.grant.startsWith(acquiredId) || isCancellable(granted);
 }
 
 /**
@@ -249,5 +249,5 @@ export function isCancellable(granted: Granted): boolean {
 export function grantAfterUse(used: Granted, requestId: ByteString): PackedGrant {
   const isSession = isSessionId(requestId);
   if ((!isCancellable(used) && !isSession) || isGrantOf(used, requestId)) return used.grant;
-  return grantWithId(used.grant, isSession ? requestId : claimId);
+  return grantWithId(used.grant, isSession ? requestId : acquiredId);
 }

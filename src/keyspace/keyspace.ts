@@ -10,14 +10,14 @@ import type { PublishEffect } from './effect.ts';
 import { EffectRecorder, type RecorderOptions, type Savepoint } from './effect-recorder.ts';
 import { type Expiry, type ExpiryOptions, ExpiryRules, WITHOUT_EXPIRY } from './expiry-rules.ts';
 import {
-  claimId,
+  acquiredId,
   counterId,
   encodeGrant,
   GrantCache,
   grantAfterUse,
   grantWithId,
   hasImpliedExpiry,
-  isClaimed,
+  isAcquired,
   isGrantOf,
   isGrantTo,
   markImpliedExpiry,
@@ -238,14 +238,14 @@ export class Keyspace extends EffectRecorder {
     return this.#put(db, key, value, expiry, this.#idAfterMiss(key));
   }
 
-  /** Records that a script has found the key free. If it then sets the key, that is a `claim`. */
+  /** Records that a script has found the key free. Setting the key then acquires it. */
   noteMiss(key: ByteString): void {
     if (this.missedKeys.length < limits.lockGroupCountMax) this.missedKeys.push(key);
   }
 
   /** Like `put`, for a request that acquires a lock only if it is free. */
-  claim(db: number, key: ByteString, owner: ByteString, expiresAtMs: number): Lease {
-    return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), claimId);
+  acquire(db: number, key: ByteString, owner: ByteString, expiresAtMs: number): Lease {
+    return this.#put(db, key, owner, this.#expiryAt(expiresAtMs), acquiredId);
   }
 
   /** Stores the state of a rate limit. If `max-ttl` applied, clients could exceed the limit. */
@@ -282,7 +282,7 @@ export class Keyspace extends EffectRecorder {
     const token = minted ? tokenOf(this.lastToken + 1) : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
     const kept = source?.grant ?? this.#newGrant(this.#idAfterMiss(key));
-    const counts = draft.isCounter && expiry.expiresAtMs === NEVER && !isClaimed({ grant: kept });
+    const counts = draft.isCounter && expiry.expiresAtMs === NEVER && !isAcquired({ grant: kept });
     const grant = markImpliedExpiry(counts ? grantWithId(kept, counterId) : kept, expiry.isImplied);
     const { expiresAtMs, serverExpiresAtMs } = expiry;
     const { type } = draft;
@@ -333,7 +333,7 @@ export class Keyspace extends EffectRecorder {
     setHold(holders, owner, {
       token,
       ...this.#expiryAt(expiresAtMs),
-      grant: this.#newGrant(claimId),
+      grant: this.#newGrant(acquiredId),
     });
     const lease = leaseOfHolders({ db, key, token }, mode, holders);
     const update = { lease, source, minted: !isReader, isExtension: false };
@@ -624,7 +624,7 @@ export class Keyspace extends EffectRecorder {
   }
 
   #idAfterMiss(key: ByteString): ByteString {
-    return this.missedKeys.includes(key) ? claimId : '';
+    return this.missedKeys.includes(key) ? acquiredId : '';
   }
 
   /** Returns the new expiry of a lease or hold that its owner has just used; see `setExpiry`. */

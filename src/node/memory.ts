@@ -39,7 +39,7 @@ interface MemoryOptions {
   /** This node's own `maxmemory`. */
   readonly ownBytesMax: () => number;
   readonly connectionBytes: () => number;
-  /** See `usableHeapBytes` and `heapShare`. */
+  /** See `usableHeapBytes` and `heapFraction`. */
   readonly heapBytesMax: number;
   readonly log: Log;
 }
@@ -50,13 +50,13 @@ interface Usage extends MemberMemory {
 }
 
 /** The fraction of the machine's memory for data. Installing a snapshot needs a second copy. */
-const defaultShare = 0.4;
+const defaultFraction = 0.4;
 
 /**
  * The fraction of `maxmemory` reserved for locks once other writes are rejected. With a `maxmemory`
  * of 1 GiB, it holds 200,000 locks.
  */
-const reserveShare = 1 / 16;
+const reserveFraction = 1 / 16;
 
 const reserveBytesMin = 1024 * 1024;
 
@@ -64,7 +64,7 @@ const reserveBytesMin = 1024 * 1024;
  * The fraction of V8's heap for long values. V8 aborts the process when its heap is full, and
  * installing a snapshot needs room for a second copy.
  */
-const heapShare = 0.4;
+const heapFraction = 0.4;
 
 /** What the process needs on the heap without data: code, buffers and the work of one turn. */
 const heapBaseBytes = 32 * 1024 * 1024;
@@ -74,28 +74,28 @@ const heapBaseBytes = 32 * 1024 * 1024;
  * that checkpoint is due, and the rest counts as data. So only memory that is about to be freed can
  * cause `OOM`.
  */
-const retainedShare = 1 / 16;
+const retainedFraction = 1 / 16;
 
 /**
  * Renewals replace elements, so they are allowed above the limit. They are refused only once the
- * old versions that count take this fraction of the heap's share: checkpoints can't keep up then.
+ * old versions that count take this fraction of the heap's limit: checkpoints can't keep up then.
  */
-const updateShare = 1 / 2;
+const updateFraction = 1 / 2;
 
 /**
  * Young leases are objects (`LeaseRows`), which take about this much more than `maxmemory` counts.
- * They may take this fraction of it, or of the heap's share if that is less.
+ * They may take this fraction of it, or of the heap's limit if that is less.
  */
 const bytesPerObject = 300;
-const objectShare = 1 / 8;
+const objectFraction = 1 / 8;
 
 /** Memory counts as available again below this fraction of `maxmemory`. */
-const roomyShare = 0.95;
+const roomyFraction = 0.95;
 
 /** Returns the default `maxmemory` for this machine or container. */
 export function defaultMemoryBytesMax(): number {
   const ofContainer = process.constrainedMemory() || Infinity;
-  return Math.floor(Math.min(totalmem(), ofContainer) * defaultShare);
+  return Math.floor(Math.min(totalmem(), ofContainer) * defaultFraction);
 }
 
 /**
@@ -137,7 +137,7 @@ export class Memory {
       connectionBytes,
       clusterBytesMax: smallest().bytesMax,
       heapBytes: oldBytes + sum(partitions, ({ keyspace }) => keyspace.committed.longLeaseBytes),
-      heapBytesMax: Math.floor(this.#options.heapBytesMax * heapShare),
+      heapBytesMax: Math.floor(this.#options.heapBytesMax * heapFraction),
     };
   }
 
@@ -158,18 +158,18 @@ export class Memory {
     const usage = this.#tightestUsage(status);
     const bytes = Math.min(usage.bytesMax - usage.usedBytes, heapBytesMax - heapBytes);
     const isOfHeap = bytes < usage.bytesMax - usage.usedBytes;
-    const reserveBytes = Math.max(clusterBytesMax * reserveShare, reserveBytesMin);
+    const reserveBytes = Math.max(clusterBytesMax * reserveFraction, reserveBytesMin);
     const lockBytes = clusterBytesMax + reserveBytes - dataBytes;
     const oldBytes = this.#countOldBytes();
     const limit = {
       bytes,
       lockBytes,
       isOfHeap,
-      refusesUpdates: oldBytes > heapBytesMax * updateShare,
+      refusesUpdates: oldBytes > heapBytesMax * updateFraction,
     };
     this.#retainsTooMuch = oldBytes > 0;
     // Partition 0 is exempt, because the cluster needs its data to run.
-    const objectBytes = Math.min(clusterBytesMax, heapBytesMax) * objectShare;
+    const objectBytes = Math.min(clusterBytesMax, heapBytesMax) * objectFraction;
     const objectCount = Math.min(limits.leaseObjectCountMax, objectBytes / bytesPerObject);
     for (const { id, keyspace } of partitions) {
       if (id === 0) continue;
@@ -179,15 +179,15 @@ export class Memory {
     this.#report(limit, usage, status);
   }
 
-  /** Returns the memory of old versions that counts as data; see `retainedShare`. */
+  /** Returns the memory of old versions that counts as data; see `retainedFraction`. */
   #countOldBytes(): number {
     const { partitions, smallest, heapBytesMax } = this.#options;
     const bytes = sum(
       partitions,
       ({ keyspace: { committed } }) => committed.retainedBytes + committed.frozenBytes,
     );
-    const bytesMax = Math.min(smallest().bytesMax, heapBytesMax * heapShare);
-    return Math.max(0, bytes - Math.floor(bytesMax * retainedShare));
+    const bytesMax = Math.min(smallest().bytesMax, heapBytesMax * heapFraction);
+    return Math.max(0, bytes - Math.floor(bytesMax * retainedFraction));
   }
 
   /**
@@ -205,7 +205,8 @@ export class Memory {
   #report(limit: GrowthLimit, usage: Usage, { heapBytes, heapBytesMax }: MemoryStatus): void {
     const { nodeId, bytesMax, usedBytes } = usage;
     const isFull = limit.bytes < 0;
-    const isRoomy = usedBytes <= bytesMax * roomyShare && heapBytes <= heapBytesMax * roomyShare;
+    const isRoomy =
+      usedBytes <= bytesMax * roomyFraction && heapBytes <= heapBytesMax * roomyFraction;
     if (isFull === this.#isFull || (!isFull && !isRoomy)) return;
     this.#isFull = isFull;
     const details = limit.isOfHeap

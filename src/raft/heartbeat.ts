@@ -60,7 +60,7 @@ export function receiveHeartbeatReply(
   const peer = leadership?.peers.get(from);
   if (leadership === undefined || peer === undefined) return;
   peer.isActive = true;
-  if (peer.takeStall()) resendAppend(replica, peer);
+  if (peer.takeResend()) resendAppend(replica, peer);
   if (message.readId <= peer.confirmedReadId) return;
   peer.confirmedReadId = message.readId;
   confirmReads(replica, leadership);

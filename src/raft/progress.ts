@@ -67,7 +67,7 @@ export class Progress {
   /** The last index of each AppendEntries in flight, in ascending order. */
   readonly #inFlight: Index[] = [];
   #matchAtHeartbeat = indexOf(0);
-  #isStalled = false;
+  #needsResend = false;
   /**
    * The last index of the snapshot that the follower has received; undefined while it is in flight.
    */
@@ -231,20 +231,20 @@ export class Progress {
    */
   heartbeatSent(lastIndex: Index): void {
     const isBehind = this.#matchIndex < lastIndex || this.#state !== 'replicate';
-    this.#isStalled = isBehind && this.#matchIndex === this.#matchAtHeartbeat;
+    this.#needsResend = isBehind && this.#matchIndex === this.#matchAtHeartbeat;
     this.#matchAtHeartbeat = this.#matchIndex;
     if (this.#state !== 'snapshot') return;
     this.#heartbeatsSinceSnapshot += 1;
-    this.#isStalled = this.#mayProbeInstalled;
+    this.#needsResend = this.#mayProbeInstalled;
   }
 
   /**
    * Returns whether a message was lost: the follower replies to heartbeats, but lags and has
    * acknowledged nothing since the last one. Returns true at most once per heartbeat.
    */
-  takeStall(): boolean {
-    if (!this.#isStalled) return false;
-    this.#isStalled = false;
+  takeResend(): boolean {
+    if (!this.#needsResend) return false;
+    this.#needsResend = false;
     this.#isPaused = false;
     return true;
   }

@@ -24,7 +24,7 @@ interface CheckpointerOptions {
 }
 
 /** The fraction of `maxmemory` that the log may use before a checkpoint is due. */
-const logShare = 1 / 16;
+const logFraction = 1 / 16;
 
 /** Limits the log that a restart has to replay. */
 const logFactorMax = 4;
@@ -122,7 +122,7 @@ export class Checkpointer {
     const factor = Math.min(1 + rowCount / limits.batchRowCount, logFactorMax);
     const bytes = Math.min(
       Math.floor(factor) * limits.checkpointLogBytes,
-      memoryBytesMax * logShare,
+      memoryBytesMax * logFraction,
     );
     // The log of partition 0 is short.
     const dataCount = Math.max(1, this.#partitions.length - 1);

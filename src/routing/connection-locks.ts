@@ -54,11 +54,11 @@ interface ConnectionLock extends LockRequest {
   sendToken: (() => void) | undefined;
 }
 
-/** An extension is due after this share of the time to live. */
-const extensionShare = 1 / 3;
+/** An extension is due after this fraction of the time to live. */
+const extensionFraction = 1 / 3;
 
-/** The connection closes after this share. The rest covers the wait for the next tick. */
-const trustedShare = 0.9;
+/** The connection closes after this fraction. The rest covers the wait for the next tick. */
+const trustedFraction = 0.9;
 
 const TOO_MANY_LOCKS = error(
   `ERR too many locks with SESSION: the maximum is ${limits.sessionLocksPerConnectionMax} per ` +
@@ -218,7 +218,7 @@ export class ConnectionLocks {
     // After a wait, the lease may have started at any time since the request was sent. The client
     // gets its token once an extension has shown how long the lease lasts.
     lock.sendToken = () => complete(reply);
-    lock.closeMs = replaced?.closeMs ?? this.#nowMs + lock.ttlMs * trustedShare;
+    lock.closeMs = replaced?.closeMs ?? this.#nowMs + lock.ttlMs * trustedFraction;
     this.#extend(lock);
   }
 
@@ -247,7 +247,7 @@ export class ConnectionLocks {
 
   #isDue(lock: ConnectionLock): boolean {
     const ttlMs = Math.min(lock.ttlMs, ttlMsOf(lock));
-    return this.#nowMs - lock.extendedMs >= ttlMs * extensionShare;
+    return this.#nowMs - lock.extendedMs >= ttlMs * extensionFraction;
   }
 
   #extend(lock: ConnectionLock): void {
@@ -257,7 +257,7 @@ export class ConnectionLocks {
     const sentMs = this.#nowMs;
     const ttlMs = ttlMsOf(lock);
     // If `max-ttl` has become shorter, the extension shortens the lease, even if its reply is lost.
-    lock.closeMs = Math.min(lock.closeMs, sentMs + ttlMs * trustedShare);
+    lock.closeMs = Math.min(lock.closeMs, sentMs + ttlMs * trustedFraction);
     lock.isInFlight = true;
     const extension: CommandWork = {
       kind: 'command',
@@ -390,7 +390,7 @@ export class ConnectionLocks {
 }
 
 function timesOf(sentMs: number, ttlMs: number) {
-  return { extendedMs: sentMs, ttlMs, closeMs: sentMs + ttlMs * trustedShare };
+  return { extendedMs: sentMs, ttlMs, closeMs: sentMs + ttlMs * trustedFraction };
 }
 
 function sendToken(lock: ConnectionLock): void {

@@ -1,7 +1,7 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { sharesVersion } from '../base/versions.ts';
-import { type Admission, Lane } from '../execution/chain.ts';
+import { type Admission, ChainSet } from '../execution/chain.ts';
 import type { Execution } from '../execution/execution.ts';
 import {
   encodeRequest,
@@ -52,19 +52,19 @@ const TOO_LARGE = error(
  */
 export class ForwardQueue {
   readonly context: PartitionContext;
-  readonly lane: Lane;
+  readonly chainSet: ChainSet;
   readonly inFlight: InFlight;
   readonly #options: ForwardQueueOptions;
   /** The requests in the state `doubted`. */
   readonly #doubted: Request[] = [];
   /** Whether requests wait for a leader. New ones then wait too, so that they keep their order. */
-  #isStalled = false;
+  #awaitsLeader = false;
   /** The chains that have used up their share of replies, and their last position back then. */
   readonly #throttled = new Map<OwnChain, number>();
 
   constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
-    this.lane = new Lane(options.turn, options.cluster.nodeId);
+    this.chainSet = new ChainSet(options.turn, options.cluster.nodeId);
     this.inFlight = new InFlight(context);
     this.#options = options;
     context.partition.onReceipt = (receipt) => {
@@ -74,11 +74,11 @@ export class ForwardQueue {
   }
 
   /**
-   * See `Lane.oldestQueuedMicros`. The requests of a throttled chain count in every state, because
-   * they go back and forth, unless its client has stopped reading.
+   * See `ChainSet.oldestQueuedMicros`. The requests of a throttled chain count in every state,
+   * because they go back and forth, unless its client has stopped reading.
    */
   get oldestQueuedMicros(): number {
-    let micros = this.lane.oldestQueuedMicros;
+    let micros = this.chainSet.oldestQueuedMicros;
     for (const [chain, lastPosition] of this.#throttled) {
       const { first, share } = chain;
       if (first === undefined || first.position > lastPosition) this.#throttled.delete(chain);
@@ -105,7 +105,7 @@ export class ForwardQueue {
     const { id, ready } = this.context.partition;
     const { pauses, turn } = this.#options;
     if (share?.isAbandoned === true || pauses.isSettling(turn.nowMicros)) return false;
-    return ready && !this.#isStalled && this.#isOpen() && share?.chains[id]?.next === undefined;
+    return ready && !this.#awaitsLeader && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 
   /** Submits a request to the leader. It may be done when the call returns. */
@@ -130,8 +130,8 @@ export class ForwardQueue {
     const { execution, gate, routes, pauses, turn } = this.#options;
     const { partition } = this.context;
     if (partition.failed) return this.refuse(request, NO_LEADER);
-    this.#isStalled ||= !this.#isOpen();
-    if (this.#isStalled) return 'leader';
+    this.#awaitsLeader ||= !this.#isOpen();
+    if (this.#awaitsLeader) return 'leader';
     if (chain.share && !pauses.admit(request, chain.share, turn.nowMicros)) return 'leader';
     if (partition.ready) {
       if (execution.isRunning) return 'turn';
@@ -144,7 +144,7 @@ export class ForwardQueue {
       if (!this.inFlight.hasRoomFor(request)) return 'room';
       if (this.#send(route, request, chain.share?.wasSlow === true)) return 'left';
     }
-    this.#isStalled = true;
+    this.#awaitsLeader = true;
     return 'leader';
   }
 
@@ -162,7 +162,7 @@ export class ForwardQueue {
     if (loss === 'failed') return refuse(this.context, request, uncertain(reason));
     const mayRunLate = isLast && !request.hasDeadline;
     if (loss === 'late' && !mayRunLate) return timeOut(this.context, request, true);
-    this.#isStalled = true;
+    this.#awaitsLeader = true;
     if (loss === 'dropped') return request.queue();
     request.doubt();
     this.#doubted.push(request);
@@ -206,9 +206,9 @@ export class ForwardQueue {
     if (this.inFlight.size > 0) this.#followLeader();
     this.#settleDoubted();
     // Thousands of chains may be waiting, so a turn tries them only if the first could start.
-    if (this.#isStalled && !this.#mayStart()) return;
-    this.#isStalled = false;
-    this.lane.retry();
+    if (this.#awaitsLeader && !this.#mayStart()) return;
+    this.#awaitsLeader = false;
+    this.chainSet.retry();
   }
 
   /** Fails the requests whose deadline has passed. */
@@ -219,8 +219,8 @@ export class ForwardQueue {
     if (this.inFlight.timeOut(nowMs)) this.submit(new Request({ kind: 'read-index' }), undefined);
     this.#settleDoubted();
     // Without a leader, the deadlines of the requests that waited for room have to run too.
-    if (this.#isStalled) this.lane.retry();
-    for (const request of this.lane.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
+    if (this.#awaitsLeader) this.chainSet.retry();
+    for (const request of this.chainSet.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
       if (request.hasDeadline && request.state === 'queued') timeOut(this.context, request, false);
     }
   }

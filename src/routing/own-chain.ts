@@ -22,7 +22,7 @@ export class OwnChain extends Chain {
   #sentCountMax = Number.POSITIVE_INFINITY;
 
   constructor(queue: ForwardQueue, share: Share | undefined) {
-    super(queue.lane);
+    super(queue.chainSet);
     this.share = share;
     this.queue = queue;
   }

@@ -323,7 +323,7 @@ export class Router {
     };
   }
 
-  /** See `Lane.oldestQueuedMicros`. Undefined if there is no such request on this node. */
+  /** See `ChainSet.oldestQueuedMicros`. Undefined if there is no such request on this node. */
   get oldestQueuedMicros(): number | undefined {
     let micros = this.#receiver.oldestQueuedMicros;
     for (const queue of this.#queues) micros = Math.min(micros, queue.oldestQueuedMicros);

@@ -56,13 +56,13 @@ export class Turn {
   /** The quick or busy worker that is running, and whether it queued itself again. */
   #running: Worker | undefined;
   #continuesRunning = false;
-  /** A worker takes long if it needs more time than this, its share of the turn. */
+  /** A worker takes long if it needs more time than this, its part of the turn. */
   #busyMicros: number = limits.trialMicros;
   /** Whether the busy workers had no time in the last turn. */
   #isBusyFirst = false;
   /** The total estimated time to store the changes of all commands so far. */
   #storingMicros = 0;
-  #share: number = limits.requestsPerTurnMax;
+  #quota: number = limits.requestsPerTurnMax;
   /** The connections to flush at the end of the turn. */
   #flushing: Flushable[] = [];
   /** The empty array that the next turn will use. */
@@ -110,8 +110,8 @@ export class Turn {
   }
 
   /** How many requests a connection may run before it must yield to the next one. */
-  get share(): number {
-    return this.#share;
+  get quota(): number {
+    return this.#quota;
   }
 
   /** How long a request may run before it counts as slow. The more workers wait, the shorter. */
@@ -243,7 +243,7 @@ export class Turn {
   #runCommands(): void {
     const hasBusy = this.#busy.size > 0;
     const waitingCount = this.#quick.size + this.#busy.size;
-    this.#share = Math.max(shareMin, Math.floor(limits.requestsPerTurnMax / waitingCount));
+    this.#quota = Math.max(quotaMin, Math.floor(limits.requestsPerTurnMax / waitingCount));
     this.#busyMicros = Math.min(limits.trialMicros, limits.turnMicrosMax / waitingCount);
     this.#quick.renewBudget();
     this.#busy.renewBudget();
@@ -253,7 +253,7 @@ export class Turn {
     // While a full partition waits for the disk, no command runs at all.
     const hasRun = this.#beganMicros !== undefined;
     if (hasRun) this.#isBusyFirst = hasBusy && busyCount === 0;
-    this.#share = limits.requestsPerTurnMax;
+    this.#quota = limits.requestsPerTurnMax;
     this.#busyMicros = limits.trialMicros;
   }
 
@@ -309,5 +309,5 @@ function isBusy({ longRunCount = 0 }: Worker): boolean {
 /** The cost of sending, checking, storing and applying one byte on each node. */
 const byteMicros = 0.02;
 
-/** With a smaller share, switching between connections would cost more than the requests. */
-const shareMin = 16;
+/** With a smaller quota, switching between connections would cost more than the requests. */
+const quotaMin = 16;

@@ -77,12 +77,12 @@ export async function listen(
     const sentinelPorts = findSentinelPorts(config, ports);
     const settings = listenerSettings(config, server.users, openFiles);
     const common = { settings, services, keepAlive };
-    const listener = await Listener.open({ ...ports, ...common, share: openFiles.clients });
+    const listener = await Listener.open({ ...ports, ...common, budget: openFiles.clients });
     listeners.push(listener);
     resolvePort(config, listener);
     if (sentinelPorts !== undefined) {
-      const share = openFiles.sentinel;
-      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, ...common, share });
+      const budget = openFiles.sentinel;
+      const sentinel = sentinelPortOptions(config, { ...sentinelPorts, ...common, budget });
       listeners.push(await Listener.open(sentinel));
       clients.push(sentinel.services);
     }
@@ -138,7 +138,7 @@ async function listenWithoutData(waiting: WaitingNode, parts: PortParts): Promis
   const listener = await Listener.open({
     ...portsOf(config, certificates),
     settings: listenerSettings(config, server.users, openFiles),
-    share: openFiles.clients,
+    budget: openFiles.clients,
     keepAlive,
     services: servicesOf(parts, { commands, router: undefined, wallMs: () => Date.now() }),
   });
@@ -243,8 +243,8 @@ function connectionLimitsOf(config: Config): ConnectionLimits {
   };
 }
 
-/** The share of `maxmemory` that connections may use, reported as `maxmemory-clients`. */
-const connectionShare = 0.1;
+/** The fraction of `maxmemory` that connections may use, reported as `maxmemory-clients`. */
+const connectionFraction = 0.1;
 
 const heldBytesMaxMin = 1024 * 1024;
 
@@ -272,7 +272,7 @@ function listenerSettings(config: Config, users: Users, openFiles: OpenFiles): L
       return config.text('tls-auth-clients-user') === 'CN';
     },
     get heldBytesMax() {
-      return Math.max(heldBytesMaxMin, config.number('maxmemory') * connectionShare);
+      return Math.max(heldBytesMaxMin, config.number('maxmemory') * connectionFraction);
     },
   };
 }

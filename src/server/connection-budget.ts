@@ -10,7 +10,7 @@ interface Closable {
  */
 export class ConnectionBudget {
   readonly #countMax: () => number;
-  readonly #ports: PortShare[] = [];
+  readonly #ports: PortBudget[] = [];
 
   constructor(countMax: () => number) {
     this.#countMax = countMax;
@@ -21,14 +21,14 @@ export class ConnectionBudget {
    *
    * @param operatorCount how many connections from this machine may exceed the budget
    */
-  addPort(operatorCount = 0): PortShare {
-    const port = new PortShare(this, operatorCount);
+  addPort(operatorCount = 0): PortBudget {
+    const port = new PortBudget(this, operatorCount);
     this.#ports.push(port);
     return port;
   }
 
   /** Returns whether `asking` can have another connection, if necessary after closing one. */
-  makeRoom(asking: PortShare, extraCount: number): boolean {
+  makeRoom(asking: PortBudget, extraCount: number): boolean {
     let count = 0;
     for (const port of this.#ports) count += Math.max(port.count, port.keptCount);
     if (count < this.#countMax() + extraCount) return true;
@@ -39,7 +39,7 @@ export class ConnectionBudget {
 }
 
 /** The connections of one port, from their acceptance until their descriptors are closed. */
-export class PortShare {
+export class PortBudget {
   /** The port can always have this many connections. */
   keptCount = 0;
   /**

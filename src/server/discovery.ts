@@ -59,8 +59,8 @@ interface MasterSwitch {
 
 /** When the handshakes of a client's new connections get no reply, in monotonic time. */
 interface ClosedClient {
-  readonly stallFromMs: number;
-  readonly stallUntilMs: number;
+  readonly muteFromMs: number;
+  readonly muteUntilMs: number;
 }
 
 /**
@@ -82,7 +82,7 @@ export class Discovery implements DiscoveryPort {
   /** Each partition's applied index, and for how long it should have been higher. */
   readonly #applied = new Map<number, { readonly index: number; readonly stuckMs: number }>();
   #wasLogStuck = false;
-  #strandedShare: 'none' | 'some' | 'all' = 'none';
+  #strandedPartitions: 'none' | 'some' | 'all' = 'none';
   /** The clients whose connections this node has closed, by `clientKeyOf`; the latest is last. */
   readonly #closedClients = new Map<string, ClosedClient>();
   /** The ID of the master. It stays during an election; 0 before the first one. */
@@ -101,7 +101,7 @@ export class Discovery implements DiscoveryPort {
   }
 
   get isStranded(): boolean {
-    return this.#strandedShare === 'all';
+    return this.#strandedPartitions === 'all';
   }
 
   findRefusal(): ErrorReply | undefined {
@@ -109,14 +109,14 @@ export class Discovery implements DiscoveryPort {
     if (!view.enabled) return undefined;
     // No delay here: a client that got a single map without the other nodes would forget them.
     if (!reachesMajority(view)) return NO_MAJORITY;
-    return this.#strandedShare === 'none' ? undefined : NO_LEADER;
+    return this.#strandedPartitions === 'none' ? undefined : NO_LEADER;
   }
 
-  stalls(session: SessionPort): boolean {
+  mutes(session: SessionPort): boolean {
     if (this.#closedClients.size === 0) return false;
     const client = this.#closedClients.get(clientKeyOf(session));
     const nowMs = this.#options.monotonicMs();
-    return client !== undefined && client.stallFromMs <= nowMs && nowMs < client.stallUntilMs;
+    return client !== undefined && client.muteFromMs <= nowMs && nowMs < client.muteUntilMs;
   }
 
   addressOf(node: ClusterNode, client: ClientRoute): ClientAddress {
@@ -155,8 +155,9 @@ export class Discovery implements DiscoveryPort {
     const groups = view.groups();
     this.#checkLeaders(groups);
     if (this.#isLogStuck(groups, view.self)) for (const clients of ports) closeSubscribers(clients);
-    if (this.#strandedShare === 'all') for (const clients of ports) this.#closeStranded(clients);
-    else this.#endStalls(ports);
+    if (this.#strandedPartitions === 'all')
+      for (const clients of ports) this.#closeStranded(clients);
+    else this.#unmuteAll(ports);
     this.#checkSwitch(this.#followMaster(nodes, groups), ports);
   }
 
@@ -194,13 +195,13 @@ export class Discovery implements DiscoveryPort {
       }
     }
     const partial = strandedCount === groups.length - 1 ? 'all' : 'some';
-    const share = strandedCount === 0 ? 'none' : partial;
-    if (share === 'all' && this.#strandedShare !== 'all') {
+    const stranded = strandedCount === 0 ? 'none' : partial;
+    if (stranded === 'all' && this.#strandedPartitions !== 'all') {
       this.#options.log.warn(
         'this node reaches no leader; closing client connections so that they use other nodes',
       );
     }
-    this.#strandedShare = share;
+    this.#strandedPartitions = stranded;
   }
 
   /**
@@ -210,7 +211,7 @@ export class Discovery implements DiscoveryPort {
   #isLogStuck(groups: readonly ClusterGroup[], self: number): boolean {
     let isStuck = false;
     // After such an outage, the node only has to catch up.
-    if (this.#strandedShare !== 'none') this.#applied.clear();
+    if (this.#strandedPartitions !== 'none') this.#applied.clear();
     for (const { partition, applied, commit, isServed, unreachable } of groups) {
       // A leader that can't send this node its entries doesn't send their commit index either.
       const isBehind = applied < commit || !isServed || unreachable.includes(self);
@@ -244,8 +245,8 @@ export class Discovery implements DiscoveryPort {
     const nowMs = wallMs();
     for (const session of registry.all()) {
       const ageMs = nowMs - session.connectedAtMs;
-      if (session.connection.isStalled) {
-        const closeAfterMs = findStall(session)?.closeAfterMs ?? 0;
+      if (session.connection.isMuted) {
+        const closeAfterMs = findMute(session)?.closeAfterMs ?? 0;
         if (ageMs >= closeAfterMs) session.connection.close('this node reaches no leader');
         continue;
       }
@@ -253,34 +254,34 @@ export class Discovery implements DiscoveryPort {
       if (session.isInternal || ageMs < limits.leaderWaitMs) continue;
       const { hasOpenWait } = session.connection.share;
       if (!hasOpenWait && !needsLeader(session, commands)) continue;
-      this.#stallReconnects(session);
+      this.#muteReconnects(session);
       if (hasOpenWait) session.connection.close('this node reaches no leader');
       else session.connection.closeAfterReply();
     }
   }
 
   /** `check` repeats this until the connection has closed, so the time counts from then. */
-  #stallReconnects(session: Session<Connection>): void {
-    const stall = findStall(session);
-    if (stall === undefined || modeOf(session.connection.context) !== 'cluster') return;
+  #muteReconnects(session: Session<Connection>): void {
+    const mute = findMute(session);
+    if (mute === undefined || modeOf(session.connection.context) !== 'cluster') return;
     const clients = this.#closedClients;
     const key = clientKeyOf(session);
     const nowMs = this.#options.monotonicMs();
     // As a Sentinel client, node-redis leaves anyway, but first asks this node for the master.
-    const stallFromMs = session.patterns.has(nodeRedisPattern)
-      ? nowMs + limits.stallMs
-      : (clients.get(key)?.stallFromMs ?? nowMs);
+    const muteFromMs = session.patterns.has(nodeRedisPattern)
+      ? nowMs + limits.muteMs
+      : (clients.get(key)?.muteFromMs ?? nowMs);
     clients.delete(key);
-    clients.set(key, { stallFromMs, stallUntilMs: nowMs + stall.periodMs });
+    clients.set(key, { muteFromMs, muteUntilMs: nowMs + mute.periodMs });
     const [oldest = ''] = clients.keys();
-    if (clients.size > limits.stalledClientCountMax) clients.delete(oldest);
+    if (clients.size > limits.mutedClientCountMax) clients.delete(oldest);
   }
 
-  #endStalls(ports: readonly Clients[]): void {
+  #unmuteAll(ports: readonly Clients[]): void {
     if (this.#closedClients.size === 0) return;
     this.#closedClients.clear();
     for (const { registry } of ports)
-      for (const session of registry.all()) session.connection.endStall();
+      for (const session of registry.all()) session.connection.unmute();
   }
 
   #followMaster(
@@ -331,7 +332,7 @@ const advice = 'ask another node, or run "fencepost cluster status"';
 const NO_MAJORITY = error(`CLUSTERDOWN this node does not reach a majority; ${advice}`);
 const NO_LEADER = error(`CLUSTERDOWN this node does not reach every leader; ${advice}`);
 
-/** A node that has just joined knows no voters yet. It has no reason to doubt its peers. */
+/** A node that has just joined knows no voters yet. It has no reason to distrust its peers. */
 function reachesMajority(view: ClusterView): boolean {
   const reached = view.nodes().filter(({ state }) => isReachable(state));
   return view.groups().every(({ voters }) => {
@@ -363,7 +364,7 @@ function needsLeader(session: SessionPort, commands: CommandTable): boolean {
 }
 
 /** How a node appears dead to a library after it has closed one of its connections. */
-interface Stall {
+interface Mute {
   /** For how long the handshakes of new connections get no reply. */
   readonly periodMs: number;
   /** The age at which such a connection is closed. */
@@ -371,24 +372,24 @@ interface Stall {
 }
 
 /**
- * Returns a stall for the libraries whose cluster clients keep their slot map after CLUSTERDOWN and
+ * Returns a mute for the libraries whose cluster clients keep their slot map after CLUSTERDOWN and
  * after a reconnect, and leave a node only if they can't reconnect.
  */
-function findStall({ clientLibraryName, clientLibraryVersion }: SessionPort): Stall | undefined {
-  if (clientLibraryName.startsWith('Glide')) return GLIDE_STALL;
+function findMute({ clientLibraryName, clientLibraryVersion }: SessionPort): Mute | undefined {
+  if (clientLibraryName.startsWith('Glide')) return GLIDE_MUTE;
   // Before version 6, node-redis doesn't even leave a dead node.
   const isRecent = Number.parseInt(clientLibraryVersion, 10) >= 6;
-  return isRecent && /^node-redis($|\()/.test(clientLibraryName) ? NODE_REDIS_STALL : undefined;
+  return isRecent && /^node-redis($|\()/.test(clientLibraryName) ? NODE_REDIS_MUTE : undefined;
 }
 
 /** valkey-glide uses other nodes only while it can't reconnect. It never stops trying. */
-const GLIDE_STALL: Stall = { periodMs: Number.POSITIVE_INFINITY, closeAfterMs: 0 };
+const GLIDE_MUTE: Mute = { periodMs: Number.POSITIVE_INFINITY, closeAfterMs: 0 };
 
 /**
  * node-redis needs a single attempt that fails slowly. Many quick failures would also work, but an
  * application with a single address may give up for good after a few.
  */
-const NODE_REDIS_STALL: Stall = { periodMs: limits.stallMs, closeAfterMs: limits.stallMs };
+const NODE_REDIS_MUTE: Mute = { periodMs: limits.muteMs, closeAfterMs: limits.muteMs };
 
 /** Returns all that a new connection has in common with the one that it replaces. */
 function clientKeyOf(session: SessionPort): string {

@@ -15,7 +15,7 @@ import {
   TlsAcceptor,
   type TlsAcceptorOptions,
 } from '../transport/tls-acceptor.ts';
-import type { PortShare } from './connection-budget.ts';
+import type { PortBudget } from './connection-budget.ts';
 import type { KeepAlive } from './keep-alive.ts';
 import { addressOf, closed, type Listener, listenAll, textOf } from './listener.ts';
 import { clientCertificatesOf } from './tls.ts';
@@ -25,7 +25,7 @@ interface OpenOptions {
   readonly log: Logger;
   readonly certificates: Certificates | undefined;
   /** Counts the connections of this port. */
-  readonly share: PortShare;
+  readonly budget: PortBudget;
   readonly keepAlive: KeepAlive;
 }
 
@@ -63,7 +63,7 @@ export class HttpPort {
    * @throws FencepostError if the port that the operator chose can't be used
    */
   static async open(options: OpenOptions): Promise<HttpPort | undefined> {
-    const { config, log, certificates, share } = options;
+    const { config, log, certificates, budget } = options;
     const asked = config.number('http-port');
     if (asked === 0) return undefined;
     const [{ createApp }, { HttpServer }] = await Promise.all([
@@ -74,7 +74,7 @@ export class HttpPort {
     const app = createApp({
       version: fencepostVersion,
       backend: () => port.#backend,
-      keepConnections: (count) => share.keep(count),
+      keepConnections: (count) => budget.keep(count),
       onBug: (failure) => log.error(failure, `an HTTP request failed: ${failure.message}`),
     });
     // With `--tls-cluster` alone, the certificate is only for other nodes.
@@ -83,7 +83,7 @@ export class HttpPort {
     const handshakes: TlsAcceptor[] = [];
     const address = asked === -1 ? defaultAddress(config) : { hosts: config.hosts, port: asked };
     const created: HttpServer[] = [];
-    share.closeSpare = () =>
+    budget.closeSpare = () =>
       handshakes.some((each) => each.endOldest(limits.loginMs)) ||
       created.some((server) => server.closeIdlest()) ||
       handshakes.some((each) => each.endOldest(0));
@@ -193,15 +193,15 @@ function requireTls(server: HttpServer, tls: Omit<TlsAcceptorOptions, 'onAccepte
 }
 
 /**
- * Makes an HTTP server stay within its share of the open files. A new connection replaces an idle
+ * Makes an HTTP server stay within its budget of open files. A new connection replaces an idle
  * one, of which `Admission` always leaves some.
  */
-function limitConnections(server: HttpServer, { share, keepAlive }: OpenOptions): void {
+function limitConnections(server: HttpServer, { budget, keepAlive }: OpenOptions): void {
   const listeners = server.listeners('connection');
   server.removeAllListeners('connection');
   server.on('connection', (socket) => {
-    if (!share.makeRoom() && !share.evict()) return void socket.destroy();
-    share.add(socket);
+    if (!budget.makeRoom() && !budget.evict()) return void socket.destroy();
+    budget.add(socket);
     // Otherwise, a waiter whose machine is gone would stay in the queue.
     keepAlive.add(socket);
     for (const listener of listeners) Reflect.apply(listener, server, [socket]);

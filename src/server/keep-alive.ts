@@ -18,11 +18,11 @@ interface Watch {
   writtenBytes: number;
   /** How many more checks must find nothing unacknowledged. A changing table can omit a row. */
   dueCheckCount: number;
-  stall: Stall | undefined;
+  outage: Outage | undefined;
 }
 
 /** A time in which the client's machine has answered no packet. */
-interface Stall {
+interface Outage {
   readonly sinceMs: number;
   checkedAtMs: number;
   /** The number of retransmissions or window probes without an answer. */
@@ -61,7 +61,7 @@ export class KeepAlive {
       readBytes: 0,
       writtenBytes: 0,
       dueCheckCount: 0,
-      stall: undefined,
+      outage: undefined,
     });
     socket.once('close', () => this.#watches.delete(socket));
     if (this.#timer === undefined) this.#checkLater();
@@ -100,7 +100,7 @@ export class KeepAlive {
     if (seconds === this.#seconds) return;
     this.#seconds = seconds;
     for (const [socket, watch] of this.#watches) {
-      watch.stall = undefined;
+      watch.outage = undefined;
       socket.setKeepAlive(seconds > 0, seconds * 1000);
     }
   }
@@ -111,7 +111,7 @@ export class KeepAlive {
     for (const [socket, watch] of this.#watches) {
       const { bytesRead, bytesWritten } = socket;
       if (bytesWritten !== watch.writtenBytes) watch.dueCheckCount = cleanCheckCount;
-      if (bytesRead !== watch.readBytes) watch.stall = undefined;
+      if (bytesRead !== watch.readBytes) watch.outage = undefined;
       else if (watch.dueCheckCount > 0) silent.push([socket, watch]);
       watch.readBytes = bytesRead;
       watch.writtenBytes = bytesWritten;
@@ -125,19 +125,20 @@ export class KeepAlive {
    */
   #isDead(watch: Watch, attemptCount: number): boolean {
     const nowMs = this.#options.monotonicMs();
-    const { stall } = watch;
-    if (stall === undefined || attemptCount < stall.attemptCount) {
+    const { outage } = watch;
+    if (outage === undefined || attemptCount < outage.attemptCount) {
       const started = { sinceMs: nowMs, checkedAtMs: nowMs, attemptCount, wasTriedLate: false };
-      watch.stall = attemptCount === 0 ? undefined : started;
+      watch.outage = attemptCount === 0 ? undefined : started;
       return false;
     }
     // A late attempt counts from the check after it was seen, so that its answer has had time.
-    const isDead = stall.wasTriedLate && nowMs - stall.sinceMs >= this.#seconds * 1000 + probingMs;
-    const isLate = stall.checkedAtMs - stall.sinceMs >= outageMsMax;
-    const hasTried = attemptCount > stall.attemptCount && attemptCount >= attemptCountMin;
-    stall.wasTriedLate ||= isLate && hasTried;
-    stall.attemptCount = attemptCount;
-    stall.checkedAtMs = nowMs;
+    const isDead =
+      outage.wasTriedLate && nowMs - outage.sinceMs >= this.#seconds * 1000 + probingMs;
+    const isLate = outage.checkedAtMs - outage.sinceMs >= outageMsMax;
+    const hasTried = attemptCount > outage.attemptCount && attemptCount >= attemptCountMin;
+    outage.wasTriedLate ||= isLate && hasTried;
+    outage.attemptCount = attemptCount;
+    outage.checkedAtMs = nowMs;
     return isDead;
   }
 
@@ -160,7 +161,7 @@ export function isTimeout(failure: Error): boolean {
 /** After the idle time, Node.js has the kernel send ten probes, a second apart. */
 const probingMs = 10_000;
 
-/** Those probes tolerate an outage of nine seconds. A stall is noticed up to two seconds late. */
+/** Those probes tolerate an outage of nine seconds. An outage is noticed up to two seconds late. */
 const outageMsMax = 9_000;
 
 /** Fewer failures in a row also happen on a link that only loses many packets. */

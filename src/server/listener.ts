@@ -10,7 +10,7 @@ import type { SessionObserver } from '../telemetry/process-observer.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
 import { adoptSocket } from '../transport/socket-adoption.ts';
 import { TlsAcceptor, type TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
-import type { PortShare } from './connection-budget.ts';
+import type { PortBudget } from './connection-budget.ts';
 import type { KeepAlive } from './keep-alive.ts';
 import { connectStream } from './stream-socket.ts';
 import { findCommonName, hasValidCertificate } from './tls.ts';
@@ -53,7 +53,7 @@ export interface ListenerOptions extends ListenerPorts {
   readonly settings: ListenerSettings;
   readonly services: ConnectionServices & { readonly observer: SessionObserver };
   /** Counts the connections of these ports. */
-  readonly share: PortShare;
+  readonly budget: PortBudget;
   readonly keepAlive: Pick<KeepAlive, 'add'>;
   /** Closes an authenticated connection for another port's sake. By default, all stay open. */
   readonly closeSpare?: () => boolean;
@@ -102,7 +102,7 @@ export class Listener {
       ...plain.map((server) => ({ ...addressOf(server), isTls: false })),
       ...secure.map((server) => ({ ...addressOf(server), isTls: true })),
     ];
-    options.share.closeSpare = () => this.#closeUnauthenticated() || !!options.closeSpare?.();
+    options.budget.closeSpare = () => this.#closeUnauthenticated() || !!options.closeSpare?.();
     for (const server of this.#servers) server.removeAllListeners('connection');
     for (const server of plain) server.on('connection', (socket) => this.#accept(socket));
     if (options.tls !== undefined) {
@@ -160,11 +160,11 @@ export class Listener {
   }
 
   #accept(socket: Socket): void {
-    const { services, share, keepAlive } = this.#options;
+    const { services, budget, keepAlive } = this.#options;
     if (!this.#admit(socket, socket)) return;
     const addresses = this.#addressesOf(socket);
     const stream = adoptSocket(socket, (buffer, length) => connection.read(buffer, length));
-    share.add(stream);
+    budget.add(stream);
     keepAlive.add(stream);
     const connection = connectStream(stream, addresses, services);
   }
@@ -172,10 +172,10 @@ export class Listener {
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
     const { remoteAddress, remotePort } = socket;
     if (remoteAddress === undefined) return void socket.destroy();
-    const { services, share, keepAlive } = this.#options;
+    const { services, budget, keepAlive } = this.#options;
     const reason = this.#makeRoomFor(remoteAddress);
     if (reason === undefined) {
-      share.add(socket);
+      budget.add(socket);
       keepAlive.add(socket);
       return handshakes.add(socket);
     }
@@ -231,12 +231,12 @@ export class Listener {
 
   /** Returns the limit that is reached, unless a connection can be closed to make room. */
   #makeRoomFor(remoteAddress: string): 'maxclients' | 'open files' | undefined {
-    const { settings, share } = this.#options;
+    const { settings, budget } = this.#options;
     const isLocal = isLoopbackAddress(remoteAddress);
     const countMax = settings.maxClients + (isLocal ? limits.operatorSessionCountMax : 0);
-    const isFull = share.count >= countMax;
-    if (!isFull && share.makeRoom(isLocal)) return undefined;
-    if (share.evict(() => this.#closeUnauthenticated())) return undefined;
+    const isFull = budget.count >= countMax;
+    if (!isFull && budget.makeRoom(isLocal)) return undefined;
+    if (budget.evict(() => this.#closeUnauthenticated())) return undefined;
     return isFull && !settings.isMaxClientsLowered ? 'maxclients' : 'open files';
   }
 
@@ -372,7 +372,7 @@ let refusedCount = 0;
 
 /**
  * Sends the reason and closes the connection. If many are refused at once, it doesn't wait for the
- * shutdown, because they have no share of the open files. A short first write is never queued.
+ * shutdown, because they have no budget of open files. A short first write is never queued.
  */
 function refuse(stream: Duplex, reply: ErrorReply): void {
   stream.on('error', () => stream.destroy());

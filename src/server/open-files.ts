@@ -99,8 +99,8 @@ export class OpenFiles {
   #divide(): number {
     const total = this.#limit - this.#reserveCount();
     const httpCount = this.#config.number('http-port') === 0 ? 0 : minimumKeptCount;
-    const share = Math.min(Math.ceil(total / sentinelShareDivisor), limits.sentinelKeptCountMax);
-    const sentinelCount = this.#config.number('sentinel-port') === 0 ? 0 : Math.max(1, share);
+    const wanted = Math.min(Math.ceil(total / sentinelDivisor), limits.sentinelKeptCountMax);
+    const sentinelCount = this.#config.number('sentinel-port') === 0 ? 0 : Math.max(1, wanted);
     const fitting = total - httpCount - sentinelCount;
     this.http.keptCount = Math.max(this.http.keptCount, httpCount);
     this.sentinel.keptCount = sentinelCount;
@@ -153,7 +153,7 @@ const filesPerPeer = 4;
 const expectedNodeCount = 7;
 
 /** The Sentinel port keeps an eighth of all connections. */
-const sentinelShareDivisor = 8;
+const sentinelDivisor = 8;
 
 /** A server that can't accept this many clients doesn't start. */
 const clientCountMin = 10;

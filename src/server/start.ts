@@ -61,7 +61,7 @@ export async function startServer(options: StartOptions): Promise<RunningServer>
   const certificates = openCertificates(config, log);
   let http: HttpPort | undefined;
   try {
-    http = await HttpPort.open({ config, log, certificates, keepAlive, share: openFiles.http });
+    http = await HttpPort.open({ config, log, certificates, keepAlive, budget: openFiles.http });
     return await start({ ...options, http, certificates, openFiles, keepAlive });
   } catch (failure) {
     certificates?.stop();

@@ -77,8 +77,8 @@ export class SegmentSupply {
     const spare = this.#spare;
     if (spare !== undefined) {
       // Fill the next segment while the current one goes from a quarter to three quarters full.
-      const share = (2 * usedBytes) / current.capacityBytes - 0.5;
-      spare.due = Math.min(share, 1) * spare.bytes;
+      const fraction = (2 * usedBytes) / current.capacityBytes - 0.5;
+      spare.due = Math.min(fraction, 1) * spare.bytes;
       if (!spare.filling && spare.filled < spare.due) this.#fill(spare);
       return;
     }

@@ -10,10 +10,10 @@ type Subject = Pick<Finding, 'db' | 'key' | 'client'>;
 
 const hourMs = 3_600_000;
 
-const withheldMessage =
+const blockedMessage =
   "the guard withheld a change to a lock, which may have been another client's";
 
-/** Writes a warning for the doctor's findings, and for the changes that the guard withholds. */
+/** Writes a warning for the doctor's findings, and for the changes that the guard blocks. */
 export class DoctorLog {
   readonly #log: Logger;
   readonly #monotonicMs: () => number;
@@ -27,13 +27,13 @@ export class DoctorLog {
     this.#redlockLimiter = new LineLimiter(monotonicMs, hourMs);
   }
 
-  write({ finding, withheld }: DoctorEvent): void {
+  write({ finding, blocked }: DoctorEvent): void {
     if (!this.#log.isLevelEnabled('warn')) return;
     if (finding !== undefined) this.#writeFinding(finding);
     // The sentence of a finding already says what the guard has done.
-    if (withheld === undefined || finding?.isGuarded) return;
-    const suppressed = this.#admit('guard', withheld);
-    if (suppressed !== undefined) this.#warn(withheldMessage, withheld, { suppressed });
+    if (blocked === undefined || finding?.isGuarded) return;
+    const suppressed = this.#admit('guard', blocked);
+    if (suppressed !== undefined) this.#warn(blockedMessage, blocked, { suppressed });
   }
 
   #writeFinding(finding: Finding): void {

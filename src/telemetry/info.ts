@@ -270,7 +270,7 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     locks_refused: lockCounts.refusalCount,
     doctor_findings: [...statistics.findings.values()].reduce((all, count) => all + count, 0),
     doctor_serious_findings: statistics.seriousFindingCount,
-    guard_withheld: statistics.withheldCount,
+    guard_withheld: statistics.blockedCount,
     lock_waiters: waiting.count,
     longest_wait_ms: waiting.longestMs,
     replies_waiting: sum(({ waitingCount }) => waitingCount),
@@ -369,8 +369,8 @@ export class Statistics {
   /** The doctor's findings in the requests that this node ran, since the start. */
   readonly findings = new Map<Finding['kind'], number>();
   seriousFindingCount = 0;
-  /** Changes that the guard withheld or refused, since the start. */
-  withheldCount = 0;
+  /** Changes that the guard blocked, since the start. */
+  blockedCount = 0;
   /** The keyspaces' counters at the last reset. The keyspaces themselves never reset them. */
   #keyCountsBefore: KeyCountStatus = { hitCount: 0, missCount: 0, expiredCount: 0 };
   #samples: Sample[] = [];
@@ -427,8 +427,8 @@ export class Statistics {
     this.rollbacks.set(limit, (this.rollbacks.get(limit) ?? 0) + 1);
   }
 
-  countDoctorEvent({ finding, withheld }: DoctorEvent): void {
-    if (withheld !== undefined) this.withheldCount += 1;
+  countDoctorEvent({ finding, blocked }: DoctorEvent): void {
+    if (blocked !== undefined) this.blockedCount += 1;
     if (finding === undefined) return;
     this.findings.set(finding.kind, (this.findings.get(finding.kind) ?? 0) + 1);
     if (isSerious(finding)) this.seriousFindingCount += 1;

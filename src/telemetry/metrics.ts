@@ -197,7 +197,7 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
   fencepost_guard_withheld_total: {
     type: 'counter',
     help: 'Changes to locks that the guard (--guard-locks) withheld or refused.',
-    read: ({ statistics }) => statistics.withheldCount,
+    read: ({ statistics }) => statistics.blockedCount,
   },
   fencepost_audit_events_lost_total: {
     type: 'counter',

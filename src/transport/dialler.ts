@@ -40,7 +40,7 @@ interface Attempt {
  * Keeps one authenticated connection to a peer open, until it is closed.
  *
  * A slow path needs a long deadline, but a path that was just repaired needs a new attempt. So an
- * attempt that stalls continues, with a deadline that grows, and a second one is made every second.
+ * attempt that hangs continues, with a deadline that grows, and a second one is made every second.
  * The first attempt that the peer answers ends the other. The lookup has no deadline here, because
  * a new attempt would wait for the same lookup.
  */
@@ -106,8 +106,8 @@ export class Dialler {
       this.#logLookup('is slow', `no answer for ${this.#host} after ${pendingMs} ms`);
     }
     if (oldest !== undefined && !mayTimeOut) return;
-    if (oldest !== undefined && this.#isStalled(oldest, nowMs, this.#deadline.ms)) {
-      const reason = describeStall(oldest, this.#deadline.ms);
+    if (oldest !== undefined && this.#isOverdue(oldest, nowMs, this.#deadline.ms)) {
+      const reason = describeOverdue(oldest, this.#deadline.ms);
       this.#deadline.grow(nowMs);
       this.#abandon(oldest);
       this.#logDown(reason);
@@ -129,19 +129,19 @@ export class Dialler {
     if (this.#closed || nowMs < this.#dialAtMs) return;
     const { redialMs } = this.#context.timings;
     const isUnanswered = (attempt: Attempt): boolean =>
-      attempt.step !== 'hello' && this.#isStalled(attempt, nowMs, redialMs);
+      attempt.step !== 'hello' && this.#isOverdue(attempt, nowMs, redialMs);
     if (!this.#attempts.every(isUnanswered)) return;
     const [oldest, second] = this.#attempts;
     if (second !== undefined) this.#abandon(second);
     if (oldest !== undefined) {
-      const detail = describeStall(oldest, Math.round(nowMs - oldest.stepStartMs));
+      const detail = describeOverdue(oldest, Math.round(nowMs - oldest.stepStartMs));
       this.#context.log('info', this.#label, 'connecting to a peer is slow', detail);
       this.#context.crashes.dialFailed(this.#peer.nodeId, this.#isGone());
     }
     this.#dial(nowMs);
   }
 
-  #isStalled({ step, stepStartMs }: Attempt, nowMs: number, limitMs: number): boolean {
+  #isOverdue({ step, stepStartMs }: Attempt, nowMs: number, limitMs: number): boolean {
     return step !== 'lookup' && step !== 'done' && nowMs - stepStartMs > limitMs;
   }
 
@@ -358,7 +358,7 @@ export class Dialler {
 /** Once a lookup has taken this long, the address from which the peer connects is tried too. */
 const seenAddressMs = 400;
 
-function describeStall({ step, dial }: Attempt, ms: number): string {
+function describeOverdue({ step, dial }: Attempt, ms: number): string {
   if (step === 'tcp') return `no TCP connection to ${dial.addresses.join(', ')} within ${ms} ms`;
   return `no ${step === 'tls' ? 'TLS handshake' : 'handshake'} within ${ms} ms`;
 }

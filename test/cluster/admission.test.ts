@@ -22,7 +22,7 @@ function check(more: Partial<AdmissionContext> = {}): AdmissionContext {
   return {
     self: hello(1),
     members: [],
-    grant: undefined,
+    assignment: undefined,
     takesPart: false,
     ...more,
   };
@@ -62,8 +62,8 @@ describe('refusalOf', () => {
   test('accepts a node without data only if its own incarnation claim was granted', () => {
     const members = [member(1, 1)];
     for (const joiner of [newcomer(4), newcomer(4, { clusterId: hello(1).clusterId })]) {
-      const checked = (grant: AdmissionContext['grant']) =>
-        refusalOf(joiner, check({ members, grant }))?.code;
+      const checked = (assignment: AdmissionContext['assignment']) =>
+        refusalOf(joiner, check({ members, assignment }))?.code;
       expect(checked(undefined)).toBe('NOT_GRANTED');
       expect(checked({ incarnation: 1, claim })).toBeUndefined();
       expect(checked({ incarnation: 1, claim: '1e'.repeat(16) })).toBe('USED_INCARNATION');
@@ -76,25 +76,27 @@ describe('refusalOf', () => {
     const members = [member(1, 1), member(2, 1)];
     const known = refusalOf(newcomer(2), check({ members }));
     expect(known).toMatchObject({ code: 'USED_INCARNATION', usedIncarnation: 1 });
-    const grant = { incarnation: 7, claim: '' };
-    const refusal = refusalOf(newcomer(2, { incarnation: 3 }), check({ members, grant }));
+    const assignment = { incarnation: 7, claim: '' };
+    const refusal = refusalOf(newcomer(2, { incarnation: 3 }), check({ members, assignment }));
     expect(refusal?.usedIncarnation).toBe(7);
   });
 
   test('does not accept an unknown incarnation just because a peer accepted it', () => {
     const members = [member(1, 1), member(2, 1)];
-    const grant = { incarnation: 1, claim: '' };
+    const assignment = { incarnation: 1, claim: '' };
     const wipedTwice = newcomer(2, { incarnation: 2 });
-    expect(refusalOf(wipedTwice, check({ members, grant }))).toMatchObject({ code: 'NOT_GRANTED' });
+    expect(refusalOf(wipedTwice, check({ members, assignment }))).toMatchObject({
+      code: 'NOT_GRANTED',
+    });
   });
 
   test('accepts a node that lost its data and does not know the number of partitions', () => {
     const members = [member(2, 1)];
-    const grant = { incarnation: 2, claim };
+    const assignment = { incarnation: 2, claim };
     const back = newcomer(2, { incarnation: 2, partitionCount: 0 });
-    expect(refusalOf(back, check({ members, grant }))).toBeUndefined();
+    expect(refusalOf(back, check({ members, assignment }))).toBeUndefined();
     const wrong = newcomer(2, { incarnation: 2, partitionCount: 4 });
-    const refusal = refusalOf(wrong, check({ members, grant }));
+    const refusal = refusalOf(wrong, check({ members, assignment }));
     expect(refusal?.text).toContain('--partitions is 4 there, 8 here');
   });
 
@@ -109,8 +111,10 @@ describe('refusalOf', () => {
     // The node was added again and may lead a partition. This node can learn that only over this
     // link.
     expect(refusalOf(hello(2), check({ members, takesPart: true }))).toBeUndefined();
-    const grant = { incarnation: 2, claim };
-    expect(refusalOf(newcomer(2, { incarnation: 2 }), check({ members, grant }))).toBeUndefined();
+    const assignment = { incarnation: 2, claim };
+    expect(
+      refusalOf(newcomer(2, { incarnation: 2 }), check({ members, assignment })),
+    ).toBeUndefined();
     expect(refusalOf(hello(2, { incarnation: 2 }), check({ members }))).toBeUndefined();
   });
 
@@ -121,14 +125,16 @@ describe('refusalOf', () => {
 
   test("treats a node that has stored this cluster's founding record as a founder", () => {
     const founder = newcomer(2, {}, hello(1).clusterId);
-    const grant = { incarnation: 1, claim: '' };
+    const assignment = { incarnation: 1, claim: '' };
     const members = [member(1, 1), member(2, 0)];
     expect(refusalOf(founder, check())).toBeUndefined();
-    expect(refusalOf(founder, check({ members, grant }))).toBeUndefined();
+    expect(refusalOf(founder, check({ members, assignment }))).toBeUndefined();
     const replaced = check({ members: [member(1, 1), member(2, 2)] });
     const text = expect.stringContaining('move its data folder aside');
     expect(refusalOf(founder, replaced)).toMatchObject({ code: 'REPLACED', text });
     const other = newcomer(2, {}, 'c1'.repeat(16));
-    expect(refusalOf(other, check({ members, grant }))).toMatchObject({ code: 'USED_INCARNATION' });
+    expect(refusalOf(other, check({ members, assignment }))).toMatchObject({
+      code: 'USED_INCARNATION',
+    });
   });
 });

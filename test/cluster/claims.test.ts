@@ -4,9 +4,9 @@ import { protocolVersions } from '../../src/base/versions.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { type ControlMessage, decodeControl } from '../../src/cluster/control-message.ts';
 import {
-  findGrant,
-  grantClaim,
-  grantCountMax,
+  assignIncarnation,
+  assignmentCountMax,
+  findAssignment,
   membersOf,
   newClaim,
   recordFounders,
@@ -139,12 +139,12 @@ describe('an incarnation', () => {
     expect(behind.sent.map(({ nodeId }) => nodeId)).toEqual([1, 1, 1]);
     const leader = new SeenNode({ nodeId: 1, leads: true });
     leader.found();
-    grantClaim(leader.keyspace, { nodeId: 3, incarnation: 2, claim: newClaim() });
+    assignIncarnation(leader.keyspace, { nodeId: 3, incarnation: 2, claim: newClaim() });
     leader.commit();
     for (const { message } of behind.sent) leader.cluster.control(message);
     leader.commit();
     expect(leader.check(hello)).toBe('USED_INCARNATION');
-    expect(findGrant(leader.committed, 3)?.incarnation).toBe(2);
+    expect(findAssignment(leader.committed, 3)?.incarnation).toBe(2);
   });
 
   test('is not granted while its node is reachable', () => {
@@ -177,18 +177,18 @@ describe('an incarnation', () => {
     const leader = new SeenNode({ nodeId: 1, leads: true });
     leader.cluster.control({ kind: 'claim', nodeId: 3, incarnation: 1, claim: newClaim() });
     leader.commit();
-    expect(findGrant(leader.committed, 3)).toBeUndefined();
+    expect(findAssignment(leader.committed, 3)).toBeUndefined();
   });
 
   test('is granted to a limited number of nodes that are not members', () => {
     const leader = new SeenNode({ nodeId: 1, leads: true });
     leader.found();
-    for (let nodeId = 4; nodeId < grantCountMax + 9; nodeId += 1) {
-      grantClaim(leader.keyspace, { nodeId, incarnation: 1, claim: newClaim() });
+    for (let nodeId = 4; nodeId < assignmentCountMax + 9; nodeId += 1) {
+      assignIncarnation(leader.keyspace, { nodeId, incarnation: 1, claim: newClaim() });
       leader.commit();
     }
-    expect(findGrant(leader.committed, grantCountMax)).toBeDefined();
-    expect(findGrant(leader.committed, grantCountMax + 1)).toBeUndefined();
+    expect(findAssignment(leader.committed, assignmentCountMax)).toBeDefined();
+    expect(findAssignment(leader.committed, assignmentCountMax + 1)).toBeUndefined();
     expect(membersOf(leader.committed)).toHaveLength(3);
   });
 });

@@ -134,8 +134,8 @@ export const logMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/heartbeat.ts',
-        from: 'if (peer.takeStall())',
-        to: 'if (peer.takeStall() && peer.nextIndex === 0)',
+        from: 'if (peer.takeResend())',
+        to: 'if (peer.takeResend() && peer.nextIndex === 0)',
       },
     ],
   },

@@ -21,12 +21,12 @@ const rank = 'const rank = nodes.length >> 1;';
 export const voteMutants: readonly Mutant[] = [
   simulated('no-further-vote', 'a lock refuses its own owner through another node', {
     file: ballot,
-    from: '!hasVote(tally.votes, voter)',
+    from: '!hasVote(tally.votes, arrival)',
     to: 'false',
   }),
   simulated('two-votes-per-node', 'a second acquisition through the same node succeeds', {
     file: ballot,
-    from: '!hasVote(tally.votes, voter)',
+    from: '!hasVote(tally.votes, arrival)',
     to: 'true',
   }),
   simulated('any-release-ends', 'any release ends the lease', {
@@ -72,7 +72,7 @@ export const voteMutants: readonly Mutant[] = [
   }),
   simulated('later-release-fails', 'a release fails once another one has ended the lease', {
     file: ballot,
-    from: 'awaitsRelease(tally.votes, voter)',
+    from: 'awaitsRelease(tally.votes, arrival)',
     to: 'false',
   }),
   simulated('resent-release-fails', 'a release fails if it is sent again through another node', {
@@ -92,15 +92,15 @@ export const voteMutants: readonly Mutant[] = [
   }),
   compared('one-address-outvoted', 'an extension through a second node makes its owner a list', {
     file: votes,
-    from: '(wish.isAcquisition && hasOtherVote(votes, voter))',
-    to: 'hasOtherVote(votes, voter)',
+    from: '(wish.isAcquisition && hasOtherVote(votes, arrival))',
+    to: 'hasOtherVote(votes, arrival)',
   }),
   compared(
     'late-acquisition-locks',
     'an acquisition takes the lock after its list has released',
     {
       file: ballot,
-      from: 'mayBeLate(votes, this.#voter)',
+      from: 'mayBeLate(votes, this.#arrival)',
       to: 'false',
     },
     'redsync',
@@ -117,8 +117,8 @@ export const voteMutants: readonly Mutant[] = [
   }),
   compared('marker-ignored', 'a late request to read ends the write lock of Symfony', {
     file: 'src/commands/locks/levels.ts',
-    from: 'isHeld && fits ? { ...claim, markers: all }',
-    to: 'isHeld && fits ? { ...claim, markers }',
+    from: 'isHeld && fits ? { ...stake, markers: all }',
+    to: 'isHeld && fits ? { ...stake, markers }',
   }),
   compared(
     'late-vote-shortens',

@@ -23,8 +23,8 @@ class Loop {
     const worker: Worker = {
       isQueued: false,
       work: () => {
-        for (let share = this.turn.share; left > 0; share -= 1) {
-          if (share === 0 || this.turn.isOver) return this.turn.enqueue(worker);
+        for (let quota = this.turn.quota; left > 0; quota -= 1) {
+          if (quota === 0 || this.turn.isOver) return this.turn.enqueue(worker);
           this.turn.readClock();
           this.clock.micros += micros;
           this.turn.readClock();
@@ -115,9 +115,9 @@ describe('the queue', () => {
     loop.isFull = true;
     for (const name of ['a', 'b', 'c', 'd']) loop.turn.offer(loop.worker(name, count, 0));
     loop.isFull = false;
-    const share = limits.requestsPerTurnMax / 4;
-    expect(loop.end()).toBe(['a', 'b', 'c', 'd'].map((name) => name.repeat(share)).join(''));
-    expect(loop.turn.share).toBe(limits.requestsPerTurnMax);
+    const quota = limits.requestsPerTurnMax / 4;
+    expect(loop.end()).toBe(['a', 'b', 'c', 'd'].map((name) => name.repeat(quota)).join(''));
+    expect(loop.turn.quota).toBe(limits.requestsPerTurnMax);
   });
 
   test('of workers with long commands does not delay the others', () => {

@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events';
 import { expect, test } from 'vitest';
-import { ConnectionBudget, type PortShare } from '../../src/server/connection-budget.ts';
+import { ConnectionBudget, type PortBudget } from '../../src/server/connection-budget.ts';
 
 /** Accepts connections until the port is refused one. */
-function fill(port: PortShare, isLocal = false): EventEmitter[] {
+function fill(port: PortBudget, isLocal = false): EventEmitter[] {
   const sockets: EventEmitter[] = [];
   while (port.makeRoom(isLocal)) {
     const socket = new EventEmitter();

@@ -155,7 +155,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
       const node = new Observed();
       await node.strand(library);
       const client = await node.greet(library);
-      await node.passAlone(limits.stallMs - 1);
+      await node.passAlone(limits.muteMs - 1);
       expect(client.session.connection.closing).toBe(false);
       await node.passAlone(1);
       expect(await client.readToEnd()).toBe('');
@@ -175,7 +175,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
     }
   });
 
-  test('completes a stalled handshake as soon as it reaches a leader', async () => {
+  test('completes a muted handshake as soon as it reaches a leader', async () => {
     const node = new Observed();
     await node.strand(nodeRedis);
     const client = await node.greet(nodeRedis);
@@ -211,10 +211,10 @@ describe('a node that has closed a connection for lack of a leader', () => {
     expect((await node.greet(nodeRedis)).received).toContain('PONG');
   });
 
-  test('stalls a cluster client after a Sentinel client on its host has left', async () => {
+  test('mutes a cluster client after a Sentinel client on its host has left', async () => {
     const node = new Observed();
     await node.strand(nodeRedis, 'PSUBSCRIBE switch-master');
-    await node.passAlone(limits.stallMs);
+    await node.passAlone(limits.muteMs);
     await node.strand(nodeRedis);
     expect((await node.greet(nodeRedis)).received).toBe('');
   });
@@ -229,15 +229,15 @@ describe('a node that has closed a connection for lack of a leader', () => {
   test('remembers only the most recent clients', async () => {
     const node = new Observed();
     const { session } = await node.connect('GET k');
-    const hosts = Array.from({ length: limits.stalledClientCountMax + 1 }, (_, at) => `host-${at}`);
+    const hosts = Array.from({ length: limits.mutedClientCountMax + 1 }, (_, at) => `host-${at}`);
     session.clientLibraryName = 'GlideJS';
     for (const host of hosts) {
       Object.assign(session, { peerAddress: `${host}:50000` });
       node.pass(limits.leaderWaitMs, [0, 0, 0], [2, 3]);
     }
-    const stalls = (host: string) =>
-      node.discovery.stalls(Object.assign(session, { peerAddress: `${host}:50001` }));
-    expect(hosts.filter((host) => !stalls(host))).toEqual(['host-0']);
+    const mutes = (host: string) =>
+      node.discovery.mutes(Object.assign(session, { peerAddress: `${host}:50001` }));
+    expect(hosts.filter((host) => !mutes(host))).toEqual(['host-0']);
   });
 });
 

@@ -32,7 +32,7 @@ async function listen(
       ...settings,
     },
     services: server.services,
-    share: new ConnectionBudget(() => Infinity).addPort(),
+    budget: new ConnectionBudget(() => Infinity).addPort(),
     keepAlive: { add: () => {} },
   });
   listeners.push(listener);
@@ -278,13 +278,13 @@ function openAt(host: string, port: number): Promise<Listener> {
     passwordRequired: false,
     heldBytesMax: 2 ** 30,
   };
-  const share = new ConnectionBudget(() => Infinity).addPort();
+  const budget = new ConnectionBudget(() => Infinity).addPort();
   return Listener.open({
     hosts: [host],
     port,
     settings,
     services,
-    share,
+    budget,
     keepAlive: { add: () => {} },
   });
 }

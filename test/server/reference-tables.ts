@@ -294,7 +294,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['clients that receive events', count(limits.httpEventStreamCountMax), 'the status 503'],
     [
       'time in which the connection of such a client accepts no data',
-      `${limits.httpEventStallMs / 1000} s`,
+      `${limits.httpEventTimeoutMs / 1000} s`,
       'the connection is closed',
     ],
     ['URL and headers of a request', bytes(limits.httpHeaderBytesMax), 'the status 431'],

@@ -72,7 +72,7 @@ async function start(
       ...changes,
     },
     services: server.services,
-    share: new ConnectionBudget(() => Infinity).addPort(),
+    budget: new ConnectionBudget(() => Infinity).addPort(),
     keepAlive: { add: () => {} },
   });
   closers.push(() => listener.stop(0));

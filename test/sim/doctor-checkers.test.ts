@@ -106,7 +106,7 @@ class History {
   note(name: string, fields?: FindingFields): void {
     const client = { host: name, user: 'default', name };
     const finding = fields && this.#findingOf(fields);
-    const message = encodeNote({ db: 0, key: this.key, client, isWithheld: !finding, finding });
+    const message = encodeNote({ db: 0, key: this.key, client, isBlocked: !finding, finding });
     this.commit([{ kind: 'spublish', channel: noteChannel, message }]);
   }
 

@@ -110,7 +110,7 @@ export class GuardChecker {
   /** Changes of another job's lease, and those that the guard doesn't promise to prevent. */
   takenCount = 0;
   unguardedCount = 0;
-  withheldCount = 0;
+  blockedCount = 0;
   readonly #options: GuardCheckerOptions;
   readonly #jobCounts = new Map<ProgramName, number>();
   readonly #locks = new Map<string, Lock>();
@@ -205,12 +205,12 @@ export class GuardChecker {
     return job;
   }
 
-  #noted({ key, client, isWithheld, finding, update }: Note, entry: Entry): void {
+  #noted({ key, client, isBlocked, finding, update }: Note, entry: Entry): void {
     const lock = this.#lockOf(key);
     const { pattern, holds, current } = lock;
     if (finding !== undefined) this.#checkFinding(lock, finding, update?.token, entry);
-    if (!isWithheld || current === undefined) return;
-    this.withheldCount += 1;
+    if (!isBlocked || current === undefined) return;
+    this.blockedCount += 1;
     const describe = (): string => `${clientOf(client)} on ${key} in entry ${entry.index}`;
     const isGuardable = this.#options.isGuarded && current.lease.expiresAtMs !== NEVER;
     check(isGuardable, 'the guard keeps only guarded leases that expire', describe);

@@ -179,7 +179,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     findings: world.findings.findingCount,
     delayedByNetwork: world.findings.delayedByNetworkCount,
     delayedInCluster: world.findings.delayedInClusterCount,
-    withheld: world.guard.withheldCount,
+    withheld: world.guard.blockedCount,
     taken: world.guard.takenCount,
     unguarded: world.guard.unguardedCount,
   };

@@ -3,7 +3,7 @@ import type { Scheduler } from './scheduler.ts';
 import { check } from './violation.ts';
 
 /** Clients trust a lease for 90 % of its duration, counted from the request (design/time.md). */
-const trustedShare = 0.9;
+const trustedFraction = 0.9;
 /** Log time is in whole milliseconds, and each new leader rounds once more. */
 const roundingMs = 5;
 
@@ -112,5 +112,5 @@ export class TrustBook {
 
 /** Returns the real time until which a client trusts a lease. */
 export function untilOf(ttlMs: number, sentAtMicros: number): number {
-  return sentAtMicros + (ttlMs * trustedShare - roundingMs) * 1_000;
+  return sentAtMicros + (ttlMs * trustedFraction - roundingMs) * 1_000;
 }

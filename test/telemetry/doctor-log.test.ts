@@ -24,7 +24,7 @@ function findingOf(key: string, fields: Partial<Finding> = {}): Finding {
 }
 
 function report(key: string, fields: Partial<Finding> = {}): void {
-  log.write({ finding: findingOf(key, fields), withheld: undefined });
+  log.write({ finding: findingOf(key, fields), blocked: undefined });
 }
 
 const keys = () => lines.map((line) => / key="(.*?)"/.exec(line)?.[1]);
@@ -56,9 +56,9 @@ test('a flood of harmless findings is limited, and hides no serious one', () => 
 
 test('a withheld change has one line, with or without a finding', () => {
   const finding = findingOf('report', { isGuarded: true });
-  log.write({ finding, withheld: finding });
+  log.write({ finding, blocked: finding });
   for (const key of ['mail:1', 'mail:2']) {
-    log.write({ finding: undefined, withheld: { db: 0, key, client } });
+    log.write({ finding: undefined, blocked: { db: 0, key, client } });
   }
   expect(keys()).toEqual(['report', 'mail:1']);
   expect(lines[1]).toMatch(/the guard withheld .*docs\/doctor\.md/);

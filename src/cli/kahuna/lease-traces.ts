@@ -51,7 +51,7 @@ export class LeaseTraces {
   }
 
   /** Returns why the callers may be a script without a lease, rather than the one that has it. */
-  findDoubt(callers: Callers, lease: Callers & { readonly atMs: number }): string | undefined {
+  findAmbiguity(callers: Callers, lease: Callers & { readonly atMs: number }): string | undefined {
     const traces = this.#read();
     const releasedAtMs = traces.findLast(({ kind }) => kind === 'released')?.atMs ?? 0;
     // If every earlier trace won a tie, steps in separate shells could use a lock only once.

@@ -94,8 +94,8 @@ export class RememberedLeases {
     if (nearest.processes.slice(0, shared === -1 ? undefined : shared).some(mayBeRunning)) {
       throw this.#refusal('the remembered owner belongs to another script that is still running');
     }
-    const doubt = this.#readOrRefuse(() => this.#traces.findDoubt(callers, nearest));
-    if (doubt !== undefined) throw this.#refusal(doubt);
+    const ambiguity = this.#readOrRefuse(() => this.#traces.findAmbiguity(callers, nearest));
+    if (ambiguity !== undefined) throw this.#refusal(ambiguity);
     return nearest;
   }
 

@@ -119,7 +119,7 @@ const clientSetinfo: Command = {
     if (value.length > limits.clientNameBytesMax) return tooLong(attribute);
     if (name === 'LIB-NAME') session.clientLibraryName = value;
     else session.clientLibraryVersion = value;
-    if (discoveryOf(server).stalls(session)) session.connection.stall();
+    if (discoveryOf(server).mutes(session)) session.connection.mute();
     return OK;
   },
 };

@@ -118,7 +118,7 @@ export interface ConnectionPort {
   /** Delays the reply to a failed login, and therefore all later replies. */
   failLogin(): void;
   /** Leaves the handshake without a reply, so that the client looks for another node. */
-  stall(): void;
+  mute(): void;
   /** Closes the connection once the reply to this command has been sent. */
   closeAfterReply(): void;
   /** Closes the connection now, without waiting for replies. Later calls have no effect. */

@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString, copyPrefix } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { isClaimed } from '../../keyspace/grant.ts';
+import { isAcquired } from '../../keyspace/grant.ts';
 import { isCollection, NEVER } from '../../keyspace/lease.ts';
 import {
   array,
@@ -124,7 +124,7 @@ function store(
   if (keepTtl) keyspace.putKeepingExpiry(db, key, value);
   else if (unit !== undefined && isPast(context, expiresAtMs)) keyspace.delete(db, key);
   else if (condition === 'NX' || continuesLock(context, key, options)) {
-    keyspace.claim(db, key, value, expiresAtMs);
+    keyspace.acquire(db, key, value, expiresAtMs);
   } else keyspace.put(db, key, value, expiresAtMs);
 }
 
@@ -136,7 +136,7 @@ function continuesLock(
 ): boolean {
   if (options.condition !== 'XX' || options.unit === undefined) return false;
   const lease = keyspace.peek(db, key);
-  return lease !== undefined && lease.expiresAtMs !== NEVER && isClaimed(lease);
+  return lease !== undefined && lease.expiresAtMs !== NEVER && isAcquired(lease);
 }
 
 /** redis.io/commands/setnx */
@@ -160,7 +160,7 @@ const setnx: KeyCommand = {
       keyspace.countRefusal(lease);
       return ZERO;
     }
-    keyspace.claim(db, key, value, NEVER);
+    keyspace.acquire(db, key, value, NEVER);
     return ONE;
   },
 };
@@ -373,7 +373,7 @@ const msetnx: KeyCommand = {
       keyspace.countRefusal(lease);
       return ZERO;
     }
-    setAll(context, args, 'claim');
+    setAll(context, args, 'acquire');
     return ONE;
   },
 };
@@ -429,7 +429,7 @@ const int32Max = 2 ** 31 - 1;
 function setAll(
   { keyspace, db, meter }: KeyContext,
   args: readonly ByteString[],
-  method: 'put' | 'claim',
+  method: 'put' | 'acquire',
 ): void {
   for (let at = 1; at < args.length; at += 2) {
     meter.step(stepsPerKey);

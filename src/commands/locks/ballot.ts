@@ -10,12 +10,12 @@ import type { Library } from '../../script/known-scripts.ts';
 import type { KeyContext } from '../context.ts';
 import {
   copyMembers,
-  findClaimAfter,
+  findStakeAfter,
   isHeldBy,
   levelOf,
   scoreIn,
   standInFor,
-  withoutClaim,
+  withoutStake,
   writeLevel,
 } from './levels.ts';
 import {
@@ -27,6 +27,7 @@ import {
   type Tally,
 } from './vote-record.ts';
 import {
+  type Arrival,
   awaitsRelease,
   cast,
   confirm,
@@ -39,7 +40,6 @@ import {
   mustHaveVote,
   NO_HOLD,
   NO_VOTES,
-  type Voter,
 } from './votes.ts';
 
 /** A command or script that may acquire, extend or release locks. */
@@ -113,7 +113,7 @@ export function startsVotes({ context, library }: LockRequest, key: ByteString):
 export class Ballot implements KeyMask {
   readonly view: View;
   readonly #request: LockRequest;
-  readonly #voter: Voter;
+  readonly #arrival: Arrival;
   readonly #used: UsedKey[] = [];
   /** Most requests have one key, and need no index. */
   #byId: Map<ByteString, UsedKey> | undefined = undefined;
@@ -125,7 +125,7 @@ export class Ballot implements KeyMask {
     this.view = view;
     this.#first = first;
     this.#request = request;
-    this.#voter = { nodeId: request.nodeId, nowMs: request.context.keyspace.nowMs };
+    this.#arrival = { nodeId: request.nodeId, nowMs: request.context.keyspace.nowMs };
   }
 
   show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined {
@@ -199,7 +199,7 @@ export class Ballot implements KeyMask {
   /** Whether the run has failed on a key that appeared free, and that reply has to stand. */
   get lacksVote(): boolean {
     const isStrict = ({ used, earlier }: Outcome): boolean =>
-      this.#appearsFree(used) && mustHaveVote(earlier.votes, this.#voter);
+      this.#appearsFree(used) && mustHaveVote(earlier.votes, this.#arrival);
     const hasWritten = this.#used.some(({ isCopy, isWritten }) => isCopy && isWritten);
     return !hasWritten && this.#outcomes.some(isStrict);
   }
@@ -216,7 +216,7 @@ export class Ballot implements KeyMask {
     return this.#findIds(({ used, asked, earlier: { owner, votes } }) => {
       if (!isHold(asked) || isHeldBy(used.shown, owner)) return false;
       if (context.caller.isAbandoned === true) return true;
-      return library === 'one-hold' ? votes.isReleased : mayBeLate(votes, this.#voter);
+      return library === 'one-hold' ? votes.isReleased : mayBeLate(votes, this.#arrival);
     });
   }
 
@@ -330,26 +330,26 @@ export class Ballot implements KeyMask {
     const unchanged = { used, after, asked: NO_HOLD, earlier, tally: earlier, isReplaced: false };
     if (!used.isWritten) {
       if (used.isCopy || !this.#holds(used)) return unchanged;
-      return { ...unchanged, tally: { ...earlier, votes: confirm(earlier.votes, this.#voter) } };
+      return { ...unchanged, tally: { ...earlier, votes: confirm(earlier.votes, this.#arrival) } };
     }
     const wasHeld = isHeldBy(used.shown, earlier.owner);
     if (!wasHeld && !isHeldBy(after, earlier.owner)) return unchanged;
-    const claim = findClaimAfter(earlier, { before: used.shown, after, values }, context.meter);
-    const isReplaced = claim === undefined;
-    const asked = levelOf(after, claim ?? earlier);
+    const stake = findStakeAfter(earlier, { before: used.shown, after, values }, context.meter);
+    const isReplaced = stake === undefined;
+    const asked = levelOf(after, stake ?? earlier);
     const isAcquisition = isHold(asked) && (!wasHeld || known.acquiresFreeKey);
     const isFinal = isReplaced || (library === 'one-hold' && !isHold(asked));
     const onlyAddsVote = known.leavesHeldKey && this.#appearsFree(used);
     const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal };
-    const votes = cast(earlier.votes, this.#voter, wish);
+    const votes = cast(earlier.votes, this.#arrival, wish);
     const [askedMs = 0] = asked;
-    const { nowMs } = this.#voter;
+    const { nowMs } = this.#arrival;
     const isOutvoted = !isAcquisition && askedMs < (votes.lease[0] ?? 0);
     // A list acquires again through several nodes, and the second request clears this.
     const followsRelease = isAcquisition && earlier.votes.isList && earlier.votes.isReleased;
     const outvotedMs = isOutvoted ? Math.max(askedMs, nowMs) : followsRelease ? nowMs : 0;
     const { db, key, owner, isStored } = earlier;
-    const { markers } = claim ?? earlier;
+    const { markers } = stake ?? earlier;
     const tally = { db, key, owner, markers, votes, isStored, outvotedMs };
     return { used, after, asked, earlier, tally, isReplaced };
   }
@@ -370,7 +370,7 @@ export class Ballot implements KeyMask {
 
   #use(db: number, key: ByteString, real: Lease | undefined): UsedKey {
     const { view } = this;
-    const voter = this.#voter;
+    const arrival = this.#arrival;
     this.#request.context.meter.step(stepsPerKey);
     const seen = this.#first === undefined ? undefined : this.#first.#find(db, key);
     const isSame = seen !== undefined && seen.real?.token === real?.token;
@@ -378,14 +378,14 @@ export class Ballot implements KeyMask {
     const isHeld = tally !== undefined && isHold(tally.votes.lease);
     const isDisputed =
       tally !== undefined &&
-      (isHeld ? !hasVote(tally.votes, voter) : awaitsRelease(tally.votes, voter));
+      (isHeld ? !hasVote(tally.votes, arrival) : awaitsRelease(tally.votes, arrival));
     let isCopy = view.copied?.has(idOf({ db, key })) === true;
     let shown = real;
     if (isCopy && view.kind === 'taken') {
-      shown = standInFor({ db, key, owner: '', markers: undefined }, voter.nowMs);
+      shown = standInFor({ db, key, owner: '', markers: undefined }, arrival.nowMs);
     } else if (isDisputed && view.kind === 'own') {
       isCopy = true;
-      shown = isHeld ? real && withoutClaim(real, tally) : standInFor(tally, voter.nowMs);
+      shown = isHeld ? real && withoutStake(real, tally) : standInFor(tally, arrival.nowMs);
     }
     const copy = isCopy ? shown : undefined;
     const used = { db, key, real, tally, isDisputed, isCopy, shown, copy, isWritten: false };

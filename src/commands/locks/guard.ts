@@ -20,7 +20,7 @@ import {
 } from '../../doctor/habits.ts';
 import { rememberedUntilMs } from '../../doctor/lapses.ts';
 import { misfitSentence } from '../../doctor/wording.ts';
-import { isClaimed, isGrantTo } from '../../keyspace/grant.ts';
+import { isAcquired, isGrantTo } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
 import { type Change, changeBetween, endsEarlier } from '../../keyspace/lock-watcher.ts';
@@ -130,7 +130,7 @@ export class Guard {
 
   /** Called on the leader, after it has expired or forced a lease. */
   leaseExpired(keyspace: Keyspace, lease: Lease): void {
-    if (!isClaimed(lease) || !this.#guards(lease.key)) return;
+    if (!isAcquired(lease) || !this.#guards(lease.key)) return;
     const { suspects, mark: stored } = readKeyRecord(keyspace, lease);
     const mark = stored?.token === lease.token ? stored : undefined;
     const holder = findAcquirer(lease);
@@ -254,7 +254,7 @@ function acquit({ keyspace, db, caller }: KeyContext, key: ByteString): void {
 
 /** A value that was stored without a condition is no lock, and a lock without expiry could stay. */
 function isGuardable(lease: Lease, { command, context }: Call): boolean {
-  if (lease.expiresAtMs === NEVER || !isClaimed(lease)) return false;
+  if (lease.expiresAtMs === NEVER || !isAcquired(lease)) return false;
   // Other commands and scripts remove their own element, and the key goes with the last one.
   return lease.type === 'string' || (command.group === 'generic' && context.within !== 'script');
 }

@@ -21,7 +21,7 @@ import { type Level, NO_HOLD } from './votes.ts';
  */
 
 /** The part of a key that belongs to one owner. */
-export interface Claim extends Pick<Lease, 'db' | 'key'> {
+export interface Stake extends Pick<Lease, 'db' | 'key'> {
   readonly owner: ByteString;
   /** Undefined if the owner is the value of the key. */
   readonly markers: readonly ByteString[] | undefined;
@@ -40,7 +40,7 @@ export function isHeldBy(lease: Lease | undefined, owner: ByteString): boolean {
   return lease?.type === 'string' && lease.value === owner;
 }
 
-export function levelOf(lease: Lease | undefined, { owner, markers = [] }: Claim): Level {
+export function levelOf(lease: Lease | undefined, { owner, markers = [] }: Stake): Level {
   if (lease === undefined || !isHeldBy(lease, owner)) return NO_HOLD;
   const expiry = expiryLevelOf(lease);
   if (lease.type === 'string') return expiry;
@@ -60,31 +60,31 @@ export interface Change {
 }
 
 /**
- * Returns the claim with the markers that a request has written. Returns undefined if the request
+ * Returns the stake with the markers that a request has written. Returns undefined if the request
  * has stored something that no level describes, such as another owner or another type.
  */
-export function findClaimAfter(claim: Claim, change: Change, meter: Meter): Claim | undefined {
+export function findStakeAfter(stake: Stake, change: Change, meter: Meter): Stake | undefined {
   const { before, after, values } = change;
-  if (after === undefined) return claim;
-  const isHeld = isHeldBy(after, claim.owner);
-  if (after.type !== before?.type && isHeldBy(before, claim.owner)) return undefined;
-  if (after.type !== 'zset') return isHeld ? { ...claim, markers: undefined } : undefined;
-  const { markers = [] } = claim;
+  if (after === undefined) return stake;
+  const isHeld = isHeldBy(after, stake.owner);
+  if (after.type !== before?.type && isHeldBy(before, stake.owner)) return undefined;
+  if (after.type !== 'zset') return isHeld ? { ...stake, markers: undefined } : undefined;
+  const { markers = [] } = stake;
   const earlier = before?.type === 'zset' ? collectionOf(before) : new Draft('zset');
   const [, changed] = earlier.changesUntil(collectionOf(after));
   meter.step(changed.length);
   const written = changed
-    .filter(({ name, score }) => earlier.find(name)?.score !== score && name !== claim.owner)
+    .filter(({ name, score }) => earlier.find(name)?.score !== score && name !== stake.owner)
     .map(({ name }) => name);
   const named = new Set(written.length === 0 ? [] : values.filter(mayBeUnique));
   const all = [...new Set([...markers, ...written.filter((name) => !named.has(name))])];
   const isHandedOn = !isHeld && written.some((name) => named.has(name) && !earlier.find(name));
   if (isHandedOn) return undefined;
-  if (all.length === markers.length) return { ...claim, markers };
+  if (all.length === markers.length) return { ...stake, markers };
   const fits =
     all.length <= limits.markerCountMax &&
     all.every(({ length }) => length <= limits.uniqueOwnerBytesMax);
-  return isHeld && fits ? { ...claim, markers: all } : undefined;
+  return isHeld && fits ? { ...stake, markers: all } : undefined;
 }
 
 /**
@@ -92,13 +92,13 @@ export function findClaimAfter(claim: Claim, change: Change, meter: Meter): Clai
  *
  * @param asked what the request has made of the key. Other members keep the expiry that it has.
  */
-export function writeLevel(keyspace: Keyspace, claim: Claim, level: Level, asked?: Lease): void {
-  const { db, key, owner, markers = [] } = claim;
+export function writeLevel(keyspace: Keyspace, stake: Stake, level: Level, asked?: Lease): void {
+  const { db, key, owner, markers = [] } = stake;
   const [serverMs = 0, ownerMs = 0, ...scores] = level;
   const current = keyspace.peek(db, key);
   if (current === undefined || !isHeldBy(current, owner)) return;
   if (current.type === 'zset') {
-    const [, , ...currentScores] = levelOf(current, claim);
+    const [, , ...currentScores] = levelOf(current, stake);
     const draft = collectionOf(current).draft();
     for (const [at, name] of [owner, ...markers].entries()) {
       const score = scores[at] ?? -Infinity;
@@ -137,7 +137,7 @@ export function scoreIn(lease: Lease | undefined, name: ByteString): number | un
 }
 
 /** Returns the key as it would be if the owner didn't hold it. */
-export function withoutClaim(lease: Lease, { owner, markers = [] }: Claim): Lease | undefined {
+export function withoutStake(lease: Lease, { owner, markers = [] }: Stake): Lease | undefined {
   if (lease.type !== 'zset') return undefined;
   const draft = collectionOf(lease).draft();
   for (const name of [owner, ...markers]) draft.delete(name);
@@ -145,7 +145,7 @@ export function withoutClaim(lease: Lease, { owner, markers = [] }: Claim): Leas
 }
 
 /** Returns a lease that exists only for one request, and that has no token. */
-export function standInFor({ db, key, owner, markers }: Claim, nowMs: number): Lease {
+export function standInFor({ db, key, owner, markers }: Stake, nowMs: number): Lease {
   const isSet = markers !== undefined;
   const lease = leaseOf({
     db,

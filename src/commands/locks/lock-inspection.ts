@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { holderOf, isClaimed } from '../../keyspace/grant.ts';
+import { holderOf, isAcquired } from '../../keyspace/grant.ts';
 import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
 import {
   findHold,
@@ -68,12 +68,12 @@ export const kget: Command = {
   runs: 'keys',
   execute(context, args) {
     const [, key = '', option = 'OWNER', owner] = args;
-    const needsClaim = args.length === 3 && asciiUpper(option) === 'ACQUIRED';
-    if (args.length !== 2 && args.length !== 4 && !needsClaim) return wrongArity('kget');
-    if (asciiUpper(option) !== 'OWNER' && !needsClaim) return SYNTAX_ERROR;
+    const mustBeAcquired = args.length === 3 && asciiUpper(option) === 'ACQUIRED';
+    if (args.length !== 2 && args.length !== 4 && !mustBeAcquired) return wrongArity('kget');
+    if (asciiUpper(option) !== 'OWNER' && !mustBeAcquired) return SYNTAX_ERROR;
     const lease = context.keyspace.read(context.db, key);
     if (lease === undefined) return NULL;
-    if (needsClaim && lease.type !== 'holders' && !isClaimed(lease)) return NULL;
+    if (mustBeAcquired && lease.type !== 'holders' && !isAcquired(lease)) return NULL;
     if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
     const hold = findHold(lease, owner);
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));

@@ -121,7 +121,7 @@ const klock: Command = {
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
-    if (mode === 'exclusive') return integer(keyspace.claim(db, key, owner, expiresAtMs).token);
+    if (mode === 'exclusive') return integer(keyspace.acquire(db, key, owner, expiresAtMs).token);
     return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
   },
 };
@@ -404,7 +404,7 @@ const kmlock: Command = {
     }
     const tokens = keys.map((key) => {
       const lease = keyspace.find(db, key);
-      if (lease === undefined) return keyspace.claim(db, key, owner, expiresAtMs).token;
+      if (lease === undefined) return keyspace.acquire(db, key, owner, expiresAtMs).token;
       return renew(context, lease, { owner, hold: lease, expiresAtMs });
     });
     return array(tokens.map(integer));

@@ -7,7 +7,7 @@ import type { CommittedState } from '../../keyspace/committed-state.ts';
 import { grantedAtMs, nodeOfGrant } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
-import { type Claim, isHeldBy, levelOf } from './levels.ts';
+import { isHeldBy, levelOf, type Stake } from './levels.ts';
 import {
   exceeds,
   firstVote,
@@ -15,8 +15,8 @@ import {
   isHold,
   type Level,
   NO_HOLD,
-  type Vote,
-  type Votes,
+  type RedlockVote,
+  type RedlockVotes,
 } from './votes.ts';
 
 /*
@@ -33,16 +33,16 @@ import {
  * lease.
  */
 
-/** The votes of a claim, as the last request left them. */
-export interface Tally extends Claim {
-  readonly votes: Votes;
+/** The votes of a stake, as the last request left them. */
+export interface Tally extends Stake {
+  readonly votes: RedlockVotes;
   /** Whether it has a record. */
   readonly isStored: boolean;
   /** The log time since which the lease may outlast its owner's wish, for the doctor; or 0. */
   readonly outvotedMs: number;
 }
 
-type Subject = Omit<Claim, 'markers'>;
+type Subject = Omit<Stake, 'markers'>;
 
 /** Returns false if no key of the database has a record. */
 export function mayHaveRecords(keyspace: Keyspace, db: number): boolean {
@@ -136,7 +136,7 @@ function subjectOf(committed: CommittedState, { db, key: name }: Lease): Subject
 }
 
 /** Returns when the last level ends that is stronger than the lease, ignoring endless ones. */
-function keptUntilMsOf({ nodes, lease }: Votes): number {
+function keptUntilMsOf({ nodes, lease }: RedlockVotes): number {
   let untilMs = 0;
   for (const { level } of nodes) {
     const [endMs = 0] = level;
@@ -223,11 +223,11 @@ function decodeWithoutLevels(fields: readonly ByteString[]): Decoded {
   return { votes, markers: undefined, outvotedMs: 0 };
 }
 
-function voteOf(nodeId: number, level: Level, hasReleased: boolean): Vote {
+function voteOf(nodeId: number, level: Level, hasReleased: boolean): RedlockVote {
   return { nodeId, level, hasReleased };
 }
 
-function idsOf(nodes: readonly Vote[]): ByteString {
+function idsOf(nodes: readonly RedlockVote[]): ByteString {
   return nodes.map(({ nodeId }) => nodeId).join();
 }
 

@@ -20,7 +20,7 @@ export type Level = readonly number[];
 export const NO_HOLD: Level = [];
 
 /** The state of a node that the owner has used. */
-export interface Vote {
+export interface RedlockVote {
   readonly nodeId: number;
   readonly level: Level;
   /** Whether its last request since the latest lease began was a release. */
@@ -28,8 +28,8 @@ export interface Vote {
 }
 
 /** The state of one key and one owner. */
-export interface Votes {
-  readonly nodes: readonly Vote[];
+export interface RedlockVotes {
+  readonly nodes: readonly RedlockVote[];
   /** The level of the owner's lease when the votes were last counted. */
   readonly lease: Level;
   /** Whether two nodes had a vote for the latest lease, so that a list may have a quorum. */
@@ -40,7 +40,7 @@ export interface Votes {
   readonly unawareUntilMs: number;
 }
 
-export const NO_VOTES: Votes = {
+export const NO_VOTES: RedlockVotes = {
   nodes: [],
   lease: NO_HOLD,
   isList: false,
@@ -49,7 +49,7 @@ export const NO_VOTES: Votes = {
 };
 
 /** The node through which a request has come, and the log time. */
-export interface Voter {
+export interface Arrival {
   readonly nodeId: number;
   readonly nowMs: number;
 }
@@ -66,26 +66,26 @@ export interface Wish {
 }
 
 /** Returns the votes of an owner that has used only one node. `NO_HOLD` follows its release. */
-export function firstVote(nodeId: number, level: Level): Votes {
+export function firstVote(nodeId: number, level: Level): RedlockVotes {
   const isReleased = !isHold(level);
   const nodes = [{ nodeId, level, hasReleased: isReleased }];
   return { ...NO_VOTES, nodes, lease: level, isReleased };
 }
 
 /** Applies the rule to a request. The lease must then get the level `lease` of the result. */
-export function cast(votes: Votes, voter: Voter, wish: Wish): Votes {
-  const { nodeId, nowMs } = voter;
+export function cast(votes: RedlockVotes, arrival: Arrival, wish: Wish): RedlockVotes {
+  const { nodeId, nowMs } = arrival;
   const isRelease = !isHold(wish.level);
   const own = { nodeId, level: wish.level, hasReleased: isRelease };
   if (!isHold(votes.lease)) {
     if (isRelease) return { ...votes, nodes: withVote(votes.nodes, own) };
     const others = votes.nodes.map((vote) => ({ ...vote, hasReleased: false }));
-    const isList = hasOtherVote(votes, voter);
+    const isList = hasOtherVote(votes, arrival);
     return { ...votes, nodes: withVote(others, own), lease: wish.level, isList, isReleased: false };
   }
-  const isList = votes.isList || (wish.isAcquisition && hasOtherVote(votes, voter));
+  const isList = votes.isList || (wish.isAcquisition && hasOtherVote(votes, arrival));
   // A client with one address may extend through any node, and must not look like a list then.
-  const isCounted = isList || isRelease || wish.isAcquisition || hasVote(votes, voter);
+  const isCounted = isList || isRelease || wish.isAcquisition || hasVote(votes, arrival);
   const nodes = isCounted
     ? withVote(votes.nodes, own)
     : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
@@ -104,7 +104,7 @@ export function cast(votes: Votes, voter: Voter, wish: Wish): Votes {
  * Updates the votes for what has happened to the lease since they were counted: an expiry, or a
  * command that names no owner. That acts on all nodes, so only the levels above the lease remain.
  */
-export function followLease(votes: Votes, lease: Level, nowMs: number): Votes {
+export function followLease(votes: RedlockVotes, lease: Level, nowMs: number): RedlockVotes {
   if (isSameLevel(votes.lease, lease)) return votes;
   if (!isHold(lease)) {
     const nodes = mapHolds(votes.nodes, (level) => (exceeds(level, votes.lease) ? level : NO_HOLD));
@@ -123,7 +123,7 @@ export function followLease(votes: Votes, lease: Level, nowMs: number): Votes {
  * Counts a request that has found the lease and left it alone. A script may skip an extension
  * because another node has already made it, and its client counts that reply all the same.
  */
-export function confirm(votes: Votes, { nodeId }: Voter): Votes {
+export function confirm(votes: RedlockVotes, { nodeId }: Arrival): RedlockVotes {
   const level = findVote(votes, nodeId)?.level;
   const isKnown = level !== undefined && !(isHold(level) && exceeds(votes.lease, level));
   if (!votes.isList || isKnown) return votes;
@@ -132,12 +132,12 @@ export function confirm(votes: Votes, { nodeId }: Voter): Votes {
 }
 
 /** Returns whether a separate server at this node would still have the owner's key. */
-export function hasVote(votes: Votes, { nodeId, nowMs }: Voter): boolean {
+export function hasVote(votes: RedlockVotes, { nodeId, nowMs }: Arrival): boolean {
   return isLive(findVote(votes, nodeId)?.level ?? NO_HOLD, nowMs);
 }
 
 /** Returns whether the owner has released its lease, but not through this node. */
-export function awaitsRelease(votes: Votes, { nodeId }: Voter): boolean {
+export function awaitsRelease(votes: RedlockVotes, { nodeId }: Arrival): boolean {
   return votes.isReleased && findVote(votes, nodeId)?.hasReleased !== true;
 }
 
@@ -145,16 +145,16 @@ export function awaitsRelease(votes: Votes, { nodeId }: Voter): boolean {
  * Returns whether an acquisition may be older than the release with which a list has finished. Only
  * the requests through one node arrive in order. A client with one address releases only once.
  */
-export function mayBeLate(votes: Votes, voter: Voter): boolean {
+export function mayBeLate(votes: RedlockVotes, arrival: Arrival): boolean {
   const releaseCount = votes.nodes.filter(({ hasReleased }) => hasReleased).length;
-  return votes.isList && releaseCount > 1 && awaitsRelease(votes, voter);
+  return votes.isList && releaseCount > 1 && awaitsRelease(votes, arrival);
 }
 
 /**
  * Returns whether an extension needs a vote on its node, as on a separate server. The lease may
  * come from a late acquisition, and extending it would hide that the owner had lost the lock.
  */
-export function mustHaveVote({ unawareUntilMs }: Votes, { nowMs }: Voter): boolean {
+export function mustHaveVote({ unawareUntilMs }: RedlockVotes, { nowMs }: Arrival): boolean {
   return nowMs < unawareUntilMs;
 }
 
@@ -171,7 +171,7 @@ export function isSameLevel(level: Level, other: Level): boolean {
   return !exceeds(level, other) && !exceeds(other, level);
 }
 
-function afterLease(votes: Votes, nowMs: number, isReleased: boolean): Votes {
+function afterLease(votes: RedlockVotes, nowMs: number, isReleased: boolean): RedlockVotes {
   const unawareUntilMs = votes.isList ? nowMs + limits.votesMsMin : votes.unawareUntilMs;
   return { ...votes, lease: NO_HOLD, isReleased, unawareUntilMs };
 }
@@ -180,7 +180,7 @@ function afterLease(votes: Votes, nowMs: number, isReleased: boolean): Votes {
  * Returns what a majority of the used nodes asks for. These are part of the owner's list, so a
  * quorum of the list is a majority of them.
  */
-function majorityOf(nodes: readonly Vote[], nowMs: number): Level {
+function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
   const live = nodes.map(({ level }) => level).filter((level) => isLive(level, nowMs));
   const rank = nodes.length >> 1;
   if (live.length <= rank) return NO_HOLD;
@@ -191,7 +191,7 @@ function descending(one: number, other: number): number {
   return one === other ? 0 : other - one;
 }
 
-function hasOtherVote({ nodes }: Votes, { nodeId, nowMs }: Voter): boolean {
+function hasOtherVote({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival): boolean {
   return nodes.some((vote) => vote.nodeId !== nodeId && isLive(vote.level, nowMs));
 }
 
@@ -199,15 +199,18 @@ function isLive([endMs = -Infinity]: Level, nowMs: number): boolean {
   return endMs >= nowMs;
 }
 
-function findVote({ nodes }: Votes, nodeId: number): Vote | undefined {
+function findVote({ nodes }: RedlockVotes, nodeId: number): RedlockVote | undefined {
   return nodes.find((vote) => vote.nodeId === nodeId);
 }
 
-function withVote(nodes: readonly Vote[], own: Vote): readonly Vote[] {
+function withVote(nodes: readonly RedlockVote[], own: RedlockVote): readonly RedlockVote[] {
   return [...nodes.filter(({ nodeId }) => nodeId !== own.nodeId), own];
 }
 
-function mapHolds(nodes: readonly Vote[], change: (level: Level) => Level): readonly Vote[] {
+function mapHolds(
+  nodes: readonly RedlockVote[],
+  change: (level: Level) => Level,
+): readonly RedlockVote[] {
   return nodes.map((vote) => (isHold(vote.level) ? { ...vote, level: change(vote.level) } : vote));
 }
 

@@ -27,7 +27,7 @@ export interface DiscoveryPort {
    * Returns whether to leave the handshake of a connection unanswered, now that it has named its
    * library. The library then takes this node for dead, and uses another one.
    */
-  stalls(session: SessionPort): boolean;
+  mutes(session: SessionPort): boolean;
   /** Returns the address at which the client can reach the node. */
   addressOf(node: ClusterNode, client: ClientRoute): ClientAddress;
   /** Returns the master for Sentinel clients, or undefined until this node has known a leader. */
@@ -54,7 +54,7 @@ export function discoveryOf(server: ServerPort): DiscoveryPort {
 const NO_DISCOVERY: DiscoveryPort = {
   isStranded: false,
   findRefusal: () => undefined,
-  stalls: () => false,
+  mutes: () => false,
   addressOf: (node, client) => ({ host: node.clientHost, port: portFor(client, node) }),
   findMaster: () => undefined,
   masterNames: [],

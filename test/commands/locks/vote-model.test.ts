@@ -69,12 +69,12 @@ describe.each(['set', 'script'] as const)('one address that acquires with %s', (
 
 describe('negative control: the model finds a counterexample if', () => {
   const { cast, followLease, isHold } = realRule;
-  const withoutLevels = (votes: realRule.Votes): realRule.Votes => {
+  const withoutLevels = (votes: realRule.RedlockVotes): realRule.RedlockVotes => {
     if (isHold(votes.lease)) return votes;
     return { ...votes, nodes: votes.nodes.map((vote) => ({ ...vote, level: realRule.NO_HOLD })) };
   };
   const finalIf = (isFinal: (level: realRule.Level) => boolean): Partial<Rule> => ({
-    cast: (votes, voter, wish) => cast(votes, voter, { ...wish, isFinal: isFinal(wish.level) }),
+    cast: (votes, arrival, wish) => cast(votes, arrival, { ...wish, isFinal: isFinal(wish.level) }),
   });
 
   // The real rule has no violation within these bounds, as the tests above show.
@@ -96,7 +96,7 @@ describe('negative control: the model finds a counterexample if', () => {
     ],
     [
       'a release withdraws no vote',
-      { cast: (votes, voter, wish) => (isHold(wish.level) ? cast(votes, voter, wish) : votes) },
+      { cast: (votes, arrival, wish) => (isHold(wish.level) ? cast(votes, arrival, wish) : votes) },
       { goal: 'lease stays' },
     ],
   ])('%s', (_, broken, bounds) => {
@@ -107,7 +107,7 @@ describe('negative control: the model finds a counterexample if', () => {
   test('an owner that has acquired through one node needs a majority too', () => {
     const broken: Rule = {
       ...realRule,
-      cast: (votes, voter, wish) => cast({ ...votes, isList: true }, voter, wish),
+      cast: (votes, arrival, wish) => cast({ ...votes, isList: true }, arrival, wish),
     };
     const { violations } = exploreOneAddress(broken, oneAddress({}));
     expect(Object.keys(violations)).toContain('lease stays');

@@ -1,6 +1,11 @@
 import { limits } from '../../../src/base/limits.ts';
 import type * as votesModule from '../../../src/commands/locks/votes.ts';
-import { exceeds, type Level, NO_HOLD, type Votes } from '../../../src/commands/locks/votes.ts';
+import {
+  exceeds,
+  type Level,
+  NO_HOLD,
+  type RedlockVotes,
+} from '../../../src/commands/locks/votes.ts';
 
 /*
  * Explores every state that one owner can reach with the rule of `votes.ts`, breadth first. States
@@ -60,7 +65,7 @@ interface Cluster {
   readonly nowMs: number;
   readonly endMs: number;
   readonly grantNodeId: number;
-  readonly record: { readonly votes: Votes; readonly dueMs: number } | undefined;
+  readonly record: { readonly votes: RedlockVotes; readonly dueMs: number } | undefined;
 }
 
 const EMPTY: Cluster = { nowMs: tickMs, endMs: 0, grantNodeId: 0, record: undefined };
@@ -296,23 +301,23 @@ function runOnCluster(
     const [isOk, newEndMs] = runOnServer(endMs, request, nowMs);
     return [isOk, { nowMs, endMs: newEndMs, grantNodeId, record }];
   }
-  const voter = { nodeId, nowMs };
+  const arrival = { nodeId, nowMs };
   const votes = record
     ? rule.followLease(record.votes, levelOf(endMs), nowMs)
     : rule.firstVote(grantNodeId, levelOf(endMs));
-  const hasVote = isHeld && rule.hasVote(votes, voter);
+  const hasVote = isHeld && rule.hasVote(votes, arrival);
   if (kind === 'set' && hasVote) {
-    const confirmed = rule.confirm(votes, voter);
+    const confirmed = rule.confirm(votes, arrival);
     return [false, confirmed === votes ? cluster : store(cluster, confirmed)];
   }
   const acquires = kind === 'set' || kind === 'script';
   const isRefused =
-    (acquires && !hasVote && rule.mayBeLate(votes, voter)) ||
-    (kind === 'extend' && !hasVote && (!isHeld || rule.mustHaveVote(votes, voter))) ||
-    (kind === 'release' && !isHeld && !rule.awaitsRelease(votes, voter));
+    (acquires && !hasVote && rule.mayBeLate(votes, arrival)) ||
+    (kind === 'extend' && !hasVote && (!isHeld || rule.mustHaveVote(votes, arrival))) ||
+    (kind === 'release' && !isHeld && !rule.awaitsRelease(votes, arrival));
   if (isRefused) return [false, cluster];
   const level = kind === 'release' ? NO_HOLD : [nowMs + request.ttlMs];
-  const after = rule.cast(votes, voter, {
+  const after = rule.cast(votes, arrival, {
     level,
     isAcquisition: acquires && !hasVote,
     onlyAddsVote: kind === 'set' && isHeld,
@@ -337,13 +342,13 @@ function tick(rule: Rule, cluster: Cluster): Cluster {
   return { ...next, record: isNeeded ? store(due, votes).record : undefined };
 }
 
-function store(cluster: Cluster, votes: Votes): Cluster {
+function store(cluster: Cluster, votes: RedlockVotes): Cluster {
   const isEmpty = votes.nodes.length === 1 && votes.nodes[0]?.hasReleased === true;
   const dueMs = Math.max(keptUntilMs(votes), cluster.nowMs + limits.votesMsMin);
   return { ...cluster, record: isEmpty ? undefined : { votes, dueMs } };
 }
 
-function keptUntilMs({ nodes, lease }: Votes): number {
+function keptUntilMs({ nodes, lease }: RedlockVotes): number {
   return Math.max(0, ...nodes.map(({ level }) => (exceeds(level, lease) ? (level[0] ?? 0) : 0)));
 }
 
