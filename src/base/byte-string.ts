@@ -29,6 +29,11 @@ export function copyPrefix(value: ByteString, count: number): ByteString {
   return bytesOf(value.slice(0, count)).toString('latin1');
 }
 
+/** Returns the string if it has at most `count` bytes, and otherwise a copy of that prefix. */
+export function truncate(value: ByteString, count: number): ByteString {
+  return value.length <= count ? value : copyPrefix(value, count);
+}
+
 const upperByLower = new Map<string, string>();
 
 /**

@@ -247,11 +247,11 @@ export const limits = {
   segmentBytes: 64 * 1024 * 1024,
   /**
    * Checkpoints are written once the new entries of the log take this much memory, divided equally
-   * among the data partitions.
+   * among the data partitions. A cluster with little data writes them earlier; see `Checkpointer`.
    */
   checkpointLogBytes: 32 * 1024 * 1024,
   /** Lower limit for a partition's part of `checkpointLogBytes`. */
-  checkpointLogBytesMin: 1024 * 1024,
+  checkpointLogBytesMin: 256 * 1024,
   /** Number of changed rows after which a checkpoint is written, however short the log is. */
   checkpointRowCount: 400_000,
   /** Number of rows that a restore, or the clean-up after a flush, writes at once. */
@@ -494,7 +494,7 @@ export const limits = {
   /** Longer values are taken for data, and not for the random owner of a lock. */
   randomOwnerBytesMax: 128,
   /** Maximum memory of a node for the leases that ended without a release (`doctor/lapses.ts`). */
-  lapseBytesMax: 32 * 1024 * 1024,
+  lapseBytesMax: 16 * 1024 * 1024,
   /** After a burst, a group of keys gets only so many new lapses per second. */
   lapseBurstCount: 10_000,
   lapsesPerSecondMax: 200,

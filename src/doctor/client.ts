@@ -1,5 +1,5 @@
 import { splitAddress } from '../base/address.ts';
-import type { ByteString } from '../base/byte-string.ts';
+import { type ByteString, truncate } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
@@ -20,7 +20,7 @@ export function senderOf({ peerAddress, account, name }: Holder): Sender {
   return {
     host: splitAddress(peerAddress).host,
     user: account.name,
-    name: name.slice(0, limits.forwardedNameBytesMax),
+    name: truncate(name, limits.forwardedNameBytesMax),
     address: peerAddress,
   };
 }

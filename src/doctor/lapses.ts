@@ -1,5 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { type Linked, LinkedList } from '../base/linked-list.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { hashKey } from '../keyspace/key-index.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
@@ -50,8 +52,18 @@ export interface KeyLapses {
   lastMet?: Lapse;
 }
 
-/** Estimated memory use of a lapse, excluding its key and value. */
-const lapseBytes = 800;
+interface StoredLapses extends KeyLapses, Linked<StoredLapses> {
+  readonly key: ByteString;
+}
+
+/** The keys with the same `groupOf`, in the order of their last lapses. */
+interface KeyGroup {
+  readonly keys: LinkedList<StoredLapses>;
+  bytes: number;
+}
+
+/** Measured memory use of a lapse, excluding its key, value and grant. */
+const lapseBytes = 700;
 
 /** Returns the log time until which the holder of an ended lease may be late. */
 export function rememberedUntilMs(lease: Lease): number {
@@ -67,16 +79,16 @@ export function rememberedUntilMs(lease: Lease): number {
  */
 export class Lapses {
   readonly #bytesMax: number;
-  /** The key with the oldest last lapse comes first. */
-  readonly #byKey = new Map<ByteString, KeyLapses>();
-  /** 0 for the hashes of keys without lapses. A miss in a large `Map` would take much longer. */
-  readonly #filter: Uint8Array;
+  readonly #byKey = new Map<ByteString, StoredLapses>();
+  readonly #groups = new Map<number, KeyGroup>();
+  /** The number of keys with each hash. A miss in a large `Map` would take much longer. */
+  readonly #filter: Uint16Array;
   readonly #rates = new GroupRates();
   #bytes = 0;
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
-    this.#filter = new Uint8Array(2 ** Math.floor(Math.log2(bytesMax / 128)));
+    this.#filter = new Uint16Array(2 ** Math.floor(Math.log2(bytesMax / 128)));
   }
 
   get isEmpty(): boolean {
@@ -84,7 +96,7 @@ export class Lapses {
   }
 
   find(key: ByteString): KeyLapses | undefined {
-    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] !== 1) return undefined;
+    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] === 0) return undefined;
     return this.#byKey.get(key);
   }
 
@@ -106,8 +118,15 @@ export class Lapses {
     if (earlier.some((each) => isOf(each, lease) && each.lease.expiresAtMs >= endMs)) return;
     const holder = findAcquirer(lease);
     if (holder === undefined) return;
+    // With a spread, V8 would give each lapse a hidden class of its own, and twice the memory.
     const lapse: Lapse = {
-      ...added,
+      owners,
+      ending: added.ending,
+      endedBy: added.endedBy,
+      isLock: added.isLock,
+      isShared: added.isShared,
+      reported: added.reported,
+      isRetried: added.isRetried,
       lease: owners.length === 0 ? leaseOf({ ...lease, value: '', elements: undefined }) : lease,
       holder,
       untilMs: rememberedUntilMs(lease),
@@ -117,9 +136,9 @@ export class Lapses {
     const kept = earlier.filter(
       (each) => !isOf(each, lease) && !each.isReleased && each.untilMs >= endMs,
     );
-    this.#store(key, [...kept.slice(1 - limits.lapsesPerKeyMax), lapse]);
+    this.#store(key, kept.slice(1 - limits.lapsesPerKeyMax).concat(lapse));
     this.#rates.count(groupOf(key), endMs);
-    if (this.#bytes > this.#bytesMax) this.#evict(endMs);
+    while (this.#bytes > this.#bytesMax) this.#remove(this.#getVictim(endMs));
   }
 
   /** Records the end of a lease, which concerns the earlier lapses of its key. */
@@ -160,42 +179,68 @@ export class Lapses {
 
   #store(key: ByteString, all: readonly Lapse[]): void {
     const known = this.#byKey.get(key);
-    this.#byKey.delete(key);
-    this.#bytes -= known?.bytes ?? 0;
+    if (known !== undefined) this.#remove(known);
     if (all.length === 0) return;
-    const bytes = all.reduce(
-      (sum, { lease }) => sum + lapseBytes + key.length + 2 * lease.value.length,
-      0,
-    );
-    const owners = all.flatMap((lapse) => lapse.owners);
-    const { lastEnded, lastReleased } = known ?? {};
-    this.#byKey.set(key, { all, owners, bytes, lastEnded, lastReleased });
-    this.#filter[this.#slotOf(key)] = 1;
-    this.#bytes += bytes;
+    const stored: StoredLapses = {
+      key,
+      all,
+      // Unlike `flatMap`, `concat` allocates no spare capacity.
+      owners: noOwners.concat(...all.map((lapse) => lapse.owners)),
+      bytes: all.reduce((sum, lapse) => sum + bytesOfLapse(lapse), 0),
+      lastEnded: known?.lastEnded,
+      lastReleased: known?.lastReleased,
+      older: undefined,
+      newer: undefined,
+    };
+    this.#byKey.set(key, stored);
+    this.#count(stored, 1).keys.add(stored);
+  }
+
+  #remove(stored: StoredLapses): void {
+    this.#byKey.delete(stored.key);
+    this.#count(stored, -1).keys.delete(stored);
+  }
+
+  /** Adds a key to the totals or subtracts it, and returns its group. */
+  #count({ key, bytes }: StoredLapses, sign: 1 | -1): KeyGroup {
+    const slot = this.#slotOf(key);
+    this.#filter[slot] = (this.#filter[slot] ?? 0) + sign;
+    this.#bytes += sign * bytes;
+    const id = groupOf(key);
+    const group = this.#groups.get(id) ?? { keys: new LinkedList<StoredLapses>(), bytes: 0 };
+    group.bytes += sign * bytes;
+    if (group.bytes === 0) this.#groups.delete(id);
+    else this.#groups.set(id, group);
+    return group;
   }
 
   /**
-   * Frees at least a quarter of the memory. No group of keys keeps more than a quarter, so a flood
-   * of throttles doesn't displace the lapses of locks.
+   * Returns the key to evict, which is the oldest of its group. Keys whose holders can't be late
+   * any more come first. Next are the groups that take more than a quarter of the memory, so that a
+   * flood of throttles doesn't displace the lapses of locks.
    */
-  #evict(nowMs: number): void {
-    const quarter = this.#bytesMax / 4;
-    const byGroup = new Map<number, number>();
-    this.#bytes = 0;
-    this.#filter.fill(0);
-    for (const [key, { all, bytes }] of [...this.#byKey].reverse()) {
-      const group = groupOf(key);
-      const used = byGroup.get(group) ?? 0;
-      const isOpen = all.some(({ untilMs, isReleased }) => untilMs >= nowMs && !isReleased);
-      if (isOpen && used < quarter && this.#bytes + bytes <= 3 * quarter) {
-        byGroup.set(group, used + bytes);
-        this.#filter[this.#slotOf(key)] = 1;
-        this.#bytes += bytes;
-      } else {
-        this.#byKey.delete(key);
-      }
+  #getVictim(nowMs: number): StoredLapses {
+    let victim: StoredLapses | undefined;
+    let rankMax = Number.NEGATIVE_INFINITY;
+    for (const { keys, bytes } of this.#groups.values()) {
+      const { oldest } = keys;
+      assert(oldest !== undefined, 'a group has a key');
+      if (oldest.all.every((lapse) => lapse.untilMs < nowMs || lapse.isReleased)) return oldest;
+      const endMs = oldest.all.at(-1)?.lease.expiresAtMs ?? 0;
+      const rank = bytes > this.#bytesMax / 4 ? bytes : -endMs;
+      if (rank <= rankMax) continue;
+      rankMax = rank;
+      victim = oldest;
     }
+    assert(victim !== undefined, 'a full table has a key');
+    return victim;
   }
+}
+
+const noOwners: readonly ByteString[] = [];
+
+function bytesOfLapse({ lease: { key, value, grant } }: Lapse): number {
+  return lapseBytes + key.length + 2 * (value.length + grant.length);
 }
 
 /** The readers of a lock share a token. */

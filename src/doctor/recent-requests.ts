@@ -1,4 +1,4 @@
-import type { ByteString } from '../base/byte-string.ts';
+import { type ByteString, truncate } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
@@ -45,6 +45,7 @@ export class RecentRequests {
   readonly #withSurplus = new Set<number>();
   #hasReadings = false;
   #extensions = new Map<ByteString, Extension>();
+  #extensionsWeight = 0;
   #olderExtensions = new Map<ByteString, Extension>();
   /** The two maps contain all extensions since the first of these log times. */
   #extensionsSinceMs: readonly [older: number, recent: number] = [0, 0];
@@ -61,7 +62,7 @@ export class RecentRequests {
   noteReading(reader: Holder, key: ByteString, reading: Reading): void {
     if (key.length > limits.lockBytesMax) return;
     this.#hasReadings = true;
-    this.#readings.set(idOfReading(reader, key), reading, 1);
+    this.#readings.set(idOfReading(reader, key), reading, weightOf(key));
   }
 
   /** Returns whether the client's last GET, a moment ago, found this token. */
@@ -90,7 +91,7 @@ export class RecentRequests {
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {
     if (key.length <= limits.lockBytesMax)
-      this.#refusals.set(idOfProcess(caller), { key, atMs }, 1);
+      this.#refusals.set(idOfProcess(caller), { key, atMs }, weightOf(key));
   }
 
   wasRefused(caller: Holder, key: ByteString, nowMs: number, withinMs = 1_000): boolean {
@@ -110,12 +111,14 @@ export class RecentRequests {
 
   noteExtension(key: ByteString, extension: Extension): void {
     if (key.length > limits.lockBytesMax) return;
-    if (this.#extensions.size >= this.#countMax) {
+    if (this.#extensionsWeight >= this.#countMax) {
       this.#olderExtensions = this.#extensions;
       this.#extensions = new Map();
+      this.#extensionsWeight = 0;
       this.#extensionsSinceMs = [this.#extensionsSinceMs[1], extension.atMs];
     }
-    this.#extensions.set(key, extension);
+    const { size } = this.#extensions;
+    if (this.#extensions.set(key, extension).size > size) this.#extensionsWeight += weightOf(key);
   }
 
   /** Returns the time to live that the lease got last; undefined if that is unknown. */
@@ -155,9 +158,14 @@ export class RecentRequests {
   }
 }
 
+/** A long key takes the memory of several requests. */
+function weightOf(key: ByteString): number {
+  return 1 + Math.floor(key.length / 128);
+}
+
 function idOfProcess(caller: Holder): ByteString {
   return hasOwnName(caller)
-    ? caller.name.slice(0, limits.forwardedNameBytesMax)
+    ? truncate(caller.name, limits.forwardedNameBytesMax)
     : caller.peerAddress;
 }
 

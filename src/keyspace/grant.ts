@@ -1,4 +1,4 @@
-import type { ByteString } from '../base/byte-string.ts';
+import { type ByteString, truncate } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { addressWithUser, type Holder, splitAddress } from './lease.ts';
@@ -79,7 +79,7 @@ export class GrantCache {
 }
 
 export function encodeClientGrant(id: ByteString, sinceMs: number, holder: Holder): PackedGrant {
-  const name = holder.name.slice(0, limits.forwardedNameBytesMax);
+  const name = truncate(holder.name, limits.forwardedNameBytesMax);
   return packedGrantOf(`${id} ${sinceMs} ${addressWithUser(holder)} ${name}`);
 }
 

@@ -1,4 +1,4 @@
-import type { ByteString } from '../base/byte-string.ts';
+import { type ByteString, truncate } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
@@ -616,7 +616,7 @@ export class Keyspace extends EffectRecorder {
     const { caller } = this;
     if (caller === undefined || caller.peerAddress === '') return;
     if (hold !== undefined && isGrantTo(hold, caller)) return;
-    const name = caller.name.slice(0, limits.forwardedNameBytesMax);
+    const name = truncate(caller.name, limits.forwardedNameBytesMax);
     this.addWithoutChange(
       { kind: 'actor', peerAddress: addressWithUser(caller), name },
       name.length,

@@ -326,6 +326,9 @@ const eventKinds = ['granted', 'extended', 'released', 'expired', 'replaced', 'f
  */
 const headerBytes = 8 + 8 + 2 + 2 + 2 + 1 + 1;
 
+/** Estimated memory use of a cause, which is an object on the heap. */
+const causeBytes = 512;
+
 /** An owner of this length is unknown. */
 const unknownOwner = 0xffff;
 
@@ -362,7 +365,7 @@ class EventPage {
     const ownerStart = keyStart + key.length;
     const grantStart = ownerStart + (owner?.length ?? 0);
     const end = grantStart + grant.length;
-    if (end > this.#bytes.length) return false;
+    if (end + this.#causes.size * causeBytes > this.#bytes.length) return false;
     const numbers = this.#numbers;
     numbers.setFloat64(start, atMs);
     numbers.setFloat64(start + 8, token);

@@ -1,5 +1,5 @@
 import { totalmem } from 'node:os';
-import { getHeapStatistics } from 'node:v8';
+import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import type { MemberMemory } from '../cluster/member-memory.ts';
@@ -109,6 +109,14 @@ export function usableHeapBytes(
   const oldBytes = Number(megabytes) * 1024 * 1024 || Infinity;
   const bytes = Math.min(oldBytes, getHeapStatistics().heap_size_limit);
   return Math.max(bytes - heapBaseBytes, bytes / 4);
+}
+
+/**
+ * Makes V8 collect garbage once the heap has grown by half. On a machine with much memory, it would
+ * wait until the heap is four times as large as its live objects.
+ */
+export function limitHeapGrowth(): void {
+  setFlagsFromString('--heap-growing-percent=50');
 }
 
 /**

@@ -375,6 +375,7 @@ export class Partition {
     for (const entry of output.committed) this.#apply(entry);
     if (output.committed.at(-1)?.kind === 'effects') this.#maybeAnnounceCommit();
     if (this.isOnlyReplica) this.#compaction.maybeDropApplied(this.#appliedIndex);
+    else this.raft.packApplied();
     this.#held.release(this.#appliedIndex);
     if (this.#leadsStill()) this.#held.releaseEarly(this.raft.writtenIndex);
     this.#followRole();

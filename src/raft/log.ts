@@ -1,7 +1,9 @@
+import { ByteQueue } from '../base/byte-queue.ts';
 import { assert } from '../base/errors.ts';
 import {
   bytesOfEntry,
   type Entry,
+  entryOverheadBytes,
   type HardState,
   type Index,
   indexOf,
@@ -13,6 +15,12 @@ import {
   termOf,
 } from './types.ts';
 
+/** An entry whose payload is in the log's `ByteQueue`. */
+interface PackedEntry extends Omit<Entry, 'payload'> {
+  readonly position: number;
+  readonly length: number;
+}
+
 /**
  * The log in memory (thesis 3.5): the term and time of a base position, and all entries after it.
  * Terms and log times never decrease along the log.
@@ -20,7 +28,9 @@ import {
 export class RaftLog {
   #base: LogBase;
   /** `#entries[k]` is the entry at `#base.index + 1 + k`. */
-  #entries: Entry[] = [];
+  #entries: (Entry | PackedEntry)[] = [];
+  #payloads = new ByteQueue();
+  #packedIndex = 0;
   #last: LogBase;
   #byteCount = 0;
 
@@ -77,6 +87,25 @@ export class RaftLog {
     this.#last = entry;
   }
 
+  /**
+   * Copies the payloads of the committed entries up to `index` into the log's own memory. A payload
+   * arrives as a view of a larger buffer, such as Node's pool of 8 KiB, and would keep all of it
+   * alive until the log is compacted.
+   */
+  pack(index: Index): void {
+    const first = this.#base.index + 1;
+    for (let at = Math.max(this.#packedIndex + 1, first); at <= index; at += 1) {
+      const entry = this.#entries[at - first];
+      assert(entry !== undefined && 'payload' in entry, 'an entry is packed once');
+      const { term, timeMs, kind, payload } = entry;
+      const position = this.#payloads.append(payload);
+      const packed = { index: entry.index, term, timeMs, kind, position, length: payload.length };
+      this.#entries[at - first] = packed;
+      if (this.#last === entry) this.#last = packed;
+      this.#packedIndex = at;
+    }
+  }
+
   /** Removes the entry at `index` and all after it. */
   truncateFrom(index: Index): void {
     assert(index > this.#base.index, 'compacted entries cannot be truncated');
@@ -89,7 +118,7 @@ export class RaftLog {
   slice(first: Index, last: Index): readonly Entry[] {
     if (first > last) return noEntries;
     assert(first > this.#base.index && last <= this.#last.index, 'the log contains the slice');
-    return this.#entries.slice(first - this.#base.index - 1, last - this.#base.index);
+    return this.#read(first - this.#base.index - 1, last - this.#base.index);
   }
 
   /**
@@ -102,10 +131,11 @@ export class RaftLog {
     assert(end >= 0, 'the log contains the first entry of the slice');
     const start = end;
     for (; end < this.#entries.length; end += 1) {
-      bytes += this.#entries[end]?.payload.length ?? 0;
+      const entry = this.#entries[end];
+      if (entry !== undefined) bytes += payloadBytesOf(entry);
       if (bytes > bytesMax && end > start) break;
     }
-    return start === end ? noEntries : this.#entries.slice(start, end);
+    return start === end ? noEntries : this.#read(start, end);
   }
 
   /** Drops the entries up to `index`, but keeps the term and time of the last one. */
@@ -115,6 +145,8 @@ export class RaftLog {
     assert(entry !== undefined, 'the log contains the last entry to compact');
     this.#subtractBytes(this.#entries.slice(0, index - this.#base.index));
     this.#entries = this.#entries.slice(index - this.#base.index);
+    if ('position' in entry) this.#payloads.dropBefore(entry.position + entry.length);
+    else this.#payloads = new ByteQueue();
     this.#base = { index, term: entry.term, timeMs: entry.timeMs };
     if (this.#entries.length === 0) this.#last = this.#base;
   }
@@ -127,6 +159,8 @@ export class RaftLog {
     );
     this.#base = { index: base.index, term: base.term, timeMs: base.timeMs };
     this.#entries = [];
+    this.#payloads = new ByteQueue();
+    this.#packedIndex = 0;
     this.#byteCount = 0;
     this.#last = this.#base;
   }
@@ -159,9 +193,21 @@ export class RaftLog {
     return lastIndex >= this.#last.index;
   }
 
-  #subtractBytes(removed: readonly Entry[]): void {
-    for (const entry of removed) this.#byteCount -= bytesOfEntry(entry);
+  #read(start: number, end: number): readonly Entry[] {
+    return this.#entries.slice(start, end).map((entry) => {
+      if ('payload' in entry) return entry;
+      const { index, term, timeMs, kind, position, length } = entry;
+      return { index, term, timeMs, kind, payload: this.#payloads.read(position, length) };
+    });
   }
+
+  #subtractBytes(removed: readonly (Entry | PackedEntry)[]): void {
+    for (const entry of removed) this.#byteCount -= payloadBytesOf(entry) + entryOverheadBytes;
+  }
+}
+
+function payloadBytesOf(entry: Entry | PackedEntry): number {
+  return 'payload' in entry ? entry.payload.length : entry.length;
 }
 
 /** The entries from one output, while they are being written to disk. */

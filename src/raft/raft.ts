@@ -484,6 +484,12 @@ export class Raft {
     leadership.isSendDue = true;
   }
 
+  /** Packs the entries that only followers may still need; see `RaftLog.pack`. */
+  packApplied(): void {
+    const { log, applyingIndex, durability } = this.#replica;
+    log.pack(indexOf(Math.min(applyingIndex, durability.durableIndex)));
+  }
+
   /** Drops the entries up to `index`, which must have been returned as `committed`. */
   compact(index: Index): void {
     compact(this.#replica, index);

@@ -59,12 +59,12 @@ export interface Entry {
   readonly payload: Buffer;
 }
 
-/** Measured memory use of an entry in addition to its payload. */
-const overheadBytes = 250;
+/** Memory use of an entry in addition to its payload, including the garbage collector's room. */
+export const entryOverheadBytes = 250;
 
 /** Returns the approximate memory use of an entry. */
 export function bytesOfEntry({ payload }: Entry): number {
-  return payload.length + overheadBytes;
+  return payload.length + entryOverheadBytes;
 }
 
 export const noEntries: readonly Entry[] = Object.freeze([]);

@@ -29,6 +29,10 @@ const logFraction = 1 / 16;
 /** Limits the log that a restart has to replay. */
 const logFactorMax = 4;
 
+/** A cluster's log grows to this multiple of its data (thesis 5.1.2), within the limits. */
+const expansionFactor = 2;
+const logFactorMin = 1 / 4;
+
 /**
  * Writes checkpoints, one at a time. A partition needs one if its log has grown long, if many of
  * its keys have changed, or if memory or the oldest log segment can't be freed without one.
@@ -114,18 +118,19 @@ export class Checkpointer {
   /**
    * Divides the limit among the data partitions, so that their number doesn't increase the total.
    * The more rows a checkpoint would write, the more log it has to save, because most of them
-   * change again soon. That applies only to a single node: a cluster keeps its log in memory.
+   * change again soon. A cluster keeps its log in memory, so it never exceeds the limit. With
+   * little data it stays below, because checkpoints and snapshots are cheap then.
    */
   #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
-    const rowCount = isOnlyReplica ? keyspace.committed.changedRowCount : 0;
-    const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
-    const factor = Math.min(1 + rowCount / limits.batchRowCount, logFactorMax);
-    const bytes = Math.min(
-      Math.floor(factor) * limits.checkpointLogBytes,
-      memoryBytesMax * logFraction,
-    );
+    const batchCount = Math.floor(keyspace.committed.changedRowCount / limits.batchRowCount);
     // The log of partition 0 is short.
     const dataCount = Math.max(1, this.#partitions.length - 1);
+    const expandedBytes = expansionFactor * keyspace.byteCount * dataCount;
+    const factor = isOnlyReplica
+      ? Math.min(1 + batchCount, logFactorMax)
+      : Math.min(Math.max(expandedBytes / limits.checkpointLogBytes, logFactorMin), 1);
+    const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
+    const bytes = Math.min(factor * limits.checkpointLogBytes, memoryBytesMax * logFraction);
     return Math.max(limits.checkpointLogBytesMin, bytes / dataCount);
   }
 

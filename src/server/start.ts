@@ -5,6 +5,7 @@ import { allCommands } from '../commands/table.ts';
 import { type Config, clusterSettings } from '../config/config.ts';
 import type { ReadFile } from '../config/secret-files.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
+import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
 import type { PartitionListener } from '../partition/partition.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
@@ -76,6 +77,7 @@ type Opened = StartOptions & Pick<PortParts, 'http' | 'certificates' | 'openFile
 /** Builds the loop, the node and the server, each on those before it. Then opens the data. */
 async function start(options: Opened): Promise<RunningServer> {
   const { config, log, http, certificates, openFiles, onShutdown } = options;
+  limitHeapGrowth();
   const commands = createCommandTable(allCommands);
   const { clock, loop } = createLoop();
   const node = new Node({

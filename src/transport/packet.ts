@@ -361,7 +361,7 @@ function readEntry(reader: ByteReader): Entry {
   const timeMs = reader.varint();
   const kind = entryKinds[reader.u8()];
   if (kind === undefined) throw new FencepostError('PEER_PROTOCOL', 'unknown entry kind');
-  // Copy the payload: entries stay in memory, and a view would keep the whole frame alive.
+  // Copy the payload: until the entry is packed, a view would keep the whole frame alive.
   const payload = Buffer.from(reader.bytes(reader.varint()));
   return { index, term, timeMs, kind, payload };
 }

@@ -15,13 +15,18 @@ import type { Cluster, ClusterNode } from './cluster.ts';
  * flat if it then grows by less than 5 % of its median plus a fixed amount. This amount covers
  * temporary use: the log that a node keeps in memory until the next checkpoint, and two segments on
  * disk. It doesn't depend on the length of the run, so longer runs detect slower leaks.
+ *
+ * The peak of the resident memory must also stay below the bound in docs/operate/sizing.md. A
+ * trickle of single requests runs all the time, and the mixed load pauses regularly: its large
+ * values cause frequent checkpoints, which would hide the memory that small log entries keep.
  */
 
 /** The resource use of one node at one point in time. */
 export interface Sample {
   readonly atMs: number;
   readonly residentMb: number;
-  /** Live heap and buffers, right after a garbage collection. */
+  readonly peakMb: number;
+  /** Heap and buffers, with their garbage: a forced collection would lower the peak. */
   readonly heapMb: number;
   readonly openFiles: number;
   readonly diskMb: number;
@@ -40,6 +45,8 @@ const resources: readonly Resource[] = [
   { name: 'open files', of: ({ openFiles }) => openFiles, harmless: 10 },
   { name: 'disk MB', of: ({ diskMb }) => diskMb, harmless: 130 },
 ];
+/** The bound for a node with little data. */
+export const residentMbMax = 250;
 const harmlessShare = 0.05;
 const warmupShare = 1 / 3;
 const sampleCount = 60;
@@ -48,6 +55,8 @@ const sampleSecondsMin = 5;
 const clientsPerNode = 4;
 const errandsPerConnection = 100;
 const pauseMs = 10;
+/** The mixed load pauses for this long, and then runs for as long. */
+const phaseMsMax = 180_000;
 const replyMsMax = 30_000;
 const connectMsMax = 2_000;
 
@@ -63,8 +72,9 @@ const errands: readonly RequestBatch[] = [
   (id) => [['KLOCK', id, id, '2000']],
   (id) => [['WATCH', id], ['MULTI'], ['SET', id, id, 'PX', '500'], ['GET', id], ['EXEC']],
   (id, turn) => [['EVAL', `return redis.call('GET', KEYS[1]) -- ${turn}`, '1', id]],
-  (id) => [
-    ['SET', id, 'x'.repeat(100_000), 'PX', '1000'],
+  // Together, all clients write up to about 2 MB per second.
+  (id, turn) => [
+    ['SET', id, 'x'.repeat(turn < 16 ? 100_000 : 1_000), 'PX', '1000'],
     ['GET', id],
   ],
   (id) => [
@@ -75,6 +85,16 @@ const errands: readonly RequestBatch[] = [
   () => [['SCAN', '0', 'COUNT', '100'], ['INFO'], ['CLIENT', 'LIST']],
 ];
 const newsChannel = 'news';
+
+/** Each renewal is a log entry of its own, and shares Node's buffer pool with a large reply. */
+const trickle: readonly RequestBatch[] = [
+  () => [['PEXPIRE', 'leader', '600000']],
+  () => [['GET', 'config']],
+];
+const trickleKeys = [
+  ['SET', 'leader', 'me', 'PX', '600000'],
+  ['SET', 'config', 'x'.repeat(3_000)],
+];
 
 export interface SoakResult {
   readonly samples: ReadonlyMap<number, readonly Sample[]>;
@@ -93,11 +113,15 @@ export async function soak(
   const endsAtMs = startedAtMs + minutes * 60_000;
   const isOver = (): boolean => monotonicMs() >= endsAtMs;
   const load = new MixedLoad(isOver);
-  const clients = cluster.places.flatMap((place) =>
-    Array.from({ length: clientsPerNode }, (_, number) =>
-      load.run(place, `${place.nodeId}.${number}`),
+  const phaseMs = Math.min(phaseMsMax, (minutes * 60_000) / 6);
+  const isMixed = (): boolean => Math.floor((monotonicMs() - startedAtMs) / phaseMs) % 2 === 1;
+  for (const place of cluster.places) await load.prepare(place);
+  const clients = cluster.places.flatMap((place) => [
+    load.run(place, 'trickle', () => trickle),
+    ...Array.from({ length: clientsPerNode }, (_, number) =>
+      load.run(place, `${place.nodeId}.${number}`, () => (isMixed() ? errands : [])),
     ),
-  );
+  ]);
   const subscribers = await Promise.all(
     cluster.places.map((place) => Connection.tryOpen(place, connectMsMax)),
   );
@@ -117,14 +141,18 @@ export async function soak(
   return { samples, requests: load.requests, errors: load.errors };
 }
 
-/** Returns one sentence for each resource that is not flat. */
+/** Returns one sentence for each resource that is not flat, or exceeds its bound. */
 export function findGrowth(nodeId: number, samples: readonly Sample[]): readonly string[] {
-  return resources.flatMap((resource) => {
+  const grown = resources.flatMap((resource) => {
     const { level, growth, growthMax } = trendOf(resource, samples);
     if (growth <= growthMax) return [];
     const how = `${growth.toFixed(0)} at a level of ${level.toFixed(0)}`;
     return [`node ${nodeId}: ${resource.name} grew by ${how}; ${growthMax.toFixed(0)} is harmless`];
   });
+  const peakMb = Math.max(...samples.map((sample) => sample.peakMb));
+  if (peakMb <= residentMbMax) return grown;
+  const excess = `resident MB reached ${peakMb.toFixed(0)}; the bound is ${residentMbMax}`;
+  return [...grown, `node ${nodeId}: ${excess}`];
 }
 
 export function describeSoak({ samples, requests, errors }: SoakResult): string {
@@ -163,19 +191,21 @@ function slopeOf(samples: readonly Sample[], of: (sample: Sample) => number): nu
   return slopes.length === 0 ? 0 : median(slopes);
 }
 
-function describe({ residentMb, heapMb, openFiles, diskMb }: Sample): string {
+function describe({ residentMb, peakMb, heapMb, openFiles, diskMb }: Sample): string {
   return (
-    `resident ${residentMb.toFixed(0)} MB, heap ${heapMb.toFixed(1)} MB, ` +
+    `resident ${residentMb.toFixed(0)} MB, peak ${peakMb.toFixed(0)} MB, ` +
+    `heap ${heapMb.toFixed(1)} MB, ` +
     `${openFiles} open files, disk ${diskMb.toFixed(0)} MB`
   );
 }
 
 async function takeSample({ process, volume }: ClusterNode, atMs: number): Promise<Sample> {
   if (process?.isRunning !== true) throw new Error(`a node exited:\n${process?.output ?? ''}`);
-  const { rss, heapUsed, external } = await measureMemory(process.child);
+  const { rss, rssMax, heapUsed, external } = await measureMemory(process.child, 'keep');
   return {
     atMs,
     residentMb: rss / megabyte,
+    peakMb: rssMax / megabyte,
     heapMb: (heapUsed + external) / megabyte,
     openFiles: readdirSync(`/proc/${process.pid}/fd`).length,
     diskMb: (await bytesIn(volume.folder)) / megabyte,
@@ -205,13 +235,26 @@ class MixedLoad {
     this.#isOver = isOver;
   }
 
-  async run(place: ServerAddress, name: string): Promise<void> {
+  async prepare(place: ServerAddress): Promise<void> {
+    const connection = await Connection.tryOpen(place, replyMsMax);
+    if (connection === undefined) throw new Error('a node accepts no connection');
+    await this.#do(connection, trickleKeys);
+    connection.close();
+  }
+
+  /** @param current returns the requests that the client takes turns with; none in a pause */
+  async run(
+    place: ServerAddress,
+    name: string,
+    current: () => readonly RequestBatch[],
+  ): Promise<void> {
     for (let count = 0; !this.#isOver(); count += 1) {
       const connection = await Connection.tryOpen(place, connectMsMax);
       if (connection === undefined) continue;
       try {
         for (let turn = 0; turn < errandsPerConnection && !this.#isOver(); turn += 1) {
-          const errand = errands[turn % errands.length];
+          const batches = current();
+          const errand = batches[turn % batches.length];
           if (errand !== undefined)
             await this.#do(connection, errand(`${name}.${count}.${turn}`, turn));
           await elapse(pauseMs);

@@ -1,8 +1,9 @@
+import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { faults, getFault, ringOf } from './faults.ts';
 import { parseOptions, permittedFaults } from './options.ts';
 import { longestStepMs } from './pulse.ts';
-import { findGrowth, type Sample } from './soak.ts';
+import { findGrowth, residentMbMax, type Sample } from './soak.ts';
 import { concludeFrom, describeVerdict, type Verdict } from './verdict.ts';
 
 const verdict: Verdict = {
@@ -114,6 +115,7 @@ describe('findGrowth', () => {
     Array.from({ length: 60 }, (_, minute) => ({
       atMs: minute * 60_000,
       residentMb: 150,
+      peakMb: 180,
       heapMb: 30 + ((minute * 7) % 40) + minute * leakedMb,
       openFiles: 38,
       diskMb: 80,
@@ -121,6 +123,12 @@ describe('findGrowth', () => {
 
   test('ignores memory that is only used temporarily', () => {
     expect(findGrowth(1, hour(0))).toEqual([]);
+  });
+
+  test('finds a peak above the bound that the manual gives', () => {
+    const samples = hour(0).map((sample) => ({ ...sample, peakMb: 251 }));
+    expect(findGrowth(1, samples)).toEqual(['node 1: resident MB reached 251; the bound is 250']);
+    expect(readFileSync('docs/operate/sizing.md', 'utf8')).toContain(`below ${residentMbMax} MB`);
   });
 
   test('finds a leak of two megabytes per minute', () => {

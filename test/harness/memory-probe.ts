@@ -2,12 +2,12 @@ import { collectGarbage } from './garbage.ts';
 
 /*
  * Loaded into the measured server before its own code (`node --import`). For each message, it
- * collects garbage and replies with the memory still in use. It is never loaded in production.
+ * replies with the memory in use. It is never loaded in production.
  */
 
-process.on('message', () => {
-  collectGarbage();
+process.on('message', (message) => {
+  if (message === 'collect') collectGarbage();
   const { rss, heapUsed, external } = process.memoryUsage();
-  process.send?.({ rss, heapUsed, external });
+  process.send?.({ rss, rssMax: process.resourceUsage().maxRSS * 1024, heapUsed, external });
 });
 process.channel?.unref();

@@ -1,8 +1,10 @@
 import type { ChildProcess } from 'node:child_process';
 
-/** Memory in use, in bytes, after a garbage collection. */
+/** Memory in use, in bytes. */
 export interface MemoryUse {
   readonly rss: number;
+  /** The highest `rss` since the start. */
+  readonly rssMax: number;
   readonly heapUsed: number;
   readonly external: number;
 }
@@ -16,9 +18,12 @@ export function probeEnvironment(): Readonly<Record<string, string>> {
 }
 
 /** The cast is safe: `memory-probe.ts` sends exactly this type. */
-export async function measureMemory(child: ChildProcess): Promise<MemoryUse> {
+export async function measureMemory(
+  child: ChildProcess,
+  garbage: 'collect' | 'keep' = 'collect',
+): Promise<MemoryUse> {
   return await new Promise((resolve) => {
     child.once('message', (message) => resolve(message as unknown as MemoryUse));
-    child.send('measure');
+    child.send(garbage);
   });
 }

@@ -146,11 +146,14 @@ test('a broken invariant is not reported as a disk failure', async () => {
 });
 
 test.each([
-  [1, limits.checkpointLogBytes, Infinity],
-  [4, limits.checkpointLogBytes / 4, Infinity],
-  [256, limits.checkpointLogBytesMin, Infinity],
-  [1, limits.checkpointLogBytes / 2, 8 * limits.checkpointLogBytes],
-])('%i data partitions share the log limit: %i bytes each', async (count, bytes, memory) => {
+  [1, limits.checkpointLogBytes / 4, Infinity, 0],
+  [1, limits.checkpointLogBytes / 2, Infinity, limits.checkpointLogBytes / 4],
+  [1, limits.checkpointLogBytes, Infinity, 1e9],
+  [4, limits.checkpointLogBytes / 16, Infinity, 0],
+  [4, limits.checkpointLogBytes / 4, Infinity, 1e9],
+  [256, limits.checkpointLogBytesMin, Infinity, 1e9],
+  [1, limits.checkpointLogBytes / 2, 8 * limits.checkpointLogBytes, 1e9],
+])('%i data partitions share the log limit: %i bytes each', async (count, bytes, memory, data) => {
   const begun: number[] = [];
   const checkpoint = ({ partition }: Checkpoint): Promise<void> => {
     begun.push(partition);
@@ -159,6 +162,8 @@ test.each([
   for (const logBytes of [bytes - 1, bytes]) {
     const store = { ...storeThat(checkpoint), logBytesSinceCheckpoint: () => logBytes };
     const partitions = Array.from({ length: 1 + count }, () => changedPartition([self], 1));
+    for (const { keyspace } of partitions)
+      Object.defineProperty(keyspace, 'byteCount', { value: data });
     const checkpointer = new Checkpointer(store, partitions, { memoryBytesMax: () => memory });
     checkpointer.maybeBegin();
     await checkpointer.idle();

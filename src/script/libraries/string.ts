@@ -1,3 +1,4 @@
+import { copyPrefix, truncate } from '../../base/byte-string.ts';
 import { type Machine, slowSteps, stringBytes } from '../lua/machine.ts';
 import {
   argumentError,
@@ -203,7 +204,9 @@ function gsub(machine: Machine, args: LuaValue[]): LuaValue[] {
   machine.leaveCall(matcherStackUnits);
   parts.push(source.slice(copiedTo));
   machine.stepBytes(source.length);
-  return [machine.newString(parts.join('')), count];
+  const result = machine.newString(parts.join(''));
+  // If only one part isn't empty, `join` returns it, and it would keep the source in memory.
+  return [result.length < source.length ? copyPrefix(result, result.length) : result, count];
 }
 
 interface Match {
@@ -389,8 +392,8 @@ function formatString(machine: Machine, conversion: Conversion, text: string): s
   machine.stepBytes(text.length);
   if (conversion.precision === undefined && text.length >= 100) return text;
   const end = text.indexOf('\0');
-  const part = end < 0 ? text : text.slice(0, end);
-  return pad(conversion, part.slice(0, conversion.precision ?? part.length));
+  const length = end < 0 ? text.length : end;
+  return pad(conversion, truncate(text, Math.min(conversion.precision ?? length, length)));
 }
 
 function quote(machine: Machine, text: string): string {

@@ -1,3 +1,4 @@
+import { truncate } from '../../base/byte-string.ts';
 import type { Machine } from '../lua/machine.ts';
 import {
   argumentError,
@@ -108,7 +109,7 @@ class Packer {
     if (size === 0) return text;
     // Redis' message names the argument after the one that is too short.
     if (text.length < size) throw argumentError(this.#machine, this.#at, 'string too short');
-    return text.slice(0, size);
+    return truncate(text, size);
   }
 
   #put(bytes: string): void {
