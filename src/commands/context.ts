@@ -7,12 +7,13 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { KeyspaceCaller } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
 import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import type { Handshake } from '../workarounds/stackexchange-redis.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { Session } from './connection/session.ts';
 import type { Guard } from './locks/guard.ts';
 import type { AdminRequest, ClusterView } from './server/cluster-view.ts';
 import type { ClientRoute, DiscoveryPort } from './server/discovery.ts';
-import type { Handshake, RedisMode } from './server/presentation.ts';
+import type { RedisMode } from './server/presentation.ts';
 import type { Account, Users } from './users/users.ts';
 
 /**

@@ -15,7 +15,8 @@ import { Dispatcher } from '../connection/dispatch.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../connection/unauthenticated.ts';
 import type { RunningNode } from '../node/node.ts';
 import type { Turn } from '../scheduler/turn.ts';
-import { type Clients, checkMs } from './discovery.ts';
+import { PeerLossAnnouncer } from '../workarounds/stackexchange-redis.ts';
+import { type Clients, checkMs, peersOf } from './discovery.ts';
 import type { HttpPort } from './http-port.ts';
 import type { KeepAlive } from './keep-alive.ts';
 import {
@@ -25,7 +26,6 @@ import {
   type ListenerSettings,
 } from './listener.ts';
 import type { OpenFiles } from './open-files.ts';
-import { PeerLossAnnouncer } from './peer-loss.ts';
 import { findSentinelPorts, sentinelPortOptions } from './sentinel-port.ts';
 import { noClusterReply, type Server } from './server.ts';
 import { delay } from './stream-socket.ts';
@@ -64,7 +64,7 @@ export async function listen(
   const timer = setInterval(() => {
     server.discovery.check(clients);
     const now = { monotonicMs: performance.now(), wallMicros: server.wallMicros() };
-    announcer.check(server.cluster, services.registry.all(), now);
+    announcer.check(peersOf(server.cluster), services.registry.all(), now);
   }, checkMs).unref();
   const stop = (): Promise<unknown> => {
     clearInterval(timer);

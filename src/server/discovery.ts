@@ -15,15 +15,20 @@ import {
   type ClientAddress,
   type ClientRoute,
   type DiscoveryPort,
-  isLettuce,
   switchMasterChannel,
 } from '../commands/server/discovery.ts';
 import { isReachable } from '../commands/server/node-state.ts';
-import { configurationChannel, modeOf } from '../commands/server/presentation.ts';
+import { modeOf } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
 import type { Connection } from '../connection/connection.ts';
 import { bulk, type ErrorReply, error } from '../resp/reply.ts';
 import { isLoopback } from '../transport/handshake.ts';
+import * as ioredis from '../workarounds/ioredis.ts';
+import * as lettuce from '../workarounds/lettuce.ts';
+import type { Mute } from '../workarounds/library.ts';
+import * as nodeRedis from '../workarounds/node-redis.ts';
+import * as stackExchange from '../workarounds/stackexchange-redis.ts';
+import * as valkeyGlide from '../workarounds/valkey-glide.ts';
 
 interface DiscoveryOptions {
   readonly config: Config;
@@ -41,12 +46,6 @@ export interface Clients {
 
 /** The interval between calls of `Discovery.check`. */
 export const checkMs = 100;
-
-/**
- * The delay of `+switch-master`. ioredis closes for good if the message arrives while it asks a
- * Sentinel for the master. After a crash, it does that just when the election ends.
- */
-export const switchDelayMs = 1_000;
 
 /** A change of the master that subscribers haven't heard of yet. */
 interface MasterSwitch {
@@ -168,7 +167,7 @@ export class Discovery implements DiscoveryPort {
     this.#lastMaster = master;
     if (master.nodeId !== previous.nodeId) {
       const wallMs = ports[0]?.wallMs() ?? 0;
-      this.#switch = { previous, master, wallMs, dueMs: nowMs + switchDelayMs };
+      this.#switch = { previous, master, wallMs, dueMs: nowMs + ioredis.switchDelayMs };
     }
     const due = this.#switch;
     if (due === undefined || nowMs < due.dueMs) return;
@@ -267,10 +266,8 @@ export class Discovery implements DiscoveryPort {
     const clients = this.#closedClients;
     const key = clientKeyOf(session);
     const nowMs = this.#options.monotonicMs();
-    // As a Sentinel client, node-redis leaves anyway, but first asks this node for the master.
-    const muteFromMs = session.patterns.has(nodeRedisPattern)
-      ? nowMs + limits.muteMs
-      : (clients.get(key)?.muteFromMs ?? nowMs);
+    const muteFromMs =
+      mute.delayMs === undefined ? (clients.get(key)?.muteFromMs ?? nowMs) : nowMs + mute.delayMs;
     clients.delete(key);
     clients.set(key, { muteFromMs, muteUntilMs: nowMs + mute.periodMs });
     const [oldest = ''] = clients.keys();
@@ -312,21 +309,21 @@ export class Discovery implements DiscoveryPort {
     for (const name of new Set([...this.masterNames, ...asked])) {
       const message = `${name} ${from.host} ${from.port} ${to.host} ${to.port}`;
       publish(switchMasterChannel, message);
-      if (session.patterns.has(nodeRedisPattern)) {
-        const items = ['pmessage', nodeRedisPattern, nodeRedisPattern, message];
-        session.connection.push({ kind: 'push', items: items.map(bulk) });
-      }
+      nodeRedis.repeatSwitch(session, message);
     }
-    // Lettuce subscribes on nodes that it has never told its master's name. This event needs none.
-    if (isLettuce(session)) publish('failover-end', `master - ${from.host} ${from.port}`);
+    const event = lettuce.findSwitchEvent(session, from);
+    if (event !== undefined) publish(event.channel, event.message);
   }
 }
 
-/**
- * As a Sentinel client, node-redis subscribes to this pattern, which lacks the `+`. With Redis, it
- * learns of a new master through other events, which nodes don't send.
- */
-const nodeRedisPattern = 'switch-master';
+/** Returns the part of the cluster's state that `PeerLossAnnouncer` follows. */
+export function peersOf(view: ClusterView): stackExchange.Peers {
+  const reached = view.nodes().filter(({ state }) => isReachable(state));
+  return {
+    reachedIds: new Set(reached.map(({ nodeId }) => nodeId)),
+    isServed: () => view.groups().every(({ isServed }) => isServed),
+  };
+}
 
 const advice = 'ask another node, or run "fencepost cluster status"';
 const NO_MAJORITY = error(`CLUSTERDOWN this node does not reach a majority; ${advice}`);
@@ -348,8 +345,7 @@ function reachesMajority(view: ClusterView): boolean {
 function closeSubscribers({ registry, wallMs }: Clients): void {
   const nowMs = wallMs();
   for (const session of registry.all()) {
-    // StackExchange.Redis subscribes to this channel on every node, and needs no log for it.
-    const own = [...session.channels].filter((name) => name.endsWith(configurationChannel));
+    const own = stackExchange.announcementChannelsOf(session);
     const needsLog = subscriptionCount(session) > own.length || session.tracking !== undefined;
     // Closing would cost a holder of a SESSION lock that lock.
     if (!needsLog || session.connection.holdsLocks) continue;
@@ -363,33 +359,9 @@ function needsLeader(session: SessionPort, commands: CommandTable): boolean {
   return last !== undefined && (last.runs !== 'session' || last.group === 'transactions');
 }
 
-/** How a node appears dead to a library after it has closed one of its connections. */
-interface Mute {
-  /** For how long the handshakes of new connections get no reply. */
-  readonly periodMs: number;
-  /** The age at which such a connection is closed. */
-  readonly closeAfterMs: number;
+function findMute(session: SessionPort): Mute | undefined {
+  return valkeyGlide.findMute(session) ?? nodeRedis.findMute(session);
 }
-
-/**
- * Returns a mute for the libraries whose cluster clients keep their slot map after CLUSTERDOWN and
- * after a reconnect, and leave a node only if they can't reconnect.
- */
-function findMute({ clientLibraryName, clientLibraryVersion }: SessionPort): Mute | undefined {
-  if (clientLibraryName.startsWith('Glide')) return GLIDE_MUTE;
-  // Before version 6, node-redis doesn't even leave a dead node.
-  const isRecent = Number.parseInt(clientLibraryVersion, 10) >= 6;
-  return isRecent && /^node-redis($|\()/.test(clientLibraryName) ? NODE_REDIS_MUTE : undefined;
-}
-
-/** valkey-glide uses other nodes only while it can't reconnect. It never stops trying. */
-const GLIDE_MUTE: Mute = { periodMs: Number.POSITIVE_INFINITY, closeAfterMs: 0 };
-
-/**
- * node-redis needs a single attempt that fails slowly. Many quick failures would also work, but an
- * application with a single address may give up for good after a few.
- */
-const NODE_REDIS_MUTE: Mute = { periodMs: limits.muteMs, closeAfterMs: limits.muteMs };
 
 /** Returns all that a new connection has in common with the one that it replaces. */
 function clientKeyOf(session: SessionPort): string {

@@ -6,10 +6,11 @@ import type {
   ClusterNode,
   ClusterView,
 } from '../../src/commands/server/cluster-view.ts';
-import { configurationChannel } from '../../src/commands/server/presentation.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Config, clusterSettings } from '../../src/config/config.ts';
-import { checkMs, Discovery, switchDelayMs } from '../../src/server/discovery.ts';
+import { checkMs, Discovery } from '../../src/server/discovery.ts';
+import { switchDelayMs } from '../../src/workarounds/ioredis.ts';
+import { configurationChannel } from '../../src/workarounds/stackexchange-redis.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
 import type { TestClient } from './test-server.ts';
 

@@ -40,7 +40,11 @@ export const layers: Readonly<Record<string, Layer>> = {
   keyspace: { mayImport: ['base'], pure: true },
   script: { mayImport: ['base', 'resp', 'keyspace'], pure: true },
   doctor: { mayImport: ['base', 'keyspace'], pure: true },
-  commands: { mayImport: ['base', 'resp', 'keyspace', 'script', 'doctor'], pure: true },
+  workarounds: { mayImport: ['base', 'resp'], pure: true },
+  commands: {
+    mayImport: ['base', 'resp', 'keyspace', 'script', 'doctor', 'workarounds'],
+    pure: true,
+  },
   partition: { mayImport: ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands'], pure: true },
   scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
   execution: { mayImport: [...belowScheduler, 'scheduler'], pure: true },
@@ -56,7 +60,10 @@ export const layers: Readonly<Record<string, Layer>> = {
   http: { mayImport: ['base', 'client'], pure: false },
   config: { mayImport: [...belowCluster, 'cluster'], pure: false },
   telemetry: { mayImport: [...belowNode, 'node', 'config'], pure: false },
-  server: { mayImport: [...belowNode, 'node', 'dial', 'http', 'config', 'telemetry'], pure: false },
+  server: {
+    mayImport: [...belowNode, 'node', 'dial', 'http', 'config', 'telemetry', 'workarounds'],
+    pure: false,
+  },
   local: { mayImport: ['base'], pure: false },
   cli: {
     mayImport: [

@@ -3,6 +3,7 @@ import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
 import { noteChannel } from '../../doctor/note.ts';
 import { array, bulk, bulks, error, integer, NULL, type Reply } from '../../resp/reply.ts';
+import * as redisson from '../../workarounds/redisson.ts';
 import {
   ALL_KEYS,
   type Command,
@@ -357,17 +358,7 @@ const pubsubShardchannels: Command = {
   },
 };
 
-const NO_SHARD_COUNTS = error(
-  "ERR PUBSUB SHARDNUMSUB isn't supported in a cluster; try PUBSUB SHARDCHANNELS",
-);
-
-/**
- * redis.io/commands/pubsub-shardnumsub
- *
- * Redisson uses shard channels only if a cluster supports this command. Redisson 4.8 loses some of
- * those subscriptions when a node fails and several others take over its slots, so a cluster
- * refuses the command.
- */
+/** redis.io/commands/pubsub-shardnumsub */
 const pubsubShardnumsub: Command = {
   ...common,
   name: 'pubsub|shardnumsub',
@@ -380,7 +371,7 @@ const pubsubShardnumsub: Command = {
   needsOnlyCaller: true,
   execute(context, [, , ...channels]) {
     const { server } = context;
-    if (modeOf(context) === 'cluster') return NO_SHARD_COUNTS;
+    if (modeOf(context) === 'cluster') return redisson.NO_SHARD_COUNTS;
     return array(
       channels.flatMap((channel) => [
         bulk(channel),

@@ -1,7 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Reply } from '../../resp/reply.ts';
+import type { Handshake } from '../../workarounds/stackexchange-redis.ts';
 import type { QueuedCommand, TrackingMode, Transaction, WatchedKey } from '../context.ts';
-import type { Handshake } from '../server/presentation.ts';
 import { type Account, UNLIMITED } from '../users/users.ts';
 
 /** Who the client is, and the state that it has set up with its commands. */
@@ -29,11 +29,9 @@ export class Session<Link extends ConnectionPort = ConnectionPort> {
   name: ByteString = '';
   clientLibraryName: ByteString = '';
   clientLibraryVersion: ByteString = '';
-  /** Only `followHandshake` changes it. */
+  /** This field and the next two belong to `workarounds/stackexchange-redis.ts`. */
   handshake: Handshake = 'started';
-  /** When StackExchange.Redis last used a key on this connection, by the wall clock. */
   usedKeysAtMicros = 0;
-  /** The role that its next `INFO replication` returns; see `server/peer-loss.ts`. */
   stagedRole: 'slave' | 'master' | undefined;
   noEvict = false;
   noTouch = false;

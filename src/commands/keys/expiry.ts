@@ -9,6 +9,7 @@ import {
   WRONG_TYPE,
   ZERO,
 } from '../../resp/reply.ts';
+import * as rueidis from '../../workarounds/rueidis.ts';
 import { int64Max, int64Min, NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import { type Command, EXPIRE_CONDITION, KEY, ONE_KEY } from '../command.ts';
 import type { KeyContext } from '../context.ts';
@@ -179,19 +180,10 @@ function setExpiry(context: KeyContext, args: readonly ByteString[], format: Exp
   if (lease?.type === 'holders') return WRONG_TYPE;
   if (lease === undefined || !areMet(conditions, lease, expiresAtMs)) return ZERO;
   if (isPast(context, expiresAtMs)) keyspace.delete(db, key);
-  else if (isRepeated(lease, expiresAtMs, format)) keyspace.repeatExpiry(lease);
+  else if (format.unit.absolute && rueidis.repeatsExpiry(lease, expiresAtMs))
+    keyspace.repeatExpiry(lease);
   else keyspace.setExpiry(lease, expiresAtMs);
   return ONE;
-}
-
-/**
- * Returns whether the lease already has this expiry. The same Unix time can be converted to two log
- * times that differ by 1 ms; the later one is kept. A repeated time must change nothing:
- * rueidislock sets the expiry of its lock again after each invalidation (CLIENT TRACKING), so a
- * change would cause the next invalidation, and so on.
- */
-function isRepeated({ expiresAtMs }: Lease, newMs: number, { unit }: ExpiryFormat): boolean {
-  return unit.absolute && (newMs === expiresAtMs || newMs === expiresAtMs - 1);
 }
 
 interface Conditions {

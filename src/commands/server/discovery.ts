@@ -41,11 +41,6 @@ export interface DiscoveryPort {
   addMasterName(name: ByteString, client: ClientRoute): void;
 }
 
-/** Lettuce follows Sentinel differently from other libraries; see the callers. */
-export function isLettuce({ clientLibraryName }: SessionPort): boolean {
-  return /lettuce/i.test(clientLibraryName);
-}
-
 export function discoveryOf(server: ServerPort): DiscoveryPort {
   return server.discovery ?? NO_DISCOVERY;
 }

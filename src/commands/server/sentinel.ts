@@ -1,13 +1,16 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { array, bulk, bulks, error, map, type Reply, simple } from '../../resp/reply.ts';
+import * as lettuce from '../../workarounds/lettuce.ts';
+import * as nodeRedis from '../../workarounds/node-redis.ts';
+import * as stackExchange from '../../workarounds/stackexchange-redis.ts';
 import { type Command, containerOf, NO_KEYS } from '../command.ts';
 import type { SessionContext, SessionPort } from '../context.ts';
 import { redisNodeId } from './cluster.ts';
 import { type ClusterNode, type ClusterView, clusterOf } from './cluster-view.ts';
-import { type ClientAddress, discoveryOf, isLettuce } from './discovery.ts';
+import { type ClientAddress, discoveryOf } from './discovery.ts';
 import { isReachable, isUsable } from './node-state.ts';
-import { isStackExchange, mayTakeForSentinel } from './presentation.ts';
+import { mayTakeForSentinel } from './presentation.ts';
 
 /*
  * Every node acts as a Redis Sentinel (redis.io/docs/reference/sentinel-clients). Under any name,
@@ -149,21 +152,13 @@ const NO_SENTINEL = error(
 
 const NO_MASTER = error('CLUSTERDOWN this node knows no leader yet; try again or ask another node');
 
-/** How long a guess stays the same. The guessed node may be down, so the next one gets its turn. */
-const guessMicros = 2_000_000;
-
-/**
- * Returns a node that this one can't reach, which is probably part of the majority. After an error,
- * other libraries ask the next Sentinel and get a better answer. Lettuce asks only the first one
- * that accepts its connection, so it needs a guess.
- */
+/** Returns a master for a library that needs one even from a node without a majority. */
 function guessMaster(
   { session, server }: SessionContext,
   voters: readonly ClusterNode[],
 ): ClusterNode | undefined {
-  if (!isLettuce(session)) return undefined;
   const unreachable = voters.filter(({ state }) => !isReachable(state));
-  const guess = unreachable[Math.floor(server.wallMicros() / guessMicros) % unreachable.length];
+  const guess = lettuce.guessMaster(session, unreachable, server.wallMicros());
   return guess && { ...guess, state: 'up' };
 }
 
@@ -206,16 +201,8 @@ function replicasOf({ context, master, voters }: Topology): readonly ClusterNode
   return voters.filter(({ nodeId }) => nodeId !== master.nodeId);
 }
 
-/**
- * These libraries accept a master as a replica. Without one, Lettuce's `ReadFrom.REPLICA` and
- * node-redis' `replicaPoolSize` can't read, and StackExchange.Redis has no other node to turn to.
- */
 function needsReplicas(session: SessionPort): boolean {
-  return (
-    isLettuce(session) ||
-    isStackExchange(session) ||
-    session.clientLibraryName.startsWith('node-redis')
-  );
+  return [lettuce, nodeRedis, stackExchange].some((library) => library.needsReplicas(session));
 }
 
 function sentinelsReply(topology: Topology): Reply {

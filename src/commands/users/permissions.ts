@@ -1,10 +1,10 @@
 import { asciiLower, type ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import type { Meter } from '../../base/meter.ts';
+import { configurationChannel } from '../../workarounds/stackexchange-redis.ts';
 import { type Command, type KeyUse, keysOf, keyUsesOf } from '../command.ts';
 import { invalidationChannel } from '../connection/client-tracking.ts';
 import { switchMasterChannel } from '../server/discovery.ts';
-import { configurationChannel } from '../server/presentation.ts';
 import { type Category, categoriesOf } from './categories.ts';
 import { hasAllKeys, type Selector, type User } from './user.ts';
 

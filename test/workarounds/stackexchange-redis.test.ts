@@ -1,7 +1,12 @@
 import { expect, test } from 'vitest';
-import { announceDelaysMs, PeerLossAnnouncer, unusedMs } from '../../src/server/peer-loss.ts';
+import { peersOf } from '../../src/server/discovery.ts';
+import {
+  announceDelaysMs,
+  PeerLossAnnouncer,
+  unusedMs,
+} from '../../src/workarounds/stackexchange-redis.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
-import type { TestClient } from './test-server.ts';
+import type { TestClient } from '../server/test-server.ts';
 
 const library = 'CLIENT SETINFO lib-name SE.Redis';
 const channel = '__Booksleeve_MasterChanged';
@@ -30,7 +35,7 @@ class Observed {
     const sessions = this.#clients.map(({ session }) => session);
     const wallMicros = (sessions[0]?.connection.context.server.wallMicros() ?? 0) + 1_000 * nowMs;
     const now = { monotonicMs: nowMs, wallMicros };
-    this.#announcer.check(viewOf(groupsOf([leader, leader]), { nodes }), sessions, now);
+    this.#announcer.check(peersOf(viewOf(groupsOf([leader, leader]), { nodes })), sessions, now);
     const channelsOf = async (client: TestClient): Promise<readonly string[]> =>
       (await exchange(client, [])).match(/(?<=message\r\n\$\d+\r\n).*/g) ?? [];
     return Promise.all(this.#clients.map(channelsOf));

@@ -1,0 +1,16 @@
+import { type ErrorReply, error } from '../resp/reply.ts';
+
+/*
+ * Versions: Redisson 4.8 as a cluster client. No fixed version is known.
+ * Shown by: compat/java/java-foreign.ts
+ * Tested in: test/commands/server/cluster.test.ts
+ */
+
+/**
+ * A cluster's reply to PUBSUB SHARDNUMSUB. Redisson uses shard channels only if a cluster supports
+ * that command, and loses some of those subscriptions when a node fails and several others take
+ * over its slots.
+ */
+export const NO_SHARD_COUNTS: ErrorReply = error(
+  "ERR PUBSUB SHARDNUMSUB isn't supported in a cluster; try PUBSUB SHARDCHANNELS",
+);
