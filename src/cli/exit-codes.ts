@@ -1,4 +1,5 @@
 import { CommanderError } from 'commander';
+import { findErrorKind } from '../base/error-kind.ts';
 import { BadOptionsError, FencepostError } from '../base/errors.ts';
 import {
   ClusterDownError,
@@ -79,7 +80,8 @@ export function reportFailure(failure: unknown): number {
     return exitCodeOf(failure);
   }
   if (!(failure instanceof ReplyError || failure instanceof LockTimeoutError)) throw failure;
-  const isUnknown = failure.message.startsWith('ERR unknown command');
+  const kind = findErrorKind(failure.message);
+  const isUnknown = kind === 'unknown-command' || kind === 'unknown-to-leader';
   writeError(
     isUnknown
       ? `the server isn't Fencepost, or is older: ${failure.message}`

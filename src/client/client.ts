@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
+import { findErrorKind } from '../base/error-kind.ts';
 import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
 import { Databases } from './databases.ts';
 import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
@@ -326,7 +327,7 @@ export class FencepostClient {
 
 /** A busy server may be unable to list thousands of holders in time. Throws other failures. */
 function ignoreTimeLimit(failure: unknown): undefined {
-  if (failure instanceof ReplyError && failure.message.includes('command-time-limit')) return;
+  if (failure instanceof ReplyError && findErrorKind(failure.message) === 'time-limit') return;
   throw failure;
 }
 

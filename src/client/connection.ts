@@ -1,6 +1,7 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Command, Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../base/address.ts';
+import { findErrorKind } from '../base/error-kind.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import type { Words } from './command-keys.ts';
@@ -180,8 +181,9 @@ export class Connection {
       this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
         this.#hasReplied = chunk[0] !== tlsAlert;
         // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
-        const [, refusal] = /^-((?:DENIED|ERR max number of) .*)/.exec(String(chunk)) ?? [];
-        if (refusal !== undefined) this.#close(replyErrorOf(refusal));
+        const [, text = ''] = /^-(.*)/.exec(String(chunk)) ?? [];
+        const isRefusal = text.startsWith('DENIED ') || findErrorKind(text) === 'too-many-clients';
+        if (isRefusal) this.#close(replyErrorOf(text));
       });
     });
     this.#redis.on('ready', () => {

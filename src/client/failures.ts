@@ -1,3 +1,4 @@
+import { findErrorKind } from '../base/error-kind.ts';
 import { FencepostError } from '../base/errors.ts';
 import { ClusterDownError, ReplyError, UncertainError } from './errors.ts';
 
@@ -67,9 +68,8 @@ const MAY_HAVE_RUN = '; the command may have run';
 /** Returns whether the node can't run commands now, and certainly hasn't run this one. */
 function isRefusal(failure: unknown): boolean {
   if (failure instanceof ClusterDownError) return true;
-  return (
-    failure instanceof ReplyError && /^(LOADING|ERR max number of clients)/.test(failure.message)
-  );
+  if (!(failure instanceof ReplyError)) return false;
+  return failure.code === 'LOADING' || findErrorKind(failure.message) === 'too-many-clients';
 }
 
 /** A node's reply explains more than a mistake, and that more than an unreachable node. */

@@ -489,8 +489,11 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
     },
     onRefused: (nodeId, refusal) => bootstrap.refused(nodeId, refusal),
     // Peers that are down or still starting are normal here, but a slow step must be named.
-    log: (message, details, level) => {
-      if (isOpen) options.log(message, details, /DNS|is slow/.test(message) ? level : 'debug');
+    log: (message, details) => {
+      if (isOpen) options.log(message, details, 'debug');
+    },
+    logDelay: (message, details, level) => {
+      if (isOpen) options.log(message, details, level);
     },
   });
   const { after = startTimer } = options;

@@ -149,6 +149,8 @@ export interface CommandInfo {
   readonly complexity: string;
   readonly arguments: readonly ArgumentDoc[];
   readonly subcommands?: readonly Command[];
+  /** Set if the command exists only to explain in an error why it isn't supported. */
+  readonly isUnsupported?: true | undefined;
   /** Set on the `session` commands that scripts may call: the session may be on another node. */
   readonly needsOnlyCaller?: true | undefined;
   /**

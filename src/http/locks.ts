@@ -1,6 +1,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
 import type { ZodType } from 'zod';
+import { findErrorKind } from '../base/error-kind.ts';
 import { messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { replyErrorOf } from '../client/errors.ts';
@@ -236,7 +237,7 @@ async function findHold(
   owner: string,
 ): Promise<HolderInfo | undefined> {
   const reply = await c.var.call('KGET', name, 'OWNER', owner).catch((failure: unknown) => {
-    if (!messageOf(failure).includes('wrong number of arguments')) throw failure;
+    if (findErrorKind(messageOf(failure)) !== 'wrong-arity') throw failure;
     return c.var.call('KGET', name);
   });
   return lockInfoOf(reply, name)?.holders.find((holder) => holder.owner === owner);

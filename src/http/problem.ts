@@ -4,6 +4,7 @@ import type { Context, TypedResponse } from 'hono';
 import { HTTPException } from 'hono/http-exception';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import type { JSONParsed } from 'hono/utils/types';
+import { findErrorKind } from '../base/error-kind.ts';
 import { jsonText } from '../base/json-text.ts';
 import { ReplyError } from '../client/errors.ts';
 import { ConnectionClosedError } from './connection.ts';
@@ -37,11 +38,13 @@ export class Problem extends Error {
 }
 
 /**
- * The status for each error code of the client port, and for some errors without a code. The others
+ * The status for each error code of the client port, and for some values of `ErrorKind`. The others
  * are caused by the request.
  */
 const statuses: Readonly<Record<string, ContentfulStatusCode>> = {
-  'ERR this owner already holds the lock in another mode': 409,
+  'other-lock-mode': 409,
+  // The request is valid, and can succeed once the server is less busy.
+  'time-limit': 503,
   NOAUTH: 401,
   WRONGPASS: 401,
   DENIED: 403,
@@ -64,12 +67,10 @@ export function findProblem(failure: Error): Problem | undefined {
   if (failure instanceof ConnectionClosedError) return new Problem(503, failure.message);
   if (!(failure instanceof ReplyError)) return undefined;
   const { code, message } = failure;
-  // The request is valid, and can succeed once the server is less busy.
-  if (message.startsWith(TOO_SLOW)) return new Problem(503, message, { code });
-  return new Problem(statuses[message] ?? statuses[code] ?? 400, message, { code });
+  return new Problem(statuses[findErrorKind(message) ?? code] ?? statuses[code] ?? 400, message, {
+    code,
+  });
 }
-
-const TOO_SLOW = 'ERR execution took longer than command-time-limit';
 
 const NOT_JSON = "the request needs the header 'Content-Type: application/json'";
 

@@ -135,7 +135,7 @@ export class Dialler {
     if (second !== undefined) this.#abandon(second);
     if (oldest !== undefined) {
       const detail = describeOverdue(oldest, Math.round(nowMs - oldest.stepStartMs));
-      this.#context.log('info', this.#label, 'connecting to a peer is slow', detail);
+      this.#context.logDelay('info', this.#label, 'connecting to a peer is slow', detail);
       this.#context.crashes.dialFailed(this.#peer.nodeId, this.#isGone());
     }
     this.#dial(nowMs);
@@ -347,7 +347,7 @@ export class Dialler {
     const known = this.#name?.addresses.join(', ');
     const fallback = known ? `; using the last good address ${known}` : '';
     const message = `the DNS lookup of a peer's name ${problem}`;
-    this.#context.log('warn', this.#label, message, detail + fallback);
+    this.#context.logDelay('warn', this.#label, message, detail + fallback);
   }
 
   get #label(): string {

@@ -259,18 +259,28 @@ export class LinkContext {
    * Logs a line unless the limiter suppresses it as a repetition. Returns whether it was logged.
    */
   log(level: LogLevel, peer: string, reason: string, detail?: string): boolean {
-    const suppressed = this.#limiter.admit(peer, reason);
-    if (suppressed === undefined) return false;
-    const details: Record<string, unknown> = { peer };
-    if (detail !== undefined) details.detail = detail;
-    if (suppressed > 0) details.suppressed = suppressed;
-    this.#options.log(reason, details, level);
-    return true;
+    const details = this.#admitLine(peer, reason, detail);
+    if (details !== undefined) this.#options.log(reason, details, level);
+    return details !== undefined;
+  }
+
+  /** Like `log`, for the lines of `TransportOptions.logDelay`. */
+  logDelay(level: LogLevel, peer: string, reason: string, detail: string): void {
+    const { log, logDelay = log } = this.#options;
+    const details = this.#admitLine(peer, reason, detail);
+    if (details !== undefined) logDelay(reason, details, level);
   }
 
   /** Logs a line that the limiter must not suppress. The caller limits its number. */
   logAlways(level: LogLevel, peer: string, reason: string): void {
     this.#options.log(reason, { peer }, level);
+  }
+
+  /** Returns the details of a log line, unless it is a repetition. */
+  #admitLine(peer: string, reason: string, detail: string | undefined): object | undefined {
+    const suppressed = this.#limiter.admit(peer, reason);
+    if (suppressed === undefined) return undefined;
+    return { peer, ...(detail !== undefined && { detail }), ...(suppressed > 0 && { suppressed }) };
   }
 
   /** Limits the size of the map, because former peers stay in it. */

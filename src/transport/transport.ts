@@ -234,8 +234,9 @@ async function listenAddressOf({
   listen: { host },
   secret,
   log,
+  logDelay = log,
 }: TransportOptions): Promise<string> {
-  const address = isIP(host) === 0 ? await resolveAddress(host, log) : host;
+  const address = isIP(host) === 0 ? await resolveAddress(host, logDelay) : host;
   if (secret !== undefined || isLoopbackAddress(address)) return address;
   throw new FencepostError(
     'PEER_SECRET_MISSING',

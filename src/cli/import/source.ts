@@ -1,3 +1,4 @@
+import { findErrorKind } from '../../base/error-kind.ts';
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { encodeText } from '../../base/lossless-text.ts';
@@ -206,7 +207,8 @@ function refusalOf(key: string, failure: unknown): Outcome {
   if (failure instanceof ReplyError) {
     const { message } = failure;
     if (/^(MOVED|ASK) /.test(message)) return skipped(key, 'changing', 'its slot has moved');
-    if (/^NOPERM .* access /.test(message)) return skipped(key, 'refused', `Redis: ${message}`);
+    if (findErrorKind(message) === 'access-denied')
+      return skipped(key, 'refused', `Redis: ${message}`);
   }
   throw failure;
 }

@@ -1,4 +1,5 @@
 import { createHash, randomUUID } from 'node:crypto';
+import { findErrorKind } from '../../base/error-kind.ts';
 import { assert, FencepostError } from '../../base/errors.ts';
 import type { Words } from '../../client/command-keys.ts';
 import { ReplyError } from '../../client/errors.ts';
@@ -141,7 +142,8 @@ export class Target {
 }
 
 function affectsAllKeys(failure: ReplyError): boolean {
-  return isTemporary(failure) || /^(OOM|NOAUTH|WRONGPASS|NOPERM .* to run) /.test(failure.message);
+  if (isTemporary(failure) || ['OOM', 'NOAUTH', 'WRONGPASS'].includes(failure.code)) return true;
+  return findErrorKind(failure.message) === 'command-denied';
 }
 
 function chunksOf({ type, words }: KeyCopy): readonly Chunk[] {

@@ -121,7 +121,7 @@ function findDifference(name: string): readonly [Group, string] | undefined {
     if (probes.has(name)) return ['administrative', 'not supported; clients only probe for it'];
     return [groupOr('missing'), describeMissing(name)];
   }
-  if (command.summary.startsWith('Not supported')) return [groupOr('missing'), 'not supported'];
+  if (command.isUnsupported) return [groupOr('missing'), 'not supported'];
   return findMissingSubcommands(command);
 }
 

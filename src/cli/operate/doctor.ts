@@ -1,3 +1,4 @@
+import { findErrorKind } from '../../base/error-kind.ts';
 import { jsonText } from '../../base/json-text.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import {
@@ -40,13 +41,14 @@ export async function doctor({ json, since }: DoctorFlags, options: CallOptions)
 
 /** Adds the next step to an error reply. */
 function explained(error: string): string {
-  if (/^ERR unknown command .kdoctor. on the leader/i.test(error)) {
+  const kind = /kdoctor/i.test(error) ? findErrorKind(error) : undefined;
+  if (kind === 'unknown-to-leader') {
     return 'a node of an older release leads a partition; upgrade all nodes, and try again';
   }
-  if (/^ERR unknown command .kdoctor/i.test(error)) {
+  if (kind === 'unknown-command') {
     return "the server has no doctor: it isn't Fencepost, or is an older release without KDOCTOR";
   }
-  if (!/^NOPERM .*kdoctor/i.test(error)) return error;
+  if (kind !== 'command-denied') return error;
   return `${error}. Log in as another user with --user, or allow it: ACL SETUSER NAME +kdoctor`;
 }
 

@@ -131,7 +131,10 @@ function epochOf(view: ClusterView, nodeId: number): number {
   return led.reduce((newest, { term }) => Math.max(newest, term), 0);
 }
 
-type ClusterCommandInfo = Pick<CommandInfo, 'name' | 'flags' | 'tips' | 'since' | 'summary'> & {
+type ClusterCommandInfo = Pick<
+  CommandInfo,
+  'name' | 'flags' | 'tips' | 'since' | 'summary' | 'isUnsupported'
+> & {
   /** The arguments, separated by spaces: `slot+` can be repeated, and `options?` is optional. */
   readonly syntax?: string;
 };
@@ -531,6 +534,7 @@ const unsupportedCommands = Object.entries(unsupported).map(([name, [syntax, exp
       flags: ['admin', name === 'reset' ? 'noscript' : 'no_async_loading', 'stale'],
       since: '3.0.0',
       summary: `Not supported: ${explanation}.`,
+      isUnsupported: true,
       syntax,
     },
     () => error(`ERR CLUSTER ${name.toUpperCase()} is not supported: ${explanation}`),
