@@ -53,6 +53,7 @@ jobs:
         run: >-
           .ci/install-tools default-jdk-headless maven python3-venv ruby-redis php-cli php-redis
           php-predis php-symfony-lock php-symfony-semaphore php-illuminate-cache php-illuminate-redis
+          php-laravel-framework
       - if: contains(fromJSON('["clients", "compat", "timing"]'), matrix.stage)
         uses: actions/setup-dotnet@v5
         with:
