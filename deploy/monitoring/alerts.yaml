@@ -213,8 +213,9 @@ groups:
           summary: '{{ $labels.instance }} rolled back scripts or transactions (limit: {{ $labels.limit }})'
           runbook: >-
             If a script that extends a lock keeps failing, the lock expires while its holder works. The log names
-            the client, the script and its key. For "time", reduce the load of the machine or raise
-            command-time-limit. The other limits are in docs/reference/limits.md.
+            the client, the script and its key. For "time", split the script. A higher command-time-limit also
+            works, but a long script blocks its node, and can cause an election. The other limits are in
+            docs/reference/limits.md.
 
       - alert: FencepostAuditEventsLost
         expr: increase(fencepost_audit_events_lost_total[15m]) > 0
