@@ -59,7 +59,17 @@ export function findRefusal(owner: Owner, refused: Delivery): string | undefined
   }
   // The owner's next lease may come from a late acquisition.
   const hasReleased = earlier.some((each) => each.intent.op === 'release');
-  return owner.group.isBalanced && hasReleased ? severalNodes : undefined;
+  const hasEnded = hasReleased || followsExpiredList(earlier);
+  return owner.group.isBalanced && hasEnded ? severalNodes : undefined;
+}
+
+/** Returns whether an acquisition has followed the expiry of a lease with several votes. */
+function followsExpiredList(writes: readonly Delivery[]): boolean {
+  return writes.filter(mayAcquire).some(({ readAt, doneMs }) => {
+    const before = writes.filter((each) => each.readAt < readAt);
+    const isOver = before.every(({ readMs, intent }) => readMs + (intent.ttlMs ?? 0) <= doneMs);
+    return isOver && nodesOf(before.filter(mayAcquire)).length > 1;
+  });
 }
 
 /** Returns whether most of the nodes that the owner has used have missed its weakening. */
