@@ -31,7 +31,7 @@ const logFactorMax = 4;
 
 /** A cluster's log grows to this multiple of its data (thesis 5.1.2), within the limits. */
 const expansionFactor = 2;
-const logFactorMin = 1 / 4;
+const logFactorMin = 1 / 8;
 
 /**
  * Writes checkpoints, one at a time. A partition needs one if its log has grown long, if many of

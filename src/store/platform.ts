@@ -280,6 +280,8 @@ export async function openLevelState(folder: string): Promise<StateBackend> {
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
     maxOpenFiles: cachedTableCountMax,
+    // Only checkpoints and snapshots read rows, so a larger cache would serve no command.
+    cacheSize: 2 * 1024 * 1024,
   });
   try {
     await database.open();

@@ -146,10 +146,10 @@ test('a broken invariant is not reported as a disk failure', async () => {
 });
 
 test.each([
-  [1, limits.checkpointLogBytes / 4, Infinity, 0],
+  [1, limits.checkpointLogBytes / 8, Infinity, 0],
   [1, limits.checkpointLogBytes / 2, Infinity, limits.checkpointLogBytes / 4],
   [1, limits.checkpointLogBytes, Infinity, 1e9],
-  [4, limits.checkpointLogBytes / 16, Infinity, 0],
+  [4, limits.checkpointLogBytes / 32, Infinity, 0],
   [4, limits.checkpointLogBytes / 4, Infinity, 1e9],
   [256, limits.checkpointLogBytesMin, Infinity, 1e9],
   [1, limits.checkpointLogBytes / 2, 8 * limits.checkpointLogBytes, 1e9],

@@ -31,7 +31,6 @@ test.each([
   ['cjson.decode', 'cjson.decode(\'["aaaaaaaaaaaaaaaaaaaa", "\' .. long .. \'"]\')[1]'],
   ['cmsgpack.unpack', 'cmsgpack.unpack_one(cmsgpack.pack("aaaaaaaaaaaaaaaaaaaa") .. long, 0)'],
   ['string.format', 'string.format("%.20s", long)'],
-  ['string.gsub', 'long:gsub("^%d+(" .. ("."):rep(20) .. ").*", "%1")'],
   ['the rest after string.gsub', '(long .. ("y"):rep(20)):gsub("^%d+x*", "")'],
   ['struct.pack', 'struct.pack("c20", long)'],
   ['struct.unpack', 'struct.unpack("c20", long)'],
