@@ -60,6 +60,21 @@ export class Glob {
     return this.#gaveUp;
   }
 
+  /** Each item of the pattern is a star, or matches one byte. No star follows another. */
+  get itemCount(): number {
+    return this.#items.length;
+  }
+
+  isStarAt(at: number): boolean {
+    return this.#items[at] === star;
+  }
+
+  /** Returns whether the item at `at`, which is no star, matches the byte. */
+  acceptsAt(at: number, code: number): boolean {
+    const item = this.#items[at] ?? none;
+    return item === code || item === anyByte || (item >= firstSet && this.#isInSet(item, code));
+  }
+
   matches(name: ByteString, meter?: Meter): boolean {
     const items = this.#items;
     const text = this.#ignoreCase ? asciiLower(name) : name;
@@ -78,11 +93,7 @@ export class Glob {
         starAt = ++itemAt;
         starTextAt = textAt;
         if (starAt === items.length) break;
-      } else if (
-        item === code ||
-        item === anyByte ||
-        (item >= firstSet && this.#isInSet(item, code))
-      ) {
+      } else if (item !== none && this.acceptsAt(itemAt, code)) {
         itemAt += 1;
         textAt += 1;
       } else {

@@ -186,6 +186,8 @@ export const limits = {
   trackedPrefixBytesMax: 256,
   /** Maximum number of wasted comparisons in a pattern match, per byte of the name; see `Glob`. */
   globBacktrackBytesMax: 32,
+  /** Maximum memory for the automaton that matches the patterns of one setting; see `GlobSet`. */
+  globSetBytesMax: 4 * 1024 * 1024,
   /** Maximum number of cached spellings of command names, such as `get`, `GET` and `Get`. */
   spellingCountMax: 1_024,
   /**

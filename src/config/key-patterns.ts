@@ -1,5 +1,5 @@
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
-import { Glob } from '../base/glob.ts';
+import { GlobSet } from '../base/glob-set.ts';
 import { escapeInvisible } from '../base/lossless-text.ts';
 import type { Meter } from '../base/meter.ts';
 
@@ -24,9 +24,10 @@ export function splitPatterns(text: string): readonly string[] {
 export function findMatcher(
   text: string,
 ): ((key: ByteString, meter?: Meter) => boolean) | undefined {
-  const globs = splitPatterns(text).map((pattern) => new Glob(byteStringOfText(pattern)));
-  if (globs.length === 0) return undefined;
-  return (key, meter) => globs.some((glob) => glob.matches(key, meter));
+  const patterns = splitPatterns(text).map(byteStringOfText);
+  if (patterns.length === 0) return undefined;
+  const globs = new GlobSet(patterns);
+  return (key, meter) => globs.matches(key, meter);
 }
 
 /**
