@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { limits } from '../base/limits.ts';
+import { type Linked, LinkedList } from '../base/linked-list.ts';
 import { NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import { readReply, writeReply } from '../resp/reply-codec.ts';
 
@@ -34,7 +35,7 @@ interface Batch {
   isDropped: boolean;
 }
 
-interface KeptReply extends Receipt {
+interface KeptReply extends Receipt, Linked<KeptReply> {
   readonly previousId: number;
   readonly bytes: number;
   readonly ranIn: Batch;
@@ -50,6 +51,7 @@ interface KeptReply extends Receipt {
 export class UnloggedReplies {
   readonly startId: ByteString;
   readonly #byId = new ChurnMap<number, KeptReply>();
+  readonly #byAge = new LinkedList<KeptReply>();
 
   constructor(startId: ByteString) {
     this.startId = startId;
@@ -61,18 +63,20 @@ export class UnloggedReplies {
 
   /** If there are too many, drops the oldest. A failover then fails its request. */
   add(kept: KeptReply): void {
+    this.#remove(this.#byId.get(kept.id));
     this.#byId.set(kept.id, kept);
-    if (this.#byId.size <= limits.unloggedReplyCountMax) return;
-    const [oldestId = 0] = this.#byId.keys();
-    this.#byId.delete(oldestId);
+    this.#byAge.add(kept);
+    if (this.#byId.size > limits.unloggedReplyCountMax) this.#remove(this.#byAge.oldest);
   }
 
   forgetBelow(oldestId: number): void {
-    if (this.#byId.size === 0) return;
-    for (const id of this.#byId.keys()) {
-      if (id >= oldestId) return;
-      this.#byId.delete(id);
-    }
+    while ((this.#byAge.oldest?.id ?? oldestId) < oldestId) this.#remove(this.#byAge.oldest);
+  }
+
+  #remove(kept: KeptReply | undefined): void {
+    if (kept === undefined) return;
+    this.#byId.delete(kept.id);
+    this.#byAge.delete(kept);
   }
 }
 
@@ -103,6 +107,8 @@ export class ReceiptWriter {
       bytes: receiptOverheadBytes + (fits ? size : 0),
       ranIn: this.#batch,
       loggedIn: undefined,
+      older: undefined,
+      newer: undefined,
     };
     if (!ran.hasEffects) return sender.add(kept);
     let next: KeptReply | undefined = kept;

@@ -1,5 +1,6 @@
 import { ChurnMap } from '../base/churn-map.ts';
 import { limits } from '../base/limits.ts';
+import { type Linked, LinkedList } from '../base/linked-list.ts';
 import type { PeerPort, RequestSequence } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import type { Request } from '../execution/request.ts';
@@ -13,7 +14,7 @@ import { OwnChain } from './own-chain.ts';
 import { retryPolicyOf } from './retry-policy.ts';
 
 /** What is known about a request since it was last sent. It outlives a cancelled request. */
-interface Attempt {
+interface Attempt extends Linked<Attempt> {
   readonly id: number;
   readonly request: Request;
   /** How many snapshots this node's replica had installed when the request was sent. */
@@ -52,8 +53,9 @@ const REPLY_LOST = error(
 export class InFlight {
   readonly #context: PartitionContext;
   readonly #partition: Partition;
-  /** By id. Ids only increase, so the first attempt is the oldest. */
   readonly #sent = new ChurnMap<number, Attempt>();
+  /** The same attempts. Ids only increase, so the oldest has the lowest. */
+  readonly #sentByAge = new LinkedList<Attempt>();
   /** The attempts that wait at the leader for their keys to change. They delay no others. */
   readonly #parked = new Map<number, Attempt>();
   /** The total size of the large requests in `#sent`. */
@@ -93,21 +95,25 @@ export class InFlight {
 
   /** Returns the sequence for the request that is sent next, with this id. */
   sequenceOf(id: number, { previous }: Request): RequestSequence {
-    const oldestId = this.#sent.keys().next().value ?? id;
+    const oldestId = this.#sentByAge.oldest?.id ?? id;
     return { previousId: previous?.id ?? 0, oldestId, isBarrier: false };
   }
 
   add(request: Request, id: number, route: Route): void {
     const snapshotCount = this.#partition.counts.installedSnapshots;
     const state = 'open';
-    this.#sent.set(id, {
+    const attempt: Attempt = {
       id,
       request,
       snapshotCount,
       answer: undefined,
       receipt: undefined,
       state,
-    });
+      older: undefined,
+      newer: undefined,
+    };
+    this.#sent.set(id, attempt);
+    this.#sentByAge.add(attempt);
     this.#largeBytes += largeBytesOf(request);
     this.#route = route;
     request.send(id);
@@ -135,6 +141,7 @@ export class InFlight {
     if (attempt === undefined) return;
     if (attempt.request.isAnswered) return this.#remove(attempt);
     if (this.#sent.delete(id)) this.#largeBytes -= largeBytesOf(attempt.request);
+    this.#sentByAge.delete(attempt);
     this.#parked.set(id, attempt);
     attempt.request.park(ticket);
   }
@@ -260,6 +267,7 @@ export class InFlight {
     }
     const attempts = [...this.#all()].sort((one, other) => one.id - other.id);
     const lost = attempts.map((each) => [each.request, this.#fateOf(each, isDecided)] as const);
+    for (const attempt of attempts) this.#sentByAge.delete(attempt);
     this.#sent.clear();
     this.#parked.clear();
     this.#largeBytes = 0;
@@ -281,7 +289,7 @@ export class InFlight {
       this.#remove(attempt);
       // An older request keeps `oldestId` low, so only a barrier stops the leader from running this
       // one after the next request of its connection.
-      const [oldestId = attempt.id] = this.#sent.keys();
+      const oldestId = this.#sentByAge.oldest?.id ?? attempt.id;
       if (oldestId < attempt.id) this.#beginDoubt(nowMs);
       if (request.isAnswered) continue;
       if (fate.kind === 'ran') request.finish(fate.reply);
@@ -349,7 +357,9 @@ export class InFlight {
     }
   }
 
-  #remove({ id, request }: Attempt): void {
+  #remove(attempt: Attempt): void {
+    const { id, request } = attempt;
+    this.#sentByAge.delete(attempt);
     if (this.#sent.delete(id)) this.#largeBytes -= largeBytesOf(request);
     else this.#parked.delete(id);
     if (this.size === 0) this.#doubt = undefined;
