@@ -81,6 +81,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Whether `work` has stopped because of `#mustPause`. */
   #isPaused = false;
   #isReadingPaused = false;
+  /** Whether the checks of `SessionRegistry` skip this connection. */
+  #isResting = true;
   #receivedBytes = 0;
   /** Undefined unless requests have had to wait since the last turn. */
   #arrivals: Arrivals | undefined;
@@ -141,6 +143,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   read(buffer: Buffer, length: number): void {
     const { limits, observer, turn, wallMs } = this.#services;
     observer.bytesReceived(length);
+    this.#wake();
     this.#hasSignOfLife = true;
     if (this.#state !== 'open') return this.#discard(length);
     this.session.lastActiveAtMs = wallMs();
@@ -234,12 +237,14 @@ export class Connection implements ConnectionPort, Client, Backlog {
   push(reply: Reply): void {
     // A client that has ended its input still reads, also the messages that it has published.
     if (this.#state !== 'open' && !(this.#state === 'closing' && this.share.hasInputEnded)) return;
+    this.#wake();
     this.#replies.add(reply, true);
     // The message overtakes the reply of a command that waits; see `Replies`.
     if (this.share.hasOpenWait) this.#queueFlush();
   }
 
   afterReplies(action: () => void, bytes: number): void {
+    this.#wake();
     if (this.#state === 'open') this.#replies.addAction(action, bytes);
   }
 
@@ -395,6 +400,19 @@ export class Connection implements ConnectionPort, Client, Backlog {
     return nowMs - this.#progressMs;
   }
 
+  /**
+   * Returns whether the connection's state and memory use stay as they are until it next calls
+   * `SessionRegistry.wake`. That includes a client that waits for its keys.
+   */
+  tryRest(): boolean {
+    const isRunning = this.isWaiting
+      ? this.share.count > 1
+      : this.share.count > 0 || this.#isBlocked();
+    const isWriting = this.#isFlushQueued || this.outputBytes > 0;
+    this.#isResting = this.#state === 'open' && !isRunning && !isWriting;
+    return this.#isResting;
+  }
+
   closeAfterReply(): void {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
@@ -413,6 +431,12 @@ export class Connection implements ConnectionPort, Client, Backlog {
     registry.remove(this.session);
     this.#socket.destroy();
     observer.sessionClosed(this.session, reason);
+  }
+
+  #wake(): void {
+    if (!this.#isResting) return;
+    this.#isResting = false;
+    this.#services.registry.wake(this.session);
   }
 
   #postpone(args: readonly ByteString[], obstacle: Postponement): void {
@@ -483,6 +507,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #queueFlush(): void {
     if (this.#isFlushQueued || this.#state === 'closed') return;
     this.#isFlushQueued = true;
+    this.#wake();
     this.#services.turn.flushLater(this);
   }
 

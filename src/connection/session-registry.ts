@@ -1,3 +1,4 @@
+import { type Linked, LinkedList } from '../base/linked-list.ts';
 import { heldBytesOf } from '../commands/connection/client.ts';
 import type { Session } from '../commands/connection/session.ts';
 import type { ServerPort } from '../commands/context.ts';
@@ -8,9 +9,25 @@ type SessionsPort = ServerPort['sessions'];
 /** How long a closing session waits for a client that doesn't read its replies. */
 const closingMsMax = 10_000;
 
-/** All sessions of the process. */
+/** The results of the last visit to a session. */
+interface Visit extends Linked<Visit> {
+  readonly session: Session<Connection>;
+  heldBytes: number;
+  lastActiveAtMs: number;
+  /** The session is visited again when the idle timeout has passed since this time. */
+  sinceMs: number;
+}
+
+/**
+ * All sessions of the process. The periodic checks visit only those that are active or reach the
+ * idle timeout, so idle connections take no CPU time.
+ */
 export class SessionRegistry implements SessionsPort {
   readonly #sessions = new Map<number, Session<Connection>>();
+  readonly #visits = new Map<Session<Connection>, Visit>();
+  readonly #active = new Set<Visit>();
+  /** Ordered by `sinceMs`, to within the interval of `sweep`. */
+  readonly #byIdleTime = new LinkedList<Visit>();
   #lastId = 0;
   #heldBytes = 0;
   #onEmpty: (() => void) | undefined;
@@ -44,9 +61,32 @@ export class SessionRegistry implements SessionsPort {
 
   add(session: Session<Connection>): void {
     this.#sessions.set(session.id, session);
+    const { lastActiveAtMs } = session;
+    const visit: Visit = {
+      session,
+      heldBytes: 0,
+      lastActiveAtMs,
+      sinceMs: lastActiveAtMs,
+      older: undefined,
+      newer: undefined,
+    };
+    this.#visits.set(session, visit);
+    this.#byIdleTime.add(visit);
+  }
+
+  /** Includes the session in the checks, until `Connection.tryRest` succeeds. */
+  wake(session: Session<Connection>): void {
+    const visit = this.#visits.get(session);
+    if (visit !== undefined) this.#active.add(visit);
   }
 
   remove(session: Session<Connection>): void {
+    const visit = this.#visits.get(session);
+    if (visit === undefined) return;
+    this.#heldBytes -= visit.heldBytes;
+    this.#active.delete(visit);
+    this.#byIdleTime.delete(visit);
+    this.#visits.delete(session);
     this.#sessions.delete(session.id);
     if (this.#sessions.size === 0) {
       this.#onEmpty?.();
@@ -65,34 +105,57 @@ export class SessionRegistry implements SessionsPort {
    * an idle timeout. Also closes those that are closing, but whose client has stopped reading.
    */
   sweep(nowMs: number, idleMsMax: number): void {
-    for (const { connection, lastActiveAtMs } of this.#sessions.values()) {
-      const idleMs = nowMs - lastActiveAtMs;
-      if (connection.closing) {
-        if (connection.measureUnreadMs(nowMs) > closingMsMax) connection.close('connection error');
-      } else if (idleMsMax > 0 && idleMs > idleMsMax && !connection.mayBeIdle) {
-        connection.close('idle timeout');
-      }
+    for (const visit of this.#active) {
+      const { session } = visit;
+      if (session.lastActiveAtMs !== visit.lastActiveAtMs)
+        this.#requeue(visit, session.lastActiveAtMs);
+      closeIfOverdue(session, nowMs, idleMsMax);
+    }
+    while (idleMsMax > 0) {
+      const visit = this.#byIdleTime.oldest;
+      // If the wall clock was set back, a time in the future must not hold up the other sessions.
+      if (visit === undefined || Math.abs(nowMs - visit.sinceMs) <= idleMsMax) return;
+      this.#requeue(visit, nowMs);
+      closeIfOverdue(visit.session, nowMs, idleMsMax);
     }
   }
 
   /**
    * Closes the connections that use the most memory until the rest use at most `bytesMax`, as Redis
-   * does for `maxmemory-clients`. A client that only takes locks uses almost no memory.
+   * does for `maxmemory-clients`. A client that only takes locks uses almost no memory. Call it
+   * after `sweep`, because it ends the visits to the sessions that have come to rest.
    */
   limitMemory(bytesMax: number, subscriptions: ServerPort['subscriptions']): void {
-    const bytesOf = (session: Session): number => heldBytesOf(session, subscriptions);
-    let total = 0;
-    for (const session of this.#sessions.values()) total += bytesOf(session);
-    if (total > bytesMax) {
-      const held = [...this.#sessions.values()].map(
-        (session) => [session, bytesOf(session)] as const,
-      );
-      for (const [session, bytes] of held.sort(([, left], [, right]) => right - left)) {
-        if (total <= bytesMax) break;
-        session.connection.close('evicted because all clients together exceed maxmemory-clients');
-        total -= bytes;
-      }
+    for (const visit of this.#active) {
+      const bytes = heldBytesOf(visit.session, subscriptions);
+      this.#heldBytes += bytes - visit.heldBytes;
+      visit.heldBytes = bytes;
+      if (visit.session.connection.tryRest()) this.#active.delete(visit);
     }
-    this.#heldBytes = total;
+    if (this.#heldBytes <= bytesMax) return;
+    const visits = [...this.#visits.values()].filter(({ heldBytes }) => heldBytes > 0);
+    for (const { session } of visits.sort((one, other) => other.heldBytes - one.heldBytes)) {
+      if (this.#heldBytes <= bytesMax) break;
+      session.connection.close('evicted because all clients together exceed maxmemory-clients');
+    }
+  }
+
+  #requeue(visit: Visit, sinceMs: number): void {
+    visit.lastActiveAtMs = visit.session.lastActiveAtMs;
+    visit.sinceMs = sinceMs;
+    this.#byIdleTime.delete(visit);
+    this.#byIdleTime.add(visit);
+  }
+}
+
+function closeIfOverdue(
+  { connection, lastActiveAtMs }: Session<Connection>,
+  nowMs: number,
+  idleMsMax: number,
+): void {
+  if (connection.closing) {
+    if (connection.measureUnreadMs(nowMs) > closingMsMax) connection.close('connection error');
+  } else if (idleMsMax > 0 && nowMs - lastActiveAtMs > idleMsMax && !connection.mayBeIdle) {
+    connection.close('idle timeout');
   }
 }

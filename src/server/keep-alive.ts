@@ -14,6 +14,8 @@ interface KeepAliveOptions {
 
 /** What is known about the data that was sent on a connection. */
 interface Watch {
+  /** Whether the socket's owner reports its traffic; see `follow`. */
+  isFollowed: boolean;
   readBytes: number;
   writtenBytes: number;
   /** How many more checks must find nothing unacknowledged. A changing table can omit a row. */
@@ -43,6 +45,8 @@ export class KeepAlive {
   readonly #options: Required<KeepAliveOptions>;
   readonly #limiter: LineLimiter;
   readonly #watches = new Map<Socket, Watch>();
+  /** The watches that a check visits. */
+  readonly #active = new Map<Socket, Watch>();
   #seconds: number;
   #timer: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
@@ -57,14 +61,34 @@ export class KeepAlive {
   add(socket: Socket): void {
     if (this.#seconds > 0) socket.setKeepAlive(true, this.#seconds * 1000);
     // The socket is new, so whatever it has written is a change.
-    this.#watches.set(socket, {
+    const watch: Watch = {
+      isFollowed: false,
       readBytes: 0,
       writtenBytes: 0,
       dueCheckCount: 0,
       outage: undefined,
+    };
+    this.#watches.set(socket, watch);
+    this.#active.set(socket, watch);
+    socket.once('close', () => {
+      this.#watches.delete(socket);
+      this.#active.delete(socket);
     });
-    socket.once('close', () => this.#watches.delete(socket));
     if (this.#timer === undefined) this.#checkLater();
+  }
+
+  /**
+   * Lets the checks skip an added socket while it is idle. Returns a function that the caller must
+   * call for each write, and also for each read: a check that found an old read only after a write
+   * would take it for a sign of life.
+   */
+  follow(socket: Socket): () => void {
+    const watch = this.#watches.get(socket);
+    if (watch === undefined) return () => undefined;
+    watch.isFollowed = true;
+    return () => {
+      if (watch.dueCheckCount === 0 && !socket.destroyed) this.#active.set(socket, watch);
+    };
   }
 
   /** Looks for dead connections, unless the last check is too recent. Never rejects. */
@@ -108,13 +132,14 @@ export class KeepAlive {
   /** Returns the connections that may have unacknowledged data, and have sent nothing lately. */
   #findSilent(): readonly (readonly [Socket, Watch])[] {
     const silent: (readonly [Socket, Watch])[] = [];
-    for (const [socket, watch] of this.#watches) {
+    for (const [socket, watch] of this.#active) {
       const { bytesRead, bytesWritten } = socket;
       if (bytesWritten !== watch.writtenBytes) watch.dueCheckCount = cleanCheckCount;
       if (bytesRead !== watch.readBytes) watch.outage = undefined;
       else if (watch.dueCheckCount > 0) silent.push([socket, watch]);
       watch.readBytes = bytesRead;
       watch.writtenBytes = bytesWritten;
+      if (watch.isFollowed && watch.dueCheckCount === 0) this.#active.delete(socket);
     }
     return silent;
   }

@@ -54,7 +54,7 @@ export interface ListenerOptions extends ListenerPorts {
   readonly services: ConnectionServices & { readonly observer: SessionObserver };
   /** Counts the connections of these ports. */
   readonly budget: PortBudget;
-  readonly keepAlive: Pick<KeepAlive, 'add'>;
+  readonly keepAlive: Pick<KeepAlive, 'add' | 'follow'>;
   /** Closes an authenticated connection for another port's sake. By default, all stay open. */
   readonly closeSpare?: () => boolean;
 }
@@ -109,7 +109,8 @@ export class Listener {
       const handshakes = new TlsAcceptor({
         ...options.tls,
         onFailed: (address, reason) => observer.handshakeFailed(address, reason),
-        onAccepted: (socket) => this.connect(socket, socket),
+        onAccepted: (socket, below) =>
+          this.connect(socket, socket, options.keepAlive.follow(below)),
       });
       this.#handshakes = handshakes;
       for (const server of secure) {
@@ -151,22 +152,27 @@ export class Listener {
    *
    * @param stream the server reads requests from it and writes replies to it
    * @param socket the connection of the remote client that the process acts for
+   * @param onTraffic see `KeepAlive.follow`
    */
-  connect(stream: Duplex, socket: Socket): void {
+  connect(stream: Duplex, socket: Socket, onTraffic?: () => void): void {
     const { services } = this.#options;
     if (!this.#admit(stream, socket)) return;
     const isInternal = stream !== socket;
-    connectStream(stream, { isInternal, ...this.#addressesOf(socket) }, services);
+    connectStream(stream, { isInternal, ...this.#addressesOf(socket) }, services, onTraffic);
   }
 
   #accept(socket: Socket): void {
     const { services, budget, keepAlive } = this.#options;
     if (!this.#admit(socket, socket)) return;
     const addresses = this.#addressesOf(socket);
-    const stream = adoptSocket(socket, (buffer, length) => connection.read(buffer, length));
+    const stream = adoptSocket(socket, (buffer, length) => {
+      onTraffic();
+      connection.read(buffer, length);
+    });
     budget.add(stream);
     keepAlive.add(stream);
-    const connection = connectStream(stream, addresses, services);
+    const onTraffic = keepAlive.follow(stream);
+    const connection = connectStream(stream, addresses, services, onTraffic);
   }
 
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {

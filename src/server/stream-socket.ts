@@ -8,14 +8,22 @@ import {
 import type { Socket } from '../connection/replies.ts';
 import { isTimeout } from './keep-alive.ts';
 
-/** Creates the connection for a TCP, TLS or in-memory stream. */
+/**
+ * Creates the connection for a TCP, TLS or in-memory stream.
+ *
+ * @param onTraffic see `KeepAlive.follow`
+ */
 export function connectStream(
   stream: Duplex,
   origin: ConnectionOrigin,
   services: ConnectionServices,
+  onTraffic: () => void = () => undefined,
 ): Connection {
-  const connection = new Connection(new StreamSocket(stream), origin, services);
-  stream.on('data', (chunk: Buffer) => connection.read(chunk, chunk.length));
+  const connection = new Connection(new StreamSocket(stream, onTraffic), origin, services);
+  stream.on('data', (chunk: Buffer) => {
+    onTraffic();
+    connection.read(chunk, chunk.length);
+  });
   stream.on('end', () => connection.endInput());
   stream.on('drain', () => connection.drained());
   stream.on('error', (failure) => {
@@ -34,8 +42,10 @@ export function delay(ms: number, action: () => void): () => void {
 
 class StreamSocket implements Socket {
   readonly #stream: Duplex;
+  readonly #onWrite: () => void;
 
-  constructor(stream: Duplex) {
+  constructor(stream: Duplex, onWrite: () => void) {
+    this.#onWrite = onWrite;
     this.#stream = stream;
   }
 
@@ -44,6 +54,7 @@ class StreamSocket implements Socket {
   }
 
   write(text: ByteString): boolean {
+    this.#onWrite();
     this.#stream.write(text, 'latin1');
     return !this.#stream.writableNeedDrain;
   }

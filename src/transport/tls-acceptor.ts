@@ -16,7 +16,7 @@ export interface TlsAcceptorOptions {
   /** `optional`: clients needn't send a certificate, but an invalid one is refused. */
   readonly clientCertificates: 'required' | 'optional' | 'none';
   /** Called after a handshake. */
-  onAccepted(socket: TLSSocket): void;
+  onAccepted(socket: TLSSocket, below: Socket): void;
   /** Called if the client doesn't start with a TLS handshake. By default, the connection fails. */
   onPlain?: ((socket: Socket) => void) | undefined;
   onFailed(remoteAddress: string, reason: string): void;
@@ -141,7 +141,7 @@ export class TlsAcceptor {
       return this.#fail(handshake, untrusted(socket.authorizationError));
     }
     this.#remove(handshake);
-    this.#options.onAccepted(socket);
+    this.#options.onAccepted(socket, handshake.socket);
   }
 
   #fail(handshake: Handshake, reason: string): void {

@@ -11,11 +11,24 @@ afterEach(() => void vi.useRealTimers());
 /** A connection that was written to at time 0, and a kernel that reports `attemptsAt`. */
 function watched(seconds: number, attemptsAt: (ms: number) => number | undefined) {
   vi.useFakeTimers({ now: 0 });
-  const state = { seconds, bytesRead: 10, readCount: 0, closedAtMs: Infinity, timedOut: false };
+  const state = {
+    seconds,
+    bytesRead: 10,
+    bytesWritten: 5,
+    visitCount: 0,
+    readCount: 0,
+    closedAtMs: Infinity,
+    timedOut: false,
+  };
   const socket = new Socket();
   Object.defineProperties(socket, {
     bytesRead: { get: () => state.bytesRead },
-    bytesWritten: { value: 5 },
+    bytesWritten: {
+      get: () => {
+        state.visitCount += 1;
+        return state.bytesWritten;
+      },
+    },
   });
   socket.on('error', (failure) => {
     state.timedOut = isTimeout(failure);
@@ -31,7 +44,7 @@ function watched(seconds: number, attemptsAt: (ms: number) => number | undefined
     },
   });
   keepAlive.add(socket);
-  return state;
+  return Object.assign(state, { follow: () => keepAlive.follow(socket) });
 }
 
 /** Linux retransmits after 200 ms, and doubles the pause up to two minutes. */
@@ -91,6 +104,27 @@ describe('a connection with unacknowledged data', () => {
     state.seconds = 1;
     await vi.advanceTimersByTimeAsync(30_000);
     expect(state.closedAtMs).toBeLessThan(Infinity);
+  });
+
+  test('is closed just as early if the checks have skipped it while it was idle', async () => {
+    const run = async (isFollowed: boolean) => {
+      const state = watched(300, (ms) =>
+        ms < 2 * hourMs ? undefined : retransmissionsAt(ms - 2 * hourMs),
+      );
+      const onTraffic = isFollowed ? state.follow() : undefined;
+      for (const field of ['bytesRead', 'bytesWritten'] as const) {
+        await vi.advanceTimersByTimeAsync(hourMs);
+        state[field] += 1;
+        onTraffic?.();
+      }
+      const { visitCount } = state;
+      await vi.advanceTimersByTimeAsync(330_000);
+      vi.useRealTimers();
+      return { visitCount, closedAtMs: state.closedAtMs };
+    };
+    const { closedAtMs } = await run(false);
+    expect(closedAtMs).toBeLessThan(Infinity);
+    expect(await run(true)).toEqual({ visitCount: 5, closedAtMs });
   });
 
   test('is no longer looked up once the data is acknowledged', async () => {

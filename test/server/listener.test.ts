@@ -33,7 +33,7 @@ async function listen(
     },
     services: server.services,
     budget: new ConnectionBudget(() => Infinity).addPort(),
-    keepAlive: { add: () => {} },
+    keepAlive: { add: () => {}, follow: () => () => {} },
   });
   listeners.push(listener);
   return listener;
@@ -285,7 +285,7 @@ function openAt(host: string, port: number): Promise<Listener> {
     settings,
     services,
     budget,
-    keepAlive: { add: () => {} },
+    keepAlive: { add: () => {}, follow: () => () => {} },
   });
 }
 

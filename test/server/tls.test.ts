@@ -73,7 +73,7 @@ async function start(
     },
     services: server.services,
     budget: new ConnectionBudget(() => Infinity).addPort(),
-    keepAlive: { add: () => {} },
+    keepAlive: { add: () => {}, follow: () => () => {} },
   });
   closers.push(() => listener.stop(0));
   const { addresses } = listener;
