@@ -1,6 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
 import { timing } from '../base/timing.ts';
+import { type Interest, interests, UNKNOWN_INTEREST } from '../partition/interest.ts';
 import { type ReplicaId, replicaIdOf } from '../raft/types.ts';
 
 /** How long the recent writes of a node's log have taken. Quick writes count as 0. */
@@ -27,6 +28,8 @@ export interface HealthReport {
   readonly reached: readonly number[];
   /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
   readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
+  /** Nodes with protocol version 13 neither send nor read this last field. */
+  readonly interest: Interest;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -42,6 +45,7 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
     writer.varint(partition);
     writeIds(writer, ids);
   }
+  writer.u8(interests.indexOf(report.interest));
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -54,7 +58,8 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   for (let count = reader.varint(); count > 0; count -= 1) {
     laggards.set(reader.varint(), readIds(reader).map(replicaIdOf));
   }
-  return { disk, diskPeakMs, reached, laggards };
+  const interest = (reader.done ? undefined : interests[reader.u8()]) ?? UNKNOWN_INTEREST;
+  return { disk, diskPeakMs, reached, laggards, interest };
 }
 
 function writeIds(writer: ByteWriter, ids: readonly number[]): void {

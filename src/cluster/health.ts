@@ -2,6 +2,7 @@ import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { healthVersion } from '../base/versions.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
+import { type Interest, interests } from '../partition/interest.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
@@ -53,7 +54,13 @@ export class Health {
   readonly #options: HealthOptions;
   readonly #peers = new Map<number, Peer>();
   readonly #lagWatches: readonly LagWatch[];
-  #own: HealthReport = { disk: 'ok', diskPeakMs: 0, reached: [], laggards: new Map() };
+  #own: HealthReport = {
+    disk: 'ok',
+    diskPeakMs: 0,
+    reached: [],
+    laggards: new Map(),
+    interest: 'nothing',
+  };
   /** Since when this node's disk has seemed much slower than another voter's. */
   #diskSuspectSinceMs: number | undefined;
   #isDiskSlow = false;
@@ -168,6 +175,17 @@ export class Health {
 
   receive(nodeId: number, report: HealthReport): void {
     this.#getPeer(nodeId).report = report;
+    for (const { peerInterests } of this.#options.partitions)
+      peerInterests.set(nodeId, report.interest);
+  }
+
+  /**
+   * Reports a first subscriber at once. The loss of the last one waits for the next `check`,
+   * because some libraries subscribe for each wait.
+   */
+  checkInterest(): void {
+    const hasGrown = interests.indexOf(this.#interest()) > interests.indexOf(this.#own.interest);
+    if (hasGrown) this.check({ isPeriodic: false });
   }
 
   /** Updates this node's report, and sends it to the peers that don't have it yet. */
@@ -175,7 +193,13 @@ export class Health {
     const reached = [...this.#peers.keys()].filter((id) => isReachable(this.#linkStateOf(id)));
     const times = this.#options.diskTimes();
     const laggards = isPeriodic ? this.#findLaggards() : this.#own.laggards;
-    this.#own = { disk: this.#judgeDisk(times), diskPeakMs: times.peakMs, reached, laggards };
+    this.#own = {
+      disk: this.#judgeDisk(times),
+      diskPeakMs: times.peakMs,
+      reached,
+      laggards,
+      interest: this.#interest(),
+    };
     const { nodeId: self, sendControl, monotonicMs } = this.#options;
     const body = encodeControl({ kind: 'health', nodeId: self, report: this.#own });
     for (const [nodeId, peer] of this.#peers) {
@@ -186,6 +210,11 @@ export class Health {
       const isDue = peer.links.has('dialled') && reports(peer) && !peer.sent?.equals(body);
       if (isDue && sendControl(nodeId, body)) peer.sent = body;
     }
+  }
+
+  /** All data partitions have the same clients. */
+  #interest(): Interest {
+    return this.#options.partitions.at(-1)?.interest ?? 'nothing';
   }
 
   /** Whether this node's disk is much slower than another voter's. It may also be stalled. */

@@ -51,6 +51,11 @@ export class Subscriptions implements SubscriptionsPort {
     this.#delivery = new Job(options.deliveries, () => this.#deliverAll());
   }
 
+  get isEmpty(): boolean {
+    const { global, shard } = this.#byChannel;
+    return global.size + shard.size + this.#byPattern.size === 0;
+  }
+
   nameBytes(session: SessionPort): number {
     return this.#sizes.get(session)?.nameBytes ?? 0;
   }

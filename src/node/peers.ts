@@ -149,6 +149,7 @@ export class ClusterParts {
   }
 
   flush(): void {
+    this.cluster.health.checkInterest();
     this.peers.flush();
   }
 

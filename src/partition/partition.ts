@@ -25,12 +25,14 @@ import {
   type Configuration,
   type Entry,
   type Index,
+  nodeOf,
   type SnapshotMetadata,
   type Term,
   termOf,
 } from '../raft/types.ts';
 import { Compaction } from './compaction.ts';
 import { DecodedEffects } from './decoded-effects.ts';
+import { awaits, type Interest, UNKNOWN_INTEREST } from './interest.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
@@ -56,6 +58,8 @@ const NO_INVALIDATIONS: Invalidations = {
 export interface PartitionListener {
   /** Receives published messages, including key events. */
   readonly onPublish: (effect: PublishEffect) => void;
+  /** Returns whether any client has a subscription. By default, one may have. */
+  readonly hasSubscribers?: () => boolean;
   /** Returns the flags of the key events to publish (`expandFlags`). By default, there are none. */
   readonly keyEventFlags?: () => string;
   readonly invalidations?: Invalidations | undefined;
@@ -117,6 +121,9 @@ export class Partition {
   readonly receipts = new ReceiptWriter();
   /** Receives the receipts of committed entries that other leaders have written. */
   onReceipt: (receipt: Receipt) => void = () => undefined;
+  /** The last `interest` that each other node has reported, by its id. */
+  readonly peerInterests = new Map<number, Interest>();
+  readonly #hasSubscribers: () => boolean;
   readonly #clock: LogClock;
   readonly #graceMs: number;
   readonly #onPublish: PartitionListener['onPublish'];
@@ -171,6 +178,7 @@ export class Partition {
     this.#graceMs = options.graceMs;
     const { listener } = options;
     this.#onPublish = listener?.onPublish ?? (() => undefined);
+    this.#hasSubscribers = listener?.hasSubscribers ?? (() => true);
     // The keys of partition 0 are internal: clients can neither read nor change them.
     const isInternal = options.id === 0;
     this.#keyEventFlags = (isInternal ? undefined : listener?.keyEventFlags) ?? (() => '');
@@ -214,6 +222,13 @@ export class Partition {
    */
   get mayReturnCommands(): boolean {
     return this.#ledTerm !== NO_TERM || this.#held.isInDoubt;
+  }
+
+  /** The entries that this node's clients wait for. */
+  get interest(): Interest {
+    if (this.#invalidations.isActive) return 'changes';
+    if (!this.#hasSubscribers()) return 'nothing';
+    return this.#keyEventFlags() === '' ? 'messages' : 'changes';
   }
 
   /** Whether the disk failed. If so, this replica never runs a command again. */
@@ -351,6 +366,9 @@ export class Partition {
       const payload = encodeEffects(this.#keyspace.effects, this.receipts.encode());
       const index = this.#propose('effects', payload, isEarly);
       if (index === undefined) return this.#dropTurn();
+      this.raft.expedite((id) =>
+        awaits(this.peerInterests.get(nodeOf(id)) ?? UNKNOWN_INTEREST, this.#keyspace.effects),
+      );
       this.#keyspace.seal(index);
       this.#unwrittenBytes += payload.length;
       this.#expiredCount = 0;

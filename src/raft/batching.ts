@@ -14,6 +14,7 @@ import type { Leadership, Replica } from './replica.ts';
 /** Returns whether the entries for a follower wait until the batch ends. */
 export function waitsForBatch(replica: Replica, leadership: Leadership, peer: Progress): boolean {
   if (!leadership.isBatching || peer.state !== 'replicate') return false;
+  if (peer.nextIndex <= peer.awaitedIndex) return false;
   if (needsEveryFollower(replica, leadership)) return false;
   if (peer.isLearner) return true;
   // The leader is part of the majority.

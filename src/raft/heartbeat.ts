@@ -81,14 +81,16 @@ export function startReadRound(replica: Replica, leadership: Leadership): void {
 /**
  * Sends `announcedIndex` to each follower as soon as it has the entry and that is committed. Its
  * node needs the no-op of a term to find out which requests to the previous leader took effect.
+ * A follower with an `awaitedIndex` learns of each commit up to that.
  */
 export function announceCommit(replica: Replica, leadership: Leadership): void {
   const { announcedIndex } = leadership;
-  if (!leadership.isSendDue || replica.commitIndex < announcedIndex) return;
   for (const peer of leadership.peers.values()) {
-    const isDue = peer.announcedIndex < announcedIndex && peer.matchIndex >= announcedIndex;
-    if (!isDue) continue;
-    peer.announcedIndex = announcedIndex;
+    const index = Math.min(peer.matchIndex, replica.commitIndex);
+    const isDue =
+      leadership.isSendDue && peer.announcedIndex < announcedIndex && index >= announcedIndex;
+    if (!isDue && peer.announcedIndex >= Math.min(index, peer.awaitedIndex)) continue;
+    peer.announcedIndex = index;
     sendHeartbeat(replica, leadership, peer);
   }
 }

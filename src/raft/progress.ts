@@ -55,8 +55,10 @@ export class Progress {
   #catchUpIndex: Index;
   /** The latest read round that this follower has confirmed (thesis 6.4). */
   confirmedReadId = 0;
-  /** The last `Leadership.announcedIndex` that the follower was sent. */
+  /** The last commit index that `announceCommit` has sent to the follower. */
   announcedIndex = 0;
+  /** The last entry that clients of the follower wait for; see `Raft.expedite`. */
+  awaitedIndex = 0;
   /** `Leadership.matchCount` when the follower reached its `matchIndex`. */
   matchOrder = 0;
   #state: ProgressState = 'probe';

@@ -475,6 +475,14 @@ export class Raft {
     return endBatch(this.#replica);
   }
 
+  /** Lets neither the last entry nor its commit wait for a batch, for the chosen followers. */
+  expedite(isChosen: (follower: ReplicaId) => boolean): void {
+    const { leadership, log } = this.#replica;
+    for (const peer of leadership?.peers.values() ?? []) {
+      if (isChosen(peer.id)) peer.awaitedIndex = log.lastIndex;
+    }
+  }
+
   /** Sends the commit index to the followers, unless a later entry will carry it. */
   announceIfIdle(): void {
     const { leadership, commitIndex, log } = this.#replica;

@@ -130,6 +130,7 @@ function listenerOf(server: Server, config: Config, audit?: AuditLog): Partition
   return {
     onPublish: ({ kind, channel, message }) =>
       subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
+    hasSubscribers: () => !subscriptions.isEmpty,
     keyEventFlags: keyEventFlagsOf(config),
     invalidations: tracking,
     onMetaChange: (committed) => users.follow(committed),

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { healthVersion, protocolVersions } from '../../src/base/versions.ts';
-import { decodeControl } from '../../src/cluster/control-message.ts';
+import { decodeControl, encodeControl } from '../../src/cluster/control-message.ts';
 import { Health } from '../../src/cluster/health.ts';
 import { findRelief, groupOf } from '../../src/cluster/leadership.ts';
 import { DiskWatch } from '../../src/node/disk-watch.ts';
@@ -46,7 +46,12 @@ class Member {
         commitIndex: { get: () => ids.map((id) => trio.at(id).index).sort((a, b) => a - b)[1] },
       },
     );
-    this.partition = { id: 0, ready: nodeId === 1, raft } as unknown as Partition;
+    this.partition = {
+      id: 0,
+      ready: nodeId === 1,
+      raft,
+      peerInterests: new Map(),
+    } as unknown as Partition;
     this.health = new Health({
       nodeId,
       incarnation: 1,
@@ -310,4 +315,29 @@ describe('links', () => {
     trio.pass(timing.tickMs);
     expect(isSteady()).toBe(true);
   });
+});
+
+test('a node reports its first subscriber at once, and the loss of its last one later', () => {
+  const trio = new Trio();
+  const { partition, health } = trio.at(2);
+  const { peerInterests } = trio.at(1).partition;
+  for (const interest of ['messages', 'nothing']) {
+    Object.assign(partition, { interest });
+    health.checkInterest();
+    expect(peerInterests.get(2)).toBe('messages');
+  }
+  trio.pass(timing.healthMs);
+  expect(peerInterests.get(2)).toBe('nothing');
+});
+
+test('a node whose report has no interest counts as having subscribers', () => {
+  const report = {
+    disk: 'ok',
+    diskPeakMs: 0,
+    reached: [],
+    laggards: new Map(),
+    interest: 'nothing',
+  } as const;
+  const body = encodeControl({ kind: 'health', nodeId: 2, report }).subarray(0, -1);
+  expect(decodeControl(body)).toMatchObject({ report: { interest: 'messages' } });
 });

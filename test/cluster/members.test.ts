@@ -48,6 +48,7 @@ function clusterOf(
   clock: Clock = { nowMs: 0 },
   more: Partial<ClusterDependencies> = {},
 ): Cluster {
+  for (const partition of partitions) Object.assign(partition, { peerInterests: new Map() });
   return new Cluster({
     clusterId: 'c0'.repeat(16),
     nodeId: 1,
@@ -78,7 +79,13 @@ function connect(cluster: Cluster, peer: PeerHello): void {
   cluster.linkUp(peer, 'dialled');
   cluster.linkUp(peer, 'incoming');
   const reached = [1, 2, 3, 4, 5];
-  cluster.health.receive(peer.nodeId, { disk: 'ok', diskPeakMs: 0, reached, laggards: new Map() });
+  cluster.health.receive(peer.nodeId, {
+    disk: 'ok',
+    diskPeakMs: 0,
+    reached,
+    laggards: new Map(),
+    interest: 'nothing',
+  });
 }
 
 /** The leader of the meta group, with the state that membership requests use. */

@@ -267,6 +267,7 @@ export class SmallNode {
           this.heard.push(message);
           subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard');
         },
+        hasSubscribers: () => !subscriptions.isEmpty,
         invalidations: tracking,
         onMetaChange: (committed) => users.follow(committed),
       },

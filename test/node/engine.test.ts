@@ -417,12 +417,13 @@ test("while the leader's disk is late, both followers get each entry at once", (
   for (let at = 0; at < 100; at += 1) expect(group.grant(`lock ${at}`).ready).toBe(true);
 });
 
-test('the batched follower applies messages and changes as soon as the batch ends', () => {
+test('a follower without subscribers applies messages and changes when the batch ends', () => {
   const group = new MachineGroup({ hasBatches: true });
   const applied: string[] = [];
   group.machine(3).partition.onEffect = ({ kind }) => applied.push(kind);
   group.grant('first');
   group.grant('second');
+  for (const id of [2, 3]) group.machine(1).partition.peerInterests.set(id, 'nothing');
   group.machine(1).partition.keyspace.publish('channel', 'message');
   group.settle();
   expect(applied).not.toContain('publish');
