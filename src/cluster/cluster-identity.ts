@@ -1,9 +1,8 @@
 import { createHash } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { FencepostError } from '../base/errors.ts';
 import { isComment } from '../base/saved-text.ts';
-import { systemCode } from '../store/platform.ts';
+import { type Disk, nodeDisk, systemCode } from '../store/platform.ts';
 import { replaceFile } from '../store/replace-file.ts';
 import type { PeerTls } from '../transport/types.ts';
 
@@ -131,11 +130,11 @@ export function storeSecret(folder: string, secret: Buffer | undefined): void {
 }
 
 /** @throws FencepostError `DATA_FOLDER_UNUSABLE` if the file is unreadable or empty */
-export async function storedSecret(folder: string): Promise<Buffer | undefined> {
+export function storedSecret(folder: string, disk: Disk = nodeDisk): Buffer | undefined {
   const file = path.join(folder, secretFileName);
   let secret: Buffer;
   try {
-    secret = await readFile(file);
+    secret = disk.readFileSync(file);
   } catch (failure) {
     if (systemCode(failure) === 'ENOENT') return undefined;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', `${file} cannot be read`, failure);

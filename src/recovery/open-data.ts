@@ -43,7 +43,7 @@ import {
   replicaOf,
   termOf,
 } from '../raft/types.ts';
-import { nodeDisk } from '../store/platform.ts';
+import { type Disk, nodeDisk } from '../store/platform.ts';
 import { Store } from '../store/store.ts';
 import type { Identity, RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
@@ -71,6 +71,17 @@ export interface OpenOptions {
    */
   readonly checkAddresses?: () => Promise<void>;
   readonly log: Log;
+  /** Only the simulator sets this. Its nodes have no secret, which needs a real file's mode. */
+  readonly machine?: Machine;
+}
+
+/** Replaces the disk, the timers and the randomness of the process. */
+export interface Machine
+  extends Required<
+    Pick<StoreOptions, 'disk' | 'openState' | 'timers' | 'segmentBytes' | 'ballastBytes'>
+  > {
+  /** Returns an id of 32 hexadecimal digits. */
+  readonly randomId: () => string;
 }
 
 /** An open data folder, and the settings of its cluster if it has one. */
@@ -98,10 +109,11 @@ export async function openData(
 ): Promise<Opening> {
   const { dataFolder: folder } = options;
   const open = openerOf(options, onFailure);
+  const disk = diskOf(options);
   let store: Store;
   try {
     // Without its identity file, a folder with a log is damaged, not new.
-    const isNew = Store.findIdentity(folder) === undefined && !Store.hasLog(folder);
+    const isNew = Store.findIdentity(folder, disk) === undefined && !Store.hasLog(folder, disk);
     if (isNew) return await openNew(options, open);
     store = await open();
   } catch (failure) {
@@ -109,8 +121,8 @@ export async function openData(
     return await rejoin(options, open, failure);
   }
   try {
-    checkRollbackMark({ disk: nodeDisk, folder }, store.identity.incarnation);
-    const founding = findFounding(folder);
+    checkRollbackMark({ disk, folder }, store.identity.incarnation);
+    const founding = findFounding(folder, disk);
     // The first start was interrupted after creating the folder.
     if (founding?.clusterId === store.identity.clusterId) {
       return await beginAsFounder(options, founding, store);
@@ -142,8 +154,13 @@ export function isDamage(failure: unknown): failure is FencepostError {
 }
 
 function openerOf(options: OpenOptions, onFailure: StoreOptions['onFailure']): Open {
-  const { dataFolder: folder, fsyncMode: mode, log } = options;
-  return (create) => Store.open({ folder, mode, log, onFailure, ...(create && { create }) });
+  const { dataFolder: folder, fsyncMode: mode, log, machine } = options;
+  return (create) =>
+    Store.open({ ...machine, folder, mode, log, onFailure, ...(create && { create }) });
+}
+
+function diskOf({ machine }: OpenOptions): Disk {
+  return machine?.disk ?? nodeDisk;
 }
 
 type Open = (create?: NonNullable<StoreOptions['create']>) => Promise<Store>;
@@ -158,7 +175,7 @@ async function openNew(options: OpenOptions, open: Open): Promise<Opening> {
     }
     await options.checkAddresses?.();
     const create = {
-      clusterId: randomBytes(16).toString('hex'),
+      clusterId: options.machine?.randomId() ?? randomBytes(16).toString('hex'),
       nodeId: 1,
       lossCount: lossCountFor(tokensAbove),
     };
@@ -191,16 +208,16 @@ async function rejoin(
   open: Open,
   damage: FencepostError,
 ): Promise<Entrance<OpenData>> {
-  const known = findIdentity(options.dataFolder);
+  const known = findIdentity(options);
   const stored = known?.peers ?? options.cluster?.peers ?? new Map<number, string>();
   // A single node has no peers to copy its data from, so an operator has to repair it.
   if (stored.size < 2) throw damage;
-  const { identity, folder } = Store.setAside(options.dataFolder, undefined, stored);
+  const { identity, folder } = Store.setAside(options.dataFolder, diskOf(options), stored);
   if (identity === undefined) throw damage;
   options.log(damage.message, { aside: folder }, 'warn');
   const { nodeId, clusterId, incarnation } = identity;
   options.log('the data folder is not usable; copying all data from the other nodes', {}, 'warn');
-  const { peers, listen } = await addressesOf(options, identity);
+  const { peers, listen } = addressesOf(options, identity);
   return await apply(options, open, withPeers(options.cluster, nodeId, peers), {
     nodeId,
     clusterId,
@@ -212,9 +229,9 @@ async function rejoin(
 }
 
 /** Returns the identity of a data folder; undefined if its file is missing or damaged. */
-function findIdentity(folder: string): Identity | undefined {
+function findIdentity(options: OpenOptions): Identity | undefined {
   try {
-    return Store.findIdentity(folder);
+    return Store.findIdentity(options.dataFolder, diskOf(options));
   } catch (failure) {
     if (isDamage(failure)) return undefined;
     throw failure;
@@ -239,10 +256,23 @@ async function apply(
   flags: ClusterOptions,
   applicant: Applicant,
 ): Promise<Entrance<OpenData>> {
-  const { dataFolder: folder, log } = options;
-  const cluster = { ...flags, secret: flags.secret ?? (await storedSecret(folder)) };
+  const { dataFolder: folder, log, machine } = options;
+  const cluster = { ...flags, secret: flags.secret ?? storedSecret(folder, diskOf(options)) };
   const { secret, tls, onlyJoins = false } = cluster;
-  const entrance = await openEntrance({ ...applicant, folder, secret, tls, onlyJoins, log });
+  const simulated = machine && {
+    ...machine,
+    after: machine.timers.after,
+    monotonicMs: machine.timers.nowMs,
+  };
+  const entrance = await openEntrance({
+    ...applicant,
+    ...simulated,
+    folder,
+    secret,
+    tls,
+    onlyJoins,
+    log,
+  });
   const enter = async (): Promise<OpenData> =>
     createMember({ ...options, cluster }, open, applicant, await entrance.enter());
   return { ...entrance, enter };
@@ -281,11 +311,11 @@ async function createMember(
   }
   const { clusterId, partitionCount } = member;
   const identity = { clusterId, nodeId, incarnation, peers: known };
-  deleteFounding(folder);
+  deleteFounding(folder, diskOf(options));
   const store = await open({ ...identity, peerAddress: textOf(listen) });
   storeSecret(folder, secret);
   await createPartitions(store, partitionCount, []);
-  const start = { ...identity, listen, secret, ...commonPartsOf(cluster, folder, incarnation) };
+  const start = { ...identity, listen, secret, ...commonPartsOf(cluster, options, incarnation) };
   return { store, partitionCount, founders: [], cluster: start };
 }
 
@@ -301,14 +331,14 @@ async function beginAsFounder(
   const { dataFolder: folder } = options;
   const { nodeId, clusterId, incarnation, peerAddress } = store.identity;
   const cluster = withPeers(options.cluster, nodeId, peers);
-  const secret = cluster.secret ?? (await storedSecret(folder));
+  const secret = cluster.secret ?? storedSecret(folder, diskOf(options));
   storeSecret(folder, secret);
   const founders = [...peers.keys()];
   await createPartitions(store, partitionCount, founders);
-  deleteFounding(folder);
+  deleteFounding(folder, diskOf(options));
   options.log('created the cluster with the other nodes', { nodes: founders.join() });
   const listen = laterListenAddress(cluster, peers, peerAddress);
-  const common = commonPartsOf(cluster, folder, incarnation);
+  const common = commonPartsOf(cluster, options, incarnation);
   const start = { clusterId, nodeId, incarnation, peers, listen, secret, ...common };
   return { store, partitionCount, founders, cluster: start };
 }
@@ -338,7 +368,7 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
     const what = `the data folder belongs to node ${nodeId}, but --node-id is ${flags.nodeId}`;
     throw new FencepostError('BAD_OPTION', what);
   }
-  const addresses = await addressesOf(options, store.identity);
+  const addresses = addressesOf(options, store.identity);
   if (found === 0) {
     const what = 'the first start of this node was interrupted';
     const advice = `remove ${options.dataFolder}, ${restartAdvice}`;
@@ -347,10 +377,10 @@ async function openKnown(options: OpenOptions, store: Store): Promise<OpenData> 
   const isFounder = incarnation === firstIncarnation && peers.has(nodeId);
   const founders = isFounder ? [...peers.keys()] : [];
   await createPartitions(store, partitionCount, founders);
-  const secret = flags?.secret ?? (await storedSecret(options.dataFolder));
+  const secret = flags?.secret ?? storedSecret(options.dataFolder, diskOf(options));
   // It may have changed since the last start.
   storeSecret(options.dataFolder, secret);
-  const common = commonPartsOf(withPeers(flags, nodeId, peers), options.dataFolder, incarnation);
+  const common = commonPartsOf(withPeers(flags, nodeId, peers), options, incarnation);
   const start = { clusterId, nodeId, incarnation, ...addresses, secret, ...common };
   const listedNodeIds = [...(flags?.peers.keys() ?? [])];
   return { store, partitionCount, founders, cluster: { ...start, listedNodeIds } };
@@ -373,13 +403,13 @@ function singleFolderError({ nodeId, onlyJoins }: ClusterOptions): FencepostErro
  * Returns where a node with a data folder dials and listens: as stored, or as in `--peers` if the
  * cluster moves there.
  */
-async function addressesOf(
-  { cluster: flags, dataFolder, log }: OpenOptions,
+function addressesOf(
+  options: OpenOptions,
   stored: Pick<Identity, 'nodeId' | 'peers' | 'peerAddress'>,
-): Promise<Pick<ClusterStart, 'peers' | 'listen' | 'isMoving'>> {
+): Pick<ClusterStart, 'peers' | 'listen' | 'isMoving'> {
+  const { cluster: flags, log } = options;
   const { nodeId, peers, peerAddress } = stored;
-  // The flags may be about to replace a secret that can't be read.
-  const secret = await storedSecret(dataFolder).catch(() => undefined);
+  const secret = findReadableSecret(options);
   const warn = (message: string, details: object): void => log(message, details, 'warn');
   if (flags !== undefined && startsMove(flags, { peers, secret }, warn)) {
     const listen = movedListenAddress({ ...flags, nodeId }, stored);
@@ -388,17 +418,27 @@ async function addressesOf(
   return { peers, listen: laterListenAddress(withPeers(flags, nodeId, peers), peers, peerAddress) };
 }
 
+/** The flags may be about to replace a secret that can't be read. */
+function findReadableSecret(options: OpenOptions): Buffer | undefined {
+  try {
+    return storedSecret(options.dataFolder, diskOf(options));
+  } catch {
+    return undefined;
+  }
+}
+
 /** Returns the parts of `ClusterStart` that don't depend on how the node has started. */
 function commonPartsOf(
   { tls, clientAddress, clientTlsPort }: ClusterOptions,
-  folder: string,
+  options: OpenOptions,
   incarnation: number,
 ): Pick<ClusterStart, 'tls' | 'clientAddress' | 'clientTlsPort' | 'markRollback'> {
+  const data = { disk: diskOf(options), folder: options.dataFolder };
   return {
     tls,
     clientAddress,
     clientTlsPort,
-    markRollback: (proof) => markRollback({ disk: nodeDisk, folder }, incarnation, proof),
+    markRollback: (proof) => markRollback(data, incarnation, proof),
   };
 }
 

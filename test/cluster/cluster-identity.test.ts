@@ -14,21 +14,23 @@ beforeEach(() => {
 
 afterEach(() => rmSync(folder, { recursive: true }));
 
-test('stores the secret in a file that only its owner can read', async () => {
-  expect(await storedSecret(folder)).toBeUndefined();
+test('stores the secret in a file that only its owner can read', () => {
+  expect(storedSecret(folder)).toBeUndefined();
   storeSecret(folder, undefined);
-  expect(await storedSecret(folder)).toBeUndefined();
+  expect(storedSecret(folder)).toBeUndefined();
   storeSecret(folder, Buffer.from('a secret of a cluster'));
-  expect((await storedSecret(folder))?.toString()).toBe('a secret of a cluster');
+  expect(storedSecret(folder)?.toString()).toBe('a secret of a cluster');
   expect(statSync(path.join(folder, 'cluster-secret')).mode & 0o777).toBe(0o600);
 });
 
-test('a secret that a crash left empty is reported at startup', async () => {
+test('a secret that a crash left empty is reported at startup', () => {
   writeFileSync(path.join(folder, 'cluster-secret'), '');
-  await expect(storedSecret(folder)).rejects.toMatchObject({
-    code: 'DATA_FOLDER_UNUSABLE',
-    message: expect.stringContaining('is empty: start the node with --cluster-secret-file'),
-  });
+  expect(() => storedSecret(folder)).toThrow(
+    expect.objectContaining({
+      code: 'DATA_FOLDER_UNUSABLE',
+      message: expect.stringContaining('is empty: start the node with --cluster-secret-file'),
+    }),
+  );
 });
 
 test("clients do not see the cluster id, which seeds the log's checksums", () => {

@@ -141,7 +141,7 @@ describe('a secret file', () => {
 
   test('loses the comment that a release stored in the data folder', async () => {
     write('cluster-secret', `# Managed by Ansible\n${secret}`);
-    expect(String(await storedSecret(folder))).toBe(secret);
+    expect(String(storedSecret(folder))).toBe(secret);
   });
 });
 

@@ -5,7 +5,7 @@ import { readIdentity } from '../../src/store/identity.ts';
 import { type Append, segmentFileName } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
-import { DataOpening, dataFolder } from './data-opening.ts';
+import { dataFolder, openSimData } from './data-opening.ts';
 import type { Network } from './network.ts';
 import type { Profile } from './profile.ts';
 import type { RecoveredLog } from './replica-log.ts';
@@ -13,7 +13,7 @@ import { RollbackChecker } from './rollback.ts';
 import type { Scheduler } from './scheduler.ts';
 import { SimClock } from './sim-clock.ts';
 import { SimDisk } from './sim-disk.ts';
-import { type ProcessObserver, SimProcess } from './sim-process.ts';
+import { type OpenedData, type ProcessObserver, SimProcess } from './sim-process.ts';
 import { SimState } from './sim-state.ts';
 import { addressOf, provideTransport, SimTransport } from './sim-transport.ts';
 
@@ -188,7 +188,7 @@ export class SimNode {
   async #open(process: SimProcess): Promise<void> {
     const { nodeId, observer } = this.#options;
     try {
-      const data = await this.#dataOpening(process).open();
+      const data = await this.#openData(process);
       if (!process.alive || this.#process !== process) return;
       this.rollback.opened(data.partitions);
       if (this.rollback.isActive) return process.begin(data);
@@ -206,29 +206,33 @@ export class SimNode {
     }
   }
 
-  #dataOpening(process: SimProcess): DataOpening {
+  #openData(process: SimProcess): Promise<OpenedData> {
     const { nodeId, profile, scheduler, observer } = this.#options;
     const ids = new Prng(nodeId + scheduler.nowMicros);
-    return new DataOpening({
+    const after = (ms: number, act: () => void): (() => void) => {
+      const timer = scheduler.after(this.clock.microsFor(ms), () => {
+        process.mayResume();
+        process.deliver(act);
+      });
+      return () => timer.cancel();
+    };
+    return openSimData({
       nodeId,
       profile,
       founders: this.#founders,
-      randomId: () =>
-        Array.from({ length: 4 }, () => ids.u32().toString(16).padStart(8, '0')).join(''),
-      onPublish: (effect) => process.published(effect),
-      clock: this.clock,
-      disk: this.disk.attach(process),
-      openState: () => Promise.resolve(this.state.attach(process)),
-      after: (ms, act) => {
-        const timer = scheduler.after(this.clock.microsFor(ms), () => {
-          process.mayResume();
-          process.deliver(act);
-        });
-        return () => timer.cancel();
+      machine: {
+        disk: this.disk.attach(process),
+        openState: () => Promise.resolve(this.state.attach(process)),
+        timers: { nowMs: () => this.clock.monotonicMs, after },
+        segmentBytes: profile.knobs.segmentBytes,
+        ballastBytes: 0,
+        randomId: () =>
+          Array.from({ length: 4 }, () => ids.u32().toString(16).padStart(8, '0')).join(''),
       },
+      listener: { onPublish: (effect) => process.published(effect) },
+      log: (message, details) => observer.log(nodeId, message, details),
       onFailure: (failure) => process.fail(failure),
-      onDamage: (failure) => {
-        observer.log(nodeId, failure.message, {});
+      onDamage: () => {
         this.state.forget();
         observer.forgot(nodeId);
       },

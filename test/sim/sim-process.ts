@@ -1,6 +1,7 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
+import type { ClusterStart } from '../../src/cluster/cluster.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { Connection } from '../../src/connection/connection.ts';
 import { Engine } from '../../src/node/engine.ts';
@@ -11,9 +12,9 @@ import type { Partition } from '../../src/partition/partition.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
+import type { OpenData } from '../../src/recovery/open-data.ts';
 import { Router } from '../../src/routing/router.ts';
 import type { Append } from '../../src/store/log-format.ts';
-import type { Store } from '../../src/store/store.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import type { Circumstances } from './certainty.ts';
 import type { Profile } from './profile.ts';
@@ -22,7 +23,6 @@ import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
 import { commands, SimServer } from './sim-server.ts';
 import { type OnReply, SimSocket, type SimSocketOptions } from './sim-socket.ts';
-import { hostOf } from './sim-transport.ts';
 import { watchAppends, watchCheckpoints, watchSnapshots } from './watched-store.ts';
 
 /** The events of a process. */
@@ -43,12 +43,8 @@ export interface ProcessObserver {
   log(message: string, details: object): void;
 }
 
-export interface OpenedData {
-  readonly store: Store;
+export interface OpenedData extends OpenData {
   readonly partitions: readonly Partition[];
-  /** The addresses the node knows when it starts, by node id; undefined for a single node. */
-  readonly peers: ReadonlyMap<number, string> | undefined;
-  readonly markRollback: (proof: FencepostError) => FencepostError;
 }
 
 export interface ProcessOptions {
@@ -168,8 +164,8 @@ export class SimProcess implements DiskUser {
     });
     this.#data = data;
     this.#checkpointer = new Checkpointer(watchCheckpoints(data.store, mayResume), partitions);
-    if (data.peers !== undefined) {
-      this.#cluster = this.#clusterParts(data, data.peers);
+    if (data.cluster !== undefined) {
+      this.#cluster = this.#clusterParts(data, data.cluster);
       // Derive the id from the seed. A real process uses random bytes.
       Object.assign(this.#cluster.peers, { startId: `${this.#options.prng.u32()}` });
     }
@@ -345,22 +341,8 @@ export class SimProcess implements DiskUser {
     return (this.partitions ?? []).reduce((sum, { counts }) => sum + counts.installedSnapshots, 0);
   }
 
-  #clusterParts(
-    { store, partitions, markRollback }: OpenedData,
-    peers: ReadonlyMap<number, string>,
-  ): ClusterParts {
-    const { nodeId, clock, observer } = this.#options;
-    const { clusterId, incarnation } = store.identity;
-    const start = {
-      clusterId,
-      nodeId,
-      incarnation,
-      peers,
-      markRollback,
-      listen: { host: hostOf(nodeId), port: 1 },
-      secret: undefined,
-      clientAddress: () => `${hostOf(nodeId)}:6379`,
-    };
+  #clusterParts({ store, partitions }: OpenedData, start: ClusterStart): ClusterParts {
+    const { clock, observer } = this.#options;
     return new ClusterParts(start, {
       partitions,
       memoryBytesMax: () => 2 ** 30,
