@@ -5,7 +5,7 @@ import { TestAuthority } from '../../harness/certificates.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { fencepostCommand } from '../../harness/product.ts';
-import { runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { isServing, redisIsMissing } from '../../harness/server-process.ts';
 import { numbered, openForTest, runImport, say } from './import-run.ts';
@@ -30,7 +30,7 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     await expect.poll(() => isServing({ port: sentinelPort })).toBe(true);
     const advice = `its master, ${master.address}`;
     for (const address of [replica.address, `127.0.0.1:${sentinelPort}`]) {
-      expect(await runFencepost(['check', address])).toMatchObject(failure(5, advice));
+      expect(await runMain(['check', address])).toMatchObject(failure(5, advice));
       expect(await runImport(address, '--node', master.address)).toMatchObject(failure(1, advice));
     }
   });
@@ -50,14 +50,14 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     await expect.poll(() => say(first, 'SET b 2')).toEqual(['OK']);
     await expect.poll(() => say(second, 'SET a 1')).toEqual(['OK']);
     expect(await run()).toMatchObject({ code: 0, summary: { copied: 2 } });
-    expect((await runFencepost(['check', first.address])).code).toBe(0);
+    expect((await runMain(['check', first.address])).code).toBe(0);
 
     await say(first, `CLUSTER SETSLOT 7 MIGRATING ${await say(second, 'CLUSTER MYID')}`);
     expect(await run()).toMatchObject(failure(1, 'is migrating a slot'));
     await say(second, 'PFADD a x');
-    expect((await runFencepost(['check', first.address])).code).toBe(4);
+    expect((await runMain(['check', first.address])).code).toBe(4);
     await second.server.end('SIGKILL');
-    expect(await runFencepost(['check', first.address])).toMatchObject(failure(5, 'every master'));
+    expect(await runMain(['check', first.address])).toMatchObject(failure(5, 'every master'));
   });
 
   test.each([
@@ -91,7 +91,7 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     const run = (name: string) =>
       runImport(`${name}:${port}`, '--source-cacert', authority.cert, '--node', fencepost.address);
     expect(await run('localhost')).toMatchObject({ code: 0, summary: { copied: 1 } });
-    const checked = await runFencepost(['check', `localhost:${port}`, '--cacert', authority.cert]);
+    const checked = await runMain(['check', `localhost:${port}`, '--cacert', authority.cert]);
     expect(checked.code).toBe(0);
     expect((await run('127.0.0.1')).stderr).toContain("not in the cert's list");
   });
@@ -107,7 +107,7 @@ describe.skipIf(redisIsMissing)('check and import with several servers', () => {
     await say(redis, ...lists.map((key) => `RPUSH ${key} ${items.join(' ')}`));
     const [, leader = 1] = await group.leaders();
     const survivor = (leader % 3) + 1;
-    // On a busy machine, this takes longer than `runFencepost` allows.
+    // On a busy machine, this takes longer than `runMain` allows.
     const args = [
       redis.address,
       '--match=*',

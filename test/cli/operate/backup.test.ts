@@ -10,6 +10,7 @@ import { Connection } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 let folder = '';
@@ -23,7 +24,7 @@ async function start(args: readonly string[], dataFolder?: string): Promise<Conn
 }
 
 async function run(...args: readonly string[]): Promise<CommandResult> {
-  const result = await runFencepost(args);
+  const result = await runMain(args);
   expect(result.code, result.stderr).toBe(0);
   return result;
 }
@@ -171,7 +172,7 @@ describe('a backup of a running server', () => {
   });
 
   test('is not restored into a folder that has data', async () => {
-    const { code, stderr } = await runFencepost(['restore', file, '--data', folder]);
+    const { code, stderr } = await runMain(['restore', file, '--data', folder]);
     expect(code).toBe(1);
     expect(stderr).toContain('is not empty');
   });

@@ -3,11 +3,11 @@ import { createServer } from 'node:net';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../../harness/free-port.ts';
 import { CarelessClients } from '../../harness/locking-bugs.ts';
-import { runFencepost } from '../../harness/run-command.ts';
+import { runMain } from '../../harness/run-main.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const doctorAt = (port: number, ...flags: readonly string[]) =>
-  runFencepost(['doctor', '--port', String(port), ...flags]);
+  runMain(['doctor', '--port', String(port), ...flags]);
 
 describe('fencepost doctor', () => {
   let server: ServerProcess;
