@@ -240,9 +240,9 @@ export const limits = {
    */
   scriptDepthMax: 190,
   /**
-   * Maximum total source size of the compiled scripts in the cache. Other scripts are recompiled.
+   * Memory for each of the two generations of compiled scripts. Other scripts are recompiled.
    */
-  compiledScriptBytesMax: 8 * 1024 * 1024,
+  compiledScriptBytesMax: 32 * 1024 * 1024,
   /** Maximum total size of the script cache. */
   scriptCacheBytesMax: 64 * 1024 * 1024,
   /** Size of a log segment. */

@@ -5,16 +5,16 @@ import { LockCounts, LockHistory } from '../../src/keyspace/lock-history.ts';
 import { callerWith } from '../caller.ts';
 
 /** Takes and releases the lock `key` in each call. */
-function userOf(history: LockHistory): (key: string) => void {
+function userOf(history: LockHistory, releasedBy = '10.0.0.1:1'): (key: string) => void {
   const keyspace = new Keyspace(new CommittedState(1), { leaseGuardPercent: 0, history });
-  keyspace.enter(
-    callerWith({ peerAddress: '10.0.0.1:1', name: '', account: { name: 'default' } }),
-    '',
-  );
+  const enter = (peerAddress: string): void =>
+    void keyspace.enter(callerWith({ peerAddress, name: '', account: { name: 'default' } }), '');
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   let index = 0;
   return (key) => {
+    enter('10.0.0.1:1');
     keyspace.put(0, key, 'me', 100);
+    enter(releasedBy);
     keyspace.delete(0, key);
     index += 1;
     keyspace.seal(index);
@@ -36,6 +36,15 @@ test('the history of all locks is limited, and keeps the latest ones', () => {
   expect(keptCount).toBeGreaterThan(900);
   expect(keptCount).toBeLessThan(2_100);
   expect(countOf(history, keys.slice(-900))).toBe(900);
+});
+
+test('the limit includes the other clients that caused events', () => {
+  const history = new LockHistory(100_000);
+  const use = userOf(history, '10.0.0.2:2');
+  const keys = Array.from({ length: 500 }, (_, at) => `lock ${at}`);
+  for (const key of keys) use(key);
+  expect(countOf(history, keys)).toBeLessThan(200);
+  expect(countOf(history, keys.slice(-80))).toBe(80);
 });
 
 test('only the leader that ran a command counts it', () => {

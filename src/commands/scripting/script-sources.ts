@@ -14,9 +14,6 @@ export interface ReadyScript {
 
 const NO_SCRIPT = error('NOSCRIPT No matching script. Please use EVAL.');
 
-/** An estimate of the memory that a compiled script takes in addition to its source. */
-const compiledOverheadBytes = 1024;
-
 const sha1Digits = 40;
 
 /**
@@ -60,7 +57,7 @@ export function sha1OfScript(server: Pick<ServerPort, 'sha1Hex'>, source: ByteSt
   const known = sha1BySource.find(source);
   if (known !== undefined) return known;
   const sha1 = server.sha1Hex(source);
-  sha1BySource.set(source, sha1, source.length + compiledOverheadBytes);
+  sha1BySource.set(source, sha1, compiledBytesOf(source));
   return sha1;
 }
 
@@ -83,6 +80,11 @@ function compile(
   const script = compileScript(source, meter);
   if (script.kind === 'error') return script;
   const ready = { sha1, script };
-  readyBySha1.set(sha1, ready, source.length + compiledOverheadBytes);
+  readyBySha1.set(sha1, ready, compiledBytesOf(source));
   return ready;
+}
+
+/** Estimates the memory of a compiled script, which consists of closures. */
+function compiledBytesOf(source: ByteString): number {
+  return 1_500 + 42 * source.length;
 }
