@@ -1,4 +1,5 @@
 import { limits } from './limits.ts';
+import { truncate } from './truncate.ts';
 
 /**
  * Counts work before it is done, if a client controls the amount. A step takes at most a
@@ -27,6 +28,11 @@ export class TimeLimitExceeded {
 /** Thrown when a trial has used up its budget. Its caller rolls it back and runs it later. */
 export class TrialOver {}
 
+/** An action that waits until its unit of work counts. */
+export interface Postponed {
+  run(): void;
+}
+
 export interface TimeLimitOptions {
   /** A monotonic clock. */
   readonly nowMs: () => number;
@@ -52,7 +58,7 @@ export class TimeLimit implements Meter {
   readonly #nowMs: () => number;
   readonly #cpuMs: (() => number) | undefined;
   readonly #limitMs: () => number;
-  readonly #postponed: (() => void)[] = [];
+  readonly #postponed: Postponed[] = [];
   #stepsLeft = 0;
   /** The steps that the unit may still take regardless of the limit, as of the last clock read. */
   #stepsAllowed = 0;
@@ -75,7 +81,7 @@ export class TimeLimit implements Meter {
     this.#callCount = 0;
     this.#startMs = undefined;
     this.#trialMicros = trialMicros;
-    if (this.#postponed.length > 0) this.#postponed.length = 0;
+    truncate(this.#postponed);
   }
 
   get isTrial(): boolean {
@@ -84,14 +90,22 @@ export class TimeLimit implements Meter {
 
   /** Runs an action that others can see, such as logging. A trial postpones it until `count`. */
   whenCounted(action: () => void): void {
+    this.runWhenCounted({ run: action });
+  }
+
+  /** Like `whenCounted`, for callers that run too often to create a closure. */
+  runWhenCounted(action: Postponed): void {
     if (this.isTrial || this.#isAttempt) this.#postponed.push(action);
-    else action();
+    else action.run();
   }
 
   /** Ends a trial that won't run again, and runs the actions that it has postponed. */
   count(): void {
     this.#trialMicros = Number.POSITIVE_INFINITY;
-    if (this.#postponed.length > 0) for (const action of this.#postponed.splice(0)) action();
+    if (this.#postponed.length === 0) return;
+    const actions = this.#postponed.slice();
+    truncate(this.#postponed);
+    for (const action of actions) action.run();
   }
 
   /** Whether the running command may be undone although its unit counts. */
@@ -107,7 +121,7 @@ export class TimeLimit implements Meter {
 
   /** Forgets all postponed actions except for the first `count`. */
   discardPostponed(count: number): void {
-    this.#postponed.length = count;
+    truncate(this.#postponed, count);
   }
 
   endAttempt(): void {

@@ -472,6 +472,7 @@ function fixedKeys(
   { first, last, step }: KeyPositions,
 ): readonly ByteString[] {
   const end = last < 0 ? args.length + last : Math.min(last, args.length - 1);
+  if (step === 1) return args.slice(first, end + 1);
   const keys: ByteString[] = [];
   for (let at = first; at <= end; at += step) {
     const key = args[at];

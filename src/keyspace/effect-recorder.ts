@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { truncate } from '../base/truncate.ts';
 import { bytesOfEdits, OwnEdit } from './collections/edit.ts';
 import type { UpdateEffects } from './collections/update.ts';
 import type { CommittedState } from './committed-state.ts';
@@ -11,8 +12,9 @@ import {
   keyOf,
   leaseAfter,
 } from './effect.ts';
+import { includesFirstExpiry } from './first-expiry.ts';
 import { KeyCounts } from './key-counts.ts';
-import type { KeyspaceCaller, Lease, Token } from './lease.ts';
+import { type KeyspaceCaller, type Lease, NEVER, type Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import type { Encounter, LockWatcher } from './lock-watcher.ts';
 import { Overlay } from './overlay.ts';
@@ -91,6 +93,8 @@ export abstract class EffectRecorder {
   #grownBytes = 0;
   /** The last `author` effect of this turn; undefined if there is none. */
   #recordedAuthor: ByteString | undefined;
+  /** The last effect of the current request that has filled a free key, until a savepoint. */
+  #creation: Effect | undefined;
   #lastToken: Token;
   #caller: KeyspaceCaller | undefined;
   #requestId: ByteString = '';
@@ -113,7 +117,8 @@ export abstract class EffectRecorder {
   leave(): void {
     this.#caller = undefined;
     this.#requestId = '';
-    if (this.missedKeys.length > 0) this.missedKeys.length = 0;
+    this.#creation = undefined;
+    truncate(this.missedKeys);
   }
 
   /** The first leases that the current request has changed or was refused, for its observers. */
@@ -123,7 +128,7 @@ export abstract class EffectRecorder {
 
   /** Called before each request. */
   forgetEncounters(): void {
-    if (this.#encounters.length > 0) this.#encounters.length = 0;
+    truncate(this.#encounters);
   }
 
   noteEncounter(encounter: Encounter): void {
@@ -230,6 +235,7 @@ export abstract class EffectRecorder {
 
   savepoint(): Savepoint {
     this.overlay.markSavepoint();
+    this.#creation = undefined;
     this.savedToken = this.#lastToken;
     return {
       effectCount: this.#effects.length,
@@ -250,8 +256,8 @@ export abstract class EffectRecorder {
       const isCounted = effect?.kind === 'expire' && !this.committed.isHidden(effect.db);
       if (isCounted) this.counts.expiredCount -= 1;
     }
-    this.#effects.length = savepoint.effectCount;
-    this.#encounters.length = Math.min(this.#encounters.length, savepoint.encounterCount);
+    truncate(this.#effects, savepoint.effectCount);
+    truncate(this.#encounters, savepoint.encounterCount);
     if (this.#recordedAuthor !== undefined) {
       this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
     }
@@ -330,6 +336,25 @@ export abstract class EffectRecorder {
     this.#noteChange(db, key, effect.kind === 'expire' ? undefined : before);
     this.push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
     this.overlay.set(db, key, effect, before !== undefined);
+    if (before === undefined) this.#creation = effect;
+  }
+
+  /**
+   * Puts an expiry into the last effect, if that has created the lease; see `first-expiry.ts`.
+   *
+   * @returns false if the expiry needs its own effect
+   */
+  protected mergeFirstExpiry(created: Lease, expiring: Lease): boolean {
+    const last = this.#creation;
+    if (last?.kind !== 'put' || last.lease !== created || last !== this.#effects.at(-1))
+      return false;
+    // A mask has to see each change.
+    if (this.mask !== undefined || created.expiresAtMs !== NEVER) return false;
+    if (!includesFirstExpiry(expiring)) return false;
+    const merged = { kind: 'put', lease: expiring, minted: last.minted } as const;
+    this.#effects[this.#effects.length - 1] = merged;
+    this.overlay.replaceLast(merged);
+    return true;
   }
 
   protected addUpdate(
@@ -366,7 +391,7 @@ export abstract class EffectRecorder {
     const effects = this.#effects;
     const count = effects.findLastIndex(({ kind }) => kind !== 'actor' && kind !== 'force') + 1;
     this.overlay.undo(effects, count);
-    effects.length = count;
+    truncate(effects, count);
   }
 
   /** Precedes the effect that changes a key. */

@@ -133,6 +133,12 @@ export function isGrantTo({ grant }: Granted, client: Holder): boolean {
   return start > 0 && grant.startsWith(address, start) && grant[start + address.length] === ' ';
 }
 
+/** Returns the part that all grants to one client's connection share; '' if there is no client. */
+export function holderTextOf({ grant }: Granted): ByteString {
+  const start = grant.indexOf(' ', grant.indexOf(' ') + 1) + 1;
+  return start === 0 ? '' : grant.slice(start);
+}
+
 /** Returns the address of the connection that acquired the lease; '' if unknown. */
 export function peerAddressOf({ grant }: Granted): string {
   const start = grant.indexOf(' ', grant.indexOf(' ') + 1) + 1;

@@ -4,6 +4,7 @@ import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { Draft } from './collections/collection.ts';
 import { collectionOf } from './collections/packed.ts';
+import type { PackedDraft } from './collections/packed-hash.ts';
 import { effectsOfDraft, effectsOfLease } from './collections/update.ts';
 import { type CommittedState, secondsOf } from './committed-state.ts';
 import type { PublishEffect } from './effect.ts';
@@ -274,7 +275,7 @@ export class Keyspace extends EffectRecorder {
    * @param source the lease from which the draft was made, as returned by `find`. It passes on its
    *   expiry. Without one, the collection replaces any value of the key.
    */
-  putCollection(db: number, key: ByteString, draft: Draft, source?: Lease): void {
+  putCollection(db: number, key: ByteString, draft: Draft | PackedDraft, source?: Lease): void {
     const replaced = source === undefined ? this.find(db, key) : undefined;
     // The additions of the script or transaction that got the token are one acquisition.
     const isJoined = draft.addsOwner && source !== undefined && source.token <= this.savedToken;
@@ -534,6 +535,7 @@ export class Keyspace extends EffectRecorder {
 
   #setTerms(lease: Lease, terms: Omit<Hold, 'token'>): Lease {
     const moved = leaseWithTerms(lease, terms);
+    if (this.mergeFirstExpiry(lease, moved)) return moved;
     this.#noteActor(lease);
     this.addUpdate(
       effectsOfLease({ lease: moved, source: lease, minted: false, isExtension: true }),

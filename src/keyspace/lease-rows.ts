@@ -299,9 +299,9 @@ export class LeaseRows {
       key: knownKey ?? text.slice(0, valueStart),
       type: valueTypes[chunk.types[at] ?? 0] ?? 'string',
       value: text.slice(valueStart, grantStart),
-      token: tokenOf(chunk.tokens[at] ?? 0),
-      expiresAtMs: chunk.expiries[at] ?? NEVER,
-      serverExpiresAtMs: chunk.ends[at] ?? NEVER,
+      token: tokenOf(integerAt(chunk.tokens, at)),
+      expiresAtMs: integerAt(chunk.expiries, at),
+      serverExpiresAtMs: integerAt(chunk.ends, at),
       grant: packedGrantOf(text.slice(grantStart)),
     });
   }
@@ -501,4 +501,12 @@ export class LeaseList {
       yield this.#rows.peekAt(this.#list.at(position));
     }
   }
+}
+
+/**
+ * V8 reads even a small integer from such an array as a double. That would change the shape of
+ * every object that gets the number, and V8 would then rebuild those that optimized code creates.
+ */
+function integerAt(numbers: Float64Array, at: number): number {
+  return Math.trunc(numbers[at] ?? 0);
 }

@@ -144,9 +144,9 @@ export function addressWithUser({ peerAddress, account }: Omit<Holder, 'name'>):
 
 /** Reads what `addressWithUser` returns. */
 export function splitAddress(text: ByteString): Omit<Holder, 'name'> {
+  if (!text.includes('@')) return { peerAddress: text, account: DEFAULT_USER };
   // Names of users can contain the character, but addresses can't.
   const end = text.lastIndexOf('@');
-  if (end < 0) return { peerAddress: text, account: DEFAULT_USER };
   return { peerAddress: text.slice(end + 1), account: { name: text.slice(0, end) } };
 }
 

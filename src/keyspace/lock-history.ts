@@ -11,6 +11,7 @@ import {
   keyOf,
   leaseAfter,
 } from './effect.ts';
+import { includesFirstExpiry } from './first-expiry.ts';
 import { grantedAtMs, holderOf, isRateLimit, nodeOfGrant, packedGrantOf } from './grant.ts';
 import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
@@ -192,6 +193,9 @@ export class LockHistory {
     if (nodeOfGrant(next) !== 0) this.releases.delete(next);
     // The history doesn't record the grant of an ordinary lock.
     if (this.#onEvent !== undefined) this.#report(next.key, holdOf(next), 'granted', atMs);
+    if (before !== undefined || !includesFirstExpiry(next)) return;
+    this.#isCounted = isCounted && isNewLock;
+    this.#push(next.key, holdOf(next), 'extended', atMs);
   }
 
   /**
@@ -329,6 +333,9 @@ const headerBytes = 8 + 8 + 2 + 2 + 2 + 1 + 1;
 /** Estimated memory use of a cause, which is an object on the heap. */
 const causeBytes = 512;
 
+/** Set in the kind of an event that has a cause. */
+const causeFlag = 0x80;
+
 /** An owner of this length is unknown. */
 const unknownOwner = 0xffff;
 
@@ -339,7 +346,8 @@ const unknownOwner = 0xffff;
 class EventPage {
   readonly #bytes: Buffer;
   readonly #numbers: DataView;
-  readonly #causes = new Map<number, Cause>();
+  /** Those of the events that have `causeFlag`, in order. */
+  #causes: Cause[] = [];
   #length = 0;
 
   constructor(bytes: number) {
@@ -349,7 +357,7 @@ class EventPage {
 
   clear(): void {
     this.#length = 0;
-    this.#causes.clear();
+    this.#causes = [];
   }
 
   /** Adds an event. Returns false if it doesn't fit. */
@@ -365,7 +373,7 @@ class EventPage {
     const ownerStart = keyStart + key.length;
     const grantStart = ownerStart + (owner?.length ?? 0);
     const end = grantStart + grant.length;
-    if (end + this.#causes.size * causeBytes > this.#bytes.length) return false;
+    if (end + this.#causes.length * causeBytes > this.#bytes.length) return false;
     const numbers = this.#numbers;
     numbers.setFloat64(start, atMs);
     numbers.setFloat64(start + 8, token);
@@ -373,11 +381,11 @@ class EventPage {
     numbers.setUint16(start + 18, owner === undefined ? unknownOwner : owner.length);
     numbers.setUint16(start + 20, grant.length);
     numbers.setUint8(start + 22, db);
-    numbers.setUint8(start + 23, eventKinds.indexOf(kind));
+    numbers.setUint8(start + 23, eventKinds.indexOf(kind) | (cause === undefined ? 0 : causeFlag));
     writeByteString(this.#bytes, keyStart, key);
     if (owner !== undefined) writeByteString(this.#bytes, ownerStart, owner);
     writeByteString(this.#bytes, grantStart, grant);
-    if (cause !== undefined) this.#causes.set(start, cause);
+    if (cause !== undefined) this.#causes.push(cause);
     this.#length = end;
     return true;
   }
@@ -386,6 +394,7 @@ class EventPage {
     const keyBytes = bytesOf(key);
     const numbers = this.#numbers;
     let end = 0;
+    let causeCount = 0;
     for (let start = 0, count = 1; start < this.#length; start = end, count += 1) {
       if (count % eventsPerStep === 0) meter?.step();
       const keyStart = start + headerBytes;
@@ -393,6 +402,8 @@ class EventPage {
       const ownerBytes = numbers.getUint16(start + 18);
       const grantStart = ownerStart + (ownerBytes === unknownOwner ? 0 : ownerBytes);
       end = grantStart + numbers.getUint16(start + 20);
+      const code = numbers.getUint8(start + 23);
+      if (code & causeFlag) causeCount += 1;
       if (numbers.getUint8(start + 22) !== db) continue;
       if (keyBytes.compare(this.#bytes, keyStart, ownerStart) !== 0) continue;
       const owner = this.#bytes.toString('latin1', ownerStart, grantStart);
@@ -401,10 +412,10 @@ class EventPage {
         owner: ownerBytes === unknownOwner ? undefined : owner,
         token: tokenOf(numbers.getFloat64(start + 8)),
         grant: packedGrantOf(this.#bytes.toString('latin1', grantStart, end)),
-        kind: eventKinds[numbers.getUint8(start + 23)] ?? 'granted',
+        kind: eventKinds[code & ~causeFlag] ?? 'granted',
         atMs: numbers.getFloat64(start),
         count: 1,
-        cause: this.#causes.get(start),
+        cause: code & causeFlag ? this.#causes[causeCount - 1] : undefined,
       };
     }
   }

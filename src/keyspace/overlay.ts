@@ -58,6 +58,8 @@ type Undo =
   | { readonly kind: 'scripts'; readonly scripts: Map<ByteString, ByteString> }
   | { readonly kind: 'none' };
 
+const NOTHING_TO_UNDO: Undo = { kind: 'none' };
+
 /**
  * A leader's uncommitted effects: the last one on each key, layered on top of the committed state.
  * `removeCommitted` removes an effect when it is applied to the committed state, unless a later
@@ -171,6 +173,11 @@ export class Overlay {
     database.size = size + after - before;
   }
 
+  /** Replaces the last effect of the turn with another one for its key. It keeps the undo. */
+  replaceLast(effect: LeaseEffect): void {
+    this.#database(effect.lease.db).last.set(effect.lease.key, effect);
+  }
+
   /** Like `set`. @param resolved the effect that `edit` stands for */
   setEdit(edit: EditEffect, resolved: LeaseEffect, held: boolean): void {
     const { lease } = resolved;
@@ -212,7 +219,7 @@ export class Overlay {
 
   /** Records an effect that changes nothing here. Every effect of the turn needs an undo. */
   pushUndo(): void {
-    this.#undos.push({ kind: 'none' });
+    this.#undos.push(NOTHING_TO_UNDO);
   }
 
   /** Undoes the effects from position `start` on, which was marked, in reverse order. */

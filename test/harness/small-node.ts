@@ -37,6 +37,8 @@ export interface SmallNodeOptions {
   readonly server?: Partial<ServerPort>;
   /** Replaces what the node tells its server about itself and its cluster. */
   readonly reports?: Partial<ServedNode>;
+  /** Whether the server keeps the product's statistics and slow log. `log` then stays empty. */
+  readonly keepsObserver?: boolean;
   readonly limits?: Partial<ConnectionLimits>;
   readonly commands?: CommandTable;
   /** By default, a turn ends only when the test or the cluster calls `endTurn`. */
@@ -172,7 +174,7 @@ export class SmallNode {
   }
 
   /** The clocks, the random numbers and the observer of the server are those of the test. */
-  #createServer(config: Config, { server, reports }: SmallNodeOptions): Server {
+  #createServer(config: Config, { server, reports, keepsObserver }: SmallNodeOptions): Server {
     const view = this.cluster.ids.length > 1 ? { ...clusterOf({}), enabled: true } : undefined;
     const real = new Server({
       config,
@@ -182,7 +184,7 @@ export class SmallNode {
       onShutdown: () => undefined,
     });
     const replaced = {
-      observer: this.log,
+      observer: keepsObserver ? real.observer : this.log,
       timeLimit: timeLimitOf(),
       wallMicros: () => this.wallMs * 1_000,
       randomSeed: () => 0,

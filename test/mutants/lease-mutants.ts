@@ -287,6 +287,26 @@ export const leaseMutants: readonly Mutant[] = [
     ],
   },
   {
+    name: 'merge-loses-token',
+    breaks: 'a new collection that is merged with its first expiry uses up no token',
+    nodes: 1,
+    edits: [
+      { file: 'src/keyspace/effect-recorder.ts', from: 'minted: last.minted', to: 'minted: false' },
+    ],
+  },
+  {
+    name: 'merge-skips-overlay',
+    breaks: "a collection's first expiry reaches the log, but not the leader's commands",
+    nodes: 1,
+    edits: [
+      {
+        file: 'src/keyspace/effect-recorder.ts',
+        from: 'this.overlay.replaceLast(merged);',
+        to: '',
+      },
+    ],
+  },
+  {
     name: 'blind-watch',
     breaks: 'EXEC runs although a watched key has changed',
     nodes: 1,

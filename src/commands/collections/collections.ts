@@ -4,6 +4,7 @@ import { limits } from '../../base/limits.ts';
 import { Collection, Draft } from '../../keyspace/collections/collection.ts';
 import { bytesOfEdits } from '../../keyspace/collections/edit.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
+import { type FieldChange, withField } from '../../keyspace/collections/packed-hash.ts';
 import type { CollectionType, Lease } from '../../keyspace/lease.ts';
 import { type ErrorReply, error, integer, type Reply, WRONG_TYPE } from '../../resp/reply.ts';
 import { parseInteger } from '../arguments.ts';
@@ -71,6 +72,26 @@ export function changeCollection(
   const reply = change(draft);
   if (reply.kind === 'error' || !draft.isChanged) return reply;
   return store(context, key, draft, lease) ?? reply;
+}
+
+/**
+ * Sets one field of a hash. Returns an error if the hash would be too large.
+ *
+ * @param hash the key's lease, as returned by `Keyspace.find`
+ */
+export function storeField(
+  context: KeyContext,
+  key: ByteString,
+  hash: Lease | undefined,
+  change: FieldChange,
+): ErrorReply | undefined {
+  const { keyspace, db, meter } = context;
+  const packed = withField(hash, change);
+  if (packed !== undefined) return void keyspace.putCollection(db, key, packed, hash);
+  const draft = (hash === undefined ? EMPTY.hash : collectionOf(hash, meter)).draft(meter);
+  draft.set(change.name, change.value);
+  draft.isCounter = change.isCounter;
+  return store(context, key, draft, hash);
 }
 
 /**

@@ -1,15 +1,19 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Element } from '../../keyspace/collections/element.ts';
+import { findField } from '../../keyspace/collections/packed-hash.ts';
+import type { Lease } from '../../keyspace/lease.ts';
 import {
   array,
   bulk,
   bulkOrNull,
   bulks,
+  type ErrorReply,
   error,
   integer,
   OK,
   ONE,
   type Reply,
+  WRONG_TYPE,
   ZERO,
 } from '../../resp/reply.ts';
 import { addIntegers, NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
@@ -19,13 +23,14 @@ import {
   FIELDS,
   FIELDS_AND_VALUES,
   KEY,
+  type KeyCommand,
   ONE_KEY,
   word,
   wrongArity,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from '../keys/long-double.ts';
-import { changeCollection, readCollection } from './collections.ts';
+import { allowToFinish, changeCollection, readCollection, storeField } from './collections.ts';
 import { randomElements, SCAN_ARGUMENTS, scanElements } from './element-sampling.ts';
 
 /** redis.io/commands/hset */
@@ -78,12 +83,13 @@ const hsetnx: Command = {
   summary: "Sets the value of a field in a hash if the field doesn't exist.",
   arguments: [KEY, FIELD, { name: 'value', type: 'string' }],
   runs: 'keys',
-  execute: (context, [, key = '', field = '', value = '']) =>
-    changeCollection(context, key, 'hash', (hash) => {
-      if (hash.find(field)) return ZERO;
-      hash.set(field, value);
-      return ONE;
-    }),
+  execute(context, [, key = '', name = '', value = '']) {
+    const hash = context.keyspace.find(context.db, key);
+    const stored = fieldOf(context, hash, name);
+    if (typeof stored === 'object') return stored;
+    if (stored !== undefined) return ZERO;
+    return storeField(context, key, hash, { name, value, isCounter: false }) ?? ONE;
+  },
 };
 
 /** redis.io/commands/hget */
@@ -98,9 +104,27 @@ const hget: Command = {
   complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD],
   runs: 'keys',
-  execute: (context, [, key = '', field = '']) =>
-    readCollection(context, key, 'hash', (hash) => bulkOrNull(hash.find(field)?.value)),
+  execute: readingField(bulkOrNull),
 };
+
+/** Returns the function of a command that reads one field. */
+function readingField(replyOf: (value: ByteString | undefined) => Reply): KeyCommand['execute'] {
+  return (context, args) => {
+    const hash = context.keyspace.read(context.db, args[1] ?? '');
+    const value = fieldOf(context, hash, args[2] ?? '');
+    return typeof value === 'object' ? value : replyOf(value);
+  };
+}
+
+function fieldOf(
+  context: KeyContext,
+  lease: Lease | undefined,
+  name: ByteString,
+): ByteString | ErrorReply | undefined {
+  allowToFinish(context);
+  if (lease === undefined) return undefined;
+  return lease.type === 'hash' ? findField(lease, name, context.meter) : WRONG_TYPE;
+}
 
 /** redis.io/commands/hmget */
 const hmget: Command = {
@@ -134,8 +158,7 @@ const hexists: Command = {
   complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD],
   runs: 'keys',
-  execute: (context, [, key = '', field = '']) =>
-    readCollection(context, key, 'hash', (hash) => (hash.find(field) ? ONE : ZERO)),
+  execute: readingField((value) => (value === undefined ? ZERO : ONE)),
 };
 
 /** redis.io/commands/hstrlen */
@@ -145,8 +168,7 @@ const hstrlen: Command = {
   since: '3.2.0',
   summary: 'Returns the length of the value of a field in a hash.',
   runs: 'keys',
-  execute: (context, [, key = '', field = '']) =>
-    readCollection(context, key, 'hash', (hash) => integer(hash.find(field)?.value.length ?? 0)),
+  execute: readingField((value) => integer(value?.length ?? 0)),
 };
 
 /** redis.io/commands/hincrby */
@@ -161,18 +183,20 @@ const hincrby: Command = {
   complexity: 'O(log N), where N is the size of the hash',
   arguments: [KEY, FIELD, { name: 'increment', type: 'integer' }],
   runs: 'keys',
-  execute(context, [, key = '', field = '', amount = '']) {
-    const added = parseInteger(amount);
+  execute(context, args) {
+    const key = args[1] ?? '';
+    const name = args[2] ?? '';
+    const added = parseInteger(args[3] ?? '');
     if (added === undefined) return NOT_AN_INTEGER;
-    return changeCollection(context, key, 'hash', (hash) => {
-      const value = parseInteger(hash.find(field)?.value ?? '0');
-      if (value === undefined) return NOT_A_HASH_INTEGER;
-      const sum = addIntegers(value, added);
-      if (sum === undefined) return OVERFLOW;
-      hash.set(field, String(sum));
-      hash.isCounter = true;
-      return integer(sum);
-    });
+    const hash = context.keyspace.find(context.db, key);
+    const stored = fieldOf(context, hash, name);
+    if (typeof stored === 'object') return stored;
+    const value = parseInteger(stored ?? '0');
+    if (value === undefined) return NOT_A_HASH_INTEGER;
+    const sum = addIntegers(value, added);
+    if (sum === undefined) return OVERFLOW;
+    const change = { name, value: String(sum), isCounter: true };
+    return storeField(context, key, hash, change) ?? integer(sum);
   },
 };
 

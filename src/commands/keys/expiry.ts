@@ -171,8 +171,9 @@ const pexpireat: Command = {
  */
 function setExpiry(context: KeyContext, args: readonly ByteString[], format: ExpiryFormat): Reply {
   const { keyspace, db } = context;
-  const [, key = '', time = '', ...options] = args;
-  const conditions = parseConditions(options);
+  const key = args[1] ?? '';
+  const time = args[2] ?? '';
+  const conditions = args.length > 3 ? parseConditions(args.slice(3)) : NO_CONDITIONS;
   if ('kind' in conditions) return conditions;
   const expiresAtMs = toLogTime(context, parseInteger(time), format);
   if (typeof expiresAtMs !== 'number') return expiresAtMs;
@@ -193,8 +194,10 @@ interface Conditions {
   lt: boolean;
 }
 
+const NO_CONDITIONS: Readonly<Conditions> = { nx: false, xx: false, gt: false, lt: false };
+
 function parseConditions(options: readonly ByteString[]): Readonly<Conditions> | ErrorReply {
-  const conditions = { nx: false, xx: false, gt: false, lt: false };
+  const conditions = { ...NO_CONDITIONS };
   for (const option of options) {
     const word = asciiUpper(option);
     if (word === 'NX') conditions.nx = true;

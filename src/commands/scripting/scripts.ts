@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { assertNever } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import type { Meter } from '../../base/meter.ts';
+import type { Meter, Postponed } from '../../base/meter.ts';
 import type { Savepoint } from '../../keyspace/effect-recorder.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import {
@@ -462,15 +462,17 @@ class ScriptRun implements ScriptHost, KeyContext {
       reply = this.#execute(command, args);
     } finally {
       const micros = isShort ? 0 : observer.micros() - beganMicros;
-      timeLimit.whenCounted(() => observer.commandDone(this.caller, command, args, micros, reply));
+      timeLimit.runWhenCounted(new CallReport(this, command, args, micros, reply));
     }
     if (reply.kind === 'error') this.#lastError = reply.text;
-    const { monitors } = observer;
-    if (monitors.isActive) {
-      const source = { db: this.db, peerAddress: 'lua' };
-      timeLimit.whenCounted(() => monitors.show(source, command, args));
-    }
+    if (observer.monitors.isActive) this.#showToMonitors(command, args);
     return reply;
+  }
+
+  #showToMonitors(command: Command, args: readonly ByteString[]): void {
+    const { observer, timeLimit } = this.server;
+    const source = { db: this.db, peerAddress: 'lua' };
+    timeLimit.whenCounted(() => observer.monitors.show(source, command, args));
   }
 
   #execute(command: Command, args: readonly ByteString[]): Reply {
@@ -492,6 +494,34 @@ class ScriptRun implements ScriptHost, KeyContext {
       default:
         return assertNever(command);
     }
+  }
+}
+
+/** Adds a command of a script to the statistics and the slow log. */
+class CallReport implements Postponed {
+  readonly #script: ScriptRun;
+  readonly #command: Command;
+  readonly #args: readonly ByteString[];
+  readonly #micros: number;
+  readonly #reply: Reply;
+
+  constructor(
+    script: ScriptRun,
+    command: Command,
+    args: readonly ByteString[],
+    micros: number,
+    reply: Reply,
+  ) {
+    this.#script = script;
+    this.#command = command;
+    this.#args = args;
+    this.#micros = micros;
+    this.#reply = reply;
+  }
+
+  run(): void {
+    const { server, caller } = this.#script;
+    server.observer.commandDone(caller, this.#command, this.#args, this.#micros, this.#reply);
   }
 }
 

@@ -199,6 +199,9 @@ export class Collection {
   }
 }
 
+/** The facts about a change that decide the lease's token and expiry. */
+export type DraftSummary = Pick<Draft, 'type' | 'isCounter' | 'addsOwner' | 'removesOwner'>;
+
 /** The next version of a collection. It records its changes for the log. */
 export class Draft extends Collection {
   readonly edits: Edit[] = [];
@@ -510,7 +513,8 @@ function emptyContent(): Content {
   };
 }
 
-function isSameOwner(value: ByteString, next: ByteString): boolean {
+/** See `Draft.removesOwner`. */
+export function isSameOwner(value: ByteString, next: ByteString): boolean {
   return value === next || (positive.test(value) && positive.test(next));
 }
 

@@ -148,7 +148,7 @@ export function unpackStrings(value: ByteString): readonly ByteString[] {
   return strings;
 }
 
-function packString(text: ByteString): ByteString {
+export function packString(text: ByteString): ByteString {
   return packLength(text.length) + text;
 }
 

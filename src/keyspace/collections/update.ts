@@ -3,6 +3,7 @@ import { type Lease, leaseWithValue, valueBytesOf } from '../lease.ts';
 import type { Draft, Edit } from './collection.ts';
 import { type LeaseEffect, OwnEdit, resolve, type Update } from './edit.ts';
 import { isPackable, pack, rememberUnpacked } from './packed.ts';
+import type { PackedDraft } from './packed-hash.ts';
 
 /* Decides how the log describes a changed lease: whole, or by its difference from the last one. */
 
@@ -23,8 +24,9 @@ export function effectsOfLease(update: Update): UpdateEffects {
 }
 
 /** Returns the effects of an update whose lease gets the elements of a draft. */
-export function effectsOfDraft(draft: Draft, update: Update): UpdateEffects {
+export function effectsOfDraft(draft: Draft | PackedDraft, update: Update): UpdateEffects {
   const { lease, source } = update;
+  if ('packed' in draft) return asWhole(update, leaseWithValue(lease, draft.packed));
   // Edits don't contain the mode of a lock, so its first holder is always packed.
   const isFirstHolder = source === undefined && lease.type === 'holders';
   if (source?.elements !== undefined || !(isFirstHolder || isPackable(draft))) {

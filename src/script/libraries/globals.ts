@@ -61,8 +61,8 @@ export const environment: Environment = {
     const table = new LuaTable();
     for (const [name, value] of globals) table.set(name, value);
     table.set('redis', redisTable(machine.host.redisVersion));
-    table.set('KEYS', machine.keys);
-    table.set('ARGV', machine.argv);
+    table.set('KEYS', machine.keys.table);
+    table.set('ARGV', machine.argv.table);
     table.set('_G', table);
     table.metatable = globalMetatable;
     table.readonly = true;

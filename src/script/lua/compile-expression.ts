@@ -84,7 +84,7 @@ export function compileExpression(context: CompileContext, expression: Expressio
     case 'global':
       return compileGlobal(context, expression);
     case 'index':
-      return compileIndex(context, expression);
+      return withArgumentShortcut(expression, compileIndex(context, expression));
     case 'call':
     case 'method': {
       const call = compileCall(context, expression);
@@ -180,8 +180,8 @@ function compileGlobal(
   context: CompileContext,
   { name, line }: Extract<Expression, { kind: 'global' }>,
 ): Evaluate {
-  if (name === 'KEYS') return (frame) => frame.machine.keys;
-  if (name === 'ARGV') return (frame) => frame.machine.argv;
+  if (name === 'KEYS') return (frame) => frame.machine.keys.table;
+  if (name === 'ARGV') return (frame) => frame.machine.argv.table;
   const value = context.globals.find(name);
   if (value !== undefined) return compileConstant(value);
   const site = siteOf(context, line);
@@ -191,6 +191,20 @@ function compileGlobal(
     if (machine.frame !== undefined) machine.frame.site = site;
     throw machine.errorHere(`Script attempted to access nonexistent global variable '${name}'`);
   };
+}
+
+/** Reads `KEYS[1]` and the like without creating their table. */
+function withArgumentShortcut(
+  { object, key }: Extract<Expression, { kind: 'index' }>,
+  fromTable: Evaluate,
+): Evaluate {
+  const at = key.kind === 'constant' ? key.value : undefined;
+  if (object.kind !== 'global' || typeof at !== 'number') return fromTable;
+  if (object.name === 'KEYS')
+    return (frame) => frame.machine.keys.findUnchanged(at) ?? fromTable(frame);
+  if (object.name === 'ARGV')
+    return (frame) => frame.machine.argv.findUnchanged(at) ?? fromTable(frame);
+  return fromTable;
 }
 
 function compileIndex(

@@ -88,8 +88,8 @@ const addressBytes = 64;
 export class Machine {
   readonly host: ScriptHost;
   readonly limits: ScriptLimits;
-  readonly keys: LuaTable;
-  readonly argv: LuaTable;
+  readonly keys: ArgumentTable;
+  readonly argv: ArgumentTable;
   readonly environment: Environment;
   #json: JsonSettings | undefined = undefined;
   /** Created by the first `math.random`. */
@@ -119,8 +119,8 @@ export class Machine {
     this.protocol = options.protocol;
     this.#meter = options.meter;
     this.#collectAtBytes = options.limits.bytesMax;
-    this.keys = LuaTable.fromList(options.keys);
-    this.argv = LuaTable.fromList(options.argv);
+    this.keys = new ArgumentTable(options.keys);
+    this.argv = new ArgumentTable(options.argv);
     this.environment = options.environment;
   }
 
@@ -353,6 +353,26 @@ export class Machine {
   }
 }
 
+/** KEYS or ARGV. Most scripts only read `KEYS[1]` and the like, and never need the table. */
+class ArgumentTable {
+  readonly #values: readonly ByteString[];
+  #table: LuaTable | undefined = undefined;
+
+  constructor(values: readonly ByteString[]) {
+    this.#values = values;
+  }
+
+  get table(): LuaTable {
+    this.#table ??= LuaTable.fromList(this.#values);
+    return this.#table;
+  }
+
+  /** Returns the value at a position from 1, unless the script may have changed the table. */
+  findUnchanged(position: number): ByteString | undefined {
+    return this.#table === undefined ? this.#values[position - 1] : undefined;
+  }
+}
+
 /** Moves captured parameters into cells. */
 function captureParameters(frame: Frame, slots: readonly number[]): void {
   for (const slot of slots) frame.cells[slot] = new Cell(frame.locals[slot]);
@@ -381,8 +401,8 @@ export class JsonSettings {
  */
 function liveBytes(machine: Machine): number {
   const walk = new Walk();
-  walk.add(machine.keys);
-  walk.add(machine.argv);
+  walk.add(machine.keys.table);
+  walk.add(machine.argv.table);
   let bytes = machine.retainedBytes;
   let endBytes = machine.allocatedBytes;
   for (let frame = machine.frame; frame !== undefined; frame = frame.parent) {
