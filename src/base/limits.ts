@@ -522,6 +522,8 @@ export const limits = {
   failoverCountMax: 16,
   /** A node remembers up to twice so many requests of each kind (`doctor/recent-requests.ts`). */
   recalledRequestCountMax: 16_384,
+  /** The doctor caches the parsed addresses of at least so many connections. */
+  parsedClientCountMax: 1_024,
   /** Maximum number of keys and run time of a dry run (`execution/dry-run.ts`). */
   dryRunKeyCountMax: 256,
   dryRunMicros: 2_000,

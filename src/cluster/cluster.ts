@@ -139,15 +139,19 @@ export class Cluster {
    * since this node started, the recorded version of the cluster counts.
    */
   get protocolVersion(): number {
-    const [meta] = this.#options.partitions;
-    const recorded = meta === undefined ? undefined : findProtocolVersion(meta.keyspace.committed);
-    const others = [...this.peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
-    const versions = others.map((nodeId) => {
-      const { current } = this.helloOf(nodeId)?.protocolVersions ?? {};
-      return current ?? recorded ?? protocolVersions.oldest;
-    });
+    let lowest = protocolVersions.current;
+    for (const nodeId of this.peers.keys()) {
+      if (nodeId === this.nodeId) continue;
+      const version = this.helloOf(nodeId)?.protocolVersions?.current ?? this.#recordedVersion();
+      lowest = Math.min(lowest, version);
+    }
     // Data of earlier releases can name a version that this build no longer speaks.
-    return Math.max(protocolVersions.oldest, Math.min(protocolVersions.current, ...versions));
+    return Math.max(protocolVersions.oldest, lowest);
+  }
+
+  #recordedVersion(): number {
+    const [meta] = this.#options.partitions;
+    return (meta && findProtocolVersion(meta.keyspace.committed)) ?? protocolVersions.oldest;
   }
 
   /** Whether a member is alive at an address other than `address`. */

@@ -1,7 +1,8 @@
 import { splitAddress } from '../base/address.ts';
 import { type ByteString, truncate } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { holderOf } from '../keyspace/grant.ts';
+import { RecentMap } from '../base/recent-map.ts';
+import { holderOf, holderTextOf } from '../keyspace/grant.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
 
 /** A program that uses locks. The port isn't part of it, because a pool has many connections. */
@@ -16,9 +17,13 @@ export interface Sender extends Client {
   readonly address: string;
 }
 
+/** In a pool, most releases come through another connection. Each would parse two addresses. */
+const hosts = new RecentMap<string, string>(limits.parsedClientCountMax);
+const acquirers = new RecentMap<ByteString, Sender>(limits.parsedClientCountMax);
+
 export function senderOf({ peerAddress, account, name }: Holder): Sender {
   return {
-    host: splitAddress(peerAddress).host,
+    host: hostOf(peerAddress),
     user: account.name,
     name: truncate(name, limits.forwardedNameBytesMax),
     address: peerAddress,
@@ -27,8 +32,14 @@ export function senderOf({ peerAddress, account, name }: Holder): Sender {
 
 /** Returns the connection that acquired the lease; undefined if that is unknown. */
 export function findAcquirer(lease: Pick<Lease, 'grant'>): Sender | undefined {
+  const text = holderTextOf(lease);
+  const known = acquirers.find(text);
+  if (known !== undefined) return known;
   const holder = holderOf(lease);
-  return holder === undefined || holder.peerAddress === '' ? undefined : senderOf(holder);
+  if (holder === undefined || holder.peerAddress === '') return undefined;
+  const sender = senderOf(holder);
+  acquirers.set(text, sender, 1);
+  return sender;
 }
 
 export function clientOf({ host, user, name }: Client): Client {
@@ -47,4 +58,12 @@ export function hasOwnName({ name }: Pick<Client, 'name'>): boolean {
 /** Sharing a host proves nothing: without a name, only the connection identifies a process. */
 export function isSameProcess(one: Sender, other: Sender | undefined): boolean {
   return isSameClient(one, other) && (hasOwnName(one) || one.address === other?.address);
+}
+
+function hostOf(address: string): string {
+  const known = hosts.find(address);
+  if (known !== undefined) return known;
+  const { host } = splitAddress(address);
+  hosts.set(address, host, 1);
+  return host;
 }

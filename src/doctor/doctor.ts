@@ -157,6 +157,7 @@ export class Doctor implements LockWatcher, DoctorState {
 
   /** The leader also calls this before the expiry is committed. */
   leaseExpired(lease: Lease, isShared = false): void {
+    if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
     const mark = this.recent.findMark(lease);
     this.#addLapse(lease, {
       ending: 'expired',
@@ -178,6 +179,7 @@ export class Doctor implements LockWatcher, DoctorState {
       if (left < 0) return;
       if (!isAcquired(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
       if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
+      if (!this.lapses.hasRoomFor(lease.key, atMs)) continue;
       const ended = leaseOf({ ...lease, expiresAtMs: atMs });
       const rest = { isLock: true, reported: undefined, isRetried: false };
       this.#addLapse(ended, { ending: 'flushed', endedBy, isShared: !isExclusive(lease), ...rest });
@@ -185,7 +187,6 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 
   #addLapse(lease: Lease, fields: Omit<NewLapse, 'lease' | 'owners'>): void {
-    if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
     const owners = ownersOf(lease);
     if (isAcquired(lease) || owners.some(looksRandom))
       this.lapses.add({ lease, owners, ...fields });
@@ -221,6 +222,7 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 }
 
-function senderOfCause({ peerAddress, name }: Cause): Sender {
-  return senderOf({ ...splitAddress(peerAddress), name });
+function senderOfCause(cause: Cause): Sender {
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  return senderOf({ peerAddress, account, name: cause.name });
 }

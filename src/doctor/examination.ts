@@ -139,10 +139,9 @@ export class Examination {
 
   /** Examines a change through another connection. Returns false if it may be the holder's own. */
   #examineIntrusion(lease: Lease, change: Change, after: Lease | undefined): boolean {
-    const { state, sender, keyspace } = this;
-    const report = this.#report;
+    const { state, keyspace } = this;
     if (this.#isForce()) {
-      if (isAcquired(lease)) report.victim(lease, 'forced');
+      if (isAcquired(lease)) this.#report.victim(lease, 'forced');
       return true;
     }
     const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
@@ -150,18 +149,21 @@ export class Examination {
     if (isRefused && after?.token === lease.token) return false;
     const suspicion = this.#suspect(lease, change);
     if (suspicion !== undefined) {
-      report.taken(suspicion, lease, change);
+      this.#report.taken(suspicion, lease, change);
       return true;
     }
+    // A script can compare the owner, or keep its holders in another key.
+    if (after?.token === lease.token || this.hasScript) return false;
+    const { sender } = this;
     const holder = findAcquirer(lease);
     if (holder === undefined || isSameProcess(sender, holder) || lease.expiresAtMs === NEVER) {
       return false;
     }
-    // A script can compare the owner, or keep its holders in another key.
-    if (after?.token === lease.token || this.hasScript || this.names(ownersOf(lease))) return false;
+    if (this.names(ownersOf(lease))) return false;
     const habits = state.habitsOf(lease.key);
     const isOwnClient = isSameClient(sender, holder);
     if (isRegular(habits.clients) || (isOwnClient && isRegular(habits.connections))) return false;
+    const report = this.#report;
     if (after === undefined) {
       if (isAcquired(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
     } else {
@@ -245,7 +247,8 @@ export class Examination {
   }
 
   /** A client that acquires a key directly after it has missed it fills a cache. */
-  #examineFill({ db, args: [, key = ''] }: Call): void {
+  #examineFill({ db, args }: Call): void {
+    const key = args[1] ?? '';
     if (!this.state.recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) return;
     const lease = this.keyspace.findStored(db, key);
     if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
@@ -330,7 +333,7 @@ export class Examination {
   }
 
   #isForce(): boolean {
-    return this.#calls.some(({ args: [name = ''] }) => name.length === 6 && /kforce/i.test(name));
+    return this.#calls.some(isForce);
   }
 }
 
@@ -346,6 +349,10 @@ function withoutRepeats(all: readonly Encounter[]): readonly Encounter[] {
 /** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
 function valuesOf(call: Call): readonly ByteString[] {
   return call.args.slice(isScript(call) ? 4 : 2);
+}
+
+function isForce({ args }: Call): boolean {
+  return args[0]?.length === 6 && /kforce/i.test(args[0]);
 }
 
 function isScript({ args }: Call): boolean {

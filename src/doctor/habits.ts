@@ -37,14 +37,14 @@ export function findHandover(holder: Sender | undefined, sender: Sender): keyof 
 /** @param count negative to take back a handover that has turned out to be a fault */
 export function withHandovers(habits: Habits, kind: keyof Habits, count = 1): Habits {
   const weight = Math.min(Math.max(habits[kind] + count * handoverWeight, 0), weightMax);
-  return { ...habits, [kind]: weight };
+  return weight === habits[kind] ? habits : { ...habits, [kind]: weight };
 }
 
 export function afterRelease(habits: Habits, handover: keyof Habits | undefined): Habits {
   if (handover === 'clients') return withHandovers(habits, handover);
   const clients = Math.max(habits.clients - 1, 0);
   if (handover === undefined) return { clients, connections: Math.max(habits.connections - 1, 0) };
-  return withHandovers({ ...habits, clients }, handover);
+  return withHandovers({ clients, connections: habits.connections }, handover);
 }
 
 /**

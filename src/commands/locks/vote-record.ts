@@ -126,8 +126,14 @@ export function isVoteRecord(committed: CommittedState, at: Pick<Lease, 'db' | '
 const namePrefix = 'votes ';
 
 export function recordNameOf({ key, owner }: Omit<Subject, 'db'>): ByteString {
-  return `${namePrefix}${escapeName(owner, /[%:]/g)}:${key}`;
+  if (key !== lastNamed?.key || owner !== lastNamed.owner) {
+    lastNamed = { key, owner, name: `${namePrefix}${escapeName(owner, /[%:]/g)}:${key}` };
+  }
+  return lastNamed.name;
 }
+
+/** A request looks up its record several times. */
+let lastNamed: Readonly<Record<'key' | 'owner' | 'name', ByteString>> | undefined;
 
 function subjectOf(committed: CommittedState, { db, key: name }: Lease): Subject {
   const end = name.indexOf(':');
@@ -139,7 +145,7 @@ function subjectOf(committed: CommittedState, { db, key: name }: Lease): Subject
 function keptUntilMsOf({ nodes, lease }: RedlockVotes): number {
   let untilMs = 0;
   for (const { level } of nodes) {
-    const [endMs = 0] = level;
+    const endMs = level[0] ?? 0;
     if (endMs < Infinity && exceeds(level, lease)) untilMs = Math.max(untilMs, endMs);
   }
   return untilMs;
@@ -162,19 +168,26 @@ function tallyOf(
 
 function encode({ votes, markers, outvotedMs }: Tally): ByteString {
   const { nodes, lease } = votes;
-  const held = nodes.filter(({ level }) => isHold(level));
+  let [held, withdrawn, released, levels] = ['', '', '', ''];
+  for (const { nodeId, level, hasReleased } of nodes) {
+    if (hasReleased) released = append(released, nodeId);
+    if (isHold(level)) {
+      held = append(held, nodeId);
+      levels = append(levels, level.join(), ';');
+    } else withdrawn = append(withdrawn, nodeId);
+  }
   const fields = [
-    idsOf(held),
-    idsOf(nodes.filter(({ level }) => !isHold(level))),
-    isHold(lease) ? '' : idsOf(held),
+    held,
+    withdrawn,
+    isHold(lease) ? '' : held,
     keptUntilMsOf(votes),
     Number(votes.isReleased),
     Number(votes.isList),
     votes.unawareUntilMs,
     outvotedMs,
-    idsOf(nodes.filter(({ hasReleased }) => hasReleased)),
+    released,
     lease.join(),
-    held.map(({ level }) => level.join()).join(';'),
+    levels,
     markers === undefined ? '' : ['z', ...markers.map((name) => escapeName(name, /[%, ]/g))].join(),
   ];
   return fields.join(' ');
@@ -227,13 +240,20 @@ function voteOf(nodeId: number, level: Level, hasReleased: boolean): RedlockVote
   return { nodeId, level, hasReleased };
 }
 
-function idsOf(nodes: readonly RedlockVote[]): ByteString {
-  return nodes.map(({ nodeId }) => nodeId).join();
+function append(list: ByteString, item: ByteString | number, separator = ','): ByteString {
+  return list === '' ? `${item}` : list + separator + item;
 }
 
 function numbersOf(text: ByteString = ''): readonly number[] {
-  if (text === '') return [];
-  return text.includes(',') ? text.split(',').map(Number) : [Number(text)];
+  // `split` calls V8's runtime, which takes longer than reading these few numbers.
+  const numbers: number[] = [];
+  for (let start = 0; start < text.length; ) {
+    const comma = text.indexOf(',', start);
+    const end = comma < 0 ? text.length : comma;
+    numbers.push(Number(text.slice(start, end)));
+    start = end + 1;
+  }
+  return numbers;
 }
 
 function escapeName(name: ByteString, special: RegExp): ByteString {

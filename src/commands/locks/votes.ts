@@ -184,19 +184,26 @@ function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
   const live = nodes.map(({ level }) => level).filter((level) => isLive(level, nowMs));
   const rank = nodes.length >> 1;
   if (live.length <= rank) return NO_HOLD;
-  return combine(live, (...values) => values.sort(descending)[rank] ?? -Infinity);
+  return combine(live, (...values) => valueAtRank(values, rank));
 }
 
-function descending(one: number, other: number): number {
-  return one === other ? 0 : other - one;
+/** Returns the highest value that more than `rank` values reach. `sort` allocates far more. */
+function valueAtRank(values: readonly number[], rank: number): number {
+  let found = -Infinity;
+  for (const value of values) {
+    let count = 0;
+    for (const other of values) if (other >= value) count += 1;
+    if (count > rank) found = Math.max(found, value);
+  }
+  return found;
 }
 
 function hasOtherVote({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival): boolean {
   return nodes.some((vote) => vote.nodeId !== nodeId && isLive(vote.level, nowMs));
 }
 
-function isLive([endMs = -Infinity]: Level, nowMs: number): boolean {
-  return endMs >= nowMs;
+function isLive(level: Level, nowMs: number): boolean {
+  return (level[0] ?? -Infinity) >= nowMs;
 }
 
 function findVote({ nodes }: RedlockVotes, nodeId: number): RedlockVote | undefined {
