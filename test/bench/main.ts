@@ -53,6 +53,7 @@ async function run(options: BenchOptions): Promise<boolean> {
     await writeFile(options.jsonFile, `${json}\n`);
   };
   try {
+    if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
       return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
@@ -93,6 +94,32 @@ async function run(options: BenchOptions): Promise<boolean> {
     client.close();
     await rm(folder, { recursive: true, force: true });
   }
+}
+
+/** Rewrites the pages after each of its two measurements. `--json` gets those of `--targets`. */
+async function runDocsPart(
+  options: BenchOptions,
+  machine: Machine,
+  folder: string,
+): Promise<boolean> {
+  if (machine.redis === null) throw new Error('--docs needs redis-server');
+  const context = { folder, hasRedis: true, print };
+  const targetFile = options.jsonFile ?? join(folder, 'targets.json');
+  const isSound = await measureTargets(options, {
+    ...context,
+    save: (targets) => writeFile(targetFile, JSON.stringify({ machine, options, targets })),
+  });
+  await writePages([targetFile]);
+  const short = {
+    ...options,
+    rounds: Math.min(options.rounds, 3),
+    seconds: Math.min(options.seconds, 1),
+  };
+  const collections = await measureCollections(short, context);
+  const collectionFile = join(folder, 'collections.json');
+  await writeFile(collectionFile, JSON.stringify({ machine, options: short, collections }));
+  await writePages([collectionFile]);
+  return isSound;
 }
 
 async function runDoctorPart({ holds, leases, compared }: BenchOptions): Promise<boolean> {

@@ -27,6 +27,7 @@ export interface BenchOptions {
     | 'failover'
     | 'collections'
     | 'doctor'
+    | 'docs'
     | 'targets';
   /** The rows that `--targets` measures. */
   readonly rows: readonly RowName[];
@@ -50,6 +51,7 @@ export const usage = `npm run bench -- [options]
   --rounds N           number of rounds; results are medians (5)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
+  --docs               measure --targets and --collections, and rewrite their figures in docs
   --report A,B,…       rewrite the chart and the tables in docs from these JSON files
   --targets            measure only the loads in which the server is the bottleneck;
                        with --compare OLD, also for that build
@@ -76,38 +78,41 @@ export const usage = `npm run bench -- [options]
   --quick              a short run to check that everything works; ignore its numbers
 `;
 
+const flags = {
+  seconds: { type: 'string' },
+  connections: { type: 'string' },
+  rounds: { type: 'string' },
+  leases: { type: 'string' },
+  json: { type: 'string' },
+  targets: { type: 'boolean', default: false },
+  docs: { type: 'boolean', default: false },
+  report: { type: 'string' },
+  rows: { type: 'string' },
+  recovery: { type: 'boolean', default: false },
+  single: { type: 'boolean', default: false },
+  cluster: { type: 'boolean', default: false },
+  waiting: { type: 'boolean', default: false },
+  failover: { type: 'boolean', default: false },
+  collections: { type: 'boolean', default: false },
+  doctor: { type: 'boolean', default: false },
+  holds: { type: 'string' },
+  forwarded: { type: 'boolean', default: false },
+  kills: { type: 'string' },
+  freezes: { type: 'string' },
+  idle: { type: 'string' },
+  compare: { type: 'string' },
+  tls: { type: 'boolean', default: false },
+  quick: { type: 'boolean', default: false },
+} as const;
+
 /** @throws Error if an option is invalid */
 export function parseOptions(args: readonly string[]): BenchOptions {
-  const { values } = parseArgs({
-    args: [...args],
-    options: {
-      seconds: { type: 'string' },
-      connections: { type: 'string' },
-      rounds: { type: 'string' },
-      leases: { type: 'string' },
-      json: { type: 'string' },
-      targets: { type: 'boolean', default: false },
-      report: { type: 'string' },
-      rows: { type: 'string' },
-      recovery: { type: 'boolean', default: false },
-      single: { type: 'boolean', default: false },
-      cluster: { type: 'boolean', default: false },
-      waiting: { type: 'boolean', default: false },
-      failover: { type: 'boolean', default: false },
-      collections: { type: 'boolean', default: false },
-      doctor: { type: 'boolean', default: false },
-      holds: { type: 'string' },
-      forwarded: { type: 'boolean', default: false },
-      kills: { type: 'string' },
-      freezes: { type: 'string' },
-      idle: { type: 'string' },
-      compare: { type: 'string' },
-      tls: { type: 'boolean', default: false },
-      quick: { type: 'boolean', default: false },
-    },
-  });
+  const { values } = parseArgs({ args: [...args], options: flags });
   if (values.forwarded && (values.compare === undefined || values.tls)) {
     throw new Error('--forwarded needs --compare, and excludes --tls');
+  }
+  if (values.docs && (values.rows ?? values.compare) !== undefined) {
+    throw new Error('--docs excludes --rows and --compare');
   }
   const fallback = values.quick ? quick : values.forwarded ? forwarded : full;
   const kills = numberOf('kills', values.kills, fallback.kills, 0);
@@ -139,6 +144,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 function partsOf(
   values: Readonly<Record<Exclude<BenchOptions['parts'], 'both'> | 'recovery', boolean>>,
 ): BenchOptions['parts'] {
+  if (values.docs) return 'docs';
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.collections) return 'collections';

@@ -54,7 +54,9 @@ export async function writePages(files: readonly string[]): Promise<void> {
     blocks.machine = machineBlock(saved);
   }
   if (targets !== undefined) {
-    blocks.targets = targetBlock(targets);
+    blocks.pairs = targetBlock(targets, singlePairRows);
+    blocks.clusterPairs = targetBlock(targets, clusterPairRows);
+    blocks.targets = targetBlock(targets, otherRows(targets));
     blocks.nodes = nodeBlock(targets);
     blocks.load = loadBlock(targets);
     blocks.sizing = sizingBlock(targets);
@@ -72,13 +74,27 @@ export function replaceBlocks(page: string, blocks: Readonly<Record<string, stri
   );
 }
 
-/** The compared rows, and the figure that the chart shows. */
-function comparedRows({ leases }: TargetResults): readonly (readonly [RowName, string, Figure])[] {
+/** A row that is compared with Redis, and the figure that its table and the chart show. */
+type ComparedRow = readonly [RowName, label: string, Figure];
+
+const singlePairRows: readonly ComparedRow[] = [
+  ['release', 'SET NX and release script', 'perSecond'],
+  ['klock', 'KLOCK and KUNLOCK', 'perSecond'],
+  ['redlock', 'node-redlock', 'perSecond'],
+  ['redisson', "Redisson's lock", 'perSecond'],
+];
+
+const clusterPairRows: readonly ComparedRow[] = [
+  ['cluster', '3 servers: SET NX, one address', 'perSecond'],
+  ['address', '3 servers: node-redlock, one address', 'perSecond'],
+  ['list', '3 servers: node-redlock, list', 'perSecond'],
+];
+
+function otherRows({ leases }: TargetResults): readonly ComparedRow[] {
   return [
     ['set', 'SET NX PX', 'perSecond'],
     ['pipelined', 'SET NX PX, pipelined', 'perSecond'],
     ['script', 'lock script, pipelined', 'perSecond'],
-    ['cluster', 'three servers', 'perSecond'],
     ['handovers', 'handovers', 'perSecond'],
     ['set', 'SET NX PX, p99 latency', 'p99Ms'],
     ['renewals', 'renewals, p99 latency', 'p99Ms'],
@@ -87,11 +103,13 @@ function comparedRows({ leases }: TargetResults): readonly (readonly [RowName, s
 }
 
 function barsOf(results: TargetResults): readonly Bar[] {
-  return comparedRows(results).map(([name, label, figure]) => ({
-    label,
-    ratio: getRatio(results, name, figure),
-    isHigherBetter: figure === 'perSecond',
-  }));
+  return [...singlePairRows, ...clusterPairRows, ...otherRows(results)].map(
+    ([name, label, figure]) => ({
+      label,
+      ratio: getRatio(results, name, figure),
+      isHigherBetter: figure === 'perSecond',
+    }),
+  );
 }
 
 function machineBlock({ machine, options }: Saved): string {
@@ -104,10 +122,10 @@ function machineBlock({ machine, options }: Saved): string {
   );
 }
 
-function targetBlock(results: TargetResults): string {
+function targetBlock(results: TargetResults, rows: readonly ComparedRow[]): string {
   const others: EntrantName[] = results.rows.set?.Valkey ? ['Redis', 'Valkey'] : ['Redis'];
   const names: readonly EntrantName[] = ['Fencepost', ...others];
-  const lines = comparedRows(results).map(([name, label, figure]) => {
+  const lines = rows.map(([name, label, figure]) => {
     const text = (entrant: EntrantName): string => {
       const value = get(results, name, figure, entrant);
       if (figure === 'perSecond') return `${format(value)}/s`;
@@ -141,7 +159,7 @@ function nodeBlock(results: TargetResults): string {
     return [label, `${samples?.length}`, ...values.map((each) => (each ? format(each) : ''))];
   });
   const roles = ['leader', 'follower without clients', 'follower that forwards'];
-  const header = ['clients on', 'rounds', 'commands/s', ...roles.map((role) => `${role}, µs`)];
+  const header = ['clients on', 'rounds', 'pairs/s', ...roles.map((role) => `${role}, µs`)];
   return markdown([header, ...lines]);
 }
 
@@ -162,7 +180,8 @@ function sizingBlock(results: TargetResults): string {
     ['cluster', 'three nodes, clients on all nodes'],
   ] as const;
   const lines = layouts.map(([name, label]) => {
-    const half = get(results, name, 'perSecond') / 2;
+    const commandsPerOperation = name === 'set' ? 1 : 2;
+    const half = (commandsPerOperation * get(results, name, 'perSecond')) / 2;
     const unit = 10 ** Math.floor(Math.log10(half));
     return [label, format(Math.floor(half / unit) * unit)];
   });

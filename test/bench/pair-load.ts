@@ -1,5 +1,6 @@
 import { Histogram } from './histogram.ts';
 import { beginMeasuring, type LoadResult } from './load-result.ts';
+import type { HoldNames } from './pairs.ts';
 
 /** A client that acquires and releases one lock at a time. */
 export interface PairClient {
@@ -44,10 +45,10 @@ export async function runPairs(
     await Promise.race([loops, elapse(warmupMs)]);
     const endMeasuring = beginMeasuring(latencies);
     await Promise.race([loops, elapse(measureMs)]);
-    const result = endMeasuring();
+    // The pairs in flight count too, so that even a short measurement has a result.
     isStopping = true;
     await loops;
-    return result;
+    return endMeasuring();
   } finally {
     isStopping = true;
     for (const client of opened) await client.close();
@@ -63,18 +64,23 @@ const nameCount = 1_000;
 
 /** Generates the key and owner for each pair of a client. No other client uses them. */
 export class PairNames {
-  readonly #client: number;
+  readonly #lane: string;
+  readonly #series: string;
+  readonly #thread: string;
   #count = 0;
 
-  constructor(client: number) {
-    this.#client = client;
+  /** @param series differs between runs on one cluster, which refuses a released Redlock owner */
+  constructor(client: number, series = 0) {
+    this.#lane = String(client).padStart(4, '0');
+    this.#series = series.toString(16).padStart(18, 'f');
+    this.#thread = `6f1c0b52-7d0e-4c58-9a43-2f6e1d8b7a90:${client}`;
   }
 
-  next(): { readonly key: string; readonly owner: string } {
+  /** An owner has 32 hexadecimal digits, like those of node-redlock. */
+  next(): HoldNames {
     this.#count += 1;
-    const lane = String(this.#client).padStart(4, '0');
     const number = String(this.#count % nameCount).padStart(3, '0');
-    const owner = `owner-${lane}-${String(this.#count).padStart(10, '0')}`;
-    return { key: `bench:${lane}-00:${number}`, owner };
+    const owner = this.#lane + this.#series + String(this.#count).padStart(10, '0');
+    return { key: `bench:${this.#lane}-00:${number}`, owner, thread: this.#thread };
   }
 }

@@ -2,18 +2,18 @@ import { connect, type Socket } from 'node:net';
 import { requestOf } from '../harness/request.ts';
 import type { LoadResult } from './load-result.ts';
 import { type PairClient, type PairJob, PairNames, runPairs } from './pair-load.ts';
-import { releaseSha1 } from './requests.ts';
+import { type HoldNames, type PairName, pairOf, type Step } from './pairs.ts';
 
 export interface QuorumJob extends PairJob {
-  /** The ports of independent servers. */
+  /** By default, SET NX and the release script. */
+  readonly pair?: PairName;
+  /** The ports of a Redlock list. */
   readonly ports: readonly number[];
-  /** The ports are those of a cluster instead, and each client uses only one of them. */
-  readonly isCluster?: boolean;
+  /** Whether each client uses only one of the ports instead. */
+  readonly usesOneAddress?: boolean;
   /** The number of the first client. Concurrent load processes need distinct keys. */
   readonly firstClient?: number;
 }
-
-const ttlMs = '30000';
 
 /**
  * Implements Redlock (redis.io, "Distributed Locks with Redis") without a library. Each command is
@@ -22,11 +22,13 @@ const ttlMs = '30000';
  * servers.
  */
 export async function runQuorum(job: QuorumJob): Promise<LoadResult> {
-  const { ports, isCluster = false, firstClient = 0 } = job;
+  const { ports, pair = 'set', usesOneAddress = false, firstClient = 0 } = job;
+  const { steps } = pairOf(pair);
+  const series = Date.now();
   return await runPairs(job, (at) => {
     const number = firstClient + at;
-    const used = isCluster ? ports.slice(number % ports.length).slice(0, 1) : ports;
-    return QuorumClient.open(used, new PairNames(number));
+    const used = usesOneAddress ? ports.slice(number % ports.length).slice(0, 1) : ports;
+    return QuorumClient.open(used, new PairNames(number, series), steps);
   });
 }
 
@@ -34,45 +36,50 @@ class QuorumClient implements PairClient {
   readonly #names: PairNames;
   readonly #sockets: Socket[] = [];
   readonly #majority: number;
-  #held: { readonly key: string; readonly owner: string };
+  readonly #steps: readonly Step[];
+  #held: HoldNames;
   /** Sequence number of the command in flight. */
   #command = 0;
   /** Number of replies received from each server. */
   readonly #answered: number[] = [];
   #agreed = 0;
   #refused = 0;
-  #expected = '';
+  #expected = /^$/;
   #resolve: () => void = () => {};
   #reject: (failure: Error) => void = () => {};
 
-  private constructor(serverCount: number, names: PairNames) {
+  private constructor(serverCount: number, names: PairNames, steps: readonly Step[]) {
+    this.#steps = steps;
     this.#names = names;
     this.#majority = Math.floor(serverCount / 2) + 1;
     this.#held = names.next();
   }
 
-  static async open(ports: readonly number[], names: PairNames): Promise<QuorumClient> {
-    const client = new QuorumClient(ports.length, names);
+  static async open(
+    ports: readonly number[],
+    names: PairNames,
+    steps: readonly Step[],
+  ): Promise<QuorumClient> {
+    const client = new QuorumClient(ports.length, names, steps);
     for (const port of ports) await client.#connect(port);
     return client;
   }
 
   async acquire(): Promise<void> {
     this.#held = this.#names.next();
-    const { key, owner } = this.#held;
-    await this.#ask(requestOf(['SET', key, owner, 'NX', 'PX', ttlMs]), '+OK');
+    for (const step of this.#steps.slice(0, 1)) await this.#ask(step);
   }
 
   async release(): Promise<void> {
-    const { key, owner } = this.#held;
-    await this.#ask(requestOf(['EVALSHA', releaseSha1, '1', key, owner]), ':1');
+    for (const step of this.#steps.slice(1)) await this.#ask(step);
   }
 
   async close(): Promise<void> {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  async #ask(request: string, expected: string): Promise<void> {
+  async #ask({ argsOf, expected }: Step): Promise<void> {
+    const request = requestOf(argsOf(this.#held));
     this.#command += 1;
     this.#agreed = 0;
     this.#refused = 0;
@@ -122,7 +129,7 @@ class QuorumClient implements PairClient {
       return;
     }
     if (number !== this.#command) return;
-    if (line !== this.#expected) {
+    if (!this.#expected.test(line)) {
       this.#refused += 1;
       // No other client uses these locks, so a refusal is an error.
       if (this.#refused === this.#majority) this.#reject(new Error(`a majority replied ${line}`));

@@ -4,10 +4,16 @@ import { table } from '../harness/text-table.ts';
 /* The results of `--targets`, as they are saved with `--json`. */
 
 export const rowNames = [
+  'release',
+  'klock',
+  'redlock',
+  'redisson',
+  'cluster',
+  'address',
+  'list',
   'set',
   'pipelined',
   'script',
-  'cluster',
   'leader',
   'follower',
   'renewals',
@@ -19,7 +25,7 @@ export type RowName = (typeof rowNames)[number];
 /** `before` is the build that `--compare` names. */
 export type EntrantName = 'Fencepost' | 'before' | 'Redis' | 'Valkey';
 
-/** One measurement. An operation is one command, one handover, or one recovered lease. */
+/** One measurement. An operation is one pair, one command, one handover, or one recovered lease. */
 export interface Sample {
   readonly perSecond: number;
   /** CPU time of all server processes per operation. */

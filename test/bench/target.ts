@@ -1,8 +1,8 @@
 import { mkdir, readFile } from 'node:fs/promises';
 import { askOnce, type PlainReply, type ServerAddress } from '../harness/connection.ts';
-import { releaseScript } from '../harness/request.ts';
+import { releaseScript, sha1Hex } from '../harness/request.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
-import { customScript, customSha1, releaseSha1 } from './requests.ts';
+import { customScript } from './requests.ts';
 
 /** The kinds of servers that are compared. */
 export const targetKinds = ['fencepost', 'redis-always', 'redis-memory'] as const;
@@ -52,15 +52,14 @@ export async function startTarget(options: TargetOptions): Promise<ServerProcess
   });
 }
 
-/** Loads the release scripts, as lock libraries do. */
-export async function loadScripts(place: ServerAddress): Promise<void> {
-  const scripts = [
-    [releaseScript, releaseSha1],
-    [customScript, customSha1],
-  ] as const;
-  for (const [script, sha1] of scripts) {
+/** Loads scripts, as lock libraries do. */
+export async function loadScripts(
+  place: ServerAddress,
+  scripts: readonly string[] = [releaseScript, customScript],
+): Promise<void> {
+  for (const script of scripts) {
     const reply = await ask(place, ['SCRIPT', 'LOAD', script]);
-    if (reply !== sha1) throw new Error(`SCRIPT LOAD replied ${reply}`);
+    if (reply !== sha1Hex(script)) throw new Error(`SCRIPT LOAD replied ${reply}`);
   }
 }
 

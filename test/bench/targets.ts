@@ -3,8 +3,9 @@ import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
+import type { PairName } from './pairs.ts';
 import { measureRebuilds, rebuildShareMax } from './rebuilds.ts';
-import { clusterTrial } from './target-clusters.ts';
+import { type Placement, pairTrial } from './target-pairs.ts';
 import { type RowName, type RowResult, rowTable, type TargetResults } from './target-results.ts';
 import {
   type Entrant,
@@ -29,30 +30,29 @@ interface RowPlan {
   readonly isFencepostOnly?: true;
 }
 
-/** Three nodes that share the cores take longest to compile their code, and warm up longest. */
 const plans: Readonly<Record<RowName, RowPlan>> = {
-  set: { open: (setting) => setTrial(setting, 1), share: 1, warmupShare: 2 / 3 },
-  pipelined: { open: (setting) => setTrial(setting, 16), share: 1, warmupShare: 1 / 2 },
-  script: { open: scriptTrial, share: 2 / 3 },
-  cluster: { open: (setting) => clusterTrial(setting, 'all'), share: 1 / 2, warmupShare: 3 / 2 },
-  leader: {
-    open: (setting) => clusterTrial(setting, 'leader'),
-    share: 1 / 3,
-    warmupShare: 3 / 2,
-    roundsMax: 3,
-    isFencepostOnly: true,
-  },
-  follower: {
-    open: (setting) => clusterTrial(setting, 'follower'),
-    share: 1 / 3,
-    warmupShare: 3 / 2,
-    roundsMax: 3,
-    isFencepostOnly: true,
-  },
+  release: pairPlan('set', 'single'),
+  klock: pairPlan('klock', 'single'),
+  redlock: pairPlan('redlock', 'single'),
+  redisson: pairPlan('redisson', 'single'),
+  cluster: pairPlan('set', 'all'),
+  address: pairPlan('redlock', 'all'),
+  list: pairPlan('redlock', 'list'),
+  set: { open: (setting) => setTrial(setting, 1), share: 1 / 2, warmupShare: 2 / 3 },
+  pipelined: { open: (setting) => setTrial(setting, 16), share: 1 / 2, warmupShare: 1 / 2 },
+  script: { open: scriptTrial, share: 1 / 2, warmupShare: 2 / 3 },
+  leader: { ...pairPlan('set', 'leader'), roundsMax: 3, isFencepostOnly: true },
+  follower: { ...pairPlan('set', 'follower'), roundsMax: 3, isFencepostOnly: true },
   renewals: { open: renewalTrial, share: 2 / 3 },
   handovers: { open: handoverTrial, share: 1 / 4, warmupShare: 2 / 3 },
   start: { open: startTrial, share: 0, roundsMax: 3 },
 };
+
+/** Three nodes that share the cores take longest to compile their code, and warm up longest. */
+function pairPlan(pair: PairName, placement: Placement): RowPlan {
+  const warmupShare = placement === 'single' ? 1 : 2;
+  return { open: (setting) => pairTrial(setting, pair, placement), share: 2 / 5, warmupShare };
+}
 
 export function findValkeyVersion(): string | undefined {
   const { stdout } = spawnSync('valkey-server', ['--version'], { encoding: 'utf8' });
@@ -112,7 +112,8 @@ async function measureRow(
       await mkdir(folder, { recursive: true });
       const trial = await plan.open({ entrant, folder, leases });
       trials.push(trial);
-      if (warmupMs > 0) await trial.measure(warmupMs);
+      // Redis compiles nothing, so only its clients need a warm-up.
+      if (warmupMs > 0) await trial.measure(entrant.kind === 'fencepost' ? warmupMs : measureMs);
     }
     const roundCount = Math.min(rounds, plan.roundsMax ?? rounds);
     const samples = await measureInRotation(trials, roundCount, (each) => each.measure(measureMs));
