@@ -210,7 +210,17 @@ describe('the package', () => {
   });
 
   test('has tests only in folders with a counterpart in src', () => {
-    const programs = ['bench', 'chaos', 'checker', 'fuzz', 'harness', 'mutants', 'release', 'sim'];
+    const programs = [
+      'bench',
+      'budget',
+      'chaos',
+      'checker',
+      'fuzz',
+      'harness',
+      'mutants',
+      'release',
+      'sim',
+    ];
     const own = ['tidy', 'faults', 'system', 'comparison', 'operator', ...programs];
     const paths = files.map(({ path }) => path);
     expect(testsWithoutSource(paths, own)).toEqual([]);

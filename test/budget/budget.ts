@@ -1,0 +1,21 @@
+export const units = ['blocks', 'bytes'] as const;
+export type Unit = (typeof units)[number];
+
+/** The executed blocks of JavaScript and the allocated bytes of one pair, on all nodes together. */
+export type Cost = Readonly<Record<Unit, number>>;
+
+/** The content of `budget.json`. */
+export interface Budget {
+  /** The version of Node.js and the architecture. Others compile the code differently. */
+  readonly runtime: string;
+  readonly costs: Readonly<Record<string, Cost>>;
+}
+
+const growthPercentMax: Cost = { blocks: 3, bytes: 5 };
+
+/** Returns the units in which a load has grown too much. Without a stored cost, those are all. */
+export function exceededUnits(cost: Cost, stored: Cost | undefined): readonly Unit[] {
+  return units.filter(
+    (unit) => 100 * cost[unit] >= (100 + growthPercentMax[unit]) * (stored?.[unit] ?? 0),
+  );
+}

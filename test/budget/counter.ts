@@ -1,0 +1,81 @@
+import { Session } from 'node:inspector';
+import { GCProfiler, getHeapStatistics } from 'node:v8';
+import type { LoadPlan } from './loads.ts';
+
+/* A child process of `main.ts`. It counts either blocks or bytes, and prints `Counts` as JSON. */
+
+/** The cost of a pair. Blocks have one part for each file of `src`, and bytes only one part. */
+export type Parts = Readonly<Record<string, number>>;
+
+export interface Counts {
+  readonly loads: Readonly<Record<string, Parts>>;
+  readonly control: Parts;
+}
+
+const countsBlocks = process.argv[2] === 'blocks';
+
+/** Optimized code allocates much less, so bytes count only after V8 has compiled it. */
+const warmupCount = countsBlocks ? 1 : 12;
+const roundCount = countsBlocks ? 1 : 5;
+
+const session = new Session();
+if (countsBlocks) {
+  session.connect();
+  session.post('Profiler.enable');
+  session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true });
+}
+// V8 counts blocks only in code that it loads after the start of the coverage.
+const { control, Load, pairsPerRound, plans } = await import('./loads.ts');
+
+const counts: Counts = {
+  loads: Object.fromEntries(Object.entries(plans).map(([name, plan]) => [name, count(plan)])),
+  control: count({ ...plans[control.load], settings: control.settings }),
+};
+process.stdout.write(JSON.stringify(counts));
+
+function count(plan: LoadPlan): Parts {
+  const load = new Load(plan);
+  const measure = countsBlocks ? countBlocks : countBytes;
+  for (let round = 0; round < warmupCount; round += 1) load.runRound(measure);
+  const parts: Record<string, number> = {};
+  for (let round = 0; round < roundCount; round += 1) {
+    for (const [name, amount] of load.runRound(measure)) {
+      parts[name] = (parts[name] ?? 0) + amount / (roundCount * pairsPerRound);
+    }
+  }
+  return parts;
+}
+
+type Amounts = (readonly [part: string, amount: number])[];
+
+function countBlocks(work: () => void): Amounts {
+  const amounts: Amounts = [];
+  const source = new URL('../../src/', import.meta.url).href;
+  // Taking the counts resets them. A session in the same thread calls back before it returns.
+  session.post('Profiler.takePreciseCoverage');
+  work();
+  session.post('Profiler.takePreciseCoverage', (failure, coverage) => {
+    if (failure !== null) throw failure;
+    for (const { url, functions } of coverage.result) {
+      if (!url.startsWith(source)) continue;
+      for (const range of functions.flatMap(({ ranges }) => ranges)) {
+        amounts.push([url.slice(source.length), range.count]);
+      }
+    }
+  });
+  return amounts;
+}
+
+/** Adds the growth of the heap to the bytes that the garbage collector has freed meanwhile. */
+function countBytes(work: () => void): Amounts {
+  globalThis.gc?.({ type: 'minor' });
+  const profiler = new GCProfiler();
+  profiler.start();
+  const before = getHeapStatistics().used_heap_size;
+  work();
+  let bytes = getHeapStatistics().used_heap_size - before;
+  for (const { beforeGC, afterGC } of profiler.stop().statistics) {
+    bytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize;
+  }
+  return [['heap', bytes]];
+}
