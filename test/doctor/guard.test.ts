@@ -113,6 +113,14 @@ describe('the request of a late holder', () => {
     expect(clinic.billing.say('DEL other k')).toBe(2);
   });
 
+  test('goes through only if one of its many arguments is the unique owner', () => {
+    const { billing } = guarded().handOver('k', [RANDOM_A, RANDOM_B]);
+    const replies = [RANDOM_A, RANDOM_B].map((owner) =>
+      billing.eval("return redis.call('del',KEYS[1])", `k ${owner}${' x'.repeat(100)}`),
+    );
+    expect(replies).toEqual([0, 1]);
+  });
+
   test('goes through once its lease is forgotten', () => {
     const clinic = guarded().handOver();
     clinic.mailer.say(`PEXPIRE k ${2 * limits.lapseMsMin}`);
@@ -169,6 +177,16 @@ describe('a SET', () => {
       return clinic.billing.say(`SET k:${id} done PX 1000`);
     });
     expect(replies).toEqual([LOCKED, LOCKED, 'OK']);
+  });
+
+  test('is not refused again while such overwrites continue', () => {
+    const clinic = guarded();
+    const replies = [1, 2, 3, 4, 5, 6].map((id) => {
+      if (id > 3) clinic.cluster.timeMs += limits.habitMs / 2;
+      clinic.wait(1_500).mailer.say(`SET k:${id} pending NX PX 1000`);
+      return clinic.billing.say(`SET k:${id} done PX 1000`);
+    });
+    expect(replies.slice(2)).toEqual(['OK', 'OK', 'OK', 'OK']);
   });
 
   test.each(['SET k b PX 9000', 'SET k c IFEQ b PX 9000', 'SET k c XX PX 100', 'SET k c PX 100'])(

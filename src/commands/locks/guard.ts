@@ -166,6 +166,10 @@ export class Guard {
   #learn(call: Call, lease: Lease, counted: Set<number>): void {
     const { keyspace, caller } = call.context;
     const after = keyspace.peek(lease.db, lease.key);
+    if (changeBetween(lease, after) === 'replace') {
+      // Renews the habits. If they expired, the guard would refuse these overwrites again.
+      this.#changeHabits(keyspace, lease, senderOf(caller), (habits) => habits);
+    }
     if (after !== undefined) return maybeMark(keyspace, lease, after);
     if (call.command.name === 'kforce') {
       return this.leaseExpired(keyspace, { ...lease, expiresAtMs: keyspace.nowMs });
@@ -322,9 +326,22 @@ function isStore({ flags }: KeyCommand, change: Change): boolean {
 
 function namesOwner({ context, args }: Call, { type, value }: Lease): boolean {
   if (type !== 'string') return false;
-  return args.includes(value, 2) || context.scriptRequest?.includes(value, 4) === true;
+  return lastIndexIn(args, value) >= 2 || lastIndexIn(context.scriptRequest ?? [], value) >= 4;
 }
 
+/** A longer request gets an index, because a search for each of its keys takes quadratic time. */
+const searchedCountMax = 16;
+
+const indexes = new WeakMap<readonly ByteString[], ReadonlyMap<ByteString, number>>();
+
+function lastIndexIn(args: readonly ByteString[], value: ByteString): number {
+  if (args.length <= searchedCountMax) return args.lastIndexOf(value);
+  const index = indexes.get(args) ?? new Map(args.map((arg, at) => [arg, at]));
+  indexes.set(args, index);
+  return index.get(value) ?? -1;
+}
+
+/** Options come last, after any number of keys. */
 function hasOption({ args }: Call, option: RegExp): boolean {
-  return args.some((arg, at) => at > 2 && option.test(arg));
+  return args.slice(Math.max(3, args.length - searchedCountMax)).some((arg) => option.test(arg));
 }
