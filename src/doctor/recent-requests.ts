@@ -163,10 +163,10 @@ function weightOf(key: ByteString): number {
   return 1 + Math.floor(key.length / 128);
 }
 
-function idOfProcess(caller: Holder): ByteString {
-  return hasOwnName(caller)
-    ? truncate(caller.name, limits.forwardedNameBytesMax)
-    : caller.peerAddress;
+function idOfProcess({ name, peerAddress }: Holder): ByteString {
+  if (!hasOwnName({ name })) return peerAddress;
+  const host = peerAddress.slice(0, peerAddress.lastIndexOf(':'));
+  return `${host}/${truncate(name, limits.forwardedNameBytesMax)}`;
 }
 
 function idOfReading(reader: Holder, key: ByteString): ByteString {

@@ -9,7 +9,7 @@ import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
 import { looksLikeData } from './owners.ts';
-import type { Suspicion } from './suspicion.ts';
+import { mayBeHandover, type Suspicion } from './suspicion.ts';
 import {
   type Action,
   closeCallSentence,
@@ -179,7 +179,7 @@ export class Reporter {
     const mayBeCache = looksLikeData(lease.value) && ending !== 'flushed';
     if (reported === 'proven' || (!isProven && (reported || mayBeCache))) return;
     const { state, keyspace } = this.#request;
-    if (isProven && ending === 'suspected' && !current) state.recent.noteSurplus(lease.key);
+    if (isProven && mayBeHandover(lapse) && !current) state.recent.noteSurplus(lease.key);
     const isOverlap =
       isProven && !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
     const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);

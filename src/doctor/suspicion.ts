@@ -63,12 +63,17 @@ export function findSuspicion(
       : { lapse, isProven: false };
   }
   // In a handover, each lease gets one release. One that finds the key free is one too many.
-  if (lapse.ending === 'suspected' && current === undefined) return { lapse, isProven: true };
+  if (mayBeHandover(lapse) && current === undefined) return { lapse, isProven: true };
   const isPlain = clients === 0 && !(isOwnClient && connections > 0);
   const mayBePool = isOwnClient && action !== 'check';
   const isAmbiguous = mayBePool || mayBeNoLock(request, lapse, current);
   const isProven = isPlain && (!isAmbiguous || state.recent.hasHadSurplus(subject.key));
   return { lapse, isProven, isLikely: isPlain || mayBePool };
+}
+
+/** A worker that finishes a unique job may have lost a lease, or have just enqueued a duplicate. */
+export function mayBeHandover({ ending }: Lapse): boolean {
+  return ending === 'suspected' || ending === 'unowned';
 }
 
 function wasOverwritten({ ending, lease }: Lapse): boolean {
@@ -78,7 +83,7 @@ function wasOverwritten({ ending, lease }: Lapse): boolean {
 /** Returns whether the request may finish a job, reset a throttle or invalidate a cache. */
 function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefined): boolean {
   const { lease, owners, ending } = lapse;
-  if (ending === 'suspected') return true;
+  if (mayBeHandover(lapse)) return true;
   if (owners.some(looksRandom)) return false;
   if (ending === 'flushed') return true;
   if (current !== undefined && isNumber(lease.value) && !request.names(owners)) return true;

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { Clinic, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
 /** Each step is a pause in ms, or a command of `a`, its second connection `a2`, or `b`. */
@@ -187,4 +187,28 @@ test('a random owner that acquires again from another address does not overlap w
   }
   clinic.billing.eval(RELEASE, `k ${RANDOM_A}`);
   expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+});
+
+describe('unique jobs whose duplicates are refused', () => {
+  test('are not serious if a worker enqueues a duplicate of its own job', () => {
+    const clinic = new Clinic();
+    const { billing, mailer } = clinic;
+    billing.say(`SET k ${RANDOM_A} NX PX 9000`);
+    expect(mailer.say('SET k duplicate NX PX 9000')).toBe(null);
+    mailer.say('DEL k');
+    mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
+    expect(billing.say('DEL k')).toBe(1);
+    expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+  });
+
+  test('cause no finding if the worker only has the name of the refused client', () => {
+    const clinic = new Clinic();
+    const [one, other] = [clinic.open('shop', '10.0.1.1'), clinic.open('shop', '10.0.1.2')];
+    one.say(`SET k ${RANDOM_A} NX PX 9000`);
+    expect(one.say('SET k duplicate NX PX 9000')).toBe(null);
+    other.say('DEL k');
+    other.say(`SET k ${RANDOM_B} NX PX 9000`);
+    expect(one.say('DEL k')).toBe(1);
+    expect(clinic.summary()).toEqual([]);
+  });
 });

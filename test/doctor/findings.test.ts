@@ -223,11 +223,11 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
   });
 
-  test('by a worker that was refused, once the holder releases', () => {
+  test('by a worker that was refused, once the holder releases the free key', () => {
     const clinic = new Clinic();
     clinic.mailer.say('SET k b NX PX 9000');
     for (const line of ['SET k a NX PX 9000', 'DEL k']) clinic.billing.say(line);
-    clinic.cron.say('SET k c NX PX 9000');
+    for (const line of ['SET k c NX PX 9000', 'DEL k']) clinic.cron.say(line);
     expect(clinic.summary()).toEqual([]);
     clinic.wait(200).mailer.say('DEL k');
     expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
@@ -236,6 +236,18 @@ describe('a lock is taken away', () => {
         'mailer (10.0.0.9) held it. That holder released it 200 ms later, and its lease was ' +
         'gone. Another had begun, so both were working.',
     );
+  });
+
+  test('by a worker that was refused, once a chain of victims has shown a surplus release', () => {
+    const clinic = new Clinic();
+    const { mailer, billing, cron } = clinic;
+    for (const key of ['k:1', 'k:2']) {
+      mailer.say(`SET ${key} b NX PX 9000`);
+      for (const line of [`SET ${key} a NX PX 9000`, `DEL ${key}`]) billing.say(line);
+      cron.say(`SET ${key} c NX PX 9000`);
+      for (const victim of [mailer, cron]) victim.say(`DEL ${key}`);
+    }
+    expect(clinic.summary()).toContain('lock-taken-away billing 2 !');
   });
 
   test("from Django's cache.add, once the holder releases", () => {
