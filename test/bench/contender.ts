@@ -111,6 +111,7 @@ function medianOf(rounds: readonly Measurement[]): Measurement {
   const of = (numberOf: (one: Measurement) => number): number => median(rounds.map(numberOf));
   const knowsCpu = rounds.every(({ serverCpu }) => serverCpu !== undefined);
   return {
+    pairCount: of((one) => one.pairCount),
     pairsPerSecond: of((one) => one.pairsPerSecond),
     p50Ms: of((one) => one.p50Ms),
     p99Ms: of((one) => one.p99Ms),

@@ -2,6 +2,7 @@ import type { Histogram } from './histogram.ts';
 
 /** The result of a measurement. Latencies are per command, from write to reply. */
 export interface LoadResult {
+  readonly pairCount: number;
   readonly pairsPerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
@@ -20,6 +21,7 @@ export function beginMeasuring(latencies: Histogram): () => LoadResult {
     const elapsedMs = performance.now() - startedAtMs;
     const { user, system } = process.cpuUsage(cpuAtStart);
     return {
+      pairCount: latencies.count / 2,
       pairsPerSecond: (latencies.count / 2 / elapsedMs) * 1_000,
       p50Ms: latencies.percentile(0.5) / 1_000,
       p99Ms: latencies.percentile(0.99) / 1_000,

@@ -10,7 +10,7 @@ const scenario = { name: '50 connections', connections: 50 };
 
 function measured(pairsPerSecond: number): Measurement {
   const times = { p50Ms: 1, p99Ms: 2, p999Ms: 3, maxMs: 4 };
-  return { pairsPerSecond, ...times, generatorCpu: 0.25, serverCpu: undefined };
+  return { pairCount: 1, pairsPerSecond, ...times, generatorCpu: 0.25, serverCpu: undefined };
 }
 
 function rowOf(contender: string, pairs: readonly number[]): Row {

@@ -92,7 +92,7 @@ async function measure(
   );
   const after = await Promise.all(servers.map(getCpuMs));
   const perSecond = sum(results.map((each) => each.pairsPerSecond));
-  const count = (perSecond * ms) / 1_000;
+  const count = sum(results.map((each) => each.pairCount));
   const micros = after.map((cpuMs, at) => ((cpuMs - (before[at] ?? 0)) * 1_000) / count);
   const highest = (name: 'p50Ms' | 'p99Ms' | 'maxMs' | 'generatorCpu'): number =>
     Math.max(...results.map((each) => each[name]));
