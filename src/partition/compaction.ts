@@ -43,6 +43,13 @@ export class Compaction {
     if (keepAfter > this.#compactedIndex) this.#compact(indexOf(keepAfter));
   }
 
+  /** Returns whether a follower can still continue from the log, but lacks the entry at `index`. */
+  hasFollowerBefore(index: Index): boolean {
+    return this.#raft
+      .progress()
+      .some(({ matchIndex }) => matchIndex >= this.#compactedIndex && matchIndex < index);
+  }
+
   /**
    * Removes the applied entries from memory on a single node. A cluster must keep them even while
    * it has only one member: a new member continues from a checkpoint, so it needs all later

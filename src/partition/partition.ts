@@ -465,6 +465,11 @@ export class Partition {
     this.#invalidations.allChanged();
   }
 
+  /** See `Compaction.hasFollowerBefore`. */
+  hasFollowerBefore(index: Index): boolean {
+    return this.#compaction.hasFollowerBefore(index);
+  }
+
   /** Removes log entries from memory after a checkpoint up to `index` is durable. */
   compactUpTo(index: Index): void {
     this.#compaction.upTo(index, this.#appliedIndex);

@@ -110,25 +110,37 @@ export class Checkpointer {
       const isDue =
         partition === retaining ||
         partition.keyspace.committed.changedRowCount >= limits.checkpointRowCount ||
-        this.#store.logBytesSinceCheckpoint(partition.id) >= this.#dueLogBytes(partition);
+        this.#hasLongLog(partition);
       return isDue && this.#hasMoved(partition) && knowsMembers(partition);
     });
+  }
+
+  /**
+   * A checkpoint drops the entries up to the previous one. If a follower still needs them, the log
+   * grows to its full limit first, because a snapshot lacks their messages, receipts and history.
+   */
+  #hasLongLog(partition: Partition): boolean {
+    const bytes = this.#store.logBytesSinceCheckpoint(partition.id);
+    if (bytes < this.#dueLogBytes(partition, logFactorMin)) return false;
+    const previous = this.#lastIndexes.get(partition.id);
+    if (previous === undefined || !partition.hasFollowerBefore(previous)) return true;
+    return bytes >= this.#dueLogBytes(partition, 1);
   }
 
   /**
    * Divides the limit among the data partitions, so that their number doesn't increase the total.
    * The more rows a checkpoint would write, the more log it has to save, because most of them
    * change again soon. A cluster keeps its log in memory, so it never exceeds the limit. With
-   * little data it stays below, because checkpoints and snapshots are cheap then.
+   * little data it stays below, because checkpoints are cheap then.
    */
-  #dueLogBytes({ isOnlyReplica, keyspace }: Partition): number {
+  #dueLogBytes({ isOnlyReplica, keyspace }: Partition, factorMin: number): number {
     const batchCount = Math.floor(keyspace.committed.changedRowCount / limits.batchRowCount);
     // The log of partition 0 is short.
     const dataCount = Math.max(1, this.#partitions.length - 1);
     const expandedBytes = expansionFactor * keyspace.byteCount * dataCount;
     const factor = isOnlyReplica
       ? Math.min(1 + batchCount, logFactorMax)
-      : Math.min(Math.max(expandedBytes / limits.checkpointLogBytes, logFactorMin), 1);
+      : Math.min(Math.max(expandedBytes / limits.checkpointLogBytes, factorMin), 1);
     const memoryBytesMax = this.#options.memoryBytesMax?.() ?? Infinity;
     const bytes = Math.min(factor * limits.checkpointLogBytes, memoryBytesMax * logFraction);
     return Math.max(limits.checkpointLogBytesMin, bytes / dataCount);

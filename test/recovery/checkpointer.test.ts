@@ -5,6 +5,7 @@ import { Prng } from '../../src/base/prng.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
+import { Compaction } from '../../src/partition/compaction.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, type ReplicaId, replicaIdOf, termOf } from '../../src/raft/types.ts';
@@ -168,6 +169,36 @@ test.each([
     checkpointer.maybeBegin();
     await checkpointer.idle();
     expect(begun).toEqual(logBytes < bytes ? [] : [0]);
+  }
+});
+
+test.each([
+  ['has the entries of the last checkpoint', 20, limits.checkpointLogBytes / 8],
+  ['can still continue from the log', 10, limits.checkpointLogBytes],
+  ['needs a snapshot anyway', 9, limits.checkpointLogBytes / 8],
+])('the length of the log if a silent follower %s', async (_, matchIndex, dueBytes) => {
+  const partition = changedPartition([self], 1);
+  const configuration = partition.raft.configurationAt(indexOf(0));
+  let appliedIndex = 0;
+  let logBytes = 0;
+  Object.defineProperty(partition, 'appliedIndex', { get: () => appliedIndex });
+  Object.defineProperties(partition.raft, {
+    durableIndex: { get: () => appliedIndex },
+    configurationAt: { value: () => configuration },
+    progress: { value: () => [{ matchIndex, isActive: false, state: 'probe' }] },
+    compact: { value: () => undefined },
+  });
+  const compaction = new Compaction(partition.raft, indexOf(0));
+  partition.compactUpTo = (index) => compaction.upTo(index, indexOf(appliedIndex));
+  partition.hasFollowerBefore = (index) => compaction.hasFollowerBefore(index);
+  const store = { ...storeThat(() => Promise.resolve()), logBytesSinceCheckpoint: () => logBytes };
+  const checkpointer = new Checkpointer(store, [partition]);
+  for (appliedIndex of [10, 20]) await checkpointer.write(partition);
+  appliedIndex = 30;
+  for (logBytes of [dueBytes - 1, dueBytes]) {
+    checkpointer.maybeBegin();
+    await checkpointer.idle();
+    expect(checkpointer.count).toBe(logBytes < dueBytes ? 2 : 3);
   }
 });
 
