@@ -330,10 +330,10 @@ const eventKinds = ['granted', 'extended', 'released', 'expired', 'replaced', 'f
  */
 const headerBytes = 8 + 8 + 2 + 2 + 2 + 1 + 1;
 
-/** Estimated memory use of a cause, which is an object on the heap. */
-const causeBytes = 512;
+/** The lengths of a cause's address, name and reason, which precede these strings. */
+const causeHeaderBytes = 4 + 2 + 2;
 
-/** Set in the kind of an event that has a cause. */
+/** Set in the kind of an event that is followed by its cause. */
 const causeFlag = 0x80;
 
 /** An owner of this length is unknown. */
@@ -346,8 +346,6 @@ const unknownOwner = 0xffff;
 class EventPage {
   readonly #bytes: Buffer;
   readonly #numbers: DataView;
-  /** Those of the events that have `causeFlag`, in order. */
-  #causes: Cause[] = [];
   #length = 0;
 
   constructor(bytes: number) {
@@ -357,7 +355,6 @@ class EventPage {
 
   clear(): void {
     this.#length = 0;
-    this.#causes = [];
   }
 
   /** Adds an event. Returns false if it doesn't fit. */
@@ -372,8 +369,9 @@ class EventPage {
     const keyStart = start + headerBytes;
     const ownerStart = keyStart + key.length;
     const grantStart = ownerStart + (owner?.length ?? 0);
-    const end = grantStart + grant.length;
-    if (end + this.#causes.length * causeBytes > this.#bytes.length) return false;
+    const causeStart = grantStart + grant.length;
+    const end = cause === undefined ? causeStart : this.#writeCause(causeStart, cause);
+    if (end > this.#bytes.length) return false;
     const numbers = this.#numbers;
     numbers.setFloat64(start, atMs);
     numbers.setFloat64(start + 8, token);
@@ -385,7 +383,6 @@ class EventPage {
     writeByteString(this.#bytes, keyStart, key);
     if (owner !== undefined) writeByteString(this.#bytes, ownerStart, owner);
     writeByteString(this.#bytes, grantStart, grant);
-    if (cause !== undefined) this.#causes.push(cause);
     this.#length = end;
     return true;
   }
@@ -394,30 +391,62 @@ class EventPage {
     const keyBytes = bytesOf(key);
     const numbers = this.#numbers;
     let end = 0;
-    let causeCount = 0;
     for (let start = 0, count = 1; start < this.#length; start = end, count += 1) {
       if (count % eventsPerStep === 0) meter?.step();
       const keyStart = start + headerBytes;
       const ownerStart = keyStart + numbers.getUint16(start + 16);
       const ownerBytes = numbers.getUint16(start + 18);
       const grantStart = ownerStart + (ownerBytes === unknownOwner ? 0 : ownerBytes);
-      end = grantStart + numbers.getUint16(start + 20);
+      const causeStart = grantStart + numbers.getUint16(start + 20);
       const code = numbers.getUint8(start + 23);
-      if (code & causeFlag) causeCount += 1;
+      end = code & causeFlag ? this.#endOfCause(causeStart) : causeStart;
       if (numbers.getUint8(start + 22) !== db) continue;
       if (keyBytes.compare(this.#bytes, keyStart, ownerStart) !== 0) continue;
       const owner = this.#bytes.toString('latin1', ownerStart, grantStart);
+      const kind = eventKinds[code & ~causeFlag] ?? 'granted';
       yield {
         db,
         owner: ownerBytes === unknownOwner ? undefined : owner,
         token: tokenOf(numbers.getFloat64(start + 8)),
-        grant: packedGrantOf(this.#bytes.toString('latin1', grantStart, end)),
-        kind: eventKinds[code & ~causeFlag] ?? 'granted',
+        grant: packedGrantOf(this.#bytes.toString('latin1', grantStart, causeStart)),
+        kind,
         atMs: numbers.getFloat64(start),
         count: 1,
-        cause: code & causeFlag ? this.#causes[causeCount - 1] : undefined,
+        cause: code & causeFlag ? this.#readCause(causeStart, kind) : undefined,
       };
     }
+  }
+
+  /** Returns the end of the cause. Writes nothing if that is outside the page. */
+  #writeCause(start: number, cause: Cause): number {
+    const { peerAddress, name } = cause;
+    const reason = cause.kind === 'force' ? cause.reason : '';
+    const nameStart = start + causeHeaderBytes + peerAddress.length;
+    const end = nameStart + name.length + reason.length;
+    if (end > this.#bytes.length) return end;
+    this.#numbers.setUint32(start, peerAddress.length);
+    this.#numbers.setUint16(start + 4, name.length);
+    this.#numbers.setUint16(start + 6, reason.length);
+    writeByteString(this.#bytes, start + causeHeaderBytes, peerAddress);
+    writeByteString(this.#bytes, nameStart, name);
+    writeByteString(this.#bytes, nameStart + name.length, reason);
+    return end;
+  }
+
+  #endOfCause(start: number): number {
+    const numbers = this.#numbers;
+    const nameStart = start + causeHeaderBytes + numbers.getUint32(start);
+    return nameStart + numbers.getUint16(start + 4) + numbers.getUint16(start + 6);
+  }
+
+  #readCause(start: number, kind: LockEvent['kind']): Cause {
+    const text = this.#bytes.toString('latin1', start + causeHeaderBytes, this.#endOfCause(start));
+    const nameStart = this.#numbers.getUint32(start);
+    const reasonStart = nameStart + this.#numbers.getUint16(start + 4);
+    const peerAddress = text.slice(0, nameStart);
+    const name = text.slice(nameStart, reasonStart);
+    if (kind !== 'forced') return { kind: 'actor', peerAddress, name };
+    return { kind: 'force', peerAddress, name, reason: text.slice(reasonStart) };
   }
 }
 

@@ -38,13 +38,14 @@ test('the history of all locks is limited, and keeps the latest ones', () => {
   expect(countOf(history, keys.slice(-900))).toBe(900);
 });
 
-test('the limit includes the other clients that caused events', () => {
+test('a release through another connection takes little more of the history', () => {
   const history = new LockHistory(100_000);
   const use = userOf(history, '10.0.0.2:2');
-  const keys = Array.from({ length: 500 }, (_, at) => `lock ${at}`);
+  const keys = Array.from({ length: 2_000 }, (_, at) => `lock ${at}`);
   for (const key of keys) use(key);
-  expect(countOf(history, keys)).toBeLessThan(200);
-  expect(countOf(history, keys.slice(-80))).toBe(80);
+  expect(countOf(history, keys.slice(0, 500))).toBe(0);
+  const causes = keys.slice(-700).map((key) => history.eventsOf(0, key, undefined).at(-1)?.cause);
+  expect(causes).toEqual(Array(700).fill({ kind: 'actor', peerAddress: '10.0.0.2:2', name: '' }));
 });
 
 test('only the leader that ran a command counts it', () => {
