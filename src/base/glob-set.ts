@@ -18,8 +18,8 @@ interface State {
   readonly isMatch: boolean;
   /** Whether further bytes can't change `isMatch`. */
   readonly isFinal: boolean;
-  /** The following states that are known, by byte. Undefined if this state isn't cached. */
-  readonly next: Map<number, State> | undefined;
+  /** The following states that are known, by byte. */
+  readonly next: Map<number, State>;
 }
 
 /** Estimated memory use of a state, of each of its positions, and of a transition. */
@@ -30,9 +30,11 @@ const transitionBytes = 40;
 /**
  * Tests whether a name matches any of several patterns, with one lookup per byte however many they
  * are. It is a deterministic automaton whose states are built when a name first reaches them. Once
- * they fill `limits.globSetBytesMax`, further states are computed for each use.
+ * they fill `limits.globSetBytesMax`, a name that needs another one is compared with each pattern,
+ * which is much cheaper than computing states that can't be kept.
  */
 export class GlobSet {
+  readonly #globs: readonly Glob[];
   /** The positions after leading stars. Every state has them, so none stores them. */
   readonly #floating: Position[] = [];
   readonly #states = new Map<string, State>();
@@ -43,8 +45,8 @@ export class GlobSet {
   constructor(patterns: readonly ByteString[]) {
     const anchored = new Set<Position>();
     let id = 0;
-    for (const pattern of patterns) {
-      const glob = new Glob(pattern);
+    this.#globs = patterns.map((pattern) => new Glob(pattern));
+    for (const glob of this.#globs) {
       let first: Position = { id: id++, glob, at: glob.itemCount, next: undefined };
       while (first.at > 0) first = { id: id++, glob, at: first.at - 1, next: first };
       if (isStar(first) && first.next?.next !== undefined) this.#floating.push(first.next);
@@ -60,13 +62,22 @@ export class GlobSet {
     let state = this.#start;
     for (let at = 0; at < name.length && !state.isFinal; at += 1) {
       const code = name.charCodeAt(at);
-      state = state.next?.get(code) ?? this.#advance(state, code, meter);
+      const next = state.next.get(code) ?? this.#advance(state, code, meter);
+      if (next === undefined) return this.#matchesAnyGlob(name, meter);
+      state = next;
     }
     meter?.step(1 + (name.length >>> 3));
     return state.isMatch;
   }
 
-  #advance(from: State, code: number, meter: Meter | undefined): State {
+  /** Abandons no match, so the result doesn't depend on which states are known. */
+  #matchesAnyGlob(name: ByteString, meter: Meter | undefined): boolean {
+    return this.#globs.some((glob) => glob.matches(name, meter, Number.POSITIVE_INFINITY));
+  }
+
+  /** Returns undefined if the automaton is full. */
+  #advance(from: State, code: number, meter: Meter | undefined): State | undefined {
+    if (this.#bytes >= limits.globSetBytesMax) return undefined;
     const positions = this.#floating.concat(from.positions);
     meter?.step(1 + (positions.length >>> 3));
     const reached = new Set<Position>();
@@ -76,7 +87,8 @@ export class GlobSet {
       else if (next !== undefined && glob.acceptsAt(at, code)) reach(reached, next);
     }
     const state = this.#stateOf(reached);
-    if (state.next !== undefined && this.#reserve(transitionBytes)) from.next?.set(code, state);
+    this.#bytes += transitionBytes;
+    from.next.set(code, state);
     return state;
   }
 
@@ -85,22 +97,16 @@ export class GlobSet {
     const name = positions.map(({ id }) => id).join();
     const known = this.#states.get(name);
     if (known !== undefined) return known;
-    const isCached = this.#reserve(stateBytes + positionBytes * positions.length);
+    this.#bytes += stateBytes + positionBytes * positions.length;
     const isAtLastStar = positions.some((each) => isStar(each) && each.next?.next === undefined);
     const state: State = {
       positions,
       isMatch: positions.some(({ next }) => next === undefined),
       isFinal: isAtLastStar || positions.length + this.#floating.length === 0,
-      next: isCached ? new Map() : undefined,
+      next: new Map(),
     };
-    if (isCached) this.#states.set(name, state);
+    this.#states.set(name, state);
     return state;
-  }
-
-  #reserve(bytes: number): boolean {
-    if (this.#bytes >= limits.globSetBytesMax) return false;
-    this.#bytes += bytes;
-    return true;
   }
 }
 

@@ -75,10 +75,13 @@ export class Glob {
     return item === code || item === anyByte || (item >= firstSet && this.#isInSet(item, code));
   }
 
-  matches(name: ByteString, meter?: Meter): boolean {
+  matches(
+    name: ByteString,
+    meter?: Meter,
+    wastedBytesMax: number = name.length * limits.globBacktrackBytesMax,
+  ): boolean {
     const items = this.#items;
     const text = this.#ignoreCase ? asciiLower(name) : name;
-    const wastedBytesMax = text.length * limits.globBacktrackBytesMax;
     let wastedBytes = 0;
     let fits = text !== '';
     let itemAt = 0;

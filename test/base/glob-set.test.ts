@@ -33,3 +33,13 @@ test('a key like earlier ones is compared with none of the patterns', () => {
   expect(set.matches('app42:kind999:other')).toBe(true);
   expect(compare).not.toHaveBeenCalled();
 });
+
+test('a full automaton computes no further states, and still abandons no match', () => {
+  Object.assign(limits, { globSetBytesMax: 1 });
+  onTestFinished(() => void Object.assign(limits, { globSetBytesMax }));
+  const set = new GlobSet([`*${'a'.repeat(100)}b`]);
+  const inspect = vi.spyOn(Glob.prototype, 'isStarAt');
+  onTestFinished(() => inspect.mockRestore());
+  expect(set.matches(`${'a'.repeat(300)}b`)).toBe(true);
+  expect(inspect.mock.calls.length).toBe(0);
+});
