@@ -100,6 +100,7 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
   const others = loaded.filter((path) => !path.startsWith('client/'));
   expect(others.sort()).toEqual([
     'base/address.js',
+    'base/error-kind.js',
     'base/errors.js',
     'base/limits.js',
     'base/lossless-text.js',

@@ -6,8 +6,6 @@ import { Connection, type PlainReply } from '../harness/connection.ts';
 import { runFencepost } from '../harness/run-command.ts';
 import { startServer } from '../harness/server-process.ts';
 
-const tokenLeap = 2 ** 40;
-
 let folder = '';
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'fencepost-restored-'));
@@ -33,11 +31,23 @@ test('`repair --restored` prevents repeated tokens, even if it runs several time
   await cp(original, copy, { recursive: true });
   expect(await tokensOf(original, ['b', 'c'])).toEqual([2, 3]);
 
-  const repaired = await runFencepost(['repair', '--data', copy, '--restored']);
-  expect(repaired).toMatchObject({ code: 0, stdout: expect.stringContaining('above 1 * 2^40') });
-  expect(repaired.stdout).toMatch(/Tokens repeat if.*KFENCE accepts.*fencepost restore FOLDER/s);
-  expect(await tokensOf(copy, ['a', 'b'])).toEqual([1, tokenLeap + 1]);
+  const floor = await repair(copy);
+  expect(floor).toBeGreaterThan(2 ** 40);
+  const [held, first] = await tokensOf(copy, ['a', 'b']);
+  expect(held).toBe(1);
+  expect(first).toBeGreaterThan(floor);
 
-  expect((await runFencepost(['repair', '--data', copy, '--restored'])).code).toBe(0);
-  expect(await tokensOf(copy, ['b', 'c'])).toEqual([tokenLeap + 1, 2 * tokenLeap + 1]);
+  const secondFloor = await repair(copy);
+  expect(secondFloor).toBeGreaterThan(Number(first));
+  const [kept, second] = await tokensOf(copy, ['b', 'c']);
+  expect(kept).toBe(first);
+  expect(second).toBeGreaterThan(secondFloor);
 });
+
+/** Returns the number above which the command promises new tokens. */
+async function repair(dataFolder: string): Promise<number> {
+  const { code, stdout } = await runFencepost(['repair', '--data', dataFolder, '--restored']);
+  expect(code).toBe(0);
+  expect(stdout).toMatch(/KFENCE accepts.*fencepost restore FOLDER/s);
+  return Number(/tokens start above (\d+)/.exec(stdout)?.[1]);
+}

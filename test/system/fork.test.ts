@@ -82,6 +82,8 @@ test('two copies wait for the third node, and then follow it', nightly, async ()
   await expectWait(group, 1, 'waits for the others');
   await Promise.all([group.start(3), group.untilServing(1), group.untilServing(2)]);
   await group.leaders();
+  // Node 1 refuses clients until it has caught up with the users.
+  await expect.poll(() => group.ask(1, 'GET', 'later-19')).toBe('ann');
   expect(await lock(group, 1, 'later-19', 'bob')).toBeNull();
 });
 
