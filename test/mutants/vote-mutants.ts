@@ -110,11 +110,12 @@ export const voteMutants: readonly Mutant[] = [
     from: 'request.abandon();',
     to: ';',
   }),
-  compared('last-release-outvoted', 'a release of node-redlock 5 needs a majority', {
-    file: ballot,
-    from: "(library === 'one-hold' && !isHold(asked))",
-    to: 'false',
-  }),
+  compared(
+    'last-release-outvoted',
+    'a release of node-redlock 5 needs a majority',
+    { file: ballot, from: "(library === 'one-hold' && !isHold(asked))", to: 'false' },
+    'node-redlock 5',
+  ),
   compared('marker-ignored', 'a late request to read ends the write lock of Symfony', {
     file: 'src/commands/locks/levels.ts',
     from: 'isHeld && fits ? { ...stake, markers: all }',
