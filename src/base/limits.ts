@@ -496,7 +496,7 @@ export const limits = {
   /** Longer values are taken for data, and not for the random owner of a lock. */
   randomOwnerBytesMax: 128,
   /** Maximum memory of a node for the leases that ended without a release (`doctor/lapses.ts`). */
-  lapseBytesMax: 16 * 1024 * 1024,
+  lapseBytesMax: 8 * 1024 * 1024,
   /** After a burst, a group of keys gets only so many new lapses per second. */
   lapseBurstCount: 10_000,
   lapsesPerSecondMax: 200,

@@ -48,5 +48,5 @@ test('a full table takes no more memory than its limit', () => {
   const countLeft = fill(new Lapses(limits.lapseBytesMax), 'lock', 30_000, 10);
   collectGarbage();
   expect(process.memoryUsage().heapUsed - before).toBeLessThan(limits.lapseBytesMax);
-  expect(countLeft()).toBeGreaterThan(20_000);
+  expect(countLeft()).toBeGreaterThan(limits.lapseBurstCount);
 });
