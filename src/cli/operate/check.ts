@@ -4,6 +4,7 @@ import { exitCodes, writeError } from '../exit-codes.ts';
 import { formatTable, type Output } from '../output.ts';
 import { type Assessment, assess, type Finding, typedName, usagesOf } from './command-usage.ts';
 import { caveatsOf, findGap, notesOf } from './evidence.ts';
+import { describeOtherUse, type OtherUse, otherUsesOf } from './other-uses.ts';
 import {
   askInfo,
   askMasters,
@@ -15,6 +16,7 @@ import {
 } from './redis-servers.ts';
 
 interface Report extends Assessment {
+  readonly otherUses: readonly OtherUse[];
   /** The reasons to check again later. The notes include them. */
   readonly caveats: readonly string[];
   readonly notes: readonly string[];
@@ -34,7 +36,7 @@ export async function check(
   output: Output,
 ): Promise<number> {
   const { infos, gap } = await survey(serverOf(url, flags));
-  const assessment = assess(usagesOf(infos));
+  const assessment = { ...assess(usagesOf(infos)), otherUses: otherUsesOf(infos) };
   // Partial statistics can prove a blocker, but not that there is none.
   if (assessment.verdict === 'unknown' || (gap !== undefined && assessment.verdict !== 'blocked')) {
     const reason = gap ?? NO_WORK;
@@ -95,12 +97,19 @@ function formatReport(report: Report, output: Output): string {
   const tables = sections
     .filter(([group]) => report[group].length > 0)
     .map(([group, title]) => `${output.paint('bold', title)}\n${tableOf(report[group])}`);
-  const { missing, unsafe, lasting, caveats, notes } = report;
-  const isClear = [missing, unsafe, lasting, caveats].every(({ length }) => length === 0);
+  const { missing, unsafe, lasting, otherUses, caveats, notes } = report;
+  const isClear = [missing, unsafe, lasting, otherUses, caveats].every(
+    ({ length }) => length === 0,
+  );
   const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
   const advice =
     'Changing only the address in a rolling deployment is unsafe: see docs/migrate.md.';
-  return [...tables, `${[...notes, advice].join('\n')}\n`, verdict].join('\n');
+  return [
+    ...tables,
+    ...otherUses.map(describeOtherUse),
+    `${[...notes, advice].join('\n')}\n`,
+    verdict,
+  ].join('\n');
 }
 
 function tableOf(findings: readonly Finding[]): string {
@@ -112,7 +121,8 @@ function tableOf(findings: readonly Finding[]): string {
   return formatTable(['COMMAND', 'CALLS', 'DIFFERENCE'], rows);
 }
 
-function verdictOf({ missing, unsafe, lasting, different, supported, caveats }: Report): string {
+function verdictOf(report: Report): string {
+  const { missing, unsafe, lasting, otherUses, different, supported, caveats } = report;
   const used = [...missing, ...unsafe, ...different, ...supported];
   const callCount = used.reduce((sum, { calls }) => sum + calls, 0);
   const inUse = `commands in use (${callCount} calls)`;
@@ -123,6 +133,7 @@ function verdictOf({ missing, unsafe, lasting, different, supported, caveats }: 
   const conditions = [
     lasting.length > 0 ? ', provided that you import your counters' : '',
     unsafe.length > 0 ? ', unless a lock counts subscribers' : '',
+    otherUses.length > 0 ? ', if you move only the locks' : '',
   ].join('');
   const finding = `${conditions}: none of the ${used.length} ${inUse} is a blocker.`;
   if (caveats.length === 0) return `You can switch${finding}`;

@@ -105,6 +105,35 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     expect(stdout).toMatch(/^No blocker so far, unless a lock counts subscribers/m);
   });
 
+  test('warns of queues and a cache, but not of locks alone, and keeps its exit code', async () => {
+    const otherUses = async () =>
+      JSON.parse((await runMain(['check', '--json', url])).stdout).otherUses;
+    const reads = Array.from({ length: 50 }, () => ['GET', 'report']);
+    await redis.sendAll(reads.flatMap((read) => [read, ['PEXPIRE', 'report', '1000']]));
+    expect(await otherUses()).toEqual([]);
+    onTestFinished(async () => {
+      await redis.sendAll([
+        ['DEL', 'jobs'],
+        ['CONFIG', 'SET', 'maxmemory-policy', 'noeviction'],
+      ]);
+    });
+    await redis.sendAll([
+      ['CONFIG', 'RESETSTAT'],
+      ['CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru'],
+      ['EVAL', "return redis.call('rpush', 'jobs', 'a')", '0'],
+      ['SETEX', 'page', '1', 'text'],
+      ...reads,
+    ]);
+    expect(await otherUses()).toEqual([
+      { kind: 'queues', signs: ['RPUSH'] },
+      { kind: 'cache', signs: ['SETEX', 'far more GET than SET', 'maxmemory-policy allkeys-lru'] },
+    ]);
+    const { code, stdout } = await runMain(['check', url]);
+    expect(code).toBe(0);
+    expect(stdout).toContain('Warning: this Redis may also hold queues (RPUSH).');
+    expect(stdout).toMatch(/^No blocker so far, if you move only the locks/m);
+  });
+
   test('warns of counters, and points to import', async () => {
     await redis.send('EVAL', "return redis.call('incr', 'token')", '0');
     const { code, stdout } = await runMain(['check', url]);
