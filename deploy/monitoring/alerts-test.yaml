@@ -22,6 +22,7 @@ tests:
       - { series: 'fencepost_event_loop_delay_seconds_bucket{job="fencepost", le="0.25"}', values: 0+150x240 }
       - { series: 'fencepost_audit_events_lost_total{job="fencepost"}', values: 7x240 }
       - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
+      - { series: 'fencepost_refused_commands_total{reason="size"}', values: 2x240 }
       - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
       - { series: 'fencepost_doctor_serious_findings_total{job="fencepost"}', values: 0x20 4x220 }
       - { series: 'fencepost_doctor_findings_total{job="fencepost", kind="close-call"}', values: 0+9x240 }
@@ -45,6 +46,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostTwoHolders }
       - { eval_time: 1h, alertname: FencepostMissingCommand }
       - { eval_time: 1h, alertname: FencepostRollbacks }
+      - { eval_time: 1h, alertname: FencepostRefusedCommands }
       - { eval_time: 1h, alertname: FencepostAuditEventsLost }
 
   - name: a partition without a leader pages after 30 seconds, but an election doesn't
@@ -137,6 +139,9 @@ tests:
       - { series: 'fencepost_lock_releases_total{reason="expired"}', values: 0+1x240 }
       - { series: 'fencepost_missing_commands_total{command="xadd"}', values: _x200 1x40 }
       - { series: 'fencepost_missing_commands_total{command="sort"}', values: 1+1x240 }
+      - { series: 'fencepost_refused_commands_total{reason="max_ttl"}', values: 0x200 1x40 }
+      - { series: 'fencepost_refused_commands_total{reason="time"}', values: 0x200 1x40 }
+      - { series: 'fencepost_refused_commands_total{reason="missing_command"}', values: 0x200 1x40 }
       - { series: 'fencepost_rollbacks_total{limit="time"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="a"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="b"}', values: 0x210 1x30 }
@@ -164,4 +169,5 @@ tests:
           - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }
           - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }
           - { labels: '{alertname="FencepostRollbacks"}', value: 1 }
+          - { labels: '{alertname="FencepostRefusedCommands"}', value: 1 }
           - { labels: '{alertname="FencepostAuditEventsLost"}', value: 1 }

@@ -217,6 +217,20 @@ groups:
             works, but a long script blocks its node, and can cause an election. The other limits are in
             docs/reference/limits.md.
 
+      # Leaves out the refusals for which one of the two rules above fires.
+      - alert: FencepostRefusedCommands
+        expr: >-
+          increase(fencepost_refused_commands_total{reason!="missing_command"}[15m]) > 0
+          unless on (job, instance, reason)
+          label_replace(increase(fencepost_rollbacks_total[15m]) > 0, "reason", "$1", "limit", "(.*)")
+        labels:
+          severity: ticket
+        annotations:
+          summary: '{{ $labels.instance }} refused commands that Redis would have run (reason: {{ $labels.reason }})'
+          runbook: >-
+            A library may take the error for a held lock, and skip or drop its job. The log names the client and the
+            key: docs/operate/monitor.md, "Refused commands". For "max_ttl", raise max-ttl on all nodes, or set it to 0.
+
       - alert: FencepostAuditEventsLost
         expr: increase(fencepost_audit_events_lost_total[15m]) > 0
         labels:

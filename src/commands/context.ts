@@ -6,7 +6,7 @@ import type { DoctorEvent } from '../doctor/finding.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { KeyspaceCaller } from '../keyspace/lease.ts';
 import { isSmall } from '../keyspace/reserve.ts';
-import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
 import type { Handshake } from '../workarounds/stackexchange-redis.ts';
 import type { Command, CommandTable } from './command.ts';
 import type { Session } from './connection/session.ts';
@@ -236,14 +236,22 @@ export interface CommandObserver {
   /** Called for each finding, and for each change that the guard blocks. */
   doctorEvent(event: DoctorEvent): void;
   /**
-   * Called, in addition to `commandRefused`, for a Redis command that Fencepost lacks.
-   *
-   * @param name see `findMissingName`
-   * @param script the request that runs the script, if a script called the command
+   * Called for each error that leaves this node, or that a command of a script or transaction gets.
+   * Callers don't choose among the errors, so that a new limit is reported without further code.
    */
-  commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void;
-  /** Called if a limit rolled back a script or a transaction. */
-  rolledBack(caller: Caller, rollback: Rollback): void;
+  errorReturned(reply: ErrorReply, call: FailedCall): void;
+  /** Called if an error rolled back a script or a transaction. */
+  rolledBack(refusal: ErrorReply): void;
+}
+
+/** A command that got an error. */
+export interface FailedCall extends Pick<CommandContext, 'caller' | 'commands'> {
+  /** Incomplete if the request exceeded a limit of the parser. */
+  readonly args: readonly ByteString[];
+  /** The request that runs the script, if a script called the command. */
+  readonly script?: readonly ByteString[];
+  /** For EXEC, the commands of the transaction. */
+  readonly queue?: readonly Pick<QueuedCommand, 'args'>[] | undefined;
 }
 
 /** The limits that roll back scripts and transactions. */
@@ -255,12 +263,11 @@ export const rollbackLimits = [
   'maxmemory',
 ] as const;
 
-export interface Rollback {
-  readonly limit: (typeof rollbackLimits)[number];
-  /** The reply to the client. */
-  readonly refusal: ErrorReply;
-  /** The request that ran the script. Undefined for a transaction. */
-  readonly script?: readonly ByteString[];
+export type RollbackLimit = (typeof rollbackLimits)[number];
+
+/** Returns the limit that caused an error, if it is one that rolls back. */
+export function findRollbackLimit({ reason }: ErrorReply): RollbackLimit | undefined {
+  return rollbackLimits.find((limit) => limit === reason);
 }
 
 /**
@@ -401,14 +408,18 @@ export const NOTHING_WRITTEN = 'nothing was written';
 export function timeLimitReply(thrown: unknown, consequence = NOTHING_WRITTEN): ErrorReply {
   if (!(thrown instanceof TimeLimitExceeded)) throw thrown;
   const text = `execution took longer than command-time-limit (${thrown.limitMs} ms)`;
-  return error(`ERR ${text}; ${consequence}`);
+  return ownError('time', `ERR ${text}; ${consequence}`);
 }
 
 /** The error that Redis returns if a command would exceed `maxmemory`. */
-export const OUT_OF_MEMORY = error("OOM command not allowed when used memory > 'maxmemory'.");
+export const OUT_OF_MEMORY = ownError(
+  'maxmemory',
+  "OOM command not allowed when used memory > 'maxmemory'.",
+);
 
 /** Starts like Redis' error, which clients may look for. */
-export const OUT_OF_HEAP = error(
+export const OUT_OF_HEAP = ownError(
+  'maxmemory',
   `${OUT_OF_MEMORY.text} Long values fill their share of V8's heap: raise --max-old-space-size.`,
 );
 

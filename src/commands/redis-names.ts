@@ -129,6 +129,15 @@ export function findMissingName(
   return prefix === undefined ? undefined : `${prefix}*`;
 }
 
+/** Returns whether the first argument of a missing command is a key. Others may be secrets. */
+export function startsWithKey(name: ByteString): boolean {
+  const family = redisCommands.get(name);
+  if (family === 'connection' || family === 'administration' || family === 'function') return false;
+  return family !== undefined && !name.includes('|') && !withoutFirstKey.includes(name);
+}
+
+const withoutFirstKey = 'bitop clusterscan stralgo swapdb xgroup xinfo xread xreadgroup'.split(' ');
+
 /**
  * Returns whether the name in an ACL rule is a command or category that only Redis has. Such a rule
  * has no effect, but is kept: a later version may have the command.

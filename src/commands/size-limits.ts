@@ -1,15 +1,17 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { type ErrorReply, error } from '../resp/reply.ts';
+import { type ErrorReply, ownError } from '../resp/reply.ts';
 import { type Command, keysOf } from './command.ts';
 
-export const VALUE_TOO_LONG = error(
+export const VALUE_TOO_LONG = ownError(
+  'size',
   `ERR string exceeds maximum allowed size (${limits.valueBytesMax} bytes)`,
 );
 
-const KEY_TOO_LONG = error(`ERR key is longer than ${limits.keyBytesMax} bytes`);
+const KEY_TOO_LONG = ownError('size', `ERR key is longer than ${limits.keyBytesMax} bytes`);
 
-const ELEMENT_TOO_LONG = error(
+const ELEMENT_TOO_LONG = ownError(
+  'size',
   `ERR an element of a hash or set is longer than ${limits.keyBytesMax} bytes`,
 );
 

@@ -401,8 +401,8 @@ const configurable = [
     initial: '0',
     changes: 'live',
     summary:
-      'Maximum time to live of a key. Keys without an expiry get this one, and longer times are ' +
-      'refused. 0: no limit',
+      'Maximum time to live of a key. Keys without an expiry get this one. Longer times are ' +
+      'refused, which a library may take for a held lock. 0: no limit',
   },
   {
     name: 'unique-owners',

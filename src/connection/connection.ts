@@ -9,12 +9,13 @@ import {
 } from '../commands/connection/session.ts';
 import {
   type CommandObserver,
+  type FailedCall,
   type QueuedCommand,
   type SessionContext,
   subscriptionCount,
 } from '../commands/context.ts';
 import { Request } from '../execution/request.ts';
-import { error, NONE, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, error, NONE, ownError, type Reply } from '../resp/reply.ts';
 import {
   argumentOverheadBytes,
   type ParserLimits,
@@ -218,7 +219,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
       } else {
         const excess = this.#parser.takeExcess();
         if (excess === undefined) return this.#finishRequests();
-        dispatcher.rejectOversized(this, excess);
+        dispatcher.rejectOversized(this, excess, this.#parser.takeHead());
       }
       if (this.session.replyMode !== 'on') this.#advanceReplyMode();
     }
@@ -232,6 +233,13 @@ export class Connection implements ConnectionPort, Client, Backlog {
   replyLater(request: Request): void {
     if (this.session.replyMode === 'on' && this.#state !== 'closed')
       this.#replies.addRequest(request);
+  }
+
+  reportError(reply: ErrorReply, args: FailedCall['args'], queue?: FailedCall['queue']): void {
+    // A client that hasn't logged in must not be able to raise an alert.
+    if (!this.session.authenticated || this.context.server.isSentinel === true) return;
+    const { observer, commands } = this.#services;
+    observer.errorReturned(reply, { caller: this.session, commands, args, queue });
   }
 
   push(reply: Reply): void {
@@ -523,7 +531,11 @@ export class Connection implements ConnectionPort, Client, Backlog {
     if (violation.kind === 'foreign') {
       return this.close(`the client sent ${violation.protocol}, not the Redis protocol`);
     }
-    this.reply(error(violation.text));
+    const reply = this.#parser.isTooLongToSkip
+      ? ownError('size', violation.text)
+      : error(violation.text);
+    this.reportError(reply, this.#parser.takeHead());
+    this.reply(reply);
     this.#discardableBytes = this.#queryBytesMax();
     this.#resumeReading();
     this.closeAfterReply();

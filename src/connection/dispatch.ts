@@ -21,13 +21,12 @@ import {
   type Transaction,
   timeLimitReply,
 } from '../commands/context.ts';
-import { findMissingName } from '../commands/redis-names.ts';
 import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
 import { followHandshake } from '../commands/server/presentation.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Request } from '../execution/request.ts';
-import { type ErrorReply, error, QUEUED, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, error, ownError, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
@@ -86,8 +85,8 @@ export class Dispatcher {
   }
 
   /** Replies to a request that the parser discarded because it exceeded a limit. */
-  rejectOversized(connection: Connection, excess: Excess): void {
-    this.#reject(connection, undefined, oversizedRequest(excess));
+  rejectOversized(connection: Connection, excess: Excess, head: readonly ByteString[]): void {
+    this.#reject(connection, undefined, head, oversizedRequest(excess));
   }
 
   /** Returns the command if it runs now. Otherwise, it has been answered or queued for EXEC. */
@@ -95,12 +94,12 @@ export class Dispatcher {
     const { session } = connection;
     const [name = '', subcommandName] = args;
     let entry = this.#entries.find(name);
-    if (entry === undefined) return this.#rejectUnknown(connection, args, unknownCommand(args));
+    if (entry === undefined) return this.#reject(connection, undefined, args, unknownCommand(args));
     if (entry.subcommands !== undefined && subcommandName !== undefined) {
       const subcommand = entry.subcommands.find(subcommandName);
       if (subcommand === undefined) {
         const rejection = unknownSubcommand(entry.command, subcommandName);
-        return this.#rejectUnknown(connection, args, rejection);
+        return this.#reject(connection, undefined, args, rejection);
       }
       entry = subcommand;
     }
@@ -113,7 +112,7 @@ export class Dispatcher {
     if (early !== undefined && early.kind !== 'error') return void connection.reply(early);
     let rejection = findRejection(connection, entry, args) ?? early;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
-    if (rejection !== undefined) return this.#reject(connection, command, rejection);
+    if (rejection !== undefined) return this.#reject(connection, command, args, rejection);
     const { transaction } = session;
     if (transaction === undefined || entry.inTransaction === 'runs') return entry;
     return this.#queue(connection, transaction, command, args);
@@ -141,6 +140,8 @@ export class Dispatcher {
       request = this.#router.execute(connection, command, args);
       reply = request.reply;
     }
+    if (request !== undefined) request.reportErrorTo(connection, args, queue);
+    else if (reply.kind === 'error') connection.reportError(reply, args);
     if (request === undefined) connection.reply(reply);
     else connection.replyLater(request);
     if (session.tracking !== undefined) {
@@ -166,30 +167,24 @@ export class Dispatcher {
     let bytes = transaction.bytes + commandOverheadBytes + argumentOverheadBytes * args.length;
     for (const argument of args) bytes += argument.length;
     const rejection = oversizedTransaction(transaction.queue.length + 1, bytes);
-    if (rejection !== undefined) return this.#reject(connection, command, rejection);
+    if (rejection !== undefined) return this.#reject(connection, command, args, rejection);
     transaction.bytes = bytes;
     const prepared = prepareArguments(command, connection.context, args);
-    if ('kind' in prepared) return this.#reject(connection, command, prepared);
+    if ('kind' in prepared) return this.#reject(connection, command, args, prepared);
     // After an error the transaction can only be discarded, so its commands aren't kept.
     if (!transaction.failed) transaction.queue.push({ command, args: prepared });
     connection.reply(QUEUED);
   }
 
-  #rejectUnknown(
+  /** Replies with an error. An open transaction can then only be discarded. */
+  #reject(
     connection: Connection,
+    command: Command | undefined,
     args: readonly ByteString[],
     rejection: ErrorReply,
   ): undefined {
     const { session } = connection;
-    // A client that hasn't logged in must not be able to raise an alert.
-    const name = session.authenticated ? findMissingName(this.#commands, args) : undefined;
-    if (name !== undefined) this.#observer.commandMissing(session, name);
-    this.#reject(connection, undefined, rejection);
-  }
-
-  /** Replies with an error. An open transaction can then only be discarded. */
-  #reject(connection: Connection, command: Command | undefined, rejection: ErrorReply): undefined {
-    const { session } = connection;
+    connection.reportError(rejection, args);
     let reply = rejection;
     if (session.transaction !== undefined) {
       session.transaction.failed = true;
@@ -303,7 +298,7 @@ function findRejection(
   if (!hasArity(command, args.length)) return wrongArity(command.name);
   if (!session.authenticated && entry.needsLogin) return NOAUTH;
   if (session.transaction !== undefined && entry.inTransaction === 'is rejected') {
-    return NOT_IN_TRANSACTION;
+    return neverInTransaction.has(command.name) ? UNSUPPORTED_IN_TRANSACTION : NOT_IN_TRANSACTION;
   }
   if (session.protocol === 2 && !entry.isAllowedWhileSubscribed && subscriptionCount(session) > 0) {
     return notWhileSubscribed(command);
@@ -322,7 +317,7 @@ function usersUnknown(server: ServerPort): ErrorReply {
   const cluster = clusterOf(server);
   const groups = cluster.groups();
   if (groups.length === 0) return NO_CLUSTER;
-  if (hasNoData(groups)) return error(`CLUSTERDOWN ${noDataText(cluster.self)}`);
+  if (hasNoData(groups)) return ownError('unavailable', `CLUSTERDOWN ${noDataText(cluster.self)}`);
   return USERS_UNKNOWN;
 }
 
@@ -341,19 +336,23 @@ function runInSession(
 }
 
 const NOAUTH = error('NOAUTH Authentication required.');
-const USERS_UNKNOWN = error(
+const USERS_UNKNOWN = ownError(
+  'unavailable',
   'CLUSTERDOWN this node has just started and does not know the users yet; log in with a ' +
     'password, or wait until partition 0 has a leader',
 );
-const NO_CLUSTER = error(
+const NO_CLUSTER = ownError(
+  'unavailable',
   'CLUSTERDOWN this node does not know the users until it belongs to a cluster; log in with the ' +
     'password (requirepass), or run "fencepost cluster status" to see what it waits for',
 );
 const NOT_IN_TRANSACTION = error('ERR Command not allowed inside a transaction');
-const TOO_MANY_ARGUMENTS = error(
+const UNSUPPORTED_IN_TRANSACTION = ownError('unsupported', NOT_IN_TRANSACTION.text);
+const TOO_MANY_ARGUMENTS = ownError(
+  'count',
   `ERR a request has more than ${limits.argumentCountMax} arguments`,
 );
-const TOO_MANY_BYTES = error("ERR a request is larger than 'client-query-buffer-limit'");
+const TOO_MANY_BYTES = ownError('size', "ERR a request is larger than 'client-query-buffer-limit'");
 
 /** An error quotes at most this many bytes of a command's name, and of its arguments. */
 const quotedBytesMax = 128;
@@ -395,10 +394,13 @@ function oversizedRequest(excess: Excess): ErrorReply {
 
 function oversizedTransaction(commandCount: number, bytes: number): ErrorReply | undefined {
   if (commandCount > limits.transactionCommandCountMax) {
-    return error(`ERR transaction has more than ${limits.transactionCommandCountMax} commands`);
+    return ownError(
+      'count',
+      `ERR transaction has more than ${limits.transactionCommandCountMax} commands`,
+    );
   }
   if (bytes > limits.transactionBytesMax) {
-    return error(`ERR transaction has more than ${limits.transactionBytesMax} bytes`);
+    return ownError('size', `ERR transaction has more than ${limits.transactionBytesMax} bytes`);
   }
   return undefined;
 }

@@ -11,7 +11,6 @@ import {
   OUT_OF_HEAP,
   OUT_OF_MEMORY,
   outOfMemory,
-  type Rollback,
   type ServerPort,
   STOPPED,
   stepsOf,
@@ -22,10 +21,10 @@ import type { Loss, Waiter } from '../partition/waiter.ts';
 import {
   array,
   type ErrorReply,
-  error,
   integer,
   NULL_ARRAY,
   OK,
+  ownError,
   type Reply,
   replyBytes,
 } from '../resp/reply.ts';
@@ -54,29 +53,27 @@ export interface ExecutionOptions {
   readonly beginTurn: () => void;
 }
 
-const TOO_LARGE = error(
+const TOO_LARGE = ownError(
+  'written_bytes',
   `ERR the transaction would write more than ${limits.transactionEffectBytesMax} bytes; ` +
     'nothing was written',
 );
 export const REPLY_TOO_LONG = replyTooLong(NOTHING_WRITTEN);
-const TRANSACTION_OUT_OF_MEMORY = error(
+const TRANSACTION_OUT_OF_MEMORY = ownError(
+  'maxmemory',
   `EXECABORT Transaction discarded because of: ${OUT_OF_MEMORY.text}`,
 );
-const TRANSACTION_OUT_OF_HEAP = error(
+const TRANSACTION_OUT_OF_HEAP = ownError(
+  'maxmemory',
   `EXECABORT Transaction discarded because of: ${OUT_OF_HEAP.text}`,
 );
-/** The limit of each error that rolls back a transaction, except for the time limit. */
-const transactionLimits: ReadonlyMap<Reply, Rollback['limit']> = new Map([
-  [TOO_LARGE, 'written_bytes'],
-  [REPLY_TOO_LONG, 'reply_size'],
-  [TRANSACTION_OUT_OF_MEMORY, 'maxmemory'],
-  [TRANSACTION_OUT_OF_HEAP, 'maxmemory'],
-]);
-const TOO_MANY_WATCHED = error(
+const TOO_MANY_WATCHED = ownError(
+  'count',
   `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys in a ` +
     'partition that another node leads',
 );
-export const TOO_MANY_SLOW = error(
+export const TOO_MANY_SLOW = ownError(
+  'count',
   `ERR more than ${limits.slowRequestCountMax} slow commands are waiting; ${NOTHING_WRITTEN}`,
 );
 
@@ -88,7 +85,19 @@ export const TOO_MANY_SLOW = error(
  */
 export function replyTooLong(consequence: string): ErrorReply {
   const text = `the reply is larger than ${limits.replyBytesMax} bytes`;
-  return error(`ERR ${text}; ${consequence}`);
+  return ownError('reply_size', `ERR ${text}; ${consequence}`);
+}
+
+/** Reports the reply to a command of a transaction, if it is an error. */
+export function reportQueued(
+  { server, commands }: PartitionContext,
+  caller: Caller,
+  args: readonly ByteString[],
+  reply: Reply,
+): void {
+  if (reply.kind !== 'error') return;
+  const call = { caller, commands, args };
+  server.timeLimit.whenCounted(() => server.observer.errorReturned(reply, call));
 }
 
 /**
@@ -312,28 +321,25 @@ export class Execution {
     const needsReserve = keyspace.isFull && mayAddData(command);
     this.#begin(request);
     let reply: Reply | undefined;
-    let rollback: Rollback | undefined;
+    let refusal: ErrorReply | undefined;
     try {
       reply = command.execute(context, args);
       if (replyBytes(reply) > limits.replyBytesMax) {
-        rollback = { limit: 'reply_size', refusal: replyTooLong(remedyFor(command)), script: args };
+        refusal = replyTooLong(remedyFor(command));
       } else if (needsReserve && !keyspace.fitsReserve(savepoint)) {
-        rollback = { limit: 'maxmemory', refusal: outOfMemory(keyspace), script: args };
+        refusal = outOfMemory(keyspace);
       }
     } catch (thrown) {
-      if (!(thrown instanceof TrialOver)) {
-        const refusal = timeLimitReply(thrown, remedyFor(command));
-        rollback = { limit: 'time', refusal, script: args };
-      }
+      if (!(thrown instanceof TrialOver)) refusal = timeLimitReply(thrown, remedyFor(command));
     }
     context.leave();
-    const counts = this.#counts(request, rollback?.refusal ?? reply);
-    if (counts && rollback === undefined) return reply;
+    const counts = this.#counts(request, refusal ?? reply);
+    if (counts && refusal === undefined) return reply;
     keyspace.rollback(savepoint);
-    if (rollback !== undefined && command.group === 'scripting' && command.runs === 'keys') {
-      this.#server.observer.rolledBack(context.caller, rollback);
+    if (refusal !== undefined && command.group === 'scripting' && command.runs === 'keys') {
+      this.#server.observer.rolledBack(refusal);
     }
-    return counts ? rollback?.refusal : undefined;
+    return counts ? refusal : undefined;
   }
 
   /**
@@ -362,10 +368,7 @@ export class Execution {
       return counted;
     }
     for (const { keyspace, point } of savepoints) keyspace.rollback(point);
-    if (counted?.kind === 'error') {
-      const rollback = { limit: transactionLimits.get(counted) ?? 'time', refusal: counted };
-      this.#server.observer.rolledBack(work.caller, rollback);
-    }
+    if (counted?.kind === 'error') this.#server.observer.rolledBack(counted);
     return counted;
   }
 
@@ -399,6 +402,7 @@ export class Execution {
         beganMicros += micros;
         timeLimit.whenCounted(() => observer.commandDone(source, command, args, micros, reply));
       }
+      reportQueued(context, source, args, reply);
       replies.push(reply);
       bytes += replyBytes(reply);
       if (bytes + (own?.replyBytes ?? 0) > limits.replyBytesMax) return REPLY_TOO_LONG;
@@ -418,10 +422,16 @@ export class Execution {
   ): Reply {
     const { name, runs } = command;
     if ((runs === 'every' || runs === 'cursor') && this.#options.partitions.data.length > 1) {
-      return error(`ERR '${name}' in a transaction needs a server with one partition`);
+      return ownError(
+        'partitions',
+        `ERR '${name}' in a transaction needs a server with one partition`,
+      );
     }
     if (runs === 'meta' && !this.#meta.partition.ready) {
-      return error(`ERR '${name}' in a transaction needs the leader of partition 0`);
+      return ownError(
+        'unsupported',
+        `ERR '${name}' in a transaction needs the leader of partition 0`,
+      );
     }
     const target = runs === 'meta' ? this.#meta : context;
     return command.execute(target.enter(caller, db, 'transaction', '', nodeId, false), args);
@@ -475,5 +485,8 @@ function withholdReadIndex({ partition }: PartitionContext, request: Request): v
 
 /** Only a node that runs another version forwards commands that this node doesn't know. */
 function unknownHere([name = '']: readonly ByteString[]): ErrorReply {
-  return error(`ERR unknown command '${name.slice(0, 128)}' on the leader of the partition`);
+  return ownError(
+    'unsupported',
+    `ERR unknown command '${name.slice(0, 128)}' on the leader of the partition`,
+  );
 }

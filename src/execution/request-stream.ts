@@ -5,7 +5,7 @@ import { limits } from '../base/limits.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
-import { NONE } from '../resp/reply.ts';
+import { type ErrorReply, NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import { type Admission, Chain, ChainSet } from './chain.ts';
 import { type Execution, TOO_MANY_SLOW } from './execution.ts';
@@ -13,6 +13,7 @@ import type { PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.
 import type { PartitionContext } from './partition-map.ts';
 import { findCommand, Request, type RequestState } from './request.ts';
 import type { ScriptGate } from './script-gate.ts';
+import { NOT_REPORTED, type Work } from './work.ts';
 
 export interface RequestStreamOptions {
   readonly cluster: PeerPort;
@@ -179,8 +180,21 @@ export class RequestStream {
     }
     // No command that runs in a partition has the reply `none`.
     if (reply === NONE) return;
+    if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex });
+  }
+
+  /** Only this node knows the reason of an error that it has created. */
+  #reportError(reply: ErrorReply, work: Work): void {
+    const { server, commands } = this.#context;
+    if (work.kind === 'watch') {
+      const args = ['WATCH', ...work.keys];
+      server.observer.errorReturned(reply, { caller: NOT_REPORTED, commands, args });
+    } else if ('caller' in work && work.caller.peerAddress !== '') {
+      const call = work.kind === 'command' ? work : { ...work, args: ['EXEC'] };
+      server.observer.errorReturned(reply, { ...call, commands });
+    }
   }
 
   /** Whether the request must not run, because its node may already have sent it again. */

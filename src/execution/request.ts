@@ -1,8 +1,9 @@
 import { assert } from '../base/errors.ts';
 import type { CommandTable } from '../commands/command.ts';
+import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
-import { NONE, type Reply, replyBytes } from '../resp/reply.ts';
+import { type ErrorReply, NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Chain } from './chain.ts';
 import { isPartitionCommand, type PartitionCommand } from './partition-map.ts';
 import { bytesOfWork, type Ticket, type Work } from './work.ts';
@@ -41,6 +42,11 @@ export type RequestState =
 
 /** Turns the leader's reply into the client's. Must call `next` once, now or later. */
 export type Step = (reply: Reply, next: (reply: Reply) => void) => void;
+
+/** The connection that sent a request. */
+interface ErrorReporter {
+  reportError(reply: ErrorReply, args: FailedCall['args'], queue: FailedCall['queue']): void;
+}
 
 /** Work that a partition's leader runs exactly once, and its reply. */
 export class Request implements Waiter {
@@ -89,6 +95,10 @@ export class Request implements Waiter {
   #replyBytes = 0;
   #steps: Step[] | undefined = undefined;
   #onDone: ((reply: Reply) => void) | undefined = undefined;
+  /** The arguments of `reportErrorTo`. A closure would cost every request an allocation. */
+  #reporter: ErrorReporter | undefined = undefined;
+  #args: FailedCall['args'] | undefined = undefined;
+  #queue: FailedCall['queue'] = undefined;
 
   /** @param work undefined if this node computes the reply, possibly from other requests */
   constructor(work?: Work, command?: PartitionCommand) {
@@ -172,6 +182,18 @@ export class Request implements Waiter {
     return this;
   }
 
+  /** Reports the final reply, now or later, if it is an error. */
+  reportErrorTo(
+    reporter: ErrorReporter,
+    args: FailedCall['args'],
+    queue: FailedCall['queue'],
+  ): void {
+    this.#reporter = reporter;
+    this.#args = args;
+    this.#queue = queue;
+    if (this.#reply.kind === 'error' && this.isDone) reporter.reportError(this.#reply, args, queue);
+  }
+
   /** Lets the leader know that the client has given up; see `routing/pauses.ts`. */
   abandon(): void {
     const { work } = this;
@@ -249,6 +271,7 @@ export class Request implements Waiter {
     const step = this.#steps?.shift();
     if (step !== undefined) return step(reply, (next) => this.#continue(next));
     this.#enter('done', reply);
+    if (reply.kind === 'error') this.#reporter?.reportError(reply, this.#args ?? [], this.#queue);
     this.#onDone?.(reply);
   }
 

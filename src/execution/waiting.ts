@@ -3,7 +3,7 @@ import { limits } from '../base/limits.ts';
 import { keysOf } from '../commands/command.ts';
 import { timeLimitReply } from '../commands/context.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
-import { error, type Reply } from '../resp/reply.ts';
+import { ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import type { PartitionContext, PartitionMap } from './partition-map.ts';
@@ -21,7 +21,8 @@ export interface WaitingOptions {
   readonly runAgain: (context: PartitionContext, request: WaitingRequest) => void;
 }
 
-const TOO_MANY_WAITING = error(
+const TOO_MANY_WAITING = ownError(
+  'count',
   `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
     `${limits.waitingCountMax} per partition`,
 );

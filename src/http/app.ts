@@ -41,6 +41,9 @@ export function createApp(options: AppOptions): App {
   });
   app.onError((failure, c) => {
     const problem = findProblem(failure);
+    if (failure instanceof Problem && failure.status === 503) {
+      backend().onBusy?.(c.env.incoming.socket, { path: c.req.path, error: failure.message });
+    }
     // Reading the body fails if the client disconnects.
     if (problem === undefined && !c.env.incoming.socket.destroyed) onBug(failure);
     return respondWith(c, problem ?? new Problem(500, 'internal error, see the log'));

@@ -14,6 +14,11 @@ export interface Backend {
   readonly connect: (stream: Duplex, socket: Socket) => void;
   /** Returns whether clients need no password. */
   readonly isOpen: () => boolean;
+  /** Reports a request that got status 503 from the HTTP port itself, not from a command. */
+  readonly onBusy?: (
+    socket: Socket,
+    request: { readonly path: string; readonly error: string },
+  ) => void;
   /** Returns why the node isn't ready, by check; '' if the check passed. */
   readonly checks: () => Readonly<Record<string, string>>;
   /** Returns the metrics in the text format of Prometheus. */

@@ -1,4 +1,4 @@
-import { type ErrorReply, error } from '../resp/reply.ts';
+import { type ErrorReply, ownError } from '../resp/reply.ts';
 
 /**
  * Why the outcome of a command is lost.
@@ -24,11 +24,14 @@ export interface Waiter {
   lose(loss: Loss, reason: string): void;
 }
 
-export const NO_LEADER = error('CLUSTERDOWN The partition of the key has no leader');
+export const NO_LEADER = ownError(
+  'unavailable',
+  'CLUSTERDOWN The partition of the key has no leader',
+);
 
 /** Returns the reply to a command that may or may not have taken effect. */
 export function uncertain(reason: string): ErrorReply {
-  return error(`UNCERTAIN ${reason}; the command may or may not have taken effect`);
+  return ownError('uncertain', `UNCERTAIN ${reason}; the command may or may not have taken effect`);
 }
 
 export function loseAll(waiters: readonly Waiter[], loss: Loss, reason: string): void {

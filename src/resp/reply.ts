@@ -13,6 +13,11 @@ export type Reply =
       readonly text: ByteString;
       /** Whether INFO has already counted the error, because a script only passes it on. */
       readonly isCounted?: boolean;
+      /**
+       * Set by `ownError`. It reaches neither another node nor a script, so an error that they pass
+       * on isn't reported again.
+       */
+      readonly reason?: RefusalReason;
     }
   | { readonly kind: 'integer'; readonly value: number | bigint }
   | { readonly kind: 'bulk'; readonly value: ByteString }
@@ -40,6 +45,27 @@ export type Reply =
   | { readonly kind: 'none' };
 
 export type ErrorReply = Extract<Reply, { kind: 'error' }>;
+
+/** The reasons for an error that Redis wouldn't have returned. They are the labels of a metric. */
+export const refusalReasons = [
+  'max_ttl',
+  'size',
+  'count',
+  'time',
+  'written_bytes',
+  'reply_size',
+  'script_memory',
+  'maxmemory',
+  'locked',
+  'late',
+  'partitions',
+  'missing_command',
+  'unsupported',
+  'unavailable',
+  'uncertain',
+] as const;
+
+export type RefusalReason = (typeof refusalReasons)[number];
 
 export const OK: Reply = { kind: 'simple', text: 'OK' };
 export const QUEUED: Reply = { kind: 'simple', text: 'QUEUED' };
@@ -75,6 +101,15 @@ export function simple(text: ByteString): Reply {
   return { kind: 'simple', text };
 }
 
+/**
+ * Creates an error that Redis wouldn't have returned. Libraries may hide it, so the server counts
+ * and logs it (`telemetry/refusal-log.ts`). The text must not quote a value.
+ */
+export function ownError(reason: RefusalReason, text: ByteString): ErrorReply {
+  return { kind: 'error', text, reason };
+}
+
+/** Creates an error that isn't reported. `test/resp/ordinary-errors.txt` must list it. */
 export function error(text: ByteString): ErrorReply {
   return { kind: 'error', text };
 }

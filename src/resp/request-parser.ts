@@ -25,6 +25,9 @@ export type Violation =
 /** The limit that a request has exceeded. */
 export type Excess = 'argument count' | 'argument bytes' | 'request bytes';
 
+/** Includes the first key of EVAL. */
+const headCountMax = 4;
+
 const LF = 0x0a;
 
 const CR = 0x0d;
@@ -94,6 +97,9 @@ export class RequestParser {
   /** Set while the parser skips a request. */
   #excess: Excess | undefined;
   #skippedBytes = 0;
+  #head: readonly ByteString[] = noArgs;
+  /** Whether the violation is only the size of a request. */
+  isTooLongToSkip = false;
 
   constructor(limits: ParserLimits) {
     this.limits = limits;
@@ -133,6 +139,13 @@ export class RequestParser {
     const excess = this.#excess;
     this.#excess = undefined;
     return excess;
+  }
+
+  /** Returns the first arguments that preceded the last excess. Long ones are empty. */
+  takeHead(): readonly ByteString[] {
+    const head = this.#head;
+    this.#head = noArgs;
+    return head;
   }
 
   /** Adds received data. Call `keepRest` before you overwrite `chunk`. */
@@ -176,6 +189,7 @@ export class RequestParser {
       if (count === NO_LENGTH) return undefined;
       if (count > this.limits.argumentCountMax) {
         const mayRefuse = this.limits.authenticated && count <= limits.refusedArgumentCountMax;
+        this.isTooLongToSkip = !mayRefuse;
         if (!mayRefuse) return this.#fail(`${this.#errorWord()} multibulk length`);
         this.#exceed('argument count');
       }
@@ -228,13 +242,17 @@ export class RequestParser {
     else if (this.#argsBytes + length > requestBytesMax) this.#exceed('request bytes');
     if (this.#excess === undefined) return true;
     this.#skippedBytes += length;
-    return authenticated && this.#skippedBytes <= limits.refusedBytesMax;
+    this.isTooLongToSkip = !authenticated || this.#skippedBytes > limits.refusedBytesMax;
+    return !this.isTooLongToSkip;
   }
 
   /** Drops the arguments of a request that exceeds a limit, and skips the rest. */
   #exceed(excess: Excess): void {
     if (this.#excess !== undefined) return;
     this.#excess = excess;
+    this.#head = this.#args
+      .slice(0, Math.min(this.#argCount, headCountMax))
+      .map((arg) => (arg.length > limits.keyBytesMax ? '' : arg));
     this.#skippedBytes = 0;
     this.#dropArguments();
   }

@@ -5,7 +5,7 @@ import { keysOf } from '../commands/command.ts';
 import { Request } from '../execution/request.ts';
 import { NEW_TICKET } from '../execution/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import { error, NONE, type Reply } from '../resp/reply.ts';
+import { NONE, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { timeOut } from './fate.ts';
@@ -13,12 +13,16 @@ import type { ForwardQueue } from './forward-queue.ts';
 import { OwnChain } from './own-chain.ts';
 import type { Share } from './share.ts';
 
-const TOO_MANY_WAITING = error(
+const TOO_MANY_WAITING = ownError(
+  'count',
   `ERR too many clients of this node are waiting: the maximum is ${limits.waitingCountMax} ` +
     `clients with commands of ${limits.waitingBytesMax} bytes`,
 );
 
-const TOO_MANY_KEYS = error(`ERR a client can wait for at most ${limits.waitedKeyCountMax} keys`);
+const TOO_MANY_KEYS = ownError(
+  'count',
+  `ERR a client can wait for at most ${limits.waitedKeyCountMax} keys`,
+);
 
 /** The memory that the queue of a key takes at the leader. */
 const queueBytes = 700;

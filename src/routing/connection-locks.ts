@@ -11,7 +11,7 @@ import { changedHolders, findHold } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import { error, type Reply } from '../resp/reply.ts';
+import { ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { Heartbeats } from './heartbeats.ts';
@@ -60,13 +60,15 @@ const extensionFraction = 1 / 3;
 /** The connection closes after this fraction. The rest covers the wait for the next tick. */
 const trustedFraction = 0.9;
 
-const TOO_MANY_LOCKS = error(
+const TOO_MANY_LOCKS = ownError(
+  'count',
   `ERR too many locks with SESSION: the maximum is ${limits.sessionLocksPerConnectionMax} per ` +
     `connection, and ${limits.sessionLockCountMax} with commands of ` +
     `${limits.sessionLockBytesMax} bytes per node`,
 );
 
-const TOO_MANY_EXTENSIONS = error(
+const TOO_MANY_EXTENSIONS = ownError(
+  'count',
   'ERR the server would have to extend the locks with SESSION too often; use a longer time to live',
 );
 

@@ -5,7 +5,7 @@ import type { PartitionContext } from '../execution/partition-map.ts';
 import type { Request } from '../execution/request.ts';
 import { leaderLost, NO_LEADER, uncertain } from '../partition/waiter.ts';
 import { nodeOf } from '../raft/types.ts';
-import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
 import { retryPolicyOf } from './retry-policy.ts';
 
 /** What became of an attempt to run a request, on this node or another, whose answer was lost. */
@@ -17,7 +17,8 @@ export type Fate =
   | { readonly kind: 'unknown' };
 
 /** The reply of Redis to a client that waits for a list while the master changes. */
-const UNBLOCKED = error(
+const UNBLOCKED = ownError(
+  'uncertain',
   'UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)',
 );
 
@@ -96,5 +97,9 @@ function fail(context: PartitionContext, request: Request, reason: string): void
   }
   const { self, configuration } = context.partition.raft;
   const hasData = configuration.voters.length > 0;
-  refuse(context, request, hasData ? NO_LEADER : error(`CLUSTERDOWN ${noDataText(nodeOf(self))}`));
+  refuse(
+    context,
+    request,
+    hasData ? NO_LEADER : ownError('unavailable', `CLUSTERDOWN ${noDataText(nodeOf(self))}`),
+  );
 }

@@ -14,7 +14,7 @@ import { Request } from '../execution/request.ts';
 import type { ScriptGate } from '../execution/script-gate.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { type Loss, NO_LEADER, uncertain } from '../partition/waiter.ts';
-import { type ErrorReply, error, NONE } from '../resp/reply.ts';
+import { type ErrorReply, NONE, ownError } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { refuse, settleLost, timeOut } from './fate.ts';
 import { InFlight } from './in-flight.ts';
@@ -41,7 +41,8 @@ interface LossDetails {
   readonly isLast: boolean;
 }
 
-const TOO_LARGE = error(
+const TOO_LARGE = ownError(
+  'size',
   `ERR a command of more than ${limits.forwardedBytesMax} bytes runs only on the node that ` +
     'leads its partition',
 );

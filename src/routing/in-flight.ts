@@ -7,7 +7,7 @@ import type { Request } from '../execution/request.ts';
 import type { Ticket } from '../execution/work.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Receipt } from '../partition/receipts.ts';
-import { error, type Reply } from '../resp/reply.ts';
+import { ownError, type Reply } from '../resp/reply.ts';
 import { type Fate, settleLost, timeOut } from './fate.ts';
 import { isSameRoute, type Route } from './leader-routes.ts';
 import { OwnChain } from './own-chain.ts';
@@ -37,7 +37,8 @@ interface Doubt {
   lastIndex: number | undefined;
 }
 
-const REPLY_LOST = error(
+const REPLY_LOST = ownError(
+  'uncertain',
   `ERR the command ran, but its reply was lost with the leader; only replies of up to ` +
     `${limits.receiptBytesMax} bytes survive that`,
 );

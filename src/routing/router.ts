@@ -27,7 +27,7 @@ import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import { uncertain } from '../partition/waiter.ts';
-import { type ErrorReply, error, NONE, OK, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { ClientWaits } from './client-waits.ts';
 import { ConnectionLocks } from './connection-locks.ts';
@@ -53,13 +53,17 @@ export interface RouterOptions {
   readonly cluster?: PeerPort;
 }
 
-const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
-const TOO_MANY_WATCHED = error(`ERR more than ${limits.watchedKeyCountMax} keys are watched`);
-const TOO_MANY_LONG_WATCHED = error(
+const CROSSSLOT = ownError('partitions', "CROSSSLOT Keys in request don't hash to the same slot");
+const TOO_MANY_WATCHED = ownError(
+  'count',
+  `ERR more than ${limits.watchedKeyCountMax} keys are watched`,
+);
+const TOO_MANY_LONG_WATCHED = ownError(
+  'count',
   `ERR more than ${limits.watchedLongKeyCountMax} watched keys are longer than ` +
     `${limits.keyBytesMax} bytes`,
 );
-const LAGS = error('CLUSTERDOWN this node has not caught up with the leader');
+const LAGS = ownError('unavailable', 'CLUSTERDOWN this node has not caught up with the leader');
 
 /**
  * Turns the commands of this node's clients into requests, and submits each to the `ForwardQueue`

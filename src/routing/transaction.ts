@@ -4,12 +4,11 @@ import {
   type Caller,
   NOTHING_WRITTEN,
   type QueuedCommand,
-  type Rollback,
   STOPPED,
   stepsOf,
   timeLimitReply,
 } from '../commands/context.ts';
-import { replyTooLong } from '../execution/execution.ts';
+import { replyTooLong, reportQueued } from '../execution/execution.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
 import { copyOfCaller, type ForwardedCommand, type OwnCommands } from '../execution/work.ts';
@@ -82,7 +81,7 @@ export class Transaction implements OwnCommands {
       if (this.#positions.length === 0) return this.request.finish(array([]));
     }
     const counts = findOwnReplies(context, session, queue);
-    if ('kind' in counts) return this.request.finish(this.#stop('time', counts, NOTHING_WRITTEN));
+    if ('kind' in counts) return this.request.finish(this.#stop(counts, NOTHING_WRITTEN));
     for (const [at, count] of counts.entries()) this.#ownReplies[at] ??= count;
   }
 
@@ -123,6 +122,7 @@ export class Transaction implements OwnCommands {
         const micros = observer.micros() - beganMicros;
         timeLimit.whenCounted(() => observer.commandDone(session, command, args, micros, reply));
       }
+      reportQueued(context, session, args, reply);
       this.#ownReplies[this.#ranCount] = reply;
       this.replyBytes += replyBytes(reply);
       caller = session;
@@ -164,17 +164,16 @@ export class Transaction implements OwnCommands {
     try {
       this.runBefore(this.#positions.length);
     } catch (thrown) {
-      return this.#stop('time', timeLimitReply(thrown, consequence), consequence);
+      return this.#stop(timeLimitReply(thrown, consequence), consequence);
     }
     if (this.replyBytes <= limits.replyBytesMax) return undefined;
-    return this.#stop('reply_size', replyTooLong(consequence), consequence);
+    return this.#stop(replyTooLong(consequence), consequence);
   }
 
   /** Reports a limit that discards the transaction, as the leader would. Returns the refusal. */
-  #stop(limit: Rollback['limit'], refusal: ErrorReply, consequence: string): ErrorReply {
-    const { context, session } = this.#options;
-    const { observer } = context.server;
-    if (consequence === NOTHING_WRITTEN) observer.rolledBack(session, { limit, refusal });
+  #stop(refusal: ErrorReply, consequence: string): ErrorReply {
+    const { observer } = this.#options.context.server;
+    if (consequence === NOTHING_WRITTEN) observer.rolledBack(refusal);
     return refusal;
   }
 

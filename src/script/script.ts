@@ -1,11 +1,12 @@
 import type { ByteString } from '../base/byte-string.ts';
 import type { Meter } from '../base/meter.ts';
-import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, error, ownError, type Reply } from '../resp/reply.ts';
 import { environment, sharedGlobals } from './libraries/globals.ts';
 import { replaceLineEnds, toReply } from './libraries/reply-conversion.ts';
 import { type Code, createChunk } from './lua/code.ts';
 import { compileChunk } from './lua/compile-chunk.ts';
 import type { ScriptHost, ScriptLimits } from './lua/host.ts';
+import { ChunkTooLong } from './lua/lexer.ts';
 import { Machine } from './lua/machine.ts';
 import { formatNumber } from './lua/number-text.ts';
 import { coerceToString } from './lua/operations.ts';
@@ -38,8 +39,9 @@ export function compileScript(source: ByteString, meter: Meter): CompiledScript 
   if (shebang.kind === 'error') return shebang;
   const chunk = createChunk('@user_script');
   const code = compileChunk(shebang.body, { chunk, globals: sharedGlobals, meter });
-  if (typeof code === 'string') {
-    return error(`ERR Error compiling script (new function): ${code.replace(/[\r\n]/g, ' ')}`);
+  if ('message' in code) {
+    const text = `ERR Error compiling script (new function): ${replaceLineEnds(code.message)}`;
+    return code instanceof ChunkTooLong ? ownError('size', text) : error(text);
   }
   return { kind: 'script', code, flags: shebang.flags, hasShebang: shebang.isPresent };
 }
@@ -148,11 +150,14 @@ function outcomeOf(machine: Machine, thrown: unknown, sha1: ByteString): ScriptO
 
 function stoppedBy(thrown: unknown): ScriptOutcome {
   if (thrown instanceof ScriptLimitExceeded) {
-    return { reply: error(`ERR ${thrown.message}`), limited: true };
+    return { reply: ownError('script_memory', `ERR ${thrown.message}`), limited: true };
   }
   if (thrown instanceof RangeError) {
     // JavaScript's stack overflowed, although `depthMax` should prevent that.
-    return { reply: error('ERR Script stopped: stack overflow'), limited: true };
+    return {
+      reply: ownError('script_memory', 'ERR Script stopped: stack overflow'),
+      limited: true,
+    };
   }
   throw thrown;
 }

@@ -124,6 +124,8 @@ export class HttpPort {
     this.#backend = {
       connect: (stream, socket) => listener.connect(stream, socket),
       isOpen: () => listener.isOpen,
+      onBusy: ({ remoteAddress = '', remotePort }, request) =>
+        listener.observer.httpBusy({ ...request, client: textOf(remoteAddress, remotePort) }),
       checks,
       // `open` has already loaded the module.
       metrics: async () => (await import('../telemetry/metrics.ts')).metricsText(sources),

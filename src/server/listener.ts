@@ -142,6 +142,10 @@ export class Listener {
     await Promise.all(serversClosed);
   }
 
+  get observer(): SessionObserver {
+    return this.#options.services.observer;
+  }
+
   /** Whether clients need no password. */
   get isOpen(): boolean {
     return !this.#options.settings.passwordRequired;

@@ -17,7 +17,7 @@ import { Subscriptions } from '../connection/subscriptions.ts';
 import { threadCpuMs, WallClock } from '../node/clock.ts';
 import type { Node, RunningNode } from '../node/node.ts';
 import { emptyStatus, type NodeStatus, singleNodeView } from '../node/status.ts';
-import { type ErrorReply, error, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, error, ownError, type Reply } from '../resp/reply.ts';
 import type { WorkQueue } from '../scheduler/work-queue.ts';
 import { type InfoSources, infoText, Statistics } from '../telemetry/info.ts';
 import { levelOfRedis } from '../telemetry/logging.ts';
@@ -200,7 +200,7 @@ const HAS_OWN_PASSWORD = error(
 
 /** Returns the error for commands that need data while the node has no cluster. */
 export function noClusterReply(waiting: WaitingNode): Reply {
-  return error(`CLUSTERDOWN ${waiting.reasonToWait()}; ${waiting.advice}`);
+  return ownError('unavailable', `CLUSTERDOWN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }
 
 /** Operators can only ask a node without a cluster to create one. */

@@ -2,7 +2,7 @@ import { arch, release, totalmem, type } from 'node:os';
 import { asciiLower, type ByteString, byteStringOfText, copyPrefix } from '../base/byte-string.ts';
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
-import { type Rollback, type ServerPort, subscriptionCount } from '../commands/context.ts';
+import { type RollbackLimit, type ServerPort, subscriptionCount } from '../commands/context.ts';
 import { type ClusterView, redundancyOf } from '../commands/server/cluster-view.ts';
 import { raftLine } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
@@ -10,7 +10,7 @@ import type { Config } from '../config/config.ts';
 import { type DoctorEvent, type Finding, isSerious } from '../doctor/finding.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
-import type { ErrorReply } from '../resp/reply.ts';
+import type { ErrorReply, RefusalReason } from '../resp/reply.ts';
 import { fencepostVersion } from './version.ts';
 
 export interface InfoSources {
@@ -364,8 +364,10 @@ export class Statistics {
   lostAuditEventCount = 0;
   /** Calls of Redis commands that Fencepost lacks, since the start. See `findMissingName`. */
   readonly missingCommands = new Map<ByteString, number>();
+  /** Errors that Redis wouldn't have returned, since the start. */
+  readonly refusals = new Map<RefusalReason, number>();
   /** Scripts and transactions that were rolled back, since the start. */
-  readonly rollbacks = new Map<Rollback['limit'], number>();
+  readonly rollbacks = new Map<RollbackLimit, number>();
   /** The doctor's findings in the requests that this node ran, since the start. */
   readonly findings = new Map<Finding['kind'], number>();
   seriousFindingCount = 0;
@@ -416,6 +418,10 @@ export class Statistics {
     this.countError(errorText);
   }
 
+  countRefusal(reason: RefusalReason): void {
+    this.refusals.set(reason, (this.refusals.get(reason) ?? 0) + 1);
+  }
+
   countMissing(name: ByteString): void {
     const count = this.missingCommands.get(name);
     // The name may be a slice that keeps a whole request in memory.
@@ -423,7 +429,7 @@ export class Statistics {
     else this.missingCommands.set(name, count + 1);
   }
 
-  countRollback(limit: Rollback['limit']): void {
+  countRollback(limit: RollbackLimit): void {
     this.rollbacks.set(limit, (this.rollbacks.get(limit) ?? 0) + 1);
   }
 

@@ -2,6 +2,7 @@ import { type Logger, pino } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
 import { jsonText } from '../base/json-text.ts';
 import { decodeText, displayText, quoteText } from '../base/lossless-text.ts';
+import type { Caller } from '../commands/context.ts';
 
 interface LogOptions {
   /** `debug`, `info`, `warn`, `error` or `silent`. */
@@ -69,4 +70,18 @@ function quote(value: unknown): string {
 
 function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
+}
+
+/** @param suppressed how many such lines about the client were omitted */
+export function clientFields({ peerAddress, account, name }: Caller, suppressed: number): object {
+  return {
+    client: peerAddress,
+    user: decodeText(account.name),
+    ...(name !== '' && { name: decodeText(name) }),
+    ...(suppressed > 0 && { suppressed }),
+  };
+}
+
+export function hostOf(address: string): string {
+  return address.replace(/:[0-9]+$/, '');
 }

@@ -10,6 +10,7 @@ import { findingKinds } from '../doctor/finding.ts';
 import { keyKinds, sumKindCounts } from '../keyspace/key-kind.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { NodeStatus, PartitionStatus } from '../node/status.ts';
+import { refusalReasons } from '../resp/reply.ts';
 import type { InfoSources } from './info.ts';
 import { fencepostVersion } from './version.ts';
 
@@ -317,6 +318,13 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     help: 'Error replies by error code. Codes that scripts invented count as "other".',
     label: 'code',
     read: ({ statistics }) => errorSeriesOf(statistics.errorCodes),
+  },
+  fencepost_refused_commands_total: {
+    type: 'counter',
+    help: "Errors that Redis wouldn't have returned, also in scripts and transactions.",
+    label: 'reason',
+    read: ({ statistics }) =>
+      refusalReasons.map((reason) => [reason, statistics.refusals.get(reason) ?? 0]),
   },
   fencepost_missing_commands_total: {
     type: 'counter',

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
@@ -6,14 +5,20 @@ import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import type { Command } from '../commands/command.ts';
 import type { CloseReason } from '../commands/connection/session.ts';
-import type { Caller, MonitorsPort, Rollback, SessionPort } from '../commands/context.ts';
-import { probes } from '../commands/redis-names.ts';
+import {
+  type Caller,
+  type FailedCall,
+  findRollbackLimit,
+  type MonitorsPort,
+  type SessionPort,
+} from '../commands/context.ts';
 import type { ConnectionObserver } from '../connection/connection.ts';
 import type { DoctorEvent } from '../doctor/finding.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { DoctorLog } from './doctor-log.ts';
 import { type Statistics, sampleMs } from './info.ts';
-import { shortened, shownBytesMax } from './logging.ts';
+import { clientFields, hostOf, shortened, shownBytesMax } from './logging.ts';
+import { type BusyHttpRequest, RefusalLog } from './refusal-log.ts';
 import type { Slowlog } from './slowlog.ts';
 
 /** Records events in the statistics, the slow log and the server log. */
@@ -31,8 +36,7 @@ export class ProcessObserver implements SessionObserver {
   /** A separate limiter, so that scripts can't suppress other log lines. */
   readonly #scriptLimiter: LineLimiter;
   readonly #doctorLog: DoctorLog;
-  readonly #missingLimiter: LineLimiter;
-  readonly #rollbackLimiter: LineLimiter;
+  readonly #refusalLog: RefusalLog;
   #sampledAtMs = Number.POSITIVE_INFINITY;
   /** The command that took longest since the last sample. */
   #longest: LongCommand | undefined;
@@ -54,8 +58,7 @@ export class ProcessObserver implements SessionObserver {
     this.#administrationLimiter = new LineLimiter(monotonicMs);
     this.#scriptLimiter = new LineLimiter(monotonicMs);
     this.#doctorLog = new DoctorLog(options.log, monotonicMs);
-    this.#missingLimiter = new LineLimiter(monotonicMs);
-    this.#rollbackLimiter = new LineLimiter(monotonicMs);
+    this.#refusalLog = new RefusalLog(options.statistics, options.log, monotonicMs);
   }
 
   sessionOpened({ id, peerAddress, isInternal }: SessionPort): void {
@@ -149,32 +152,17 @@ export class ProcessObserver implements SessionObserver {
     this.#doctorLog.write(event);
   }
 
-  commandMissing(caller: Caller, name: ByteString, script?: readonly ByteString[]): void {
-    const isProbe = probes.has(name) && script === undefined;
-    if (!isProbe) this.#statistics.countMissing(name);
-    const level = isProbe ? 'debug' : 'warn';
-    if (!this.#log.isLevelEnabled(level)) return;
-    const suppressed = this.#missingLimiter.admit(hostOf(caller.peerAddress), name);
-    if (suppressed === undefined) return;
-    const command = name.toUpperCase().replace('|', ' ');
-    const details = { ...clientFields(caller, suppressed), ...(script && scriptFields(script)) };
-    const message =
-      `a ${script === undefined ? 'client' : 'script'} called a Redis command that Fencepost ` +
-      'lacks, and got an error (docs/migrate.md#missing-commands)';
-    this.#log[level]({ command, ...details }, message);
+  errorReturned(reply: ErrorReply, call: FailedCall): void {
+    this.#refusalLog.noteError(reply, call);
   }
 
-  rolledBack(caller: Caller, { limit, refusal, script }: Rollback): void {
-    this.#statistics.countRollback(limit);
-    const message =
-      `a ${script === undefined ? 'transaction' : 'script'} exceeded a limit and was rolled ` +
-      'back (docs/reference/limits.md)';
-    const host = hostOf(caller.peerAddress);
-    const suppressed = this.#rollbackLimiter.admit(host, `${limit} ${message}`);
-    if (suppressed === undefined) return;
-    const command = (script?.[0] ?? 'exec').toUpperCase();
-    const details = { ...clientFields(caller, suppressed), ...(script && scriptFields(script)) };
-    this.#log.warn({ command, limit, ...details, error: decodeText(refusal.text) }, message);
+  httpBusy(request: BusyHttpRequest): void {
+    this.#refusalLog.noteBusyHttp(request);
+  }
+
+  rolledBack(refusal: ErrorReply): void {
+    const limit = findRollbackLimit(refusal);
+    if (limit !== undefined) this.#statistics.countRollback(limit);
   }
 
   /** Updates the rates. Warns if the event loop was blocked since the last sample. */
@@ -283,32 +271,6 @@ function asWord(arg: ByteString): ByteString {
   return /^$|^"| /.test(start) ? `"${start.replace(/["\\]/g, '\\$&')}"` : start;
 }
 
-/** @param suppressed how many such lines about the client were omitted */
-function clientFields({ peerAddress, account, name }: Caller, suppressed: number): object {
-  return {
-    client: peerAddress,
-    user: decodeText(account.name),
-    ...(name !== '' && { name: decodeText(name) }),
-    ...(suppressed > 0 && { suppressed }),
-  };
-}
-
-/** Identifies a script by its SHA-1 and its first key. Its other arguments may be secrets. */
-function scriptFields([command = '', script = '', keyCount, key]: readonly ByteString[]): object {
-  const isHash = /^evalsha/i.test(command);
-  const hasKey = keyCount !== '0' && key !== undefined;
-  return {
-    script: isHash
-      ? script.toLowerCase()
-      : createHash('sha1').update(script, 'latin1').digest('hex'),
-    ...(hasKey && { key: shortened(key) }),
-  };
-}
-
-function hostOf(address: string): string {
-  return address.replace(/:[0-9]+$/, '');
-}
-
 interface LongCommand {
   readonly name: ByteString;
   readonly micros: number;
@@ -328,4 +290,6 @@ export interface SessionObserver extends ConnectionObserver {
   connectionRefused(peerAddress: string, reason: RefusalReason): void;
   /** Called when a client on the TLS port could not establish a TLS connection. */
   handshakeFailed(peerAddress: string, reason: string): void;
+  /** Called when the HTTP port has no room for a request. */
+  httpBusy(request: BusyHttpRequest): void;
 }

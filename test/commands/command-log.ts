@@ -79,7 +79,8 @@ export class CommandLog implements SessionObserver {
     this.events.push('dropped a message');
   }
 
-  commandMissing(): void {}
+  errorReturned(): void {}
+  httpBusy(): void {}
   rolledBack(): void {}
   bytesReceived(): void {}
   bytesSent(): void {}

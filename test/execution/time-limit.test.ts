@@ -10,6 +10,7 @@ import { timeLimitOf } from '../time-limit.ts';
 
 const EXCEEDED = {
   kind: 'error',
+  reason: 'time',
   text: 'ERR execution took longer than command-time-limit (100 ms); nothing was written',
 };
 

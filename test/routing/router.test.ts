@@ -55,7 +55,7 @@ describe('routing', () => {
     const client = openSingle({ partitionCount: 4 });
     const outcome = client.say('MSET a 1 b 2');
     expect(outcome.isDone).toBe(true);
-    expect(outcome.reply).toEqual(crossSlot);
+    expect(outcome.reply).toEqual({ ...crossSlot, reason: 'partitions' });
     expect(client.node.partitions.every(({ keyspace }) => keyspace.effectCount === 0)).toBe(true);
   });
 
@@ -142,7 +142,7 @@ describe('transactions', () => {
     const client = openSingle({ partitionCount: 4 });
     const [here = '', there = ''] = keysOfEach(4);
     client.watch(here);
-    expect(client.exec(`SET ${there} 1`)).toEqual(crossSlot);
+    expect(client.exec(`SET ${there} 1`)).toEqual({ ...crossSlot, reason: 'partitions' });
     expect(client.session.watchedKeys).toEqual([]);
     client.node.cluster.settle();
     expect(client.say(`GET ${there}`).reply).toEqual({ kind: 'null' });
@@ -187,7 +187,7 @@ describe('transactions', () => {
     const outcome = client.transaction(...queue);
     expect(client.node.partitions[1]?.keyspace.effectCount).toBe(0);
     client.node.cluster.settle();
-    expect(outcome.reply).toEqual(tooLarge);
+    expect(outcome.reply).toEqual({ ...tooLarge, reason: 'written_bytes' });
     expect(client.say('STRLEN k').reply).toEqual({
       kind: 'integer',
       value: value.length - appends,
@@ -226,7 +226,7 @@ describe('transactions with long replies', () => {
     const outcome = client.transaction('SET other 1', ...queue, 'RENAME missing k');
     expect(client.node.partitions[1]?.keyspace.effectCount).toBe(0);
     client.node.cluster.settle();
-    expect(outcome.reply).toEqual(tooLong);
+    expect(outcome.reply).toEqual({ ...tooLong, reason: 'reply_size' });
     expect(client.exec('SET other 1', ...queue.slice(1)).kind).toBe('array');
   });
 });

@@ -50,6 +50,7 @@ describe('a script that uses too much memory is stopped', () => {
     expect(outcome.limited).toBe(true);
     expect(outcome.reply).toEqual({
       kind: 'error',
+      reason: 'script_memory',
       text: 'ERR Script stopped: it used more than 4000000 bytes of memory',
     });
   });
@@ -73,7 +74,10 @@ test.each([
   'return cmsgpack.unpack("\\129\\218\\62\\129" .. ("k"):rep(16001) .. "\\1")',
 ])('a script that uses a long string as a key is stopped: %s', (source) => {
   const text = 'ERR Script stopped: a table key was longer than 16000 bytes';
-  expect(run(source)).toEqual({ limited: true, reply: { kind: 'error', text } });
+  expect(run(source)).toEqual({
+    limited: true,
+    reply: { kind: 'error', reason: 'script_memory', text },
+  });
 });
 
 /** Returns `inner` between `count` copies of `before` and as many of `after`. */
@@ -176,6 +180,7 @@ describe('too deeply nested source code is rejected', () => {
   it('source code with very many tokens is rejected', () => {
     expect(compileScript(`return {${'1,'.repeat(200_000)}}`, timeLimitOf())).toEqual({
       kind: 'error',
+      reason: 'size',
       text: 'ERR Error compiling script (new function): user_script:1: chunk has too many tokens',
     });
     expect(compileScript(`return "${'1,'.repeat(200_000)}"`, timeLimitOf()).kind).not.toBe('error');

@@ -64,7 +64,7 @@ export class SimServer {
     partitionDone: ignore,
     commandReplaced: ignore,
     commandRefused: ignore,
-    commandMissing: ignore,
+    errorReturned: ignore,
     rolledBack: ignore,
     doctorEvent: ignore,
   };

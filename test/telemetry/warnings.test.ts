@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
 import { Connection } from '../harness/connection.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
-/* Tests the warnings and metrics for missing commands and rollbacks on a real server. */
+/* Tests the warnings and metrics for refused commands and rollbacks on a real server. */
 
 let server: ServerProcess;
 let client: Connection;
@@ -84,6 +85,37 @@ describe('a missing Redis command', () => {
     expect(await counts()).toEqual({ ...before, 'json.*': 2 });
     await expect.poll(() => warningsWith('command', 'JSON.*')).toHaveLength(1);
     expect(server.output).not.toMatch(/CAPA|WAITAOF|NOSUCH/);
+  });
+});
+
+describe('over HTTP', () => {
+  const counts = () => scrape('fencepost_refused_commands_total');
+
+  test('a refused command is reported with its key', async () => {
+    await client.send('CONFIG', 'SET', 'max-ttl', '1');
+    const { status } = await fetch(`http://127.0.0.1:${httpPort}/v1/locks/nightly`, {
+      method: 'PUT',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ owner: 'ann', ttlMs: 60_000 }),
+    });
+    await client.send('CONFIG', 'SET', 'max-ttl', '0');
+    expect(status).toBe(400);
+    expect(await counts()).toMatchObject({ max_ttl: 1 });
+    await expect
+      .poll(() => warningsWith('reason', 'max_ttl'))
+      .toMatchObject([{ client: sender.client, key: 'nightly' }]);
+  });
+
+  test('a request for which the port has no room is reported', async () => {
+    const open = () => fetch(`http://127.0.0.1:${httpPort}/v1/events`);
+    const responses = await Promise.all(
+      Array.from({ length: limits.httpEventStreamCountMax + 1 }, open),
+    );
+    await Promise.all(responses.map(({ body }) => body?.cancel()));
+    expect(await counts()).toMatchObject({ count: 1 });
+    await expect
+      .poll(() => warningsWith('reason', 'count'))
+      .toMatchObject([{ client: sender.client, path: '/v1/events' }]);
   });
 });
 

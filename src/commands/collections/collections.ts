@@ -6,7 +6,7 @@ import { bytesOfEdits } from '../../keyspace/collections/edit.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { type FieldChange, withField } from '../../keyspace/collections/packed-hash.ts';
 import type { CollectionType, Lease } from '../../keyspace/lease.ts';
-import { type ErrorReply, error, integer, type Reply, WRONG_TYPE } from '../../resp/reply.ts';
+import { type ErrorReply, integer, ownError, type Reply, WRONG_TYPE } from '../../resp/reply.ts';
 import { parseInteger } from '../arguments.ts';
 import type { KeyContext } from '../context.ts';
 
@@ -133,11 +133,13 @@ function store(
   return undefined;
 }
 
-const TOO_MANY_ELEMENTS = error(
+const TOO_MANY_ELEMENTS = ownError(
+  'size',
   `ERR a collection can have at most ${limits.elementCountMax} elements`,
 );
 
-const COLLECTION_TOO_LONG = error(
+const COLLECTION_TOO_LONG = ownError(
+  'size',
   `ERR a collection can have at most ${limits.collectionBytesMax} bytes`,
 );
 

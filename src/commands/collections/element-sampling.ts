@@ -14,6 +14,7 @@ import {
   EMPTY_ARRAY,
   type ErrorReply,
   error,
+  ownError,
   type Reply,
 } from '../../resp/reply.ts';
 import { int64Max, NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
@@ -109,7 +110,8 @@ export function randomElements(
   });
 }
 
-const TOO_MANY_REPEATS = error(
+const TOO_MANY_REPEATS = ownError(
+  'reply_size',
   `ERR value is out of range, a negative count must be at least -${limits.elementCountMax}`,
 );
 

@@ -8,6 +8,7 @@ import {
   integer,
   map,
   OK,
+  ownError,
   type Reply,
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
@@ -142,10 +143,11 @@ function findPrefixProblem(
   const bytesMax = limits.trackedPrefixBytesMax;
   const countMax = limits.trackedPrefixCountMax;
   if (prefixes.length + existing.size > countMax) {
-    return error(`ERR a connection can have at most ${countMax} prefixes`);
+    return ownError('count', `ERR a connection can have at most ${countMax} prefixes`);
   }
   for (const [at, prefix] of prefixes.entries()) {
-    if (prefix.length > bytesMax) return error(`ERR a prefix can have at most ${bytesMax} bytes`);
+    if (prefix.length > bytesMax)
+      return ownError('size', `ERR a prefix can have at most ${bytesMax} bytes`);
     const own = [...existing].sort().find((each) => overlap(each, prefix));
     if (own !== undefined) return overlapError(prefix, 'an existing prefix', own);
     const other = prefixes.slice(at + 1).find((each) => overlap(each, prefix));

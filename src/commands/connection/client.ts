@@ -9,6 +9,7 @@ import {
   NULL,
   OK,
   ONE,
+  ownError,
   type Reply,
   ZERO,
 } from '../../resp/reply.ts';
@@ -138,7 +139,10 @@ function isPrintable(text: ByteString): boolean {
 }
 
 function tooLong(subject: ByteString): ErrorReply {
-  return error(`ERR ${subject} cannot be longer than ${limits.clientNameBytesMax} bytes.`);
+  return ownError(
+    'size',
+    `ERR ${subject} cannot be longer than ${limits.clientNameBytesMax} bytes.`,
+  );
 }
 
 /** redis.io/commands/client-reply */
@@ -269,7 +273,10 @@ function listClients(
     const requestBytes = session === own ? argumentBytes : 0;
     value += `${describeClient(server, session, requestBytes)}\n`;
     if (value.length > bytesMax) {
-      return error(`ERR the list exceeds ${bytesMax} bytes; list fewer clients by ID`);
+      return ownError(
+        'reply_size',
+        `ERR the list exceeds ${bytesMax} bytes; list fewer clients by ID`,
+      );
     }
   }
   return { kind: 'verbatim', format: 'txt', value };

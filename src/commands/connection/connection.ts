@@ -10,6 +10,7 @@ import {
   integer,
   map,
   OK,
+  ownError,
   type Reply,
   simple,
 } from '../../resp/reply.ts';
@@ -21,7 +22,8 @@ import { describeClient, nameProblem } from './client.ts';
 
 const WRONG_PASSWORD = error('WRONGPASS invalid username-password pair or user is disabled.');
 
-const MAYBE_WRONG_PASSWORD = error(
+const MAYBE_WRONG_PASSWORD = ownError(
+  'unavailable',
   'CLUSTERDOWN this node has just started and may not know this user or password yet',
 );
 

@@ -1,11 +1,12 @@
 import { limits } from '../../base/limits.ts';
-import { type ErrorReply, error, NONE, OK, type Reply } from '../../resp/reply.ts';
+import { type ErrorReply, error, NONE, OK, ownError, type Reply } from '../../resp/reply.ts';
 import { type Command, NO_KEYS } from '../command.ts';
 
 /** Redis' name for a context in which each command must have exactly one reply. */
 const IN_TRANSACTION = error("ERR MONITOR isn't allowed for DENY BLOCKING client");
 
-const TOO_MANY = error(
+const TOO_MANY = ownError(
+  'count',
   `ERR at most ${limits.monitorCountMax} clients can monitor a node at the same time`,
 );
 

@@ -2,7 +2,16 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
 import { noteChannel } from '../../doctor/note.ts';
-import { array, bulk, bulks, error, integer, NULL, type Reply } from '../../resp/reply.ts';
+import {
+  array,
+  bulk,
+  bulks,
+  error,
+  integer,
+  NULL,
+  ownError,
+  type Reply,
+} from '../../resp/reply.ts';
 import * as redisson from '../../workarounds/redisson.ts';
 import {
   ALL_KEYS,
@@ -51,7 +60,10 @@ export const publish: Command = {
 };
 
 /** A forged message would send Sentinel clients, and their passwords, to any address. */
-const RESERVED_CHANNEL = error(`ERR only the server may publish on ${switchMasterChannel}`);
+const RESERVED_CHANNEL = ownError(
+  'unsupported',
+  `ERR only the server may publish on ${switchMasterChannel}`,
+);
 
 function countReceivers(
   { server, meter }: CommandContext,
@@ -82,7 +94,8 @@ export const spublish: Command = {
   runs: 'channel',
   execute(context, args) {
     const [, channel = '', message = ''] = args;
-    if (channel === noteChannel) return error(`ERR the channel ${noteChannel} is reserved`);
+    if (channel === noteChannel)
+      return ownError('unsupported', `ERR the channel ${noteChannel} is reserved`);
     context.keyspace.publish(channel, message, 'spublish');
     return countShardReceivers(context, args);
   },
@@ -175,18 +188,27 @@ function refuseSubscriptions(
   added: readonly ByteString[],
 ): Reply | undefined {
   if (subscriptionCount(session) + added.length > limits.subscriptionCountMax) {
-    return error(`ERR a connection can have at most ${limits.subscriptionCountMax} subscriptions`);
+    return ownError(
+      'count',
+      `ERR a connection can have at most ${limits.subscriptionCountMax} subscriptions`,
+    );
   }
   let bytes = server.subscriptions.nameBytes(session);
   for (const name of added) {
     if (name.length > limits.keyBytesMax) {
-      return error(`ERR a channel or pattern can have at most ${limits.keyBytesMax} bytes`);
+      return ownError(
+        'size',
+        `ERR a channel or pattern can have at most ${limits.keyBytesMax} bytes`,
+      );
     }
     bytes += name.length;
   }
   const bytesMax = limits.subscriptionBytesMax;
   if (bytes <= bytesMax) return undefined;
-  return error(`ERR the subscriptions of a connection can have at most ${bytesMax} bytes`);
+  return ownError(
+    'size',
+    `ERR the subscriptions of a connection can have at most ${bytesMax} bytes`,
+  );
 }
 
 /** redis.io/commands/unsubscribe */

@@ -5,6 +5,7 @@ import {
   error,
   integer,
   ONE,
+  ownError,
   type Reply,
   WRONG_TYPE,
   ZERO,
@@ -86,7 +87,10 @@ function fitsRedis(
 }
 
 function ttlTooLong(ttlMsMax: number): ErrorReply {
-  return error(`ERR the time to live is longer than 'max-ttl' (${ttlMsMax / 1_000} s)`);
+  return ownError(
+    'max_ttl',
+    `ERR the time to live is longer than 'max-ttl' (${ttlMsMax / 1_000} s)`,
+  );
 }
 
 function invalidExpireTime({ commandName }: ExpiryFormat): ErrorReply {

@@ -16,6 +16,7 @@ import {
   NULL,
   OK,
   ONE,
+  ownError,
   type Reply,
   simple,
   WRONG_TYPE,
@@ -255,7 +256,8 @@ export function filterByPattern<Item>(
   for (const item of items) {
     // As in Redis, `*` also matches the empty key.
     if (pattern === '*' || glob.matches(nameOf(item), meter)) matching.push(item);
-    if (glob.gaveUp) return error('ERR matching a long key against this pattern takes too long');
+    if (glob.gaveUp)
+      return ownError('time', 'ERR matching a long key against this pattern takes too long');
   }
   return matching;
 }

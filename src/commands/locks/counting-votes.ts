@@ -1,7 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { nodeOfGrant } from '../../keyspace/grant.ts';
-import { error, type Reply } from '../../resp/reply.ts';
+import { ownError, type Reply } from '../../resp/reply.ts';
 import type { Library } from '../../script/known-scripts.ts';
 import { Attempt } from '../attempt.ts';
 import { type KeyCommand, keysOf } from '../command.ts';
@@ -32,7 +32,8 @@ export interface LockArguments {
   readonly library?: Library | undefined;
 }
 
-const LATE = error(
+const LATE = ownError(
+  'late',
   'TRYAGAIN the lock was not acquired, because this request may be older than its release',
 );
 

@@ -24,7 +24,7 @@ import { isAcquired, isGrantTo } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
 import { type Change, changeBetween, endsEarlier } from '../../keyspace/lock-watcher.ts';
-import { error, type Reply } from '../../resp/reply.ts';
+import { ownError, type Reply } from '../../resp/reply.ts';
 import { type Command, type KeyCommand, keysOf } from '../command.ts';
 import type { KeyContext, ServerPort } from '../context.ts';
 import {
@@ -47,7 +47,8 @@ import { mayBeUnique } from './levels.ts';
  * it runs, and if it has made a forbidden change, it is rolled back and runs again without the key.
  */
 
-export const LOCKED = error(
+export const LOCKED = ownError(
+  'locked',
   'LOCKED another owner holds this lock, and --guard-locks forbids overwriting it; ' +
     'acquire it with SET NX, or release it with KFORCE',
 );

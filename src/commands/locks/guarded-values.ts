@@ -1,6 +1,6 @@
 import { asciiUpper } from '../../base/byte-string.ts';
 import { isCollection, NEVER } from '../../keyspace/lease.ts';
-import { bulkOrNull, error, OK } from '../../resp/reply.ts';
+import { bulkOrNull, OK, ownError } from '../../resp/reply.ts';
 import { SYNTAX_ERROR } from '../arguments.ts';
 import { type Command, KEY, ONE_KEY, VALUE } from '../command.ts';
 
@@ -9,9 +9,15 @@ import { type Command, KEY, ONE_KEY, VALUE } from '../command.ts';
  * or be deleted, and the value remains.
  */
 
-const NOT_THE_OWNER = error('LOCKED the lock has another owner, or several; nothing was written');
+const NOT_THE_OWNER = ownError(
+  'locked',
+  'LOCKED the lock has another owner, or several; nothing was written',
+);
 
-const NOT_HELD = error('LOCKED the lock has expired or was released; nothing was written');
+const NOT_HELD = ownError(
+  'locked',
+  'LOCKED the lock has expired or was released; nothing was written',
+);
 
 /** `KWRITE key value [OWNER owner]`. An empty value deletes the stored one. */
 const kwrite: Command = {

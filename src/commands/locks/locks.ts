@@ -14,6 +14,7 @@ import {
   NULL,
   NULL_ARRAY,
   ONE,
+  ownError,
   type Reply,
   WRONG_TYPE,
   ZERO,
@@ -166,7 +167,8 @@ const NO_OWNER = error('ERR the owner is empty');
 
 const OTHER_MODE = error('ERR this owner already holds the lock in another mode');
 
-const OWNERS_TOO_LONG = error(
+const OWNERS_TOO_LONG = ownError(
+  'size',
   `ERR the holders of a lock can take at most ${limits.collectionBytesMax} bytes`,
 );
 
@@ -252,7 +254,10 @@ function parseWait(text: ByteString | undefined): number | ErrorReply {
 
 const NEGATIVE_WAIT = error('ERR the time to wait is negative');
 
-const INVALID_LIMIT = error(`ERR the limit must be between 1 and ${limits.holderCountMax}`);
+const INVALID_LIMIT = ownError(
+  'count',
+  `ERR the limit must be between 1 and ${limits.holderCountMax}`,
+);
 
 const NO_SESSION = error("ERR KLOCK with SESSION can't be used in a script or transaction");
 
@@ -437,7 +442,8 @@ function parseGroup(args: readonly ByteString[]): LockGroup | ErrorReply {
 
 const INVALID_COUNT = error('ERR invalid numkeys value');
 
-const TOO_MANY_LOCKS = error(
+const TOO_MANY_LOCKS = ownError(
+  'count',
   `ERR at most ${limits.lockGroupCountMax} locks can be acquired at once`,
 );
 

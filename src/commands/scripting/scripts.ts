@@ -11,6 +11,7 @@ import {
   error,
   OK,
   ONE,
+  ownError,
   type Reply,
   ZERO,
 } from '../../resp/reply.ts';
@@ -45,14 +46,12 @@ import {
   isRefused,
   type KeyContext,
   outOfMemory,
-  type Rollback,
   type ServerPort,
   STOPPED,
   stepsOf,
   type WaitingCommand,
 } from '../context.ts';
 import { runCountingVotes } from '../locks/counting-votes.ts';
-import { findMissingName } from '../redis-names.ts';
 import { refuseLongArguments } from '../size-limits.ts';
 import { findDenial } from '../users/acl.ts';
 import {
@@ -173,11 +172,14 @@ const WRONG_COUNT = error('ERR Wrong number of args calling Redis command from s
 
 const NOT_ALLOWED = error('ERR This Redis command is not allowed from script');
 
+/** For commands that scripts may call in Redis. */
+const UNSUPPORTED = ownError('unsupported', NOT_ALLOWED.text);
+
 const READ_ONLY = error('ERR Write commands are not allowed from read-only scripts.');
 
 const MAY_WRITE = error('ERR Can not execute a script with write flag using *_ro command.');
 
-const CROSSSLOT = error("CROSSSLOT Keys in request don't hash to the same slot");
+const CROSSSLOT = ownError('partitions', "CROSSSLOT Keys in request don't hash to the same slot");
 
 /** These keys have different slots, so only a server with a single partition owns both. */
 const KEYS_OF_TWO_SLOTS = ['a', 'b'] as const;
@@ -227,12 +229,10 @@ export function runOverKeyspace(
     meter: context.meter,
     protocol: 2,
   });
-  if (run.refusal === outOfMemory(run.keyspace)) run.reportRollback('maxmemory', run.refusal);
   if (run.refusal !== undefined) return run.undo({ ...run.refusal, isCounted: true });
-  if (outcome.limited && outcome.reply.kind === 'error') {
-    run.reportRollback(run.wroteTooMuch() ? 'written_bytes' : 'script_memory', outcome.reply);
-  }
-  return outcome.limited ? run.undo(outcome.reply) : run.markError(outcome.reply);
+  const { reply, limited } = outcome;
+  if (!limited || reply.kind !== 'error') return run.markError(reply);
+  return run.undo(run.wroteTooMuch() ? ownError('written_bytes', reply.text) : reply);
 }
 
 /** A native script ends within its trial, but votes may make it run again. */
@@ -340,10 +340,10 @@ class ScriptRun implements ScriptHost, KeyContext {
     this.meter.step();
     this.#checkEffectBytes();
     const command = this.commands.find(args);
-    if (command === undefined) return this.#refuseUnknown(args);
+    if (command === undefined) return this.#refuse(undefined, args, UNKNOWN);
     this.server.timeLimit.call(stepsOf(command));
     const refusal = this.#findRefusal(command, args);
-    if (refusal !== undefined) return this.#refuse(command, refusal);
+    if (refusal !== undefined) return this.#refuse(command, args, refusal);
     if (this.#savepoint === undefined && mayLeaveEffects(command)) {
       this.#savepoint = this.keyspace.savepoint();
     }
@@ -377,7 +377,8 @@ class ScriptRun implements ScriptHost, KeyContext {
   setProtocol(): void {}
 
   /** Undoes all changes of the script. */
-  undo(reply: Reply): Reply {
+  undo(reply: ErrorReply): Reply {
+    this.server.timeLimit.whenCounted(() => this.server.observer.rolledBack(reply));
     if (this.#savepoint !== undefined) this.keyspace.rollback(this.#savepoint);
     return reply;
   }
@@ -386,12 +387,6 @@ class ScriptRun implements ScriptHost, KeyContext {
   markError(reply: Reply): Reply {
     if (reply.kind !== 'error' || this.#lastError === '') return reply;
     return reply.text.startsWith(this.#lastError) ? { ...reply, isCounted: true } : reply;
-  }
-
-  reportRollback(limit: Rollback['limit'], refusal: ErrorReply): void {
-    const { observer, timeLimit } = this.server;
-    const rollback = { limit, refusal, script: this.scriptRequest };
-    timeLimit.whenCounted(() => observer.rolledBack(this.caller, rollback));
   }
 
   /** Effects are stored outside the memory of the interpreter, so they need their own limit. */
@@ -411,20 +406,20 @@ class ScriptRun implements ScriptHost, KeyContext {
     }
   }
 
-  /** Reports the command here, because `redis.pcall` may hide the error from the client. */
-  #refuseUnknown(args: readonly ByteString[]): ErrorReply {
-    const name = findMissingName(this.commands, args);
-    const { observer, timeLimit } = this.server;
-    if (name !== undefined) {
-      timeLimit.whenCounted(() => observer.commandMissing(this.caller, name, this.scriptRequest));
-    }
-    return this.#refuse(undefined, UNKNOWN);
-  }
-
-  #refuse(command: Command | undefined, refusal: ErrorReply): ErrorReply {
-    this.#lastError = refusal.text;
+  #refuse(command: Command | undefined, args: readonly ByteString[], refusal: ErrorReply): Reply {
+    this.#noteError(args, refusal);
     this.server.timeLimit.whenCounted(() => this.server.observer.commandRefused(command, refusal));
     return refusal;
+  }
+
+  /** Reports the error here, because `redis.pcall` may hide it from the client. */
+  #noteError(args: readonly ByteString[], reply: ErrorReply): void {
+    this.#lastError = reply.text;
+    // An error that stops the script is reported as the script's reply.
+    if (reply === this.refusal) return;
+    const { caller, commands, server, scriptRequest: script } = this;
+    const call = { caller, commands, args, script };
+    server.timeLimit.whenCounted(() => server.observer.errorReturned(reply, call));
   }
 
   #findRefusal(command: Command, args: readonly ByteString[]): ErrorReply | undefined {
@@ -464,7 +459,7 @@ class ScriptRun implements ScriptHost, KeyContext {
       const micros = isShort ? 0 : observer.micros() - beganMicros;
       timeLimit.runWhenCounted(new CallReport(this, command, args, micros, reply));
     }
-    if (reply.kind === 'error') this.#lastError = reply.text;
+    if (reply.kind === 'error') this.#noteError(args, reply);
     if (observer.monitors.isActive) this.#showToMonitors(command, args);
     return reply;
   }
@@ -482,13 +477,16 @@ class ScriptRun implements ScriptHost, KeyContext {
         return command.execute(this, args);
       case 'session':
         if (command.name === 'select') return selectDatabase(this, args[1] ?? '');
-        return command.needsOnlyCaller === true ? command.execute(this, args) : NOT_ALLOWED;
+        return command.needsOnlyCaller === true ? command.execute(this, args) : UNSUPPORTED;
       case 'every':
       case 'cursor':
         if (this.#ownsEverything) return command.execute(this, args);
-        return error(`ERR scripts can only call '${command.name}' on a server with one partition`);
+        return ownError(
+          'partitions',
+          `ERR scripts can only call '${command.name}' on a server with one partition`,
+        );
       case 'meta':
-        return NOT_ALLOWED;
+        return UNSUPPORTED;
       case 'container':
         return UNKNOWN;
       default:
@@ -545,7 +543,8 @@ const scriptDebug: Command = {
   execute(_context, args) {
     const mode = asciiUpper(args[2] ?? '');
     if (mode === 'NO') return OK;
-    if (mode === 'YES' || mode === 'SYNC') return error('ERR the script debugger is not supported');
+    if (mode === 'YES' || mode === 'SYNC')
+      return ownError('unsupported', 'ERR the script debugger is not supported');
     return error('ERR Use SCRIPT DEBUG YES/SYNC/NO');
   },
 };

@@ -1,6 +1,17 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { SLOT_COUNT, slotOf } from '../../keyspace/slot.ts';
-import { array, bulk, bulks, error, integer, map, OK, type Reply, ZERO } from '../../resp/reply.ts';
+import {
+  array,
+  bulk,
+  bulks,
+  error,
+  integer,
+  map,
+  OK,
+  ownError,
+  type Reply,
+  ZERO,
+} from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import {
   type ArgumentDoc,
@@ -537,7 +548,8 @@ const unsupportedCommands = Object.entries(unsupported).map(([name, [syntax, exp
       isUnsupported: true,
       syntax,
     },
-    () => error(`ERR CLUSTER ${name.toUpperCase()} is not supported: ${explanation}`),
+    () =>
+      ownError('unsupported', `ERR CLUSTER ${name.toUpperCase()} is not supported: ${explanation}`),
   ),
 );
 

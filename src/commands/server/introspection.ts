@@ -10,6 +10,7 @@ import {
   integer,
   map,
   NULL,
+  ownError,
   type Reply,
   simple,
 } from '../../resp/reply.ts';
@@ -94,7 +95,7 @@ const commandInfo: Command = {
   execute: ({ commands }, [, , ...names]): Reply => {
     if (names.length === 0) return array(commands.all.map(infoReply));
     if (names.length > limits.commandInfoCountMax) {
-      return error(`ERR more than ${limits.commandInfoCountMax} command names`);
+      return ownError('count', `ERR more than ${limits.commandInfoCountMax} command names`);
     }
     const found = names.map((name) => findByFullName(commands, name));
     return array(found.map((command) => (command === undefined ? NULL : infoReply(command))));

@@ -1,6 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { array, bulk, bulks, error, map, type Reply, simple } from '../../resp/reply.ts';
+import { array, bulk, bulks, error, map, ownError, type Reply, simple } from '../../resp/reply.ts';
 import * as lettuce from '../../workarounds/lettuce.ts';
 import * as nodeRedis from '../../workarounds/node-redis.ts';
 import * as stackExchange from '../../workarounds/stackexchange-redis.ts';
@@ -137,7 +137,8 @@ function commandOf(
   };
 }
 
-const NAME_TOO_LONG = error(
+const NAME_TOO_LONG = ownError(
+  'size',
   `ERR the name of a master has at most ${limits.masterNameBytesMax} bytes`,
 );
 

@@ -13,6 +13,7 @@ import {
   map,
   NULL,
   OK,
+  ownError,
   type Reply,
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
@@ -462,14 +463,17 @@ function ruleContext({ commands, server, meter }: CommandContext): RuleContext {
 function storeUsers(context: KeyContext, users: UserMap): ErrorReply | undefined {
   const { server, keyspace } = context;
   if (users.size > limits.userCountMax) {
-    return error(`ERR there can be at most ${limits.userCountMax} users`);
+    return ownError('count', `ERR there can be at most ${limits.userCountMax} users`);
   }
   for (const [name, user] of users) {
     if (name.length > limits.clientNameBytesMax) {
-      return error(`ERR a user name is longer than ${limits.clientNameBytesMax} bytes`);
+      return ownError('size', `ERR a user name is longer than ${limits.clientNameBytesMax} bytes`);
     }
     if (JSON.stringify(user).length > limits.userBytesMax) {
-      return error(`ERR the rules of a user are longer than ${limits.userBytesMax} bytes`);
+      return ownError(
+        'size',
+        `ERR the rules of a user are longer than ${limits.userBytesMax} bytes`,
+      );
     }
   }
   server.users.store(keyspace, users);

@@ -356,6 +356,6 @@ function compiled(machine: Machine, source: string, chunkName: string): LuaValue
   machine.enterCall(compilerStackUnits);
   const code = compileChunk(source, { chunk, globals, meter: machine });
   machine.leaveCall(compilerStackUnits);
-  if (typeof code === 'string') return [undefined, machine.newString(code)];
+  if ('message' in code) return [undefined, machine.newString(code.message)];
   return [new LuaFunction(undefined, code)];
 }

@@ -43,15 +43,20 @@ interface CompileOptions {
   readonly meter: Meter;
 }
 
-/** Compiles a chunk of Lua. Returns its code, or the error message if the syntax is invalid. */
-export function compileChunk(source: ByteString, options: CompileOptions): Code | string {
+/** Compiles a chunk of Lua. Returns its code, or the error if the syntax is invalid. */
+export function compileChunk(
+  source: ByteString,
+  options: CompileOptions,
+): Code | Pick<LuaSyntaxError, 'message'> {
   const { chunk, meter } = options;
   try {
     return compileFunctionBody(createContext(options), parseChunk(source, chunk, meter));
   } catch (thrown) {
-    if (thrown instanceof LuaSyntaxError) return thrown.message;
+    if (thrown instanceof LuaSyntaxError) return thrown;
     // The parser limits nesting, but `loadstring` may be called when little stack space is left.
-    if (thrown instanceof RangeError) return `${chunk.label}:1: chunk has too many syntax levels`;
+    if (thrown instanceof RangeError) {
+      return { message: `${chunk.label}:1: chunk has too many syntax levels` };
+    }
     throw thrown;
   }
 }

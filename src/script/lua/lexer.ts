@@ -32,6 +32,9 @@ export class LuaSyntaxError {
   }
 }
 
+/** The chunk exceeds a limit that Redis doesn't have. */
+export class ChunkTooLong extends LuaSyntaxError {}
+
 const tokenSteps = 4;
 
 /** Splits a script into tokens, like Lua's own lexer (llex.c). */
@@ -60,7 +63,7 @@ export class Lexer {
     if (this.#position >= this.#source.length) return this.#token('<eof>');
     this.#tokenCount += 1;
     if (this.#tokenCount > limits.scriptTokenCountMax) {
-      throw new LuaSyntaxError(this.#chunk, this.#line, 'chunk has too many tokens');
+      throw new ChunkTooLong(this.#chunk, this.#line, 'chunk has too many tokens');
     }
     const code = this.#codeAt(0);
     if (isDigit(code) || (code === DOT && isDigit(this.#codeAt(1)))) return this.#readNumber();

@@ -78,6 +78,7 @@ describe('HRANDFIELD', () => {
     expect(textsOf(most)).toHaveLength(elementCountMax);
     expect(partition.run('HRANDFIELD', 'h', '-9999999999')).toEqual({
       kind: 'error',
+      reason: 'reply_size',
       text: `ERR value is out of range, a negative count must be at least -${elementCountMax}`,
     });
   });
