@@ -116,6 +116,8 @@ function acknowledges(state) {
  */
 export function Nodes({ cluster, lags }) {
   const { node: self, nodes, partitions, differingSettings = [] } = cluster;
+  // Partition 0 stores no locks.
+  const hasOnePartition = partitions.length <= 2;
   return html`
     <section>
       <h2>Nodes</h2>
@@ -128,7 +130,7 @@ export function Nodes({ cluster, lags }) {
           <tr>
             <th scope="col">Node</th>
             <th scope="col">State</th>
-            <th scope="col">Leads partitions</th>
+            <th scope="col">${hasOnePartition ? 'Leader' : 'Leads partitions'}</th>
             <th scope="col">Log</th>
           </tr>
         </thead>
@@ -136,6 +138,8 @@ export function Nodes({ cluster, lags }) {
           ${nodes.map(({ id, clientAddress, state, role }) => {
             const about = [clientAddress, id === self && 'this node'].filter(Boolean).join(', ');
             const led = partitions.filter(({ leader }) => leader === id);
+            const ranges = rangesOf(led.map((partition) => partition.id)) || 'none';
+            const leads = partitions[1]?.leader === id ? 'yes' : 'no';
             const lag = lags.reduce(
               (sum, { node, entries }) => sum + (node === id ? entries : 0),
               0,
@@ -149,7 +153,7 @@ export function Nodes({ cluster, lags }) {
                   <span class=${`state ${levelOf(state)}`}>${state}</span>
                   ${role !== 'voter' && ` (${role})`}
                 </td>
-                <td>${rangesOf(led.map((partition) => partition.id)) || 'none'}</td>
+                <td>${hasOnePartition ? leads : ranges}</td>
                 <td>${logText(state, lag)}</td>
               </tr>
             `;

@@ -124,10 +124,27 @@ function addShell(program: Command, exit: (code: number) => void): void {
     });
 }
 
+/** The flags that `serve --help` lists first. They suffice for a cluster with a password. */
+const commonFlags: ReadonlySet<ChosenSetting['flag']> = new Set([
+  'config',
+  'host',
+  'port',
+  'data',
+  'node-id',
+  'peers',
+  'cluster-secret-file',
+  'announce',
+  'requirepass-file',
+  'maxmemory',
+  'unique-owners',
+  'log-level',
+]);
+
 function addServe(program: Command): void {
   const command = program.command('serve').description('Start a server.');
   for (const setting of chosenSettings) {
     const option = new Option(`--${setting.flag} <${setting.placeholder}>`, helpOf(setting));
+    option.helpGroup(commonFlags.has(setting.flag) ? 'Options:' : 'Advanced options:');
     if (setting.kind === 'patterns') {
       option.argParser((pattern, earlier: string = '') => addPatterns(earlier, [pattern]));
     }
@@ -281,11 +298,11 @@ function addDoctor(program: Command, exit: (code: number) => void): void {
 
 /** The subcommands of `fencepost cluster`, with their arguments, summary and timeout in ms. */
 const clusterActions = [
-  ['status', [], 'Show nodes and partitions. Exit code 2: no leader, 3: degraded.', '5000'],
+  ['status', [], 'Show nodes and leaders. Exit code 2: no leader, 3: degraded.', '5000'],
   ['init', [], 'Create a cluster from the nodes in --peers, unless it exists.', '60000'],
   ['add', ['<node-id>', '<host:port>'], 'Add a node as a learner.', '90000'],
-  ['promote', ['<node-id>'], 'Make a learner a voter in all partitions.', '90000'],
-  ['remove', ['<node-id>'], 'Remove a node from all partitions.', '90000'],
+  ['promote', ['<node-id>'], 'Make a learner a voter.', '90000'],
+  ['remove', ['<node-id>'], 'Remove a node from the cluster.', '90000'],
   [
     'transfer',
     ['<partition>', '<node-id>'],

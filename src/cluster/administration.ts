@@ -202,7 +202,7 @@ export class Administration {
     const mayLead = concerned.every(({ raft }) =>
       raft.configuration.voters.some((id) => nodeOf(id) === change.nodeId),
     );
-    if (!mayLead) return error(`ERR ${who} is not a voter in that partition`);
+    if (!mayLead) return error(`ERR ${who} is not a voter, so it cannot lead`);
     // Its election would take as long as its writes, and it would hand over again at once.
     const state = this.#cluster.health.stateOf(change.nodeId);
     const hasBadDisk = state === 'slow-disk' || state === 'stalled-disk';

@@ -266,7 +266,7 @@ export class Cluster {
   /** Returns why the partition's members don't match the record yet, one reason per replica. */
   reasonsToWait(partition: Partition): readonly string[] {
     return this.#planFor(partition, this.members).waitsFor.map((id) => {
-      const node = `node ${formatReplica(id)}`;
+      const node = `node ${nodeOf(id)}`;
       if (this.health.isConnected(id)) return `${node} is catching up`;
       const isReplaced = this.health.incarnationOf(nodeOf(id)) > incarnationOf(id);
       return isReplaced ? `${node} lost its data` : `${node} is unreachable`;
@@ -397,7 +397,7 @@ export class Cluster {
     if (typeof index !== 'number') return;
     const [voters, learners] = [next.voters, next.learners].map((ids) => ids.map(formatReplica));
     const { id } = partition;
-    this.#options.log('changing the members of a partition', { partition: id, voters, learners });
+    this.#options.log('changing the members', { partition: id, voters, learners });
     this.#options.onProgress();
   }
 

@@ -4,6 +4,7 @@ import {
   type ClusterView,
   differingSettingsOf,
   hasNoData,
+  hasOnePartition,
   noDataText,
   problemsOf,
   redundancyOf,
@@ -39,7 +40,9 @@ export class HealthLog {
     const led = rangesOf(partitions.filter(({ ready }) => ready));
     if (led !== this.#led) {
       this.#led = led;
-      this.#log('this node leads partitions', { partitions: led === '' ? 'none' : led });
+      const role = partitions[1]?.ready ? 'is the leader' : 'is not the leader';
+      const message = `this node ${hasOnePartition(partitions) ? role : 'leads partitions'}`;
+      this.#log(message, { partitions: led === '' ? 'none' : led });
     }
     this.#checkLeaders(partitions, groups);
     const nodes = view.nodes();
@@ -66,9 +69,12 @@ export class HealthLog {
     this.#seenLeaderless = leaderless;
     if (!lasts || leaderless === this.#leaderless) return;
     this.#leaderless = leaderless;
-    if (leaderless === '') return this.#log('every partition has a leader again', {});
+    const [lost, recovered] = hasOnePartition(partitions)
+      ? ['the cluster has no leader', 'the cluster has a leader again']
+      : ['partitions have no leader', 'every partition has a leader again'];
+    if (leaderless === '') return this.#log(recovered, {});
     const self = partitions[0]?.raft.self ?? NO_REPLICA;
-    const reason = hasNoData(groups) ? noDataText(nodeOf(self)) : 'partitions have no leader';
+    const reason = hasNoData(groups) ? noDataText(nodeOf(self)) : lost;
     this.#log(reason, { partitions: leaderless }, 'warn');
   }
 

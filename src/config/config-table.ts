@@ -3,8 +3,8 @@ import { findCanonicalFlags } from '../partition/key-events.ts';
 import { addPatterns, splitPatterns } from './key-patterns.ts';
 
 /**
- * All settings of the server. The documentation and `serve --help` list those with a flag in this
- * order.
+ * All settings of the server. The documentation and both groups of `serve --help` list those with a
+ * flag in this order.
  */
 
 const int32Max = 2_147_483_647;

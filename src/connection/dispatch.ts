@@ -339,7 +339,7 @@ const NOAUTH = error('NOAUTH Authentication required.');
 const USERS_UNKNOWN = ownError(
   'unavailable',
   'CLUSTERDOWN this node has just started and does not know the users yet; log in with a ' +
-    'password, or wait until partition 0 has a leader',
+    'password, or wait until the cluster has a leader',
 );
 const NO_CLUSTER = ownError(
   'unavailable',

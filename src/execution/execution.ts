@@ -69,8 +69,8 @@ const TRANSACTION_OUT_OF_HEAP = ownError(
 );
 const TOO_MANY_WATCHED = ownError(
   'count',
-  `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys in a ` +
-    'partition that another node leads',
+  `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys ` +
+    'whose leader is another node',
 );
 export const TOO_MANY_SLOW = ownError(
   'count',
@@ -430,7 +430,7 @@ export class Execution {
     if (runs === 'meta' && !this.#meta.partition.ready) {
       return ownError(
         'unsupported',
-        `ERR '${name}' in a transaction needs the leader of partition 0`,
+        `ERR '${name}' in a transaction needs the leader for users and scripts`,
       );
     }
     const target = runs === 'meta' ? this.#meta : context;
@@ -485,8 +485,5 @@ function withholdReadIndex({ partition }: PartitionContext, request: Request): v
 
 /** Only a node that runs another version forwards commands that this node doesn't know. */
 function unknownHere([name = '']: readonly ByteString[]): ErrorReply {
-  return ownError(
-    'unsupported',
-    `ERR unknown command '${name.slice(0, 128)}' on the leader of the partition`,
-  );
+  return ownError('unsupported', `ERR unknown command '${name.slice(0, 128)}' on the leader`);
 }

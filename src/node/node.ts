@@ -394,7 +394,7 @@ export class RunningNode {
     const reaction =
       this.#cluster === undefined
         ? 'clients have to wait'
-        : 'other nodes take over the partitions that this one leads';
+        : 'other nodes take over if this one leads';
     const what = `the disk has not completed a write for ${timing.diskStallMs} ms, so ${reaction}`;
     log(`${what}; check the disk for errors and for other load`, { dataFolder }, 'warn');
   }

@@ -44,7 +44,7 @@ interface LossDetails {
 const TOO_LARGE = ownError(
   'size',
   `ERR a command of more than ${limits.forwardedBytesMax} bytes runs only on the node that ` +
-    'leads its partition',
+    'is the leader for its keys',
 );
 
 /**

@@ -1,4 +1,4 @@
-import type { ClusterView } from '../commands/server/cluster-view.ts';
+import { type ClusterView, hasOnePartition } from '../commands/server/cluster-view.ts';
 import type { Backend } from '../http/types.ts';
 import type { RunningNode } from '../node/node.ts';
 
@@ -24,11 +24,11 @@ export function readinessOf(node: RunningNode, cluster: () => ClusterView): Back
     const unserved = groups.filter(({ isServed }) => !isServed);
     const isLeaderless = unserved.every(({ leader }) => leader === 0);
     const lack = isLeaderless ? 'no leader' : 'no leader that completes the commands of this node';
+    const subject = hasOnePartition(groups)
+      ? 'the cluster has'
+      : `${unserved.length} of ${groups.length} partitions have`;
     return {
-      leaders:
-        unserved.length === 0
-          ? ''
-          : `${unserved.length} of ${groups.length} partitions have ${lack}`,
+      leaders: unserved.length === 0 ? '' : `${subject} ${lack}`,
       replicas: state === 'lagging' ? lagging : joining,
       disk: state === 'stalled-disk' ? 'the disk is not completing writes' : '',
     };
@@ -46,5 +46,5 @@ async function findReplicaProblem(node: RunningNode): Promise<string> {
   const self = view?.nodes().find(({ nodeId }) => nodeId === view.self);
   if ((self?.requestedRole ?? self?.role) === 'learner') return '';
   const votes = partitions.every(({ raft }) => raft.configuration.voters.includes(raft.self));
-  return votes ? '' : 'this node does not vote in all partitions yet';
+  return votes ? '' : 'this node is still becoming a voter';
 }

@@ -76,3 +76,15 @@ test('names a sick disk and a broken link, although all voters acknowledge entri
     expect.stringMatching(/node 2 has a much slower disk .*; node 3 does not reach node 2; see/),
   ]);
 });
+
+test("doesn't mention the only partition", () => {
+  const lines: string[] = [];
+  const log = new HealthLog((message) => void lines.push(message));
+  for (const signs of ['++', '??', '??', '--', '--']) log.check(partitionsOf(signs), viewOf([]));
+  expect(lines).toEqual([
+    'this node is the leader',
+    'this node is not the leader',
+    'the cluster has no leader',
+    'the cluster has a leader again',
+  ]);
+});

@@ -85,7 +85,7 @@ describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
     expect(await operator.send('PING')).toBe('PONG');
     expect(await operator.send('CLUSTER', 'INFO')).toContain('cluster_state:fail');
     const { stdout } = await group.runClusterCommand(cutId, 'status');
-    expect(stdout).toContain('2 of 2 partitions have no leader');
+    expect(stdout).toContain(': no leader, as seen by');
     const response = await fetch(`http://${host}:${group.sparePortOf(cutId)}/v1/cluster`);
     expect(await response.json()).toMatchObject({
       partitions: [{ leader: null }, { leader: null }],

@@ -133,10 +133,10 @@ describe('docs/operate/cluster.md', () => {
     const adding = new Pasted(here(`${peers}\n${script}`));
     pasted.push(adding);
     await eventually('node 4 votes', 20_000, () =>
-      adding.output.includes('node 4 votes in every partition') ? true : undefined,
+      adding.output.includes('node 4 is a voter') ? true : undefined,
     );
     const status = await shell('fencepost cluster status');
-    expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(groupCount);
+    expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(1);
     const [remove = ''] = blocksOf('## Remove a node', 'sh');
     expect(await shell(remove)).toContain('not a member');
     await adding.stop();

@@ -33,14 +33,14 @@ test('adding, promoting and removing a node under load causes no errors', async 
     const { peerPort } = await group.addPlace(4);
     await group.start(4, group.joiningFlags(4));
     const added = await operate(2, 'add', '4', `127.0.0.1:${peerPort}`);
-    expect(added).toContain('node 4 is a member of every partition');
+    expect(added).toContain('node 4 is a member of the cluster');
     expect(await voters(2)).toEqual(Array(all).fill('1/2/3, learning 4'));
     // A learner accepts commands like any other node.
     expect(await group.ask(4, 'SET', 'through:4', 'me', 'NX', 'PX', '60000')).toBe('OK');
     expect(await group.ask(1, 'GET', 'through:4')).toBe('me');
-    expect(await operate(3, 'promote', '4')).toContain('node 4 votes in every partition');
+    expect(await operate(3, 'promote', '4')).toContain('node 4 is a voter');
     expect(await voters(3)).toEqual(Array(all).fill('1/2/3/4'));
-    expect(await operate(1, 'remove', '4')).toContain('node 4 is not a member of any partition');
+    expect(await operate(1, 'remove', '4')).toContain('node 4 is not a member of the cluster');
     expect(await voters(1)).toEqual(Array(all).fill('1/2/3'));
     await group.end(4, 'SIGTERM');
     await group.leaders();
@@ -93,7 +93,7 @@ test('a node is removed only when a majority of the remaining nodes is reachable
   const { stdout: pending } = await group.runClusterCommand(1, 'status');
   expect(pending).toMatch(/^2 .* voter, to be removed /m);
   await group.start(3);
-  expect(await removal).toContain('node 2 is not a member of any partition');
+  expect(await removal).toContain('node 2 is not a member of the cluster');
   const { peerPort } = group.place(2);
   await group.end(2, 'SIGKILL');
   await rm(group.place(2).folder, { recursive: true });

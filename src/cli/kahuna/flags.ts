@@ -17,7 +17,7 @@ const actions = [
 ] as const;
 
 export const kahunaHelp = `
-As in Kahuna (see fencepost --lock NAME --help):
+Advanced: the flags of Kahuna (see fencepost --lock NAME --help):
   ${actions.map(([flag]) => `--${flag} NAME`).join(', ')}`;
 
 /** Returns whether the arguments have one of Kahuna's actions instead of a subcommand. */

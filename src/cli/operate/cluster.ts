@@ -1,4 +1,5 @@
 import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
+import { hasOnePartition } from '../../commands/server/cluster-view.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';
 import { type CallOptions, sendCommand } from '../send-command.ts';
@@ -12,10 +13,10 @@ export async function showCluster(options: CallOptions): Promise<number> {
   const answer = await sendCommand(['FENCEPOST', 'STATUS'], options);
   if (!answer.ok) return answer.exitCode;
   const status = clusterStatusOf(answer.reply);
-  const { cluster, node, state, nodes, partitions } = status;
+  const { cluster, node, state, partitions } = status;
   const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
   const summary = `${who}: ${state}, as seen by node ${node}`;
-  const tables = `${nodeTable(nodes)}\n${partitionTable(partitions)}`;
+  const tables = `${nodeTable(status)}\n${partitionTable(partitions)}`;
   options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${settingLines(status)}`);
   if (state === 'ok') return exitCodes.done;
   return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
@@ -96,14 +97,14 @@ async function isMeantToVote(id: string, options: CallOptions): Promise<boolean>
 function outcomeOf([action, first = '', second = '']: readonly string[]): string {
   switch (action) {
     case 'add':
-      return `node ${first} is a member of every partition`;
+      return `node ${first} is a member of the cluster`;
     case 'promote':
-      return `node ${first} votes in every partition`;
+      return `node ${first} is a voter`;
     case 'remove':
-      return `node ${first} is not a member of any partition`;
+      return `node ${first} is not a member of the cluster`;
     default:
       return first.toLowerCase() === 'all'
-        ? `node ${second} leads every partition`
+        ? `node ${second} is the leader`
         : `node ${second} leads partition ${first}`;
   }
 }
@@ -115,9 +116,10 @@ const wantedRoles: ReadonlyMap<string, string> = new Map([
   ['removed', ', to be removed'],
 ]);
 
-function nodeTable(nodes: ClusterStatus['nodes']): string {
+function nodeTable({ nodes, partitions }: ClusterStatus): string {
   const rows = nodes.map(({ id, peer, client, state, role, wanted = '', leads }) => {
-    return [id, peer, client, state, `${role}${wantedRoles.get(wanted) ?? ''}`, leads];
+    const ledCount = hasOnePartition(partitions) ? Number(partitions[1]?.leader === id) : leads;
+    return [id, peer, client, state, `${role}${wantedRoles.get(wanted) ?? ''}`, ledCount];
   });
   return formatTable(['NODE', 'PEERS AT', 'CLIENTS AT', 'STATE', 'ROLE', 'LEADS'], rows);
 }
@@ -136,15 +138,23 @@ function partitionTable(partitions: ClusterStatus['partitions']): string {
     return [id, slots, shownLeader, term, commit, applied, members.join(', ')];
   });
   const heads = ['PARTITION', 'SLOTS', 'LEADER', 'TERM', 'COMMIT', 'APPLIED', 'VOTERS'];
-  return formatTable(heads, rows);
+  if (!hasOnePartition(partitions)) return formatTable(heads, rows);
+  // Shows only the group that stores the locks, without its number and slots.
+  return formatTable(
+    heads.slice(2),
+    rows.slice(1).map((row) => row.slice(2)),
+  );
 }
 
 /** Returns a line for each partition whose membership change is blocked, with the reason. */
 function waitingLines(partitions: ClusterStatus['partitions']): string {
   const lines = partitions
     .filter(({ waiting }) => waiting !== undefined)
-    .map(({ id, waiting }) => `partition ${id} can't change its members yet: ${waiting}\n`);
-  return lines.length === 0 ? '' : `\n${lines.join('')}`;
+    .map(({ id, waiting }) => {
+      const subject = hasOnePartition(partitions) ? 'the cluster' : `partition ${id}`;
+      return `${subject} can't change its members yet: ${waiting}\n`;
+    });
+  return lines.length === 0 ? '' : `\n${[...new Set(lines)].join('')}`;
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */

@@ -53,7 +53,7 @@ export async function serve(options: ServeOptions): Promise<number> {
   const ending = new Ending(log);
   let exitCode = await run(options, { config, log, ending });
   while (exitCode === undefined) {
-    log.warn('restarting, to rejoin the cluster as a new incarnation');
+    log.warn('restarting, to rejoin the cluster and copy its data');
     exitCode = await run(options, { config: new Config(settings, sources), log, ending });
   }
   log.info('stopped');
@@ -169,14 +169,15 @@ function exitOnBrokenInvariants(log: Logger): void {
 }
 
 function readyLine({ addresses, nodeId, leaseCount }: RunningServer, config: Config): string {
-  const partitions = counted(config.number('partitions'), 'partition');
+  const partitionCount = config.number('partitions');
+  const partitions = partitionCount > 1 ? [`${partitionCount} partitions`] : [];
   // A cluster node doesn't know the current leases until it has caught up with the leader.
   const leases = nodeId === undefined ? [`${counted(leaseCount, 'lease')} recovered`] : [];
   const where = addresses
     .map(({ host, port, isTls }) => `${host}:${port}${isTls ? ' (TLS)' : ''}`)
     .join(', ');
   const took = `${Math.round(performance.now())} ms`;
-  const parts = [`data in ${config.text('dir')}`, partitions, ...leases, took];
+  const parts = [`data in ${config.text('dir')}`, ...partitions, ...leases, took];
   return `fencepost ${fencepostVersion} ready on ${where}, ${parts.join(', ')}`;
 }
 

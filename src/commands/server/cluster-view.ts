@@ -212,3 +212,12 @@ export function slotRangeOf(
   const firstOf = (number: number) => Math.ceil(((number - 1) * SLOT_COUNT) / partitionCount);
   return { firstSlot: firstOf(partition), lastSlot: firstOf(partition + 1) - 1 };
 }
+
+/**
+ * Returns whether all keys are in one partition. Texts for people then don't mention partitions.
+ *
+ * @param groups one item for each Raft group, including that of partition 0
+ */
+export function hasOnePartition(groups: readonly unknown[]): boolean {
+  return groups.length <= 2;
+}

@@ -17,6 +17,7 @@ import {
   type ClusterView,
   differingSettingsOf,
   hasNoData,
+  hasOnePartition,
   noDataText,
   portFor,
   problemsOf,
@@ -246,21 +247,27 @@ function stateOfCluster(cluster: {
   const leaderlessCount = groups.filter(({ leader }) => leader === 0).length;
   if (leaderlessCount > 0) {
     if (hasNoData(groups)) return noDataText(self);
+    if (hasOnePartition(groups))
+      return groups[1]?.leader === 0 ? 'no leader' : 'no leader for users, scripts and members';
     return `${leaderlessCount} of ${groups.length} partitions have no leader`;
   }
   // The node hears from the leaders before it has their snapshots, and knows no voters until then.
   const emptyCount = groups.filter(({ voters }) => voters.length === 0).length;
   if (emptyCount > 0) {
+    if (hasOnePartition(groups)) return `degraded: node ${self} has no data yet`;
     return `degraded: node ${self} has no data yet in ${emptyCount} of ${groups.length} partitions`;
   }
   const { voterCount, reachableCount } = redundancyOf(groups);
   const problems = problemsOf(members);
   if (reachableCount < voterCount) {
     const unservedCount = groups.filter(({ isServed }) => !isServed).length;
+    const unserved = hasOnePartition(groups)
+      ? 'the service is'
+      : `${unservedCount} of ${groups.length} partitions are`;
     const summary =
       unservedCount === 0
         ? `degraded: ${reachableCount} of ${voterCount} voters reachable`
-        : `${unservedCount} of ${groups.length} partitions are unavailable on node ${self}`;
+        : `${unserved} unavailable on node ${self}`;
     return [summary, ...problems].join('; ');
   }
   if (problems.length > 0) return `degraded: ${problems.join('; ')}`;

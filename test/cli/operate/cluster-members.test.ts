@@ -74,7 +74,7 @@ describe('changing members while clients hold locks', () => {
   test('transfer makes a node the leader of all partitions', async () => {
     expect(await group.runClusterCommand(3, 'transfer', 'all', '1')).toMatchObject({
       code: 0,
-      stdout: 'node 1 leads every partition\n',
+      stdout: 'node 1 is the leader\n',
     });
   });
 
@@ -91,10 +91,10 @@ describe('changing members while clients hold locks', () => {
 
     const promoted = await group.runClusterCommand(4, 'promote', '4');
     const again = await group.runClusterCommand(4, 'add', '4', peerAddress);
-    expect(again.stdout).toBe('node 4 is a member of every partition\n');
-    expect(promoted).toMatchObject({ code: 0, stdout: 'node 4 votes in every partition\n' });
+    expect(again.stdout).toBe('node 4 is a member of the cluster\n');
+    expect(promoted).toMatchObject({ code: 0, stdout: 'node 4 is a voter\n' });
     const removed = await group.runClusterCommand(4, 'remove', '1');
-    expect(removed).toMatchObject({ code: 0, stdout: 'node 1 is not a member of any partition\n' });
+    expect(removed).toMatchObject({ code: 0, stdout: 'node 1 is not a member of the cluster\n' });
     const left = await group.runClusterCommand(4, 'status');
     expect(left.stdout.match(/ 2\/3\/4$/gm)).toHaveLength(partitionCount + 1);
     expect(left.stdout).not.toMatch(/^1 +127/m);

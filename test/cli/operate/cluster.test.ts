@@ -99,6 +99,20 @@ describe('fencepost cluster status', () => {
     expect(code).toBe(0);
   });
 
+  test.each([
+    ['ok', 0, groupsOf([1, 2])],
+    ['no leader', 2, groupsOf([0, 0])],
+    ['no leader for users, scripts and members', 2, groupsOf([0, 2])],
+    ['degraded: node 1 has no data yet', 3, groupsOf([2, 2], { voters: [] })],
+  ])("doesn't mention the only partition: %s", async (state, exitCode, groups) => {
+    const blockingReasons = () => ['node 4 is unreachable'];
+    const { code, text } = await run(['status'], { ...viewOf(groups), blockingReasons });
+    expect(text).toContain(`: ${state}, as seen by node 1\n`);
+    expect(text).toMatch(/\nLEADER +TERM.*\n(2|none) +6 .*\n\nthe cluster can't change.*\n$/);
+    expect(text).not.toMatch(/partition/i);
+    expect(code).toBe(exitCode);
+  });
+
   test('shows pending changes', async () => {
     const nodes = [
       nodeOf(1),
@@ -106,27 +120,27 @@ describe('fencepost cluster status', () => {
       nodeOf(3, { requestedRole: 'removed' }),
     ];
     const { text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
-    expect(text).toMatch(/^1 .* up +voter +2$/m);
+    expect(text).toMatch(/^1 .* up +voter +1$/m);
     expect(text).toMatch(/^2 .* up +mixed, to become a voter +0$/m);
     expect(text).toMatch(/^3 .* up +voter, to be removed +0$/m);
   });
 
   test("shows why a partition can't change its members yet", async () => {
-    const waiting = ['node 3 (incarnation 2) lost its data', 'node 4 is unreachable'];
+    const waiting = ['node 3 lost its data', 'node 4 is unreachable'];
     const reasonsToWait = (partition: number) => (partition === 1 ? waiting : []);
     const { text } = await run(['status'], {
-      ...viewOf(groupsOf([1, 1])),
+      ...viewOf(groupsOf([1, 1, 1])),
       blockingReasons: reasonsToWait,
     });
-    const reason = 'node 3 (incarnation 2) lost its data and node 4 is unreachable';
+    const reason = 'node 3 lost its data and node 4 is unreachable';
     expect(text).toContain(`\npartition 1 can't change its members yet: ${reason}\n`);
     expect(text).not.toContain('partition 0 can');
   });
 
   test('returns exit code 2 while a partition has no leader', async () => {
-    const { code, text } = await run(['status'], viewOf(groupsOf([1, 0])));
-    expect(text).toContain('1 of 2 partitions have no leader, as seen by node 1\n');
-    expect(text).toMatch(/^1 +0-16383 +none /m);
+    const { code, text } = await run(['status'], viewOf(groupsOf([1, 0, 1])));
+    expect(text).toContain('1 of 3 partitions have no leader, as seen by node 1\n');
+    expect(text).toMatch(/^1 +0-8191 +none /m);
     expect(code).toBe(2);
   });
 
@@ -151,8 +165,8 @@ describe('fencepost cluster status', () => {
   });
 
   test('returns exit code 3 on a node that knows the leaders but has no data yet', async () => {
-    const { code, text } = await run(['status'], viewOf(groupsOf([2, 2], { voters: [] })));
-    expect(text).toContain('degraded: node 1 has no data yet in 2 of 2 partitions');
+    const { code, text } = await run(['status'], viewOf(groupsOf([2, 2, 2], { voters: [] })));
+    expect(text).toContain('degraded: node 1 has no data yet in 3 of 3 partitions');
     expect(code).toBe(3);
   });
 
@@ -165,11 +179,11 @@ describe('fencepost cluster status', () => {
 
 describe('fencepost cluster changes', () => {
   test.for([
-    [['add', '4', '10.0.0.4:17379'], 'node 4 is a member of every partition; a new node votes'],
-    [['promote', '2'], 'node 2 votes in every partition'],
-    [['remove', '3'], 'node 3 is not a member of any partition'],
+    [['add', '4', '10.0.0.4:17379'], 'node 4 is a member of the cluster; a new node votes'],
+    [['promote', '2'], 'node 2 is a voter'],
+    [['remove', '3'], 'node 3 is not a member of the cluster'],
     [['transfer', '1', '2'], 'node 2 leads partition 1'],
-    [['transfer', 'ALL', '2'], 'node 2 leads every partition'],
+    [['transfer', 'ALL', '2'], 'node 2 is the leader'],
   ] as const)('%o reports success', async ([args, told]) => {
     const { code, text, asked } = await run(args, viewOf(groupsOf([1, 1])));
     expect(text).toContain(told);

@@ -173,7 +173,7 @@ describe('a running server', () => {
     const lines = second.output.split('\n');
     const place = `127\\.0\\.0\\.1:${second.port}, data in ${dataFolder}`;
     const ready = new RegExp(
-      `info {2}fencepost [0-9.]+ ready on ${place}, 1 partition, 3 leases recovered, [0-9]+ ms$`,
+      `info {2}fencepost [0-9.]+ ready on ${place}, 3 leases recovered, [0-9]+ ms$`,
     );
     expect(lines.filter((line) => ready.test(line))).toHaveLength(1);
   });
@@ -347,7 +347,11 @@ describe('the other subcommands', () => {
     const { code, stdout } = await fencepost(['--help']);
     expect(code).toBe(0);
     for (const name of ['serve', 'repair', 'call']) expect(stdout).toContain(`  ${name} `);
-    expect((await fencepost(['serve', '--help'])).stdout).toContain('FENCEPOST_PORT');
+    const help = (await fencepost(['serve', '--help'])).stdout;
+    const [common = '', advanced] = help.split('Advanced options:');
+    expect(common).toContain('FENCEPOST_PORT');
+    expect(common.match(/^ {2}--/gm)).toHaveLength(12);
+    expect(advanced).toContain('--partitions');
   });
 
   test('prints one line instead of a stack trace on an old version of Node.js', async () => {
