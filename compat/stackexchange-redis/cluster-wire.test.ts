@@ -114,4 +114,22 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
     await group.heal();
     await expect.poll(() => checkAt(group.portOf(cutId))).toContain(tracer);
   });
+
+  test('is sent to another node before the leader stops', async () => {
+    const id = await group.leader();
+    const [data, subscriber] = [await open(group.portOf(id)), await open(group.portOf(id))];
+    const handshake = handshakeOf({ version: '2.13.17' });
+    await data.sendAllRaw([...handshake, ['GET', 'lock']]);
+    await subscriber.sendAllRaw([...handshake.slice(0, 3), ['SUBSCRIBE', configurationChannel]]);
+    void group.ask(id, 'SHUTDOWN').catch(() => 'the connection closes without a reply');
+    await subscriber.takeMessages(configurationChannel);
+
+    const check = [['GET', '__Booksleeve_TieBreak'], ['PING']];
+    const ports = group.ids.filter((other) => other !== id).map((other) => group.portOf(other));
+    // The first message may still belong to an earlier failure.
+    await expect
+      .poll(async () => (await data.sendAllRaw(check)).join(''))
+      .toMatch(new RegExp(`:(${ports.join('|')})\r\n\\+PONG`));
+    expect((await data.sendAllRaw(check)).join('')).toMatch(/^\$-1\r\n-TRYAGAIN/);
+  });
 });

@@ -328,7 +328,7 @@ export class RunningNode {
 
   /** Transfers leadership, answers pending requests, flushes all writes and closes the store. */
   async stop(): Promise<void> {
-    if (!this.#failed) await this.#drain();
+    await this.drain();
     clearInterval(this.#timer);
     this.#loop.windDown();
     if (this.#engine.diskTimes.waitedMs >= timing.diskWarnMs) {
@@ -434,8 +434,8 @@ export class RunningNode {
   /**
    * Transfers leadership before the node stops, so that clients don't have to wait for an election.
    */
-  async #drain(): Promise<void> {
-    if (this.#cluster === undefined) return;
+  async drain(): Promise<void> {
+    if (this.#cluster === undefined || this.#failed) return;
     const deadlineMs = this.#clock.monotonicMs + limits.drainMs;
     for (;;) {
       this.#loop.begin();

@@ -17,6 +17,7 @@ import type { RunningNode } from '../node/node.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { PeerLossAnnouncer } from '../workarounds/stackexchange-redis.ts';
 import { type Clients, checkMs, peersOf } from './discovery.ts';
+import { handOverClients } from './handover.ts';
 import type { HttpPort } from './http-port.ts';
 import type { KeepAlive } from './keep-alive.ts';
 import {
@@ -68,7 +69,8 @@ export async function listen(
   }, checkMs).unref();
   const stop = (): Promise<unknown> => {
     clearInterval(timer);
-    return Promise.all(listeners.map((each) => each.stop(stopGraceMs)));
+    const { kept, done } = handOverClients(node, server, announcer.reachedIds);
+    return Promise.all([done, ...listeners.map((each) => each.stop(stopGraceMs, kept))]);
   };
   try {
     openFiles.fit(() => node.view?.nodes().length ?? 0);

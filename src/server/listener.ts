@@ -126,13 +126,16 @@ export class Listener {
    * closes it. Clients that wait for a lock or a list get no reply.
    *
    * @param graceMs how long to wait before closing the remaining sessions
+   * @param kept sessions that continue to run requests, until the caller closes them
    */
-  async stop(graceMs: number): Promise<void> {
+  async stop(graceMs: number, kept?: ReadonlySet<object>): Promise<void> {
     const { registry } = this.#options.services;
     const serversClosed = this.#servers.map(closed);
     this.#handshakes?.close();
     const empty = new Promise<void>((resolve) => registry.onEmpty(resolve));
-    for (const session of registry.all()) session.connection.closeAfterReply();
+    for (const session of registry.all()) {
+      if (!kept?.has(session)) session.connection.closeAfterReply();
+    }
     const deadline = setTimeout(() => {
       for (const session of registry.all()) session.connection.close('server shutdown');
     }, graceMs);

@@ -1,6 +1,6 @@
 import { splitAddress } from '../base/address.ts';
 import type { ByteString } from '../base/byte-string.ts';
-import { bulk, type Reply } from '../resp/reply.ts';
+import { bulk, error, NULL, type Reply } from '../resp/reply.ts';
 import type { LibrarySession } from './library.ts';
 import { needsMasterList } from './redis-py.ts';
 
@@ -29,11 +29,15 @@ export type Handshake =
   | 'started'
   /** It has sent CLIENT or CONFIG, which StackExchange.Redis never sends to a Sentinel. */
   | 'configured'
+  /** The same, and its last request was CLIENT ID. */
+  | 'asked for its ID'
   | 'started, asked for masters'
   | 'configured, asked for masters'
   // The final states.
   | 'StackExchange.Redis'
   | 'StackExchange.Redis to a Sentinel'
+  /** Version 2.2 sends INFO without a section, but so may any program that expects a Sentinel. */
+  | 'any client to a Sentinel'
   | 'other';
 
 /** Only this file changes the fields that aren't read-only. */
@@ -43,16 +47,22 @@ interface Session extends LibrarySession {
   readonly protocol: number;
   readonly authenticated: boolean;
   readonly transaction: object | undefined;
+  readonly localAddress: string;
+  readonly usesTls: boolean;
+  readonly connection: LibrarySession['connection'] & { closeAfterReply(): void };
   handshake: Handshake;
   /** When the library last used a key on this connection, by the wall clock. */
   usedKeysAtMicros: number;
   /** The role that its next `INFO replication` returns; see `neverReconsiders`. */
   stagedRole: 'slave' | 'master' | undefined;
+  /** Set while this node stops; see `beginHandover`. */
+  handover: Handover | undefined;
 }
 
 /** Returns the kind of server that the library must see. Undefined for other libraries. */
 export function findMode(handshake: Handshake | undefined): 'standalone' | 'sentinel' | undefined {
   if (handshake === 'StackExchange.Redis to a Sentinel') return 'sentinel';
+  if (handshake === 'any client to a Sentinel') return 'sentinel';
   return handshake === 'StackExchange.Redis' ? 'standalone' : undefined;
 }
 
@@ -68,7 +78,7 @@ export function mayTakeForSentinel(session: Session, mayRunInfo: () => boolean):
 
 /** Without replicas, a Sentinel client has no other node to turn to. It accepts masters as such. */
 export function needsReplicas(session: Session): boolean {
-  return isStackExchange(session);
+  return findMode(session.handshake) !== undefined;
 }
 
 /** Returns the channels that the library subscribes to on every node. They need no log. */
@@ -88,7 +98,7 @@ export function followRequest(
   args: readonly ByteString[],
   clock: { wallMicros(): number },
 ): Reply | 'health-check' | undefined {
-  if (!isStackExchange(session)) {
+  if (findMode(session.handshake) === undefined) {
     session.handshake = nextStep(session.handshake, command.name, args.at(-1) ?? '');
     return undefined;
   }
@@ -98,11 +108,15 @@ export function followRequest(
     session.handshake = 'other';
     return undefined;
   }
+  if (!isStackExchange(session)) return undefined;
+  const reply = session.handover && followHandover(session, session.handover, command.name, args);
+  if (reply !== undefined) return reply;
   if (command.name === 'info' && args[1] === 'replication') return findStagedRole(session);
   // The tiebreaker precedes the check, and would delay it by waiting for a leader.
   const isCheck = command.name === 'ping' || command.name === 'echo' || args[1] === tieBreakerKey;
   if (!isCheck && command.runs === 'keys') {
     session.usedKeysAtMicros = clock.wallMicros();
+    if (session.handover !== undefined) session.handover.isInUse = true;
     if (session.stagedRole === 'slave') session.stagedRole = undefined;
   }
   return isCheck ? 'health-check' : undefined;
@@ -120,18 +134,24 @@ const tieBreakerKey = '__Booksleeve_TieBreak';
 
 /** Applications can change or omit the names, so the probes also identify the library. */
 function nextStep(step: Handshake, name: string, lastArgument: ByteString): Handshake {
+  // With `highIntegrity`, a checksum of four bytes follows each request.
+  if (name === 'echo' && lastArgument.length === 4) return step;
+  if (step === 'asked for its ID') {
+    const isProbe = name === 'info' && lastArgument === 'replication';
+    return isProbe ? 'StackExchange.Redis' : nextStep('configured', name, lastArgument);
+  }
   if (step === 'started' || step === 'configured') {
+    if (name === 'client|id') return 'asked for its ID';
     if (name === 'auth' || name === 'hello') return step;
     if (name === 'sentinel|masters') return `${step}, asked for masters`;
     if (name !== 'config|get' && !name.startsWith('client|')) return 'other';
     const sign = name === 'config|get' ? /^(replica|slave)-read-only$/ : /^SE\.Redis|\(SE\.Redis-v/;
     return sign.test(lastArgument) ? 'StackExchange.Redis' : 'configured';
   }
-  const isForData = step === 'configured, asked for masters';
-  // Older versions send INFO without a section, but so may a script that inspects the node.
-  const isProbe = lastArgument === 'replication' || (isForData && lastArgument === 'INFO');
+  const isProbe = lastArgument === 'replication' || lastArgument === 'INFO';
   if (step === 'other' || name !== 'info' || !isProbe) return 'other';
-  return isForData ? 'StackExchange.Redis' : 'StackExchange.Redis to a Sentinel';
+  if (step === 'configured, asked for masters') return 'StackExchange.Redis';
+  return lastArgument === 'INFO' ? 'any client to a Sentinel' : 'StackExchange.Redis to a Sentinel';
 }
 
 function isStackExchange({ handshake }: Session): boolean {
@@ -156,12 +176,18 @@ export class PeerLossAnnouncer {
   /** Until this monotonic time, connections with a staged role cause further announcements. */
   #stagedUntilMs = 0;
 
+  /** The nodes that this one reaches. The one that it has reached for longest comes first. */
+  get reachedIds(): readonly number[] {
+    return [...this.#reachedIds];
+  }
+
   check({ reachedIds, isServed }: Peers, sessions: Iterable<Session>, now: Times): void {
     const { monotonicMs: nowMs } = now;
     if ([...this.#reachedIds].some((nodeId) => !reachedIds.has(nodeId))) {
       this.#dueMs = announceDelaysMs.map((delayMs) => nowMs + delayMs);
     }
-    this.#reachedIds = reachedIds;
+    const keptIds = this.reachedIds.filter((nodeId) => reachedIds.has(nodeId));
+    this.#reachedIds = new Set([...keptIds, ...reachedIds]);
     // The library's check reads a key. During an election, this node could seem too slow as well.
     const isDue = nowMs >= (this.#dueMs[0] ?? Number.POSITIVE_INFINITY) && isServed();
     if (isDue) {
@@ -210,18 +236,31 @@ function neverReconsiders({ name, clientLibraryVersion }: Session): boolean {
   return /^2\.(8\.58|9\.11|9\.17)\b/.test(version);
 }
 
-/** Skips clients that no announcement reaches. With RESP2, it arrives on a second connection. */
 function stageReplicas(sessions: readonly Session[], { wallMicros }: Times): void {
+  for (const session of promptable(sessions)) {
+    if (isUnused(session, wallMicros)) session.stagedRole ??= 'slave';
+  }
+}
+
+function isUnused({ usedKeysAtMicros }: Session, wallMicros: number): boolean {
+  return wallMicros - usedKeysAtMicros > 1_000 * unusedMs;
+}
+
+/**
+ * Returns the connections for data whose client an announcement reaches. With RESP2, it arrives on
+ * a second connection.
+ */
+function promptable(sessions: readonly Session[]): readonly Session[] {
   const clientOf = ({ peerAddress, name }: Session): string =>
     `${splitAddress(peerAddress).host} ${name}`;
   const isReached = (session: Session): boolean =>
     session.protocol === 3 || announcementChannelsOf(session).length > 0;
   const reached = new Set(sessions.filter(isReached).map(clientOf));
-  for (const session of sessions) {
-    const isForData = session.handshake === 'StackExchange.Redis' && session.authenticated;
-    const isUnused = wallMicros - session.usedKeysAtMicros > 1_000 * unusedMs;
-    if (isForData && isUnused && reached.has(clientOf(session))) session.stagedRole ??= 'slave';
-  }
+  return sessions.filter((session) => {
+    const isForData = session.protocol === 3 || !isListening(session);
+    const isLibrary = session.handshake === 'StackExchange.Redis' && session.authenticated;
+    return isLibrary && isForData && reached.has(clientOf(session));
+  });
 }
 
 /** With RESP3, some versions handle the message without having subscribed. */
@@ -237,4 +276,99 @@ function announceTo(session: Session): void {
   for (const channel of new Set([configurationChannel, ...announcementChannelsOf(session)])) {
     session.connection.push({ kind: 'push', items: ['message', channel, '*'].map(bulk) });
   }
+}
+
+/*
+ * A planned stop. If its connection just closes, the library needs about three seconds to choose
+ * another address, and all calls of that time fail. So a node that stops hands its clients over:
+ *
+ * 1. It keeps serving them, and keeps prompting them to check their addresses.
+ * 2. In each check, its tiebreaker names another node, and the library switches to that one. The
+ *    library compares the text with its own addresses, so the node tries each spelling it knows.
+ * 3. Once a connection has used no key between two checks, or no spelling is left, the tiebreaker
+ *    is null again. The library remembers the last one until it reconnects, and would stay with
+ *    the named node even after that node has failed.
+ * 4. The node fails that same check and closes the connection, so the library doesn't return.
+ *
+ * Reporting the role `slave` instead would fail every write of a client that has only one address.
+ */
+
+/** The progress of one connection through these steps. */
+export interface Handover {
+  /** The tiebreakers for the next checks. */
+  tieBreakers: ByteString[];
+  /** Whether the connection has used a key since the last tiebreaker. */
+  isInUse: boolean;
+  lastCheck: 'none' | 'with tiebreaker' | 'without tiebreaker';
+}
+
+/** The library's default `connectTimeout`: an earlier check can keep it busy for this long. */
+export const handoverMs = 5_000;
+
+/**
+ * Begins to hand clients over. The ports must close at the same time, or the clients would return.
+ *
+ * @param spellingsFor returns the ways in which a client may have written another node's address
+ * @returns the connections that must stay open for `continueHandover`; usually none
+ */
+export function beginHandover(
+  sessions: readonly Session[],
+  spellingsFor: (session: Session) => readonly ByteString[],
+  wallMicros: number,
+): ReadonlySet<Session> {
+  // A tiebreaker would leave the releases with that bug without any master.
+  const able = sessions.filter((session) => !neverReconsiders(session));
+  const leaving = promptable(able);
+  for (const session of leaving) {
+    // Requests still arrive during a check, so only the next one shows whether a spelling worked.
+    const tieBreakers = spellingsFor(session).flatMap((address) => [address, address]);
+    session.handover = { tieBreakers, isInUse: !isUnused(session, wallMicros), lastCheck: 'none' };
+  }
+  return new Set(leaving.length === 0 ? [] : [...leaving, ...able.filter(isListening)]);
+}
+
+/**
+ * Prompts the next check. The library ignores that until it has finished the previous one.
+ *
+ * @param sessions the connections that are still open
+ * @returns false once all connections are closing
+ */
+export function continueHandover(sessions: readonly Session[], elapsedMs: number): boolean {
+  for (const session of sessions) {
+    if (session.handover === undefined || elapsedMs < handoverMs) continue;
+    if (session.handover.lastCheck === 'with tiebreaker') session.handover.tieBreakers = [];
+    else endHandover(session);
+  }
+  const isOver = sessions.every(({ handover }) => handover === undefined);
+  for (const session of sessions) {
+    if (isOver) session.connection.closeAfterReply();
+    else if (isListening(session)) announceTo(session);
+  }
+  return !isOver;
+}
+
+/** Returns the reply that replaces a request of the library's check. */
+function followHandover(
+  session: Session,
+  handover: Handover,
+  name: string,
+  args: readonly ByteString[],
+): Reply | undefined {
+  if (session.transaction !== undefined) return undefined;
+  // The options `tieBreaker` and `serviceName` can rename the key, or turn that request off.
+  if (name === 'info' && args[1] === 'server') handover.lastCheck = 'without tiebreaker';
+  if (name === 'get' && args[1] === tieBreakerKey) {
+    const address = handover.isInUse ? handover.tieBreakers.shift() : undefined;
+    handover.isInUse = false;
+    handover.lastCheck = address === undefined ? 'without tiebreaker' : 'with tiebreaker';
+    return address === undefined ? NULL : bulk(address);
+  }
+  if (name !== 'ping' || handover.lastCheck !== 'without tiebreaker') return undefined;
+  endHandover(session);
+  return error('TRYAGAIN the server is stopping');
+}
+
+function endHandover(session: Session): void {
+  session.handover = undefined;
+  session.connection.closeAfterReply();
 }

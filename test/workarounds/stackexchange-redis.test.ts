@@ -1,7 +1,11 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { peersOf } from '../../src/server/discovery.ts';
+import { findSuccessor, spellingsOf } from '../../src/server/handover.ts';
 import {
   announceDelaysMs,
+  beginHandover,
+  continueHandover,
+  handoverMs,
   PeerLossAnnouncer,
   unusedMs,
 } from '../../src/workarounds/stackexchange-redis.ts';
@@ -101,4 +105,105 @@ test('that role is only for a client that listens, and only for a few seconds', 
   await node.roles();
   for (const nowMs of [30_000, 60_000]) await node.check(nowMs, 3);
   expect(await node.roles()).toEqual(['master', 'master']);
+});
+
+describe('a planned stop', () => {
+  const inUse = ['HELLO 3', library, 'GET lock'];
+
+  /** Opens one connection for each greeting, and begins the handover. */
+  async function stopWith(greeting: readonly string[], ...others: readonly (readonly string[])[]) {
+    const server = new ClusterServer(viewOf(groupsOf([2, 2])));
+    const client = server.connect();
+    await exchange(client, greeting);
+    const clients = [client];
+    for (const lines of others) {
+      const other = server.connect();
+      await exchange(other, lines);
+      clients.push(other);
+    }
+    const sessions = clients.map(({ session }) => session);
+    const wallMicros = client.session.connection.context.server.wallMicros();
+    const kept = beginHandover(sessions, () => ['10.0.0.2:7002', 'two:7002'], wallMicros);
+    const prompt = (elapsedMs = 0): boolean => continueHandover([...kept], elapsedMs);
+    return { client, clients, prompt, kept: sessions.map((session) => kept.has(session)) };
+  }
+
+  /** Sends a check. Returns the tiebreaker, or `failed` if it was null and PING failed. */
+  async function check(client: TestClient, ...before: readonly string[]): Promise<string> {
+    const text = await exchange(client, [...before, 'INFO server', 'GET __Booksleeve_TieBreak']);
+    if (/\n(_|\$-1)\r\n-TRYAGAIN .*\r\n$/.test(text)) return 'failed';
+    return text.split('\r\n').at(-4) ?? '';
+  }
+
+  test('names another node until the client has left, and serves it meanwhile', async () => {
+    const { client, prompt } = await stopWith(inUse);
+    expect(prompt()).toBe(true);
+    expect(await exchange(client, [])).toContain(channel);
+    expect(await check(client)).toBe('10.0.0.2:7002');
+    expect(await client.ask('SET lock owner NX PX 1000')).toBe('+OK\r\n');
+    expect(await check(client)).toBe('10.0.0.2:7002');
+    expect(await check(client)).toBe('failed');
+    expect(prompt()).toBe(false);
+  });
+
+  test('tries each spelling for a client that stays, and then closes its connection', async () => {
+    const { client } = await stopWith(inUse);
+    for (const result of ['10.0.0.2:7002', '10.0.0.2:7002', 'two:7002', 'two:7002', 'failed']) {
+      expect(await check(client, 'GET lock')).toBe(result);
+    }
+  });
+
+  test("doesn't move a client that uses another node", async () => {
+    expect(await check((await stopWith(['HELLO 3', library])).client)).toBe('failed');
+  });
+
+  test('fails the first check of a client that reads no tiebreaker', async () => {
+    const { client } = await stopWith(inUse);
+    expect(await exchange(client, ['INFO server'])).toContain('-TRYAGAIN');
+  });
+
+  test('with RESP2, keeps the subscriber until the client has left', async () => {
+    const stop = await stopWith([library], [library, `SUBSCRIBE ${channel}`], ['GET lock']);
+    expect(stop.kept).toEqual([true, true, false]);
+    stop.prompt();
+    expect(await check(stop.client)).toBe('failed');
+    expect(stop.prompt()).toBe(false);
+    expect(await stop.clients[1]?.readToEnd()).toContain(channel);
+  });
+
+  test.each([
+    ['other libraries', ['HELLO 3', 'GET lock']],
+    ['a client that no announcement reaches', [library, 'GET lock']],
+    ['a subscriber alone', [library, `SUBSCRIBE ${channel}`]],
+    ['2.8.58', [...inUse, 'CLIENT SETINFO lib-ver 2.8.58.30888']],
+  ])("doesn't wait for %s", async (_name, greeting) => {
+    expect((await stopWith(greeting)).kept).toEqual([false]);
+  });
+
+  test('gives up on a client that never checks, but lets a slow one forget the name', async () => {
+    const silent = await stopWith(inUse);
+    expect([silent.prompt(handoverMs - 1), silent.prompt(handoverMs)]).toEqual([true, false]);
+    const slow = await stopWith(inUse);
+    await check(slow.client);
+    expect(slow.prompt(handoverMs)).toBe(true);
+    expect(await check(slow.client, 'GET lock')).toBe('failed');
+  });
+
+  test('prefers a healthy node that has not just restarted', () => {
+    const announcer = new PeerLossAnnouncer();
+    const successors = (['up', 'lagging', 'down', 'up'] as const).map((state) => {
+      const nodes = [nodeOf(1), nodeOf(2, { state }), nodeOf(3)];
+      const view = viewOf(groupsOf([3, 3]), { nodes });
+      announcer.check(peersOf(view), [], { monotonicMs: 0, wallMicros: 0 });
+      return findSuccessor(view, announcer.reachedIds)?.nodeId;
+    });
+    expect(successors).toEqual([2, 3, 3, 3]);
+  });
+
+  test.each([
+    ['fd00::2', 'two.test:17379', ['[fd00::2]:6380', 'two.test:6380']],
+    ['127.0.0.1', '127.0.0.1:17379', ['127.0.0.1:6380', 'localhost:6380']],
+  ])('spells %s with the peer address %s as %j', (host, peerAddress, spellings) => {
+    expect(spellingsOf(nodeOf(2, { peerAddress }), { host, port: 6380 })).toEqual(spellings);
+  });
 });

@@ -1,6 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Reply } from '../../resp/reply.ts';
-import type { Handshake } from '../../workarounds/stackexchange-redis.ts';
+import type { Handover, Handshake } from '../../workarounds/stackexchange-redis.ts';
 import type { QueuedCommand, TrackingMode, Transaction, WatchedKey } from '../context.ts';
 import { type Account, UNLIMITED } from '../users/users.ts';
 
@@ -29,10 +29,11 @@ export class Session<Link extends ConnectionPort = ConnectionPort> {
   name: ByteString = '';
   clientLibraryName: ByteString = '';
   clientLibraryVersion: ByteString = '';
-  /** This field and the next two belong to `workarounds/stackexchange-redis.ts`. */
+  /** This field and the next three belong to `workarounds/stackexchange-redis.ts`. */
   handshake: Handshake = 'started';
   usedKeysAtMicros = 0;
   stagedRole: 'slave' | 'master' | undefined;
+  handover: Handover | undefined;
   noEvict = false;
   noTouch = false;
   /** Undefined unless the client tracks keys. Only `ServerPort.tracking` changes it. */

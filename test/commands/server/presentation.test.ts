@@ -44,6 +44,9 @@ describe('the mode of a node', () => {
     ['a member', 'auto', ['CLIENT SETNAME host(SE.Redis-v2.6.122.38350)'], 'standalone'],
     ['a member', 'auto', ['CLIENT SETNAME mine', 'CONFIG GET slave-read-only'], 'standalone'],
     ['a member', 'auto', ['CLIENT SETNAME mine', ...toSentinel], 'standalone'],
+    // With `highIntegrity`, and with `setlib=false,name=mine,$CONFIG=,$SENTINEL=`.
+    ['a member', 'auto', ['HELLO 3', 'ECHO 0001', ...stackExchange], 'standalone'],
+    ['a member', 'auto', ['CLIENT SETNAME mine', 'CLIENT ID', 'INFO replication'], 'standalone'],
     ['a member', 'yes', stackExchange, 'cluster'],
     ['a member', 'no', [], 'standalone'],
     ['a member', 'no', toSentinel, 'standalone'],
@@ -51,7 +54,8 @@ describe('the mode of a node', () => {
     ['a member', 'auto', [...toSentinel, 'CLUSTER NODES'], 'cluster'],
     ['a member', 'auto', [...stackExchange, 'RESET'], 'cluster'],
     // redis-py as a Sentinel client, and operators.
-    ['a member', 'auto', ['SENTINEL MASTERS', 'INFO'], 'cluster'],
+    ['a member', 'auto', ['SENTINEL MASTERS', 'INFO', 'CLUSTER NODES'], 'cluster'],
+    ['a member', 'auto', ['CLIENT SETNAME mine', 'INFO replication'], 'cluster'],
     ['a member', 'auto', ['CLIENT SETINFO lib-name redis-py', 'SENTINEL MASTERS'], 'cluster'],
     ['a member', 'auto', ['PING', 'CONFIG GET replica-read-only', ...toSentinel], 'cluster'],
     ['a member', 'auto', [...stackExchange, 'CLIENT SETINFO lib-ver 2.8.58.30888'], 'standalone'],
@@ -81,8 +85,13 @@ describe('the mode of a node', () => {
     expect([...roles, listOf(await ask('ROLE'))[0]]).toEqual(['master', 'master', 'master']);
   });
 
-  test('is sentinel after SENTINEL MASTERS and INFO replication', async () => {
-    const ask = await connect(new ClusterServer(member), ...toSentinel);
+  test('lets a program ask a single node for its masters again after INFO', async () => {
+    const ask = await connect(new ClusterServer(), 'SENTINEL MASTERS', 'INFO', 'PING');
+    expect(listOf(await ask('SENTINEL MASTERS'))).toHaveLength(1);
+  });
+
+  test.each(['INFO replication', 'INFO'])('is sentinel after MASTERS and %s', async (info) => {
+    const ask = await connect(new ClusterServer(member), 'SENTINEL MASTERS', info);
     const hello = await ask('HELLO 2');
     expect([fieldOf(hello, 'mode'), fieldOf(hello, 'role')]).toEqual(['sentinel', undefined]);
     expect(await infoField(ask, 'redis_mode')).toBe('sentinel');
