@@ -2,7 +2,7 @@ import dns from 'node:dns';
 import type { Socket } from 'node:net';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
-import { type LookUp, lookUp } from './lookup.ts';
+import { type LookUp, lookUp, lookupClockMs } from './lookup.ts';
 
 /** The names that this process connects to. */
 export class HostNames {
@@ -62,7 +62,7 @@ export class HostName {
 
   /** How long the lookup in flight has taken so far; 0 if there is none. */
   get pendingMs(): number {
-    return this.#lookupStartMs === undefined ? 0 : performance.now() - this.#lookupStartMs;
+    return this.#lookupStartMs === undefined ? 0 : lookupClockMs() - this.#lookupStartMs;
   }
 
   /** The time since a lookup succeeded, or a connection to one of the addresses was open. */
@@ -73,7 +73,7 @@ export class HostName {
   /** Starts a lookup, unless one is in flight. */
   refresh(): void {
     if (this.#lookupStartMs !== undefined) return;
-    this.#lookupStartMs = performance.now();
+    this.#lookupStartMs = lookupClockMs();
     this.#lookUp().then(
       (addresses) => this.#finish(addresses, undefined),
       (failure) => this.#finish(this.#addresses, failure),

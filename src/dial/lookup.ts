@@ -53,6 +53,27 @@ export const lookUp: LookUp = async (query) => {
   });
 };
 
+/**
+ * Returns the time by which to measure lookups. It stands still while a child process starts, which
+ * can take seconds on a busy machine, and says nothing about the name server.
+ */
+export function lookupClockMs(): number {
+  return (startingSinceMs ?? performance.now()) - startingTotalMs;
+}
+
+export function isLookupProcessStarting(): boolean {
+  return startingSinceMs !== undefined;
+}
+
+let startingSinceMs: number | undefined;
+let startingTotalMs = 0;
+
+function updateClock(): void {
+  const nowMs = performance.now();
+  startingTotalMs += nowMs - (startingSinceMs ?? nowMs);
+  startingSinceMs = [...children].some(({ isStarting }) => isStarting) ? nowMs : undefined;
+}
+
 const isNode = /^node(js)?[-\d.]*(\.exe)?$/i.test(basename(process.execPath));
 
 /** The lookup that runs in the application's thread pool. */
@@ -71,11 +92,11 @@ function lookUpHere({ host, family, hints }: Query): ReturnType<LookUp> {
 }
 
 async function lookUpBesideSlowOne(query: Query): ReturnType<LookUp> {
-  const startMs = performance.now();
+  const startMs = lookupClockMs();
   const addresses = await lookUpInChild(query).catch((failure) => {
     // The application may have replaced `dns.lookup` with one that knows more names. A lookup that
     // fails quickly blocks no thread, so it can be repeated here.
-    if (performance.now() - startMs >= limits.slowLookupMs) throw failure;
+    if (lookupClockMs() - startMs >= limits.slowLookupMs) throw failure;
   });
   return addresses ?? lookUpHere(query);
 }
@@ -122,7 +143,8 @@ process.on('message', ({ id, host, family, hints }) => {
     const failure = error && { ...error, message: error.message };
     process.send({ id, failure, addresses: found?.map(({ address }) => address) }, () => {});
   });
-});`;
+});
+process.send('started', () => {});`;
 
 interface Answer {
   readonly id: number;
@@ -132,6 +154,7 @@ interface Answer {
 
 /** A child process that looks up names. It never keeps its parent alive. */
 class LookupProcess {
+  isStarting = true;
   readonly #child: ChildProcess;
   readonly #pending = new Map<number, (answer: Omit<Answer, 'id'>) => void>();
   /** Most commands need only one lookup. */
@@ -155,7 +178,12 @@ class LookupProcess {
     });
     startedCount += 1;
     children.add(this);
-    this.#child.on('message', (answer: Answer) => this.#pending.get(answer.id)?.(answer));
+    updateClock();
+    this.#child.on('message', (answer: Answer | 'started') => {
+      if (answer !== 'started') return this.#pending.get(answer.id)?.(answer);
+      this.isStarting = false;
+      updateClock();
+    });
     this.#child.on('error', () => this.#end());
     this.#child.on('exit', (_code, signal) => {
       hasFailed ||= signal === null;
@@ -163,7 +191,7 @@ class LookupProcess {
       this.#end(signal === null ? undefined : `the lookup process received ${signal}`);
     });
     this.#child.unref();
-    this.#child.channel?.unref();
+    this.#child.channel?.unref?.();
   }
 
   get hasRoom(): boolean {
@@ -197,6 +225,7 @@ class LookupProcess {
   /** @param reason why pending lookups fail; without one, the parent repeats them */
   #end(reason?: string): void {
     if (!children.delete(this)) return;
+    updateClock();
     if (this.#child.pid !== undefined) this.#child.kill('SIGKILL');
     const failure = reason === undefined ? null : { message: `getaddrinfo failed: ${reason}` };
     for (const finish of this.#pending.values()) finish({ failure });

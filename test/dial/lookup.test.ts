@@ -1,6 +1,7 @@
 import dns from 'node:dns';
 import { afterEach, expect, test, vi } from 'vitest';
-import { lookUp, setProcessKind } from '../../src/dial/lookup.ts';
+import { HostNames } from '../../src/dial/host-name.ts';
+import { lookUp, lookupClockMs, setProcessKind } from '../../src/dial/lookup.ts';
 
 /** `getaddrinfo` resolves `127.N` without a name server. It also rejects an empty label. */
 const find = (host: string) => lookUp({ host, family: 0, hints: 0 });
@@ -23,6 +24,19 @@ afterEach(() => {
   for (const answer of held.splice(0)) answer();
   vi.restoreAllMocks();
   setProcessKind('library');
+});
+
+// This test comes first, because the later ones leave a child process running.
+test("the start of the child process doesn't count as the time of a lookup", async () => {
+  setProcessKind('command');
+  const now = vi.spyOn(performance, 'now').mockReturnValue(0);
+  const name = new HostNames(lookUp).get('127.1', 4);
+  name.refresh();
+  now.mockReturnValue(5_000);
+  expect(name.pendingMs).toBe(0);
+  await new Promise((resolve) => name.watch(resolve));
+  now.mockReturnValue(5_007);
+  expect(lookupClockMs()).toBe(7);
 });
 
 test('in an application, a lookup that hangs takes one thread and blocks no other', async () => {
