@@ -21,7 +21,8 @@ RUN printf '%s\n' '#!/bin/sh' \
   && chmod 755 /usr/local/bin/fencepost \
   && install --directory --owner=node --mode=700 /data
 # By default, the HTTP port accepts only connections from the container itself.
-ENV NODE_ENV=production FENCEPOST_HOST=* FENCEPOST_HTTP_PORT=8379 FENCEPOST_DATA=/data
+# `*` is all IPv4 addresses. `-::` adds those of IPv6, if the system has it.
+ENV NODE_ENV=production FENCEPOST_HOST="* -::" FENCEPOST_HTTP_PORT=8379 FENCEPOST_DATA=/data
 VOLUME /data
 EXPOSE 7379 8379 17379
 # The user `node`. Kubernetes needs the number to verify that it isn't root.

@@ -101,7 +101,8 @@ spec:
               value: >-
                 1=fencepost-1.$(NAMESPACE).svc:17379,2=fencepost-2.$(NAMESPACE).svc:17379,3=fencepost-3.$(NAMESPACE).svc:17379
             # A node's name resolves to the address of its service, on which the pod can't listen.
-            - { name: FENCEPOST_PEER_HOST, value: 0.0.0.0 }
+            # `::` is all addresses of IPv4 and, if the system has it, of IPv6.
+            - { name: FENCEPOST_PEER_HOST, value: '::' }
             - { name: FENCEPOST_REQUIREPASS_FILE, value: /etc/fencepost/password }
             - { name: FENCEPOST_CLUSTER_SECRET_FILE, value: /etc/fencepost/cluster-secret }
           ports:

@@ -187,7 +187,8 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'Address to listen on for other nodes; empty: the host listed in `--peers`',
+    summary:
+      'Address to listen on for other nodes; `::`: all, with IPv4 and IPv6; empty: the host listed in `--peers`',
   },
   {
     name: 'cluster-secret-file',

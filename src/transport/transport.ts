@@ -2,7 +2,7 @@ import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
-import { lookUp } from '../dial/lookup.ts';
+import { lookUp, lookupClockMs } from '../dial/lookup.ts';
 import {
   isLoopbackAddress,
   type PeerAddress,
@@ -131,7 +131,7 @@ export class Transport implements TransportPort {
   }
 
   #accept(socket: Socket): void {
-    const { remoteAddress } = socket;
+    const remoteAddress = findRemoteAddress(socket);
     // The client may have disconnected before the connection was accepted.
     if (this.#closed || remoteAddress === undefined) return void socket.destroy();
     const handshakes = this.#handshakes;
@@ -141,7 +141,8 @@ export class Transport implements TransportPort {
   }
 
   #createHandshakes({ certificates, allowsPlain }: PeerTls): TlsAcceptor {
-    const add = (socket: Socket): void => this.#incoming.add(socket, socket.remoteAddress ?? '');
+    const add = (socket: Socket): void =>
+      this.#incoming.add(socket, findRemoteAddress(socket) ?? '');
     return new TlsAcceptor({
       certificates,
       clientCertificates: 'required',
@@ -188,6 +189,11 @@ const lateMs = 100;
 
 const backlog = 511;
 
+/** A socket that listens on `::` reports an IPv4 address with a prefix, which lookups don't. */
+function findRemoteAddress(socket: Socket): string | undefined {
+  return socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, '');
+}
+
 /** Emits 'data' without Node's stream buffer, and without a memory allocation for each frame. */
 function adopted(socket: Socket): Socket {
   const stream = adoptSocket(socket, (buffer, length) => {
@@ -201,7 +207,8 @@ async function listening({ host, port }: PeerHost): Promise<Server> {
   try {
     await new Promise<void>((resolve, reject) => {
       server.once('error', reject);
-      server.listen({ host, port, backlog }, resolve);
+      // Without a host, Node.js listens on `::` for both families, or on 0.0.0.0 if it has no IPv6.
+      server.listen({ ...(host !== '::' && { host }), port, backlog }, resolve);
     });
   } catch (failure) {
     const inUse = failure instanceof Error && 'code' in failure && failure.code === 'EADDRINUSE';
@@ -245,10 +252,12 @@ async function listenAddressOf({
 }
 
 async function resolveAddress(host: string, log: Log): Promise<string> {
+  const startMs = lookupClockMs();
   // The timer also keeps the process alive, which a lookup doesn't.
   let timer = setTimeout(function remind() {
-    log("the DNS lookup of this node's name is slow", { host }, 'warn');
-    timer = setTimeout(remind, limits.logIntervalMs);
+    const leftMs = startMs + limits.slowLookupMs - lookupClockMs();
+    if (leftMs <= 0) log("the DNS lookup of this node's name is slow", { host }, 'warn');
+    timer = setTimeout(remind, leftMs > 0 ? leftMs : limits.logIntervalMs);
   }, limits.slowLookupMs);
   try {
     const [address = host] = await lookUp({ host, family: 0, hints: 0 });

@@ -92,3 +92,8 @@ test.each([
   const env = { PATH: process.env.PATH, FENCEPOST_HTTP_PORT: value };
   expect(spawnSync('sh', ['-c', script], { env, encoding: 'utf8' }).stdout).toBe(`${port}\n`);
 });
+
+test('the image and the manifest listen on IPv4, and on IPv6 if the system has it', () => {
+  expect(read('Dockerfile')).toContain('FENCEPOST_HOST="* -::"');
+  expect(read('kubernetes.yaml')).toContain("FENCEPOST_PEER_HOST, value: '::'");
+});

@@ -307,6 +307,14 @@ test('an invalid address is logged and not dialled', async () => {
   expect(warnings(node)).toHaveLength(2);
 });
 
+test('a node that listens on :: accepts peers with IPv4', async () => {
+  const left = await openNode(1, { secret });
+  const right = await openNode(2, { secret, listen: { host: '::', port: 0 } });
+  left.transport.setPeers([{ nodeId: 2, address: `127.0.0.1:${right.transport.address.port}` }]);
+  await left.until(() => left.texts('link').length > 0);
+  expect(left.texts('link')).toEqual(['2 up']);
+});
+
 test('a port in use is reported', async () => {
   const node = await openNode(1);
   const second = openNode(2, { listen: node.transport.address });
