@@ -2,7 +2,7 @@
  * `npm run pack:client [FOLDER]` writes the archive of `fencepost-client`: the export
  * `fencepost/client` as a package of its own, without the server and its dependencies.
  */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, execSync } from 'node:child_process';
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -20,7 +20,9 @@ try {
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(createManifest(), null, 2)}\n`);
   writeFileSync(join(folder, 'README.md'), createReadme());
   copyFileSync(join(root, 'LICENSE'), join(folder, 'LICENSE'));
-  execFileSync('npm', ['pack', '--loglevel=warn', '--pack-destination', destination], options);
+  // On Windows, npm is a batch file, which needs a shell. In a variable, the path needs no quotes.
+  const env = { ...process.env, npm_config_pack_destination: destination };
+  execSync('npm pack --loglevel=warn', { ...options, env });
 } finally {
   rmSync(folder, { recursive: true, force: true });
 }

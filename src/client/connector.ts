@@ -1,8 +1,15 @@
 import { connect as connectPlain, isIP, type LookupFunction, type Socket } from 'node:net';
-import { type ConnectionOptions, connect as connectTls, createSecureContext } from 'node:tls';
+import {
+  type ConnectionOptions,
+  checkServerIdentity,
+  connect as connectTls,
+  createSecureContext,
+  type TLSSocket,
+} from 'node:tls';
 import { AbstractConnector } from 'ioredis';
 import { Dial } from '../dial/dial.ts';
 import { hostNames } from '../dial/host-name.ts';
+import { isLookupProcessStarting } from '../dial/lookup.ts';
 import type { Target } from './tls-problems.ts';
 
 /** A request to a Sentinel for the node to connect to. */
@@ -66,7 +73,10 @@ export class Connector extends AbstractConnector {
   /** Says what the connection is waiting for. */
   describeStep(): string {
     if (this.#inquiry !== undefined) return this.#inquiry.describeStep();
-    if (this.isLookingUp) return `the DNS lookup of ${this.#host}`;
+    if (this.isLookingUp) {
+      const note = isLookupProcessStarting() ? ' to begin: its process is still starting' : '';
+      return `the DNS lookup of ${this.#host}${note}`;
+    }
     const addresses = this.#dial?.addresses.join(', ') ?? this.#host;
     const isSecuring = this.#socket?.connecting === false;
     return isSecuring
@@ -106,15 +116,18 @@ export class Connector extends AbstractConnector {
     if (this.#reject === undefined) return void plain?.destroy();
     this.reached ??= target;
     // With `host`, Node.js verifies the name in the certificate.
-    const socket = secure
-      ? connectTls({ ...target, ...secure, ...(plain && { socket: plain }) })
-      : (plain ?? connectPlain(target));
+    const options = secure && { ...target, ...secure, ...(plain && { socket: plain }) };
+    const secured = options && connectTls({ ...options, ...(isBun() && withoutNameCheck) });
+    const socket = secured ?? plain ?? connectPlain(target);
     this.#socket = socket;
     socket.once('error', (failure) => {
       this.firstError = failure;
       this.#reject?.(failure);
     });
     const finish = (): void => {
+      // ioredis doesn't have the socket yet, so it hasn't sent the password.
+      const mismatch = options && secured && findNameMismatch(secured, options);
+      if (mismatch) return this.#reject?.(mismatch);
       clearTimeout(this.#timer);
       this.#socket = undefined;
       this.#reject = undefined;
@@ -168,6 +181,21 @@ export class Connector extends AbstractConnector {
       this.#reject?.(Object.assign(failure, { code: 'ETIMEDOUT', syscall: 'connect' }));
     }, stepMsMax);
   }
+}
+
+function isBun(): boolean {
+  return process.versions.bun !== undefined;
+}
+
+/** With the option `socket`, Bun 1.3 ignores `host`, and expects a certificate for `localhost`. */
+const withoutNameCheck: ConnectionOptions = { checkServerIdentity: () => undefined };
+
+/** In Bun, checks the name in the certificate as Node.js does. Bun has verified the chain. */
+function findNameMismatch(socket: TLSSocket, options: ConnectionOptions): Error | undefined {
+  const verifies = options.rejectUnauthorized ?? process.env.NODE_TLS_REJECT_UNAUTHORIZED !== '0';
+  if (!isBun() || verifies === false) return undefined;
+  const check = options.checkServerIdentity ?? checkServerIdentity;
+  return check(options.servername || options.host || 'localhost', socket.getPeerCertificate(true));
 }
 
 function lookupOf(address: string): LookupFunction {

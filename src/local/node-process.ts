@@ -63,13 +63,14 @@ export class NodeProcess {
   /** Lets the parent exit while the node is running. The node then exits, too. */
   unref(): void {
     this.#child.unref();
-    this.#child.channel?.unref();
+    // In Bun, the channel has neither `unref` nor `ref`.
+    this.#child.channel?.unref?.();
   }
 
   /** Kills the node, whose data is of no further use, and deletes its folder. */
   async stop(): Promise<void> {
     this.#child.ref();
-    this.#child.channel?.ref();
+    this.#child.channel?.ref?.();
     this.#child.kill('SIGKILL');
     await this.ended;
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });

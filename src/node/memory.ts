@@ -116,6 +116,8 @@ export function usableHeapBytes(
  * wait until the heap is four times as large as its live objects.
  */
 export function limitHeapGrowth(): void {
+  // Bun, in which `startServer` also runs nodes, has no V8.
+  if (process.versions.bun !== undefined) return;
   setFlagsFromString('--heap-growing-percent=50');
 }
 
