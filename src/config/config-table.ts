@@ -188,7 +188,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'Address to listen on for other nodes; `::`: all, with IPv4 and IPv6; empty: the host listed in `--peers`',
+      'Address to listen on for other nodes; `::`: all, with IPv4 and IPv6; ' +
+      'empty: the host listed in `--peers`',
   },
   {
     name: 'cluster-secret-file',
