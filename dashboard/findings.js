@@ -17,6 +17,7 @@ const phone = matchMedia('(max-width: 48rem)');
 const titles = {
   'late-holder': 'Late holder',
   'lock-taken-away': 'Lock taken away',
+  'stuck-lock': 'Stuck lock',
   'no-expiry': 'Lock without an expiry',
   'close-call': 'Close call',
   'redlock-without-quorum': 'Redlock without a quorum',

@@ -62,6 +62,18 @@ tests:
         eval_time: 90s
         exp_samples: [{ labels: '{}', value: 1 }]
 
+  - name: a stuck lock doesn't page, and its alert ends with it
+    interval: 1m
+    input_series:
+      - { series: 'fencepost_locks_stuck{instance="a"}', values: 0 2 0 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="FencepostStuckLock", alertstate="firing", severity!="page"}) or vector(0)
+        eval_time: 1m
+        exp_samples: [{ labels: '{}', value: 1 }]
+      - expr: count(ALERTS{alertname="FencepostStuckLock"}) or vector(0)
+        eval_time: 2m
+        exp_samples: [{ labels: '{}', value: 0 }]
+
   - name: a sick node is named once, also while it still counts as a voter
     interval: 15s
     input_series:

@@ -182,6 +182,16 @@ groups:
             Their holders crash, hang, or work longer than their time to live. KHISTORY shows who they are. If
             your clients let locks expire on purpose, remove this rule.
 
+      - alert: FencepostStuckLock
+        expr: sum by (job) (fencepost_locks_stuck) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'clients want a lock that has been held for much longer than usual'
+          runbook: >-
+            "fencepost doctor" names the lock and its holder. If that holder has stopped, paste the remedy to free
+            the lock: docs/doctor.md#stuck-locks.
+
       - alert: FencepostTwoHolders
         expr: sum by (job) (increase(fencepost_doctor_serious_findings_total[15m])) > 0
         labels:

@@ -533,6 +533,14 @@ export const limits = {
   /** Maximum number of groups of findings, and memory of each for the findings of single keys. */
   findingGroupCountMax: 256,
   findingKeyBytesMax: 16 * 1024,
+  /** A lock is stuck after this time at the earliest. The doctor checks that once in each round. */
+  stuckMsMin: 60_000,
+  stuckRoundMs: 2_000,
+  /** Maximum number of wanted locks that a node follows, and size of the notes of one round. */
+  stuckLockCountMax: 4_096,
+  stuckNoteBytesMax: 256 * 1024,
+  /** A node remembers when at least so many of its last connections have closed. */
+  closedConnectionCountMax: 4_096,
   /** Findings show this much of a key, and of its pattern. */
   keyPatternBytesMax: 200,
   /** Maximum number of keys that a leader watches for the clients of each other node. */

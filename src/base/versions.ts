@@ -34,6 +34,9 @@ export const delayVersion = 13;
 /** The first protocol version whose nodes report their settings, and pass CONFIG SET on. */
 export const settingsVersion = 14;
 
+/** The first protocol version whose nodes know more than five kinds of findings. */
+export const findingsVersion = 14;
+
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };
 

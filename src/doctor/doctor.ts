@@ -30,6 +30,7 @@ import { Lapses, type NewLapse } from './lapses.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
 import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
+import { StuckLocks } from './stuck-locks.ts';
 import type { RedlockReport } from './wording.ts';
 
 /** The parts of the server that a doctor uses. */
@@ -58,6 +59,7 @@ export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
   readonly groups: Groups;
+  readonly stuck: StuckLocks;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
   #host = NO_HOST;
@@ -70,6 +72,7 @@ export class Doctor implements LockWatcher, DoctorState {
     this.lapses = new Lapses(partOf(limits.lapseBytesMax));
     this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
     this.groups = new Groups(Math.max(32, partOf(limits.findingGroupCountMax)));
+    this.stuck = new StuckLocks(this, Math.max(256, partOf(limits.stuckLockCountMax)));
   }
 
   start(host: DoctorHost): void {
@@ -80,6 +83,7 @@ export class Doctor implements LockWatcher, DoctorState {
   /** Called if this replica has missed entries, and so perhaps findings. */
   resetSince(): void {
     this.sinceMs = this.wallMs;
+    this.stuck.times.forgetHeld();
   }
 
   get wallMs(): number {
@@ -125,21 +129,28 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 
   /** Applies a committed note. */
-  commit(message: ByteString, isOwn: boolean): void {
+  commit(message: ByteString, isOwn: boolean, committed: CommittedState): void {
     const note = decodeNote(message);
     if (note === undefined) return;
     this.#applyToLapses(note);
-    const { db, key, client, finding, isBlocked, handovers } = note;
+    const { db, key, client, finding, isBlocked, handovers, stuck } = note;
     if (handovers !== undefined) {
       this.#setHabits(key, withHandovers(this.habitsOf(key), handovers.kind, handovers.count));
     }
-    if (finding !== undefined) this.groups.add(finding);
+    if (stuck !== undefined && !isOwn) this.stuck.follow(committed.find(db, key), stuck, finding);
+    if (finding !== undefined && stuck === undefined) this.groups.add(finding);
     if (!isOwn || (finding === undefined && !isBlocked)) return;
     const blocked = isBlocked ? { db, key, client } : undefined;
     this.#host.observer.doctorEvent({ finding, blocked });
   }
 
-  leaseChanged({ lease, next, kind, cause, isShared }: LeaseChange): void {
+  leaseGranted(lease: Lease): void {
+    this.stuck.times.granted(lease);
+  }
+
+  leaseChanged(change: LeaseChange): void {
+    const { lease, next, kind, cause, isShared } = change;
+    this.stuck.leaseChanged(change);
     if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
     if (kind === 'expired') return this.leaseExpired(lease, isShared);
     if (!isAcquired(lease) || isShared || cause?.kind === 'force') return;
@@ -171,6 +182,7 @@ export class Doctor implements LockWatcher, DoctorState {
   }
 
   flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void {
+    this.stuck.times.forgetHeld();
     if (cause === undefined) return;
     const endedBy = senderOfCause(cause);
     let left = limits.flushedKeyCountMax;

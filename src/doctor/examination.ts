@@ -12,6 +12,7 @@ import type { Note } from './note.ts';
 import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
+import type { StuckLocks } from './stuck-locks.ts';
 import { findSuspicion, type Suspicion } from './suspicion.ts';
 import type { RedlockReport } from './wording.ts';
 
@@ -25,6 +26,7 @@ export interface Call {
 export interface DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
+  readonly stuck: StuckLocks;
   readonly wallMs: number;
   habitsOf(key: ByteString): Habits;
   isGuarded(key: ByteString): boolean;
@@ -47,6 +49,12 @@ export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 const blindIntents: ReadonlyMap<string, Intent> = new Map([
   ...['del', 'unlink', 'getdel'].map((name) => [name, 'release'] as const),
   ...['expire', 'pexpire', 'expireat', 'pexpireat'].map((name) => [name, 'extend'] as const),
+]);
+
+/** The commands that can find a lock taken without being refused. */
+const attemptCounts: ReadonlyMap<string, 'refusalCount' | 'readCount'> = new Map([
+  ...['eval', 'evalsha', 'klock', 'kmlock'].map((name) => [name, 'refusalCount'] as const),
+  ...['get', 'exists'].map((name) => [name, 'readCount'] as const),
 ]);
 
 /** Finds the faults in a request that has just run. design/doctor.md has the reasons. */
@@ -97,6 +105,7 @@ export class Examination {
       const name = runner.nameOf(call);
       if (name === 'get' || name === 'mget' || name === 'getex') this.#examineRead(call, name);
       else if (name === 'set' || name === 'setnx') this.#examineFill(call);
+      if (encounters.length === 0) this.#examineAttempt(call, name, runner);
       if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, name, runner);
     }
   }
@@ -214,6 +223,7 @@ export class Examination {
     const { recent } = this.state;
     const { key, value } = lease;
     recent.noteRefusal(this.#caller, key, this.keyspace.nowMs);
+    this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
     if (lease.type !== 'string') return;
     if (lease.expiresAtMs === NEVER) {
       // Counters are created with SETNX key 0.
@@ -224,6 +234,24 @@ export class Examination {
       if (recent.findMark(lease) !== undefined) return;
       const isOwn = looksRandom(value) || isSameProcess(this.sender, findAcquirer(lease));
       if (isOwn) recent.mark(lease, 'unaware');
+    }
+  }
+
+  /** A script or a wait that has changed no lease was refused, unless it names the owner. */
+  #examineAttempt(call: Call, name: string, runner: CommandRunner): void {
+    const count = attemptCounts.get(name);
+    if (count === undefined) return;
+    const { keyspace, state } = this;
+    const isRead = count === 'readCount';
+    const keys = isRead ? call.args.slice(1, 2) : runner.keysOf(call);
+    for (const key of keys.length > limits.lockGroupCountMax ? [] : keys) {
+      const lease = keyspace.findStored(call.db, key);
+      if (lease === undefined) continue;
+      // The threads of a process may share a connection.
+      const isOwn =
+        (isRead || grantedAtMs(lease) === keyspace.nowMs) && isGrantTo(lease, this.#caller);
+      if (isOwn || (!isRead && this.names(ownersOf(lease).filter(looksRandom)))) continue;
+      state.stuck.noteWanted(lease, count, keyspace.nowMs);
     }
   }
 

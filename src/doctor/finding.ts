@@ -6,6 +6,7 @@ import { messageOf } from './wording.ts';
 export const findingKinds = [
   'lock-taken-away',
   'late-holder',
+  'stuck-lock',
   'no-expiry',
   'redlock-without-quorum',
   'close-call',
@@ -36,6 +37,8 @@ export interface Finding {
   /** Set if the guard would have prevented it, on keys that suit the guard. */
   readonly fitsGuard?: boolean;
   readonly message: ByteString;
+  /** Replaces the general remedy of its kind. */
+  readonly remedy?: string;
 }
 
 export type FindingFields = Pick<Finding, 'kind' | 'db' | 'key' | 'client' | 'atMs'> &

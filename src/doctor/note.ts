@@ -33,6 +33,20 @@ export interface Note {
   readonly handovers?: { readonly kind: keyof Habits; readonly count: number } | undefined;
   /** The token of a lease that a late holder has shortened, so that its holder isn't to blame. */
   readonly cutToken?: number | undefined;
+  readonly stuck?: StuckFacts | undefined;
+}
+
+/** What the leader knows of a lease that is overdue; see `stuck-locks.ts`. */
+export interface StuckFacts {
+  readonly token: number;
+  readonly refusalCount: number;
+  /** How often other clients have read the key. Some do so instead of trying to acquire it. */
+  readonly readCount: number;
+  readonly usualMs: number;
+  /** Log time. */
+  readonly overdueAtMs: number;
+  /** The Unix time at which the holder's connection closed. */
+  readonly closedAtMs?: number;
 }
 
 /** A request of a late holder. `token` and `grant` identify its lapse. */
@@ -158,4 +172,14 @@ const hasNoteShape = shape({
   ),
   handovers: optional(shape({ kind: oneOf(['clients', 'connections']), count: number })),
   cutToken: optional(number),
+  stuck: optional(
+    shape({
+      token: number,
+      refusalCount: number,
+      readCount: number,
+      usualMs: number,
+      overdueAtMs: number,
+      closedAtMs: optional(number),
+    }),
+  ),
 });

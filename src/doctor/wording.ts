@@ -5,7 +5,7 @@ import { defaultUserName, type Lease } from '../keyspace/lease.ts';
 import { type Client, hasOwnName, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
-import type { Ending } from './note.ts';
+import type { Ending, StuckFacts } from './note.ts';
 
 /** What a request did to a lock, or tried to do. */
 export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
@@ -23,8 +23,9 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'Give the lease more time than the work can take, or extend it while the work runs. To stop ' +
     "a late holder's writes, check fencing tokens.",
   'no-expiry':
-    'Set the expiry in the command that acquires the lock, as in SET key owner NX PX 30000. ' +
-    'Until the client does so, --max-ttl limits how long the lock stays.',
+    'If the key is a lock, acquire it with an expiry that is longer than the work can take, as ' +
+    'in SET key owner NX PX 30000.',
+  'stuck-lock': 'If its holder has stopped, free the lock with fencepost force.',
   'redlock-without-quorum':
     'Give the library one address, or see docs/clients.md#redlock-libraries for a list of nodes.',
   'outvoted-release':
@@ -36,7 +37,8 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'Otherwise fix its releases, and the guard returns automatically.',
 };
 
-export function remedyOf({ kind, isPossible, fitsGuard }: Finding): string {
+export function remedyOf({ kind, isPossible, fitsGuard, remedy }: Finding): string {
+  if (remedy !== undefined) return remedy;
   if (isPossible) {
     const excuse = 'If clients release these keys for each other on purpose, nothing is wrong.';
     return `${excuse} Otherwise: ${remedies[kind]}`;
@@ -47,10 +49,48 @@ export function remedyOf({ kind, isPossible, fitsGuard }: Finding): string {
 
 /** Returns the message of a finding: its key, and the sentences that aren't empty. */
 export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
-  const isLong = key.length > limits.keyPatternBytesMax;
-  const shown = isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
-  return `${shown}: ${sentences.filter((each) => each !== '').join(' ')}`;
+  return `${shortened(key)}: ${sentences.filter((each) => each !== '').join(' ')}`;
 }
+
+export function stuckMessage(
+  key: ByteString,
+  holder: Client,
+  heldMs: number,
+  { closedAtMs, refusalCount, readCount, usualMs }: StuckFacts,
+): ByteString {
+  const closed =
+    closedAtMs === undefined ? '' : `, whose connection closed at ${timeOf(closedAtMs)}`;
+  const count = refusalCount || readCount;
+  const wanted = refusalCount > 0 ? 'It has been refused' : 'Other clients have checked it';
+  return (
+    `${shortened(key)} has been held for ${durationOf(heldMs)} by ${nameOf(holder)}${closed}. ` +
+    `${wanted} ${count === 1 ? 'once' : `${count} times`} since. Locks like it are usually ` +
+    `released within ${durationOf(Math.max(usualMs, 1))}. Free it only if its work has stopped.`
+  );
+}
+
+/**
+ * Returns the command that frees this lease and no later one. It has only printable ASCII, and no
+ * quote or space within a word, so no shell, terminal or web page changes its meaning.
+ */
+export function forceCommand(
+  { db, key, token }: Pick<Lease, 'db' | 'key' | 'token'>,
+  owner: ByteString | undefined,
+): string {
+  const isPlain = (text: ByteString): boolean => /^[^-]/.test(text) && text.search(unsafe) < 0;
+  const hexOf = (byte: string): string => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`;
+  const wordOf = (text: ByteString): string =>
+    isPlain(text) ? `'${text}'` : `'"${text.replace(unsafe, hexOf)}"'`;
+  const words = [
+    `fencepost force ${wordOf(key)} --token ${token}`,
+    owner !== undefined && `--owner ${wordOf(owner)}`,
+    db !== 0 && `--db ${db}`,
+    ![key, owner ?? key].every(isPlain) && '--quoted-input',
+  ];
+  return words.filter(Boolean).join(' ');
+}
+
+const unsafe = /[^#-&(-[\]-~]/g;
 
 const verbs: Readonly<Record<Action, string>> = {
   release: 'released it',
@@ -186,6 +226,16 @@ function nameOf(client: (Client & Partial<Sender>) | undefined): ByteString {
   const host = hasOwnName(client) ? client.host : (client.address ?? client.host);
   const place = user === defaultUserName ? host : `${user}@${host}`;
   return name === '' ? place : `${name} (${place})`;
+}
+
+function shortened(key: ByteString): ByteString {
+  const isLong = key.length > limits.keyPatternBytesMax;
+  return isLong ? `${key.slice(0, limits.keyPatternBytesMax)}...` : key;
+}
+
+function timeOf(unixMs: number): string {
+  const parts = [(unixMs / 3_600_000) % 24, (unixMs / 60_000) % 60];
+  return `${parts.map((part) => String(Math.floor(part)).padStart(2, '0')).join(':')} UTC`;
 }
 
 function durationOf(ms: number): string {

@@ -175,15 +175,15 @@ export class LockHistory {
       const { key } = previous;
       if (next === undefined || !isKept) {
         this.#push(key, holdOf(previous), endOf(effect), atMs);
-        this.#tellWatcher(previous, next, endOf(effect), false);
+        this.#tellWatcher(previous, next, endOf(effect), false, atMs);
         const isOwnRelease = effect.kind === 'delete' && this.#cause === undefined;
         const nodeId = isOwnRelease ? nodeOfGrant(previous) : 0;
         if (nodeId !== 0) this.releases.add(previous, nodeId, atMs);
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
-        this.#tellWatcher(previous, next, 'extended', false);
+        this.#tellWatcher(previous, next, 'extended', false, atMs);
       }
-    }
+    } else if (next !== undefined) this.#watcher?.leaseGranted(next);
     this.#cause = undefined;
     if (isShared || next === undefined) return;
     // A hash that an increment has created becomes a lock with its expiry.
@@ -265,7 +265,7 @@ export class LockHistory {
         this.#push(key, { ...hold, db }, kind, atMs);
         if (owner === undefined) continue;
         const isShared = previous?.type === 'holders';
-        this.#tellWatcher(leaseOfHold({ db, key }, owner, hold), undefined, kind, isShared);
+        this.#tellWatcher(leaseOfHold({ db, key }, owner, hold), undefined, kind, isShared, atMs);
       } else if (kept.expiresAtMs !== hold.expiresAtMs) {
         this.#push(key, { ...hold, db }, 'extended', atMs);
       }
@@ -279,8 +279,9 @@ export class LockHistory {
     next: Lease | undefined,
     kind: LockEvent['kind'],
     isShared: boolean,
+    atMs: number,
   ): void {
-    this.#watcher?.leaseChanged({ lease, next, kind, cause: this.#cause, isShared });
+    this.#watcher?.leaseChanged({ lease, next, kind, cause: this.#cause, isShared, atMs });
   }
 
   #push(key: ByteString, hold: RecordedHold, change: LockEvent['kind'], atMs: number): void {

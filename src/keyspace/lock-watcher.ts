@@ -20,10 +20,14 @@ export interface LeaseChange {
   /** Undefined for an expiry, and for the connection that acquired the lease. */
   readonly cause: Cause | undefined;
   readonly isShared: boolean;
+  /** Log time. */
+  readonly atMs: number;
 }
 
 /** Follows the lock history of a partition. `doctor/doctor.ts` implements it. */
 export interface LockWatcher {
+  /** Called for a lease that replaces no other, unless its lock can have several holders. */
+  leaseGranted(lease: Lease): void;
   leaseChanged(change: LeaseChange): void;
   /** Called before the keys of a database are deleted. */
   flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void;

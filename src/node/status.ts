@@ -30,6 +30,8 @@ export interface PartitionStatus {
   readonly lastToken: number;
   readonly leaseCount: number;
   readonly kindCounts: KindCounts;
+  /** 0 unless this node leads the partition. */
+  readonly stuckCount: number;
   /** Replies waiting for a commit or a read round. */
   readonly waitingCount: number;
   readonly counts: Partition['counts'];
@@ -126,7 +128,8 @@ function partitionStatus(partition: Partition): PartitionStatus {
   const { lastToken } = committed;
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
   const kindCounts = committed.kindCounts();
-  return { id, ready, ...log, leaseCount, kindCounts, waitingCount, counts };
+  const stuckCount = ready ? partition.doctor.stuck.reportedCount : 0;
+  return { id, ready, ...log, leaseCount, kindCounts, stuckCount, waitingCount, counts };
 }
 
 function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseStatus[] {

@@ -576,7 +576,7 @@ export class Partition {
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => {
-        if (isNote(effect)) this.doctor.commit(effect.message, own);
+        if (isNote(effect)) this.doctor.commit(effect.message, own, this.#keyspace.committed);
         else this.#tell(effect, previous, entry.index);
       };
       this.#author = '';

@@ -31,6 +31,7 @@ import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.t
 import type { Turn } from '../scheduler/turn.ts';
 import { ClientWaits } from './client-waits.ts';
 import { ConnectionLocks } from './connection-locks.ts';
+import { DoctorRounds } from './doctor-rounds.ts';
 import { ForwardQueue } from './forward-queue.ts';
 import { LeaderRoutes } from './leader-routes.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
@@ -81,6 +82,7 @@ export class Router {
   readonly #queues: readonly ForwardQueue[];
   readonly #receiver: RequestReceiver;
   readonly #connectionLocks: ConnectionLocks;
+  readonly #rounds: DoctorRounds;
   readonly #clock = new WaitClock();
   readonly #pauses = new Pauses();
   #requestIdPrefix: ByteString | undefined;
@@ -109,6 +111,7 @@ export class Router {
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
+    this.#rounds = new DoctorRounds(partitions.data, (context, args) => this.#ask(context, args));
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({
       turn,
@@ -257,13 +260,13 @@ export class Router {
     this.waits.disconnect(client.share);
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);
+    if (client.share.chains.length === 0) return;
+    this.#rounds.noteClosed(client.session.peerAddress, this.#options.wallMs());
   }
 
   /** Runs a command of the node itself on the leader of partition 0. */
   askMeta(args: readonly ByteString[], complete: (reply: Reply) => void): void {
-    const work = { kind: 'command', caller: NOT_REPORTED, db: 0, requestId: '', args } as const;
-    const request = Request.of(work, this.#options.commands).onDone(complete);
-    this.#submit(this.#partitions.meta, request, undefined);
+    this.#ask(this.#partitions.meta, args, complete);
   }
 
   /**
@@ -349,6 +352,7 @@ export class Router {
     this.#clock.advance(nowMs);
     this.waits.endLate();
     this.#connectionLocks.tick(nowMs);
+    this.#rounds.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
     const { nowMicros, horizon } = this.#options.turn;
     this.#pauses.tick({ nowMicros, nowMs, readMs: horizon.arrivalMs });
@@ -356,6 +360,16 @@ export class Router {
     this.#receiver.tick();
     this.#execution.tick();
     this.#partitions.tick();
+  }
+
+  #ask(
+    context: PartitionContext,
+    args: readonly ByteString[],
+    complete: (reply: Reply) => void = () => undefined,
+  ): void {
+    const work = { kind: 'command', caller: NOT_REPORTED, db: 0, requestId: '', args } as const;
+    const request = Request.of(work, this.#options.commands).onDone(complete);
+    this.#submit(context, request, undefined);
   }
 
   /** Also loads the scripts that the cluster doesn't know yet. The reply waits for that. */

@@ -122,6 +122,11 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     help: 'Number of locks and other keys that are held now.',
     read: ({ status }) => heldCountOf(status),
   },
+  fencepost_locks_stuck: {
+    type: 'gauge',
+    help: 'Number of locks that the doctor reports as stuck now. Only their leader counts them.',
+    read: ({ status }) => status.partitions.reduce((sum, { stuckCount }) => sum + stuckCount, 0),
+  },
   fencepost_keys: {
     type: 'gauge',
     help: 'Number of keys by kind: lock, counter, or data (lists and rate limits).',

@@ -276,6 +276,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         count(limits.lapseBurstCount),
       'some leases of the most frequent keys are forgotten',
     ],
+    [
+      'stuck locks that the doctor follows',
+      `${count(limits.stuckLockCountMax)} per node, and half of that for one key pattern`,
+      'further ones are found once there is room',
+    ],
     ['clients that use `MONITOR`', count(limits.monitorCountMax), refused],
     ['command in a line of `MONITOR`', bytes(limits.monitorLineBytesMax), 'it is shortened'],
   ],

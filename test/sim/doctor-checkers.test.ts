@@ -288,6 +288,7 @@ describe('FindingChecker', () => {
     [{ kind: 'lock-taken-away', key: 'lock:0' }, 'a taken lock was taken'],
     [{ kind: 'lock-taken-away', key: 'scratch:0' }, 'a taken lock was taken'],
     [{ kind: 'close-call' }, 'a close call was close'],
+    [{ kind: 'stuck-lock' }, 'a stuck lock has been held for long'],
     [{ kind: 'no-expiry' }, 'a lock without an expiry has none'],
     [{ kind: 'redlock-without-quorum' }, 'Redlock lists that get votes cause no finding'],
     [{ kind: 'guard-does-not-fit', key: 'lock:0' }, 'the guard fits locks with owners'],

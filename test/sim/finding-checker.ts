@@ -1,5 +1,6 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { assertNever } from '../../src/base/errors.ts';
+import { limits } from '../../src/base/limits.ts';
 import { mayBeUnique } from '../../src/commands/locks/levels.ts';
 import { findAcquirer } from '../../src/doctor/client.ts';
 import type { Finding } from '../../src/doctor/finding.ts';
@@ -96,6 +97,11 @@ export class FindingChecker {
         return check(wasTaken(finding, all), 'a taken lock was taken', describe);
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
+      case 'stuck-lock': {
+        const isHeld = recent.some(({ lease }) => lease !== undefined);
+        const isOld = finding.lateMs >= limits.stuckMsMin;
+        return check(isHeld && isOld, 'a stuck lock has been held for long', describe);
+      }
       case 'no-expiry': {
         const isEndless = recent.some(({ lease }) => lease?.expiresAtMs === NEVER);
         return check(isEndless, 'a lock without an expiry has none', describe);

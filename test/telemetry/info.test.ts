@@ -16,6 +16,7 @@ function server(settings: Readonly<Record<string, string>> = {}): Server {
     commitIndex: 8,
     appliedIndex: 8,
     waitingCount: 3,
+    stuckCount: 0,
     kindCounts: { lock: 0, counter: 0, data: 0 },
     counts: { leaderChanges: 1, proposals: 7, installedSnapshots: 0 },
   };

@@ -14,6 +14,9 @@ export interface LockOptions {
   readonly limit?: number;
   readonly owner?: string;
   readonly reason?: string;
+  readonly token?: number;
+  readonly match?: string;
+  readonly yes?: boolean;
   readonly allowDaemons?: boolean;
   /** False with `--no-expiry`. */
   readonly expiry?: boolean;

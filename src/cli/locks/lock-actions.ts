@@ -4,14 +4,16 @@ import { quoted } from '../../client/errors.ts';
 import { findEvents, readList } from '../../client/lock-events.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
 import { formatDuration } from '../duration.ts';
-import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
+import { exitCodes, reportNotHeld } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';
 import { type Action, acquire, type Context } from './action.ts';
 import { clientOf, eventCells } from './lock-events.ts';
+import { listLocks, lockHeads, lockRows } from './lock-list.ts';
 
 /* The commands for locks. `lock-commands.ts` defines their arguments and options. */
 
 export { run } from '../run/run.ts';
+export { force } from './force.ts';
 export { watch } from './watch.ts';
 
 export const lock: Action = async (context, [name = ''], options) => {
@@ -61,27 +63,10 @@ function describeOtherKey({ kind, owner }: LockInfo): string {
 }
 
 export const locks: Action = async ({ client, output }, [pattern], { expiry }) => {
-  const found: LockInfo[] = [];
-  for await (const info of client.list(pattern, { noExpiry: expiry === false })) found.push(info);
-  found.sort((left, right) => (left.name < right.name ? -1 : 1));
+  const found = await listLocks(client, pattern, { noExpiry: expiry === false });
   output.printTable(found, lockHeads, lockRows);
   return exitCodes.done;
 };
-
-const lockHeads = ['LOCK', 'TOKEN', 'HELD FOR', 'EXPIRES IN', 'WAITING', 'OWNER', 'CLIENT'];
-
-/** Returns a row for each holder. */
-function lockRows({ name, waiters, holders }: LockInfo): (string | number | null)[][] {
-  return holders.map((holder: HolderInfo) => [
-    nameCell(name),
-    holder.token,
-    holder.heldMs === null ? null : formatDuration(holder.heldMs),
-    holder.ttlMs < 0 ? 'never' : formatDuration(holder.ttlMs),
-    waiters,
-    nameCell(holder.owner),
-    clientOf(holder),
-  ]);
-}
 
 export const waiters: Action = async ({ client, output }, [name = '']) => {
   const found = readList<Waiter>(await client.call('KWAITERS', name, 'COUNT', waiterCountMax));
@@ -102,17 +87,5 @@ export const history: Action = async ({ client, output }, [name = '']) => {
   const events = await findEvents(client, name);
   const heads = ['TIME', 'EVENT', 'TOKEN', 'OWNER', 'CLIENT', 'DETAILS'];
   output.printTable(events, heads, (event) => [eventCells(event)]);
-  return exitCodes.done;
-};
-
-export const force: Action = async ({ client, output }, [name = ''], { reason }) => {
-  const isReleased = await client.force(name, reason);
-  if (!isReleased && (await client.get(name)) !== null) {
-    output.print({ name, isReleased });
-    writeError(`lock ${quoted(name)} has just got a new holder, and wasn't released`);
-    return exitCodes.failed;
-  }
-  const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
-  output.print({ name, isReleased }, text);
   return exitCodes.done;
 };

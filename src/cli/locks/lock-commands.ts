@@ -54,10 +54,16 @@ export function addLockCommands(
   ).option('--no-expiry', 'list only locks that never expire');
   add('waiters', '<name>', 'List the clients that wait for a lock, the next one first.');
   add('history', '<name>', 'Show the latest events of a lock.');
-  add('force', '<name>', 'Release a lock without its holder.').option(
-    '--reason <text>',
-    'shown in the history of the lock',
-  );
+  add('force', '[name]', 'Release a lock without its holder.')
+    .option('--token <token>', 'only the lease with this token', parseToken)
+    .option('--owner <owner>', 'only the lease of this owner')
+    .addOption(
+      new Option('--match <pattern>', 'show the locks that match, ask, and release them').conflicts(
+        ['token', 'owner'],
+      ),
+    )
+    .option('--yes', "with --match: don't ask")
+    .option('--reason <text>', 'shown in the history of the lock');
   add('watch', '[pattern]', 'Print the events of locks as they happen.');
   if (shell !== undefined) return;
   for (const command of program.commands) {
@@ -70,10 +76,11 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
   const flags = command.opts<LockOptions & ClientFlags & { quotedInput?: boolean }>();
   const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
   const args = readArguments(command.name(), command.args, isQuoted);
-  const { owner, reason } = flags;
+  const { owner, reason, match } = flags;
   const options = {
     ...flags,
     ...(owner !== undefined && { owner: readArgument(owner, isQuoted) }),
+    ...(match !== undefined && { match: readName(match, isQuoted) }),
     ...(reason !== undefined && { reason: readArgument(reason, isQuoted) }),
   };
   const { FencepostClient } = await import('../../client/client.ts');
@@ -135,6 +142,11 @@ function withModeOptions(command: Command): void {
         .argParser(parseCount)
         .conflicts('shared'),
     );
+}
+
+function parseToken(text: string): number {
+  if (/^\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
+  throw new InvalidArgumentError('It must be a token, as `fencepost get` shows it.');
 }
 
 function parseCount(text: string): number {

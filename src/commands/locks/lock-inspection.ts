@@ -366,8 +366,8 @@ function causeFields(cause: Cause): Readonly<Record<string, Reply>> {
 }
 
 /**
- * `KFORCE key [OWNER owner] [reason]`. With `OWNER`, only that owner loses the lock, and only if it
- * still holds it.
+ * `KFORCE key [OWNER owner] [TOKEN token] [reason]`. With `OWNER`, only that owner loses the lock,
+ * and only if it still holds it. With `TOKEN`, a later lease of the same owner stays too.
  */
 const kforce: Command = {
   name: 'kforce',
@@ -382,19 +382,26 @@ const kforce: Command = {
   arguments: [
     KEY,
     { name: 'owner', type: 'string', token: 'OWNER', optional: true },
+    { name: 'token', type: 'integer', token: 'TOKEN', optional: true },
     { name: 'reason', type: 'string', optional: true },
   ],
   runs: 'keys',
   execute({ keyspace, db }, [, key = '', ...options]) {
     const isOneOwner = asciiUpper(options[0] ?? '') === 'OWNER';
     const [, owner] = isOneOwner ? options.splice(0, 2) : [];
+    // Alone, the word is a reason.
+    const hasToken = options.length > 1 && asciiUpper(options[0] ?? '') === 'TOKEN';
+    const token = hasToken ? parseInteger(options.splice(0, 2)[1] ?? '') : undefined;
+    if (hasToken && token === undefined) return NOT_AN_INTEGER;
     const [reason = '', ...more] = options;
     if (more.length > 0 || (isOneOwner && owner === undefined)) return SYNTAX_ERROR;
     if (reason.length > limits.forceReasonBytesMax) return REASON_TOO_LONG;
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (kindOf(lease) === 'counter') return IS_COUNTER;
-    if (owner !== undefined && findHold(lease, owner) === undefined) return ZERO;
+    if (hasToken && owner === undefined && lease.type === 'holders') return NEEDS_OWNER;
+    const hold = owner === undefined ? lease : findHold(lease, owner);
+    if (hold === undefined || (hasToken && hold.token !== Number(token))) return ZERO;
     keyspace.force(lease, reason);
     if (owner === undefined) keyspace.delete(db, key);
     else keyspace.release(lease, owner);
@@ -406,6 +413,8 @@ const IS_COUNTER = error(
   'WRONGTYPE the key is a counter, not a lock: it would start again at 1, and repeat tokens. ' +
     'If you are sure, delete it with DEL',
 );
+
+const NEEDS_OWNER = error('ERR the lock can have several holders: name the owner as well');
 
 const REASON_TOO_LONG = error(`ERR the reason is longer than ${limits.forceReasonBytesMax} bytes`);
 

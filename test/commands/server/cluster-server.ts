@@ -109,6 +109,7 @@ function partitionStatus(id: number) {
     lastToken: 0,
     leaseCount: 0,
     waitingCount: 0,
+    stuckCount: 0,
     kindCounts: { lock: 0, counter: 0, data: 0 },
     counts: { leaderChanges: 1, proposals: 9, installedSnapshots: 0 },
   };

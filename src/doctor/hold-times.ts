@@ -1,0 +1,132 @@
+import { limits } from '../base/limits.ts';
+import { RecentMap } from '../base/recent-map.ts';
+import { grantedAtMs, isAcquired } from '../keyspace/grant.ts';
+import { type Lease, NEVER } from '../keyspace/lease.ts';
+import { endsEarlier, type LeaseChange } from '../keyspace/lock-watcher.ts';
+import { patternIdOf } from './habits.ts';
+import { isCount } from './owners.ts';
+
+/** How the leases like a given one are released. */
+export interface UsualHold {
+  readonly ms: number;
+  /** Whether the connection that acquires them mostly releases them too, unlike in a cache. */
+  readonly isByHolder: boolean;
+  /** Whether this is known only of leases with another length. */
+  readonly isOfOtherLength: boolean;
+}
+
+/** How the leases of one key pattern and one length have ended. */
+interface Endings {
+  releasedCount: number;
+  byHolderCount: number;
+  /** An expiry or an increment adds `unreleasedWeight`, and a release takes one away. */
+  unreleased: number;
+  /** How long the last ones were held before their release. */
+  readonly heldMs: number[];
+}
+
+const releasedCountMin = 3;
+const sampleCount = 32;
+const unreleasedWeight = 8;
+
+/**
+ * Learns from the lock history which leases are usually released, and after how long. Throttles and
+ * idempotency keys send the same commands as locks, but most of their leases expire.
+ *
+ * Leases are alike if they have the same key pattern and about the same length. The pattern alone
+ * isn't enough: Laravel's scheduler has one for its locks and for its marks of finished runs.
+ */
+export class HoldTimes {
+  /** By `patternIdOf` and `lengthOf`. Only patterns with a release take memory. */
+  readonly #endings: RecentMap<number, Map<number, Endings>>;
+  /** The number of current leases, by `slotOf`. */
+  readonly #heldCounts = new Int32Array(limits.keyPatternCountMax);
+
+  constructor(patternCountMax: number) {
+    this.#endings = new RecentMap(patternCountMax);
+  }
+
+  /** Returns undefined unless leases like this one are usually released. */
+  find(lease: Lease): UsualHold | undefined {
+    const id = patternIdOf(lease.key);
+    const byLength = this.#endings.find(id);
+    if (byLength === undefined) return undefined;
+    const own = byLength.get(lengthOf(lease));
+    const otherCount = (this.#heldCounts[slotOf(id, lease)] ?? 0) - 1;
+    if (otherCount > (own?.releasedCount ?? 0)) return undefined;
+    // A holder may have died before it could set the usual expiry.
+    const endings = own ?? [...byLength.values()].find(areReleases);
+    if (endings === undefined || !areReleases(endings)) return undefined;
+    const longest = endings.heldMs.toSorted((one, other) => other - one);
+    return {
+      // With enough samples, one outlier doesn't count.
+      ms: longest[longest.length < 10 ? 0 : 1] ?? 0,
+      isByHolder: 2 * endings.byHolderCount > endings.releasedCount,
+      isOfOtherLength: own === undefined,
+    };
+  }
+
+  granted(lease: Lease): void {
+    if (mayBeLock(lease)) this.#countHeld(patternIdOf(lease.key), lease, 1);
+  }
+
+  /** @param isExceptional whether an operator has made the change */
+  changed({ lease, next, kind, cause, atMs }: LeaseChange, isExceptional: boolean): void {
+    if (next !== undefined) this.granted(next);
+    if (!mayBeLock(lease)) return;
+    const id = patternIdOf(lease.key);
+    this.#countHeld(id, lease, -1);
+    if (isExceptional) return;
+    // ShedLock releases a lock by leaving it a short time.
+    const isCut =
+      next !== undefined && endsEarlier(next, lease) && lengthOf(next) < lengthOf(lease);
+    if (kind === 'released' || isCut) {
+      const endings = this.#getEndings(id, lease);
+      endings.heldMs[endings.releasedCount % sampleCount] = atMs - grantedAtMs(lease);
+      endings.releasedCount += 1;
+      endings.byHolderCount += Number(cause === undefined);
+      endings.unreleased = Math.max(endings.unreleased - 1, 0);
+    } else if ((next === undefined || isCount(lease, next)) && this.#endings.find(id)) {
+      const endings = this.#getEndings(id, lease);
+      endings.unreleased = Math.min(endings.unreleased + unreleasedWeight, 2 * sampleCount);
+    }
+  }
+
+  /** Called if leases have ended without events of their own. */
+  forgetHeld(): void {
+    this.#heldCounts.fill(0);
+  }
+
+  #countHeld(id: number, lease: Lease, count: 1 | -1): void {
+    const slot = slotOf(id, lease);
+    this.#heldCounts[slot] = Math.max((this.#heldCounts[slot] ?? 0) + count, 0);
+  }
+
+  #getEndings(id: number, lease: Lease): Endings {
+    const byLength = this.#endings.find(id) ?? new Map<number, Endings>();
+    const known = byLength.get(lengthOf(lease));
+    if (known !== undefined) return known;
+    const endings: Endings = { releasedCount: 0, byHolderCount: 0, unreleased: 0, heldMs: [] };
+    this.#endings.set(id, byLength.set(lengthOf(lease), endings), byLength.size);
+    return endings;
+  }
+}
+
+/** One recent expiry may have been a crash. */
+function areReleases({ releasedCount, unreleased }: Endings): boolean {
+  return releasedCount >= releasedCountMin && unreleased <= unreleasedWeight;
+}
+
+function mayBeLock(lease: Lease): boolean {
+  return lease.type !== 'string' || isAcquired(lease);
+}
+
+/** Returns a number that grows by one whenever the time from grant to expiry quadruples. */
+function lengthOf(lease: Lease): number {
+  if (lease.expiresAtMs === NEVER) return 32;
+  return Math.log2(Math.max(lease.expiresAtMs - grantedAtMs(lease), 1)) >> 1;
+}
+
+function slotOf(id: number, lease: Lease): number {
+  return (id + lengthOf(lease)) % limits.keyPatternCountMax;
+}

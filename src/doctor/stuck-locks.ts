@@ -1,0 +1,265 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { grantedAtMs, isAcquired, isForSession, peerAddressOf } from '../keyspace/grant.ts';
+import { findHold, firstHoldersOf } from '../keyspace/holders.ts';
+import { kindOf } from '../keyspace/key-kind.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import { type Lease, leaseOfHold } from '../keyspace/lease.ts';
+import type { LeaseChange } from '../keyspace/lock-watcher.ts';
+import { clientOf, findAcquirer, type Sender } from './client.ts';
+import type { DoctorState } from './examination.ts';
+import { type Finding, findingOf } from './finding.ts';
+import { type Group, mergeGroups } from './groups.ts';
+import { patternIdOf } from './habits.ts';
+import { HoldTimes } from './hold-times.ts';
+import type { StuckFacts } from './note.ts';
+import { ownersOf } from './owners.ts';
+import { forceCommand, stuckMessage } from './wording.ts';
+
+/*
+ * A lock is stuck if other clients want it, and it has been neither released nor extended for much
+ * longer than locks like it are usually held. The life cycle of its entry:
+ *
+ *   wanted     The leader has refused the lock to a client.
+ *   overdue    A note has told all replicas. The holder's node reports a closed connection.
+ *   reported   Two rounds later, a second note has made it a finding.
+ *
+ * Any change of the lease ends the entry, and with it the finding.
+ */
+
+interface Entry {
+  readonly lease: Lease;
+  readonly holder: Sender;
+  readonly isShared: boolean;
+  /** The lease hasn't changed since this log time. */
+  readonly sinceMs: number;
+  /** The log time before which it isn't overdue, whatever its usual time. */
+  readonly dueMs: number;
+  state: 'wanted' | 'overdue' | 'reported';
+  facts: { -readonly [Name in keyof StuckFacts]: StuckFacts[Name] };
+  /** The Unix time of the finding. */
+  reportedAtMs: number;
+}
+
+/** A lock is overdue after this multiple of its usual time. */
+const usualFactor = 4;
+
+/** The number of refusals that make up for having seen no release of a lease of that length. */
+const insistentCount = 10;
+
+/** A refusal must stay cheap, however many holders the lock has. */
+const comparedHolderCount = 16;
+
+/** The locks of one partition that are stuck, or may become so. */
+export class StuckLocks {
+  readonly times: HoldTimes;
+  readonly #doctor: DoctorState;
+  readonly #weightMax: number;
+  readonly #entries = new Map<ByteString, Entry>();
+  #weight = 0;
+  /** By `patternIdOf`. One pattern gets at most half of the memory. */
+  readonly #weights = new Map<number, number>();
+
+  constructor(doctor: DoctorState, countMax: number) {
+    this.#doctor = doctor;
+    this.#weightMax = countMax;
+    this.times = new HoldTimes(countMax / 2);
+  }
+
+  get reportedCount(): number {
+    return [...this.#entries.values()].filter(({ state }) => state === 'reported').length;
+  }
+
+  /** Returns the current findings. The worst of each group is the lock that is held longest. */
+  list(keyspace: Keyspace, mayRead: (key: ByteString) => boolean): readonly Group[] {
+    const lastMs = this.#doctor.wallMs;
+    const groups = [...this.#entries.values()]
+      .filter(
+        (entry) =>
+          entry.state === 'reported' && isCurrent(entry, keyspace) && mayRead(entry.lease.key),
+      )
+      .map((entry) => {
+        const worst = this.#findingOf(entry, keyspace.nowMs);
+        return { count: 1, overlapCount: 0, guardedCount: 0, firstMs: worst.atMs, lastMs, worst };
+      });
+    return mergeGroups(groups);
+  }
+
+  /** Counts a request that has found the lock taken. Only the leader sees those. */
+  noteWanted(stored: Lease, count: 'refusalCount' | 'readCount', nowMs: number): void {
+    let entry = this.#entries.get(idOf(stored));
+    if (entry === undefined || !contains(stored, entry.lease)) {
+      const lease = oldestHoldOf(stored);
+      if (!isLock(lease) || this.times.find(lease) === undefined) return;
+      entry = this.#add(stored, nowMs);
+    }
+    if (entry !== undefined) entry.facts[count] += 1;
+  }
+
+  leaseChanged(change: LeaseChange): void {
+    const { lease, cause } = change;
+    const known = this.#entries.size === 0 ? undefined : this.#entries.get(idOf(lease));
+    const entry = known && isSameLease(known.lease, lease) ? known : undefined;
+    if (entry !== undefined) this.#remove(entry);
+    const isFreed = entry?.facts.closedAtMs !== undefined && cause !== undefined;
+    this.times.changed(change, isFreed || cause?.kind === 'force');
+  }
+
+  /** Makes one round. Returns the holders' addresses whose connections may have closed. */
+  review(keyspace: Keyspace, isLeader: boolean): readonly string[] {
+    const addresses = new Set<string>();
+    let noteBytes = 0;
+    for (const entry of this.#entries.values()) {
+      if (!isCurrent(entry, keyspace)) {
+        this.#remove(entry);
+        continue;
+      }
+      const { state, lease, holder, facts } = entry;
+      if (state === 'overdue' && facts.closedAtMs === undefined) addresses.add(holder.address);
+      if (
+        !isLeader ||
+        noteBytes > limits.stuckNoteBytesMax ||
+        !this.#advance(entry, keyspace.nowMs)
+      )
+        continue;
+      const { db, key } = lease;
+      const finding = state === 'overdue' ? this.#findingOf(entry, keyspace.nowMs) : undefined;
+      const note = { db, key, client: clientOf(holder), isBlocked: false, stuck: facts, finding };
+      const { effectBytes } = keyspace;
+      this.#doctor.publish(keyspace, note);
+      noteBytes += keyspace.effectBytes - effectBytes;
+    }
+    return [...addresses];
+  }
+
+  /** Applies the note of another leader. */
+  follow(stored: Lease | undefined, facts: StuckFacts, finding: Finding | undefined): void {
+    const entry = stored && oldestHoldOf(stored).token === facts.token && this.#add(stored, 0);
+    if (!entry) return;
+    entry.state = finding === undefined ? 'overdue' : 'reported';
+    entry.facts = { ...facts };
+    entry.reportedAtMs = finding?.atMs ?? 0;
+  }
+
+  /** @param closings the Unix times at which connections have closed, by their addresses */
+  noteClosed(closings: ReadonlyMap<string, number>, nowMs: number): void {
+    const startMs = this.#doctor.wallMs - nowMs;
+    for (const { lease, facts } of this.#entries.values()) {
+      const atMs = closings.get(peerAddressOf(lease));
+      // An earlier connection may have had the same port. The clocks of nodes differ slightly.
+      if (atMs !== undefined && atMs > startMs + grantedAtMs(lease) - limits.stuckRoundMs) {
+        facts.closedAtMs ??= atMs;
+      }
+    }
+  }
+
+  /** Returns whether the entry has reached its next state. */
+  #advance(entry: Entry, nowMs: number): boolean {
+    const { state, lease, sinceMs, facts } = entry;
+    if (state === 'reported') return false;
+    if (state === 'overdue') {
+      // The holder's node needs a round of its own.
+      if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
+      entry.state = 'reported';
+      entry.reportedAtMs = this.#doctor.wallMs;
+      return true;
+    }
+    if (nowMs < entry.dueMs) return false;
+    const usual = this.times.find(lease);
+    if (usual === undefined) this.#remove(entry);
+    if (usual === undefined || nowMs - sinceMs < usualFactor * usual.ms) return false;
+    const wantedCount = facts.refusalCount + (usual.isByHolder ? facts.readCount : 0);
+    if (wantedCount < (usual.isOfOtherLength ? insistentCount : 1)) return false;
+    entry.state = 'overdue';
+    facts.usualMs = Math.round(usual.ms);
+    facts.overdueAtMs = Math.round(nowMs);
+    return true;
+  }
+
+  /** Replaces the entry of the key. Returns undefined if there is no room. */
+  #add(stored: Lease, nowMs: number): Entry | undefined {
+    const lease = oldestHoldOf(stored);
+    const known = this.#entries.get(idOf(lease));
+    if (known !== undefined) this.#remove(known);
+    const holder = findAcquirer(lease);
+    const ofPattern = this.#weights.get(patternIdOf(lease.key)) ?? 0;
+    if (holder === undefined || this.#weight + ofPattern >= this.#weightMax) return undefined;
+    // The leader doesn't see every extension of a member or of one of several holders.
+    const isPlain = stored.type === 'string' || stored.type === 'hash';
+    const ttlMs = isPlain ? this.#doctor.recent.findTtlMs(lease) : undefined;
+    const sinceMs = ttlMs === undefined ? nowMs : lease.expiresAtMs - ttlMs;
+    // A holder that extends its lease may do so rarely, but not much later than before.
+    const gapMs = Math.min(2 * (sinceMs - grantedAtMs(lease)), 0.8 * (ttlMs ?? 0));
+    const entry: Entry = {
+      lease,
+      holder,
+      isShared: stored !== lease,
+      sinceMs,
+      dueMs: sinceMs + Math.max(limits.stuckMsMin, gapMs),
+      state: 'wanted',
+      facts: { token: lease.token, refusalCount: 0, readCount: 0, usualMs: 0, overdueAtMs: 0 },
+      reportedAtMs: 0,
+    };
+    this.#entries.set(idOf(lease), entry);
+    this.#weigh(lease, 1);
+    return entry;
+  }
+
+  #remove({ lease }: Entry): void {
+    this.#entries.delete(idOf(lease));
+    this.#weigh(lease, -1);
+  }
+
+  /** The remedy repeats the key, so a long one counts as several. */
+  #weigh({ key }: Lease, sign: 1 | -1): void {
+    const id = patternIdOf(key);
+    const change = sign * (1 + Math.floor(key.length / 256));
+    const weight = (this.#weights.get(id) ?? 0) + change;
+    if (weight === 0) this.#weights.delete(id);
+    else this.#weights.set(id, weight);
+    this.#weight += change;
+  }
+
+  #findingOf({ lease, holder, isShared, facts, reportedAtMs }: Entry, nowMs: number): Finding {
+    const { db, key } = lease;
+    const lateMs = nowMs - grantedAtMs(lease);
+    const fields = { db, key, client: holder, atMs: reportedAtMs, lateMs };
+    const message = stuckMessage(key, holder, lateMs, facts);
+    const remedy = forceCommand(lease, isShared ? lease.value : undefined);
+    return { ...findingOf({ kind: 'stuck-lock', ...fields }, []), message, remedy };
+  }
+}
+
+/** The node of a session's lock extends it, and releases it if the connection closes. */
+function isLock(lease: Lease): boolean {
+  if (kindOf(lease) !== 'lock' || isForSession(lease)) return false;
+  return isAcquired(lease) || (lease.type !== 'string' && ownersOf(lease).length > 0);
+}
+
+/** Of several holders, the one that has had the lock longest can be stuck. */
+function oldestHoldOf(lease: Lease): Lease {
+  if (lease.type !== 'holders') return lease;
+  const hold = firstHoldersOf(lease, comparedHolderCount).reduce((one, other) =>
+    grantedAtMs(other) < grantedAtMs(one) ? other : one,
+  );
+  return leaseOfHold(lease, hold.owner, hold);
+}
+
+function isCurrent({ lease }: Entry, keyspace: Keyspace): boolean {
+  const stored = keyspace.findStored(lease.db, lease.key);
+  return stored !== undefined && contains(stored, lease);
+}
+
+function contains(stored: Lease, lease: Lease): boolean {
+  const hold = stored.type === 'holders' ? findHold(stored, lease.value) : undefined;
+  return isSameLease(hold === undefined ? stored : leaseOfHold(stored, lease.value, hold), lease);
+}
+
+function isSameLease(one: Lease, other: Lease): boolean {
+  const isSameHold = one.token === other.token && one.grant === other.grant;
+  return isSameHold && one.expiresAtMs === other.expiresAtMs && one.value === other.value;
+}
+
+function idOf({ db, key }: Lease): ByteString {
+  return `${db} ${key}`;
+}

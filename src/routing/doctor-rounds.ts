@@ -1,0 +1,42 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { RecentMap } from '../base/recent-map.ts';
+import type { PartitionContext } from '../execution/partition-map.ts';
+
+/** Runs a command of the node itself on the leader of a partition. */
+type Ask = (context: PartitionContext, args: readonly ByteString[]) => void;
+
+/**
+ * Makes the doctors look for stuck locks. Only a holder's own node knows when its connection has
+ * closed, and it tells the leader once the lock is overdue. So closing a connection sends nothing.
+ */
+export class DoctorRounds {
+  readonly #partitions: readonly PartitionContext[];
+  readonly #ask: Ask;
+  /** Unix times, by address. */
+  readonly #closings = new RecentMap<string, number>(limits.closedConnectionCountMax);
+  #dueMs = 0;
+
+  constructor(partitions: readonly PartitionContext[], ask: Ask) {
+    this.#partitions = partitions;
+    this.#ask = ask;
+  }
+
+  noteClosed(address: string, wallMs: number): void {
+    this.#closings.set(address, Math.floor(wallMs), 1);
+  }
+
+  /** Called in an open turn. */
+  tick(nowMs: number): void {
+    if (nowMs < this.#dueMs) return;
+    this.#dueMs = nowMs + limits.stuckRoundMs;
+    for (const context of this.#partitions) {
+      const { doctor, keyspace, partition } = context;
+      const closings = doctor.stuck.review(keyspace, partition.ready).flatMap((address) => {
+        const atMs = this.#closings.find(address);
+        return atMs === undefined ? [] : [address, String(atMs)];
+      });
+      if (closings.length > 0) this.#ask(context, ['KDOCTOR', ...closings]);
+    }
+  }
+}
