@@ -105,7 +105,8 @@ export class Examination {
       const name = runner.nameOf(call);
       if (name === 'get' || name === 'mget' || name === 'getex') this.#examineRead(call, name);
       else if (name === 'set' || name === 'setnx') this.#examineFill(call);
-      if (encounters.length === 0) this.#examineAttempt(call, name, runner);
+      if (encounters.length === 0 && !this.keyspace.hasChangedKey)
+        this.#examineAttempt(call, name, runner);
       if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, name, runner);
     }
   }
@@ -248,9 +249,10 @@ export class Examination {
       const lease = keyspace.findStored(call.db, key);
       if (lease === undefined) continue;
       // The threads of a process may share a connection.
-      const isOwn =
-        (isRead || grantedAtMs(lease) === keyspace.nowMs) && isGrantTo(lease, this.#caller);
-      if (isOwn || (!isRead && this.names(ownersOf(lease).filter(looksRandom)))) continue;
+      const isOwn = isRead
+        ? isGrantTo(lease, this.#caller)
+        : this.names(ownersOf(lease).filter(looksRandom));
+      if (isOwn) continue;
       state.stuck.noteWanted(lease, count, keyspace.nowMs);
     }
   }

@@ -26,6 +26,7 @@ interface Endings {
 }
 
 const releasedCountMin = 3;
+const recentIdCount = 512;
 const sampleCount = 32;
 const unreleasedWeight = 8;
 
@@ -41,6 +42,8 @@ export class HoldTimes {
   readonly #endings: RecentMap<number, Map<number, Endings>>;
   /** The number of current leases, by `slotOf`. */
   readonly #heldCounts = new Int32Array(limits.keyPatternCountMax);
+  /** Pairs of a token and its pattern. Most leases end soon, and then need no second hash. */
+  readonly #recentIds = new Float64Array(2 * recentIdCount);
 
   constructor(patternCountMax: number) {
     this.#endings = new RecentMap(patternCountMax);
@@ -48,11 +51,11 @@ export class HoldTimes {
 
   /** Returns undefined unless leases like this one are usually released. */
   find(lease: Lease): UsualHold | undefined {
-    const id = patternIdOf(lease.key);
+    const id = this.#patternIdOf(lease);
     const byLength = this.#endings.find(id);
     if (byLength === undefined) return undefined;
     const own = byLength.get(lengthOf(lease));
-    const otherCount = (this.#heldCounts[slotOf(id, lease)] ?? 0) - 1;
+    const otherCount = (this.#heldCounts[slotOf(id, lengthOf(lease))] ?? 0) - 1;
     if (otherCount > (own?.releasedCount ?? 0)) return undefined;
     // A holder may have died before it could set the usual expiry.
     const endings = own ?? [...byLength.values()].find(areReleases);
@@ -67,27 +70,28 @@ export class HoldTimes {
   }
 
   granted(lease: Lease): void {
-    if (mayBeLock(lease)) this.#countHeld(patternIdOf(lease.key), lease, 1);
+    if (mayBeLock(lease)) this.#countHeld(this.#patternIdOf(lease), lengthOf(lease), 1);
   }
 
   /** @param isExceptional whether an operator has made the change */
   changed({ lease, next, kind, cause, atMs }: LeaseChange, isExceptional: boolean): void {
     if (next !== undefined) this.granted(next);
     if (!mayBeLock(lease)) return;
-    const id = patternIdOf(lease.key);
-    this.#countHeld(id, lease, -1);
+    const id = this.#patternIdOf(lease);
+    const sinceMs = grantedAtMs(lease);
+    const length = lengthOf(lease, sinceMs);
+    this.#countHeld(id, length, -1);
     if (isExceptional) return;
     // ShedLock releases a lock by leaving it a short time.
-    const isCut =
-      next !== undefined && endsEarlier(next, lease) && lengthOf(next) < lengthOf(lease);
+    const isCut = next !== undefined && endsEarlier(next, lease) && lengthOf(next) < length;
     if (kind === 'released' || isCut) {
-      const endings = this.#getEndings(id, lease);
-      endings.heldMs[endings.releasedCount % sampleCount] = atMs - grantedAtMs(lease);
+      const endings = this.#getEndings(id, length);
+      endings.heldMs[endings.releasedCount % sampleCount] = atMs - sinceMs;
       endings.releasedCount += 1;
       endings.byHolderCount += Number(cause === undefined);
       endings.unreleased = Math.max(endings.unreleased - 1, 0);
     } else if ((next === undefined || isCount(lease, next)) && this.#endings.find(id)) {
-      const endings = this.#getEndings(id, lease);
+      const endings = this.#getEndings(id, length);
       endings.unreleased = Math.min(endings.unreleased + unreleasedWeight, 2 * sampleCount);
     }
   }
@@ -97,17 +101,27 @@ export class HoldTimes {
     this.#heldCounts.fill(0);
   }
 
-  #countHeld(id: number, lease: Lease, count: 1 | -1): void {
-    const slot = slotOf(id, lease);
+  #patternIdOf({ key, token }: Lease): number {
+    const ids = this.#recentIds;
+    const at = 2 * (token % recentIdCount);
+    if (ids[at] !== token) {
+      ids[at] = token;
+      ids[at + 1] = patternIdOf(key);
+    }
+    return ids[at + 1] ?? 0;
+  }
+
+  #countHeld(id: number, length: number, count: 1 | -1): void {
+    const slot = slotOf(id, length);
     this.#heldCounts[slot] = Math.max((this.#heldCounts[slot] ?? 0) + count, 0);
   }
 
-  #getEndings(id: number, lease: Lease): Endings {
+  #getEndings(id: number, length: number): Endings {
     const byLength = this.#endings.find(id) ?? new Map<number, Endings>();
-    const known = byLength.get(lengthOf(lease));
+    const known = byLength.get(length);
     if (known !== undefined) return known;
     const endings: Endings = { releasedCount: 0, byHolderCount: 0, unreleased: 0, heldMs: [] };
-    this.#endings.set(id, byLength.set(lengthOf(lease), endings), byLength.size);
+    this.#endings.set(id, byLength.set(length, endings), byLength.size);
     return endings;
   }
 }
@@ -122,11 +136,11 @@ function mayBeLock(lease: Lease): boolean {
 }
 
 /** Returns a number that grows by one whenever the time from grant to expiry quadruples. */
-function lengthOf(lease: Lease): number {
+function lengthOf(lease: Lease, sinceMs = grantedAtMs(lease)): number {
   if (lease.expiresAtMs === NEVER) return 32;
-  return Math.log2(Math.max(lease.expiresAtMs - grantedAtMs(lease), 1)) >> 1;
+  return Math.log2(Math.max(lease.expiresAtMs - sinceMs, 1)) >> 1;
 }
 
-function slotOf(id: number, lease: Lease): number {
-  return (id + lengthOf(lease)) % limits.keyPatternCountMax;
+function slotOf(id: number, length: number): number {
+  return (id + length) % limits.keyPatternCountMax;
 }

@@ -85,6 +85,7 @@ export abstract class EffectRecorder {
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
   readonly #encounters: Encounter[] = [];
+  #hasChangedKey = false;
   #pending: PendingEntry[] = [];
   #effectBytes = 0;
   #pendingBytes = 0;
@@ -126,9 +127,15 @@ export abstract class EffectRecorder {
     return this.#encounters;
   }
 
+  /** Whether the current request has changed or created a key, even if that was rolled back. */
+  get hasChangedKey(): boolean {
+    return this.#hasChangedKey;
+  }
+
   /** Called before each request. */
   forgetEncounters(): void {
     truncate(this.#encounters);
+    this.#hasChangedKey = false;
   }
 
   noteEncounter(encounter: Encounter): void {
@@ -396,6 +403,7 @@ export abstract class EffectRecorder {
 
   /** Precedes the effect that changes a key. */
   #noteChange(db: number, key: ByteString, before: Lease | undefined): void {
+    this.#hasChangedKey = true;
     if (before !== undefined && this.#caller !== undefined && !this.committed.isHidden(db)) {
       const last = this.#encounters.at(-1);
       const isRepeated = last?.kind === 'change' && last.lease.key === key && last.lease.db === db;
