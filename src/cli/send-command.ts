@@ -16,7 +16,7 @@ export interface ServerAddress {
 export interface CallOptions {
   /** The command is sent to the first one that accepts the connection. */
   readonly nodes: readonly ServerAddress[];
-  readonly output: Writable;
+  readonly output: Writable & { readonly isTTY?: boolean };
   /** Prints a one-line error message. */
   readonly writeError: (line: string) => void;
   /** How long to wait for the connection and the reply; 0 is no limit. */

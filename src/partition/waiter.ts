@@ -24,7 +24,10 @@ export interface Waiter {
   lose(loss: Loss, reason: string): void;
 }
 
-export const NO_LEADER = ownError('unavailable', 'CLUSTERDOWN The key has no leader');
+export const NO_LEADER = ownError(
+  'unavailable',
+  'CLUSTERDOWN The partition of the key has no leader',
+);
 
 /** Returns the reply to a command that may or may not have taken effect. */
 export function uncertain(reason: string): ErrorReply {

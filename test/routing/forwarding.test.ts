@@ -10,7 +10,7 @@ import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 import type { SmallNode } from '../harness/small-node.ts';
 
 const uncertain = 'UNCERTAIN the leader was lost; the command may or may not have taken effect';
-const noLeader = 'CLUSTERDOWN The key has no leader';
+const noLeader = 'CLUSTERDOWN The partition of the key has no leader';
 
 /** Returns a key in the partition that starts with `name`. */
 function keyOf(partition: number, partitionCount: number, name = 'k'): string {

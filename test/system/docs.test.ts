@@ -136,7 +136,7 @@ describe('docs/operate/cluster.md', () => {
       adding.output.includes('node 4 is a voter') ? true : undefined,
     );
     const status = await shell('fencepost cluster status');
-    expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(1);
+    expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(groupCount);
     const [remove = ''] = blocksOf('## Remove a node', 'sh');
     expect(await shell(remove)).toContain('not a member');
     await adding.stop();

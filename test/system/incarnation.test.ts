@@ -38,8 +38,8 @@ async function endWaiting(of: NodeGroup, id: number): Promise<void> {
 /** Waits until the node is a voter in every partition. */
 async function votes(of: NodeGroup, id: number, members: string): Promise<void> {
   await eventually(`node ${id} votes`, 20_000, async () => {
-    const lines = [await of.ask(id, 'FENCEPOST', 'STATUS')].flat(2).map(String);
-    const rows = lines.filter((line) => line.endsWith(`voters=${members},learners=,outgoing=`));
+    const { stdout } = await of.runClusterCommand(id, 'status');
+    const rows = stdout.split('\n').filter((line) => /^\d+ /.test(line) && line.endsWith(members));
     return rows.length >= of.partitionCount + 1 ? true : undefined;
   });
 }
@@ -52,7 +52,7 @@ test("a peer that was cut off doesn't grant an incarnation twice", async () => {
   await five.end(5, 'SIGKILL');
   await rm(five.place(5).folder, { recursive: true });
   await begin(5);
-  await votes(five, 5, '1/2/3/4/5');
+  await votes(five, 5, ' 1/2/3/4/5');
   expect(incarnationOf(five, 5)).toBe(2);
   // Now all nodes that know about incarnation 2 are down, and node 4, which doesn't, is back.
   for (const id of [1, 2, 3, 5]) await five.end(id, 'SIGKILL');
@@ -71,7 +71,7 @@ test("a peer that was cut off doesn't grant an incarnation twice", async () => {
   // Node 4 alone can only tell node 5 to wait, and so can nodes that haven't caught up yet.
   expect((await back).output).toMatch(/joining the cluster/);
   expect(incarnationOf(five, 5)).toBe(3);
-  await votes(five, 5, '1/2/3/4/5');
+  await votes(five, 5, ' 1/2/3/4/5');
 }, 300_000);
 
 test('init creates only one cluster, even if it runs on several nodes', async () => {

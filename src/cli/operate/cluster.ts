@@ -16,7 +16,9 @@ export async function showCluster(options: CallOptions): Promise<number> {
   const { cluster, node, state, partitions } = status;
   const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
   const summary = `${who}: ${state}, as seen by node ${node}`;
-  const tables = `${nodeTable(status)}\n${partitionTable(partitions)}`;
+  // Scripts read these tables by their columns, so only a terminal gets the shorter form.
+  const isShort = hasOnePartition(partitions) && options.output.isTTY === true;
+  const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
   options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${settingLines(status)}`);
   if (state === 'ok') return exitCodes.done;
   return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
@@ -116,16 +118,16 @@ const wantedRoles: ReadonlyMap<string, string> = new Map([
   ['removed', ', to be removed'],
 ]);
 
-function nodeTable({ nodes, partitions }: ClusterStatus): string {
+function nodeTable({ nodes, partitions }: ClusterStatus, isShort: boolean): string {
   const rows = nodes.map(({ id, peer, client, state, role, wanted = '', leads }) => {
-    const ledCount = hasOnePartition(partitions) ? Number(partitions[1]?.leader === id) : leads;
+    const ledCount = isShort ? Number(partitions[1]?.leader === id) : leads;
     return [id, peer, client, state, `${role}${wantedRoles.get(wanted) ?? ''}`, ledCount];
   });
   return formatTable(['NODE', 'PEERS AT', 'CLIENTS AT', 'STATE', 'ROLE', 'LEADS'], rows);
 }
 
 /** Formats the partitions. Partition 0 has no slots. */
-function partitionTable(partitions: ClusterStatus['partitions']): string {
+function partitionTable(partitions: ClusterStatus['partitions'], isShort: boolean): string {
   const rows = partitions.map((partition) => {
     const { id, slots, leader, term, commit, applied } = partition;
     const { voters = '', learners = '', outgoing = '' } = partition;
@@ -138,7 +140,7 @@ function partitionTable(partitions: ClusterStatus['partitions']): string {
     return [id, slots, shownLeader, term, commit, applied, members.join(', ')];
   });
   const heads = ['PARTITION', 'SLOTS', 'LEADER', 'TERM', 'COMMIT', 'APPLIED', 'VOTERS'];
-  if (!hasOnePartition(partitions)) return formatTable(heads, rows);
+  if (!isShort) return formatTable(heads, rows);
   // Shows only the group that stores the locks, without its number and slots.
   return formatTable(
     heads.slice(2),

@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, describe, expect, test, vi } from 'vitest';
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { main } from '../../../src/cli/main.ts';
 import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
 import { error, OK, type Reply } from '../../../src/resp/reply.ts';
@@ -104,7 +104,10 @@ describe('fencepost cluster status', () => {
     ['no leader', 2, groupsOf([0, 0])],
     ['no leader for users, scripts and members', 2, groupsOf([0, 2])],
     ['degraded: node 1 has no data yet', 3, groupsOf([2, 2], { voters: [] })],
-  ])("doesn't mention the only partition: %s", async (state, exitCode, groups) => {
+  ])("doesn't mention the only partition in a terminal: %s", async (state, exitCode, groups) => {
+    const { isTTY } = process.stdout;
+    process.stdout.isTTY = true;
+    onTestFinished(() => void Object.assign(process.stdout, { isTTY }));
     const blockingReasons = () => ['node 4 is unreachable'];
     const { code, text } = await run(['status'], { ...viewOf(groups), blockingReasons });
     expect(text).toContain(`: ${state}, as seen by node 1\n`);
@@ -120,7 +123,8 @@ describe('fencepost cluster status', () => {
       nodeOf(3, { requestedRole: 'removed' }),
     ];
     const { text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
-    expect(text).toMatch(/^1 .* up +voter +1$/m);
+    expect(text).toMatch(/^1 .* up +voter +2$/m);
+    expect(text).toMatch(/^1 +0-16383 +1 /m);
     expect(text).toMatch(/^2 .* up +mixed, to become a voter +0$/m);
     expect(text).toMatch(/^3 .* up +voter, to be removed +0$/m);
   });
