@@ -122,7 +122,8 @@ async function deployApplication(command: readonly string[]): Promise<Applicatio
   });
   return {
     observer,
-    start: async (machine) => startProcess(command, await relayFrom(machine, server.port)),
+    start: async (machine) =>
+      startProcess([...command, String(await relayFrom(machine, server.port))]),
     expire: async () => {
       while ((await observer.call('DBSIZE')) !== 0) await delay(50);
     },
@@ -144,11 +145,15 @@ async function relayFrom(machine: number, port: number): Promise<number> {
   return address.port;
 }
 
-async function startProcess(
+/** Starts a driver program, which runs until the end of the test. */
+export async function startProcess(
   [program = '', ...args]: readonly string[],
-  port: number,
+  env: Readonly<Record<string, string>> = {},
 ): Promise<Process> {
-  const child = spawn(program, [...args, String(port)], { stdio: ['pipe', 'pipe', 'inherit'] });
+  const child = spawn(program, args, {
+    env: { ...process.env, ...env },
+    stdio: ['pipe', 'pipe', 'inherit'],
+  });
   onTestFinished(() => void child.kill());
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   const send: Process = async (...request) => {

@@ -1,15 +1,9 @@
-import { spawnSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { Connection } from '../../test/harness/connection.ts';
-import { eventually } from '../../test/harness/eventually.ts';
 import { findingsIn } from '../../test/harness/findings.ts';
-import { findFreePort } from '../../test/harness/free-port.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
-import { RunningProcess } from '../../test/harness/running-process.ts';
 import { runsAllFaults } from '../cluster-suite.ts';
+import { type Balancer, hasHaproxy, startHaproxy } from '../haproxy.ts';
 import type { Endpoint } from '../lock-client.ts';
 import { openObserver } from '../lock-observer.ts';
 import { targetArgs, targetKind } from '../target.ts';
@@ -53,12 +47,6 @@ const columns = [
 ] as const;
 type Figures = Record<(typeof columns)[number], number>;
 
-interface Balancer {
-  readonly port: number;
-  readonly process: RunningProcess;
-}
-
-const hasHaproxy = spawnSync('haproxy', ['-v']).status === 0;
 if (!hasHaproxy) console.warn('The faults behind HAProxy are skipped: haproxy is not installed');
 const isWanted = targetKind === 'fencepost' && runsAllFaults;
 const setups = (isWanted ? findSetups() : []).filter(
@@ -77,7 +65,7 @@ describe.skipIf(!isWanted)('applications with leases of ten minutes', () => {
       args: [...targetArgs, '--unique-owners', 'unique:*', '--cluster-enabled', 'no'],
       flagsOf: (port) => ['--http-port', String(port)],
     });
-    if (hasHaproxy) balancers = [await startHaproxy('24d'), await startHaproxy('4s')];
+    if (hasHaproxy) balancers = [await startRoundRobin('24d'), await startRoundRobin('4s')];
     for (const each of applications) await each.open(endpointsOf(each.setup));
     await group.ask(1, 'FLUSHALL');
   });
@@ -202,23 +190,6 @@ function endpointsOf({ addresses, db, isPhp }: Setup): readonly [Endpoint, ...En
   return addresses === 'HAProxy' ? [balanced] : [balanced, balanced, balanced];
 }
 
-/** Starts HAProxy with the documented file, but round robin and this limit for idle clients. */
-async function startHaproxy(idleTime: string): Promise<Balancer> {
-  const port = await findFreePort();
-  const text = readFileSync(new URL('../../deploy/haproxy.cfg', import.meta.url), 'utf8')
-    .replace('bind :7379', `bind ${host}:${port}`)
-    .replace('leastconn', 'roundrobin')
-    .replace('timeout client 24d', `timeout client ${idleTime}`)
-    .replace(/10\.0\.0\.(\d):7379 port 8379/g, (_all, id) => {
-      return `${host}:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
-    });
-  expect(text).not.toMatch(/10\.0\.0\.|bind :/);
-  const file = join(group.folder, `haproxy-${port}.cfg`);
-  writeFileSync(file, text);
-  const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '400', '-f', file] });
-  const connection = await eventually('HAProxy listens', 30_000, () =>
-    Connection.open(port).catch(() => undefined),
-  );
-  connection.close();
-  return { port, process };
+function startRoundRobin(idleTime: string): Promise<Balancer> {
+  return startHaproxy(group, { balance: 'roundrobin', idleTime });
 }

@@ -16,9 +16,9 @@ export interface Environment {
 /** Returns undefined if Python or a package is not available. */
 export function prepareEnvironment(
   name: string,
-  { protocol }: Pick<Environment, 'protocol'>,
+  { protocol, folderName = name }: Pick<Environment, 'protocol'> & { readonly folderName?: string },
 ): Environment | undefined {
-  const path = `${folder}environments/${name}`;
+  const path = `${folder}environments/${folderName}`;
   const python = `${path}/bin/python`;
   const file = `${folder}${name}.txt`;
   const create = ['python3', '-m', 'venv', path];

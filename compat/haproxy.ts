@@ -1,0 +1,47 @@
+import { spawnSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'vitest';
+import { Connection } from '../test/harness/connection.ts';
+import { eventually } from '../test/harness/eventually.ts';
+import { findFreePort } from '../test/harness/free-port.ts';
+import type { NodeGroup } from '../test/harness/node-group.ts';
+import { RunningProcess } from '../test/harness/running-process.ts';
+
+export interface Balancer {
+  readonly port: number;
+  readonly process: RunningProcess;
+}
+
+export interface BalancerOptions {
+  /** `first` sends every connection to the healthy node with the lowest ID. */
+  readonly balance: 'roundrobin' | 'first';
+  /** The limit for idle clients. */
+  readonly idleTime?: string;
+}
+
+export const hasHaproxy: boolean = spawnSync('haproxy', ['-v']).status === 0;
+
+/** Starts HAProxy with the documented file. The nodes must serve HTTP on their spare ports. */
+export async function startHaproxy(
+  group: NodeGroup,
+  { balance, idleTime = '24d' }: BalancerOptions,
+): Promise<Balancer> {
+  const port = await findFreePort();
+  const text = readFileSync(new URL('../deploy/haproxy.cfg', import.meta.url), 'utf8')
+    .replace('bind :7379', `bind 127.0.0.1:${port}`)
+    .replace('leastconn', balance)
+    .replace('timeout client 24d', `timeout client ${idleTime}`)
+    .replace(/10\.0\.0\.(\d):7379 port 8379/g, (_all, id) => {
+      return `127.0.0.1:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
+    });
+  expect(text).not.toMatch(/10\.0\.0\.|bind :/);
+  const file = join(group.folder, `haproxy-${port}.cfg`);
+  writeFileSync(file, text);
+  const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '400', '-f', file] });
+  const connection = await eventually('HAProxy listens', 30_000, () =>
+    Connection.open(port).catch(() => undefined),
+  );
+  connection.close();
+  return { port, process };
+}
