@@ -53,7 +53,8 @@ jobs:
         run: >-
           .ci/install-tools default-jdk-headless maven python3-venv ruby-redis php-cli php-redis
           php-predis php-symfony-lock php-symfony-semaphore php-illuminate-cache php-illuminate-redis
-          php-laravel-framework
+          php-laravel-framework php-symfony-framework-bundle php-symfony-yaml php-symfony-messenger
+          php-symfony-redis-messenger ruby-railties ruby-activejob ruby-sidekiq
       - if: contains(fromJSON('["clients", "compat", "timing"]'), matrix.stage)
         uses: actions/setup-dotnet@v5
         with:

@@ -74,12 +74,7 @@ function describeDjango(section: Section): void {
   if (environment === undefined) return;
   describeSection(section, {
     command: [environment.python, `${section.folder}application.py`],
-    locks: [
-      // Both processes send the same pickled value from HAProxy's address.
-      { kind: 'cache', isGuarded: true, falseAlarm: 'redlock-without-quorum' },
-      { kind: 'redis-py' },
-      { kind: 'once' },
-    ],
+    locks: [{ kind: 'cache', isGuarded: true }, { kind: 'redis-py' }, { kind: 'once' }],
   });
 }
 

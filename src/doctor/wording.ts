@@ -202,7 +202,9 @@ const atSeveralNodes =
   'library, it gets no lock or may lose it, so';
 
 const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
-  'no-setting': `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys`,
+  'no-setting':
+    `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys. ` +
+    "Don't do so if different attempts use the same value: they would all get the lock",
   'short-owner':
     `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
     `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,

@@ -5,6 +5,7 @@ import { RecentMap } from '../base/recent-map.ts';
 import { votesVersion } from '../base/versions.ts';
 import { isHeldBy, mayBeUnique } from '../commands/locks/levels.ts';
 import { findTally } from '../commands/locks/vote-record.ts';
+import { looksLikeData } from '../doctor/owners.ts';
 import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { holderOf } from '../keyspace/grant.ts';
@@ -36,7 +37,7 @@ interface Repeat {
  *
  * Other clients hardly ever cause two such requests. After a lost reply, a client may repeat its
  * request, but only once. Workers that use the same value, such as `locked` or the ID of a job, are
- * ignored if the value is short or if they run on different machines.
+ * ignored if the value is short or serialized, or if they run on different machines.
  */
 export class RedlockDetector {
   /** The last such request for each lock. */
@@ -57,7 +58,8 @@ export class RedlockDetector {
     const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
     const owner = values.findLast((value) => isHeldBy(lease, value));
     if (owner === undefined || key.length + owner.length > limits.lockBytesMax) return undefined;
-    if (!mayBeUnique(owner) && server.uniqueOwners?.(key) !== true) return undefined;
+    const mayBeConstant = !mayBeUnique(owner) || looksLikeData(owner);
+    if (mayBeConstant && server.uniqueOwners?.(key) !== true) return undefined;
     const repeat = { owner, nodeId, peerAddress: caller.peerAddress, atMs: keyspace.nowMs };
     const name = `${lease.db} ${key}`;
     const last = this.#repeats.find(name);

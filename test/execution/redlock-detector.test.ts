@@ -122,6 +122,12 @@ describe('the report names the cause', () => {
 });
 
 describe('nothing is reported', () => {
+  test('if workers behind a load balancer add the same pickled value', () => {
+    expect(sendThrough([1, 2, 3], [acquire('\x80\x05\x95\0\0\0\0\x8c\x06locked\x94.')])).toEqual(
+      [],
+    );
+  });
+
   test('if the owner has votes, and tries again', () => {
     const cluster = new SmallCluster().lead(2);
     cluster.uniqueOwners = () => true;
