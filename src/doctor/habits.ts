@@ -47,12 +47,16 @@ export function afterRelease(habits: Habits, handover: keyof Habits | undefined)
   return withHandovers({ clients, connections: habits.connections }, handover);
 }
 
-/**
- * Returns a number below `limits.keyPatternCountMax` that the keys of one pattern share: a hash of
- * the key without its IDs. The words before an ID stay, as in `job-17` and `job17`. Unlike
- * `patternOf`, it is quick enough for every release.
- */
+/** Returns a number below `limits.keyPatternCountMax` that the keys of one pattern share. */
 export function patternIdOf(key: ByteString): number {
+  return (patternHashOf(key) >>> 6) % limits.keyPatternCountMax;
+}
+
+/**
+ * Returns a hash of the key without its IDs, with 30 bits. The words before an ID stay, as in
+ * `job-17` and `job17`. Unlike `patternOf`, it is quick enough for every release.
+ */
+export function patternHashOf(key: ByteString): number {
   // Laravel's throttle keeps a timer next to its counter. Alone, it would look like a lock.
   const length = key.length - (key.endsWith(':timer') ? ':timer'.length : 0);
   let hash = 0;
@@ -73,7 +77,7 @@ export function patternIdOf(key: ByteString): number {
     else hash = isId ? beforeWord : Math.imul(hash ^ code, 0x01000193);
     if (code === 0x2d || code === 0x2e) beforeWord = hash;
   }
-  return (Math.imul(hash, 0x9e3779b1) >>> 8) % limits.keyPatternCountMax;
+  return Math.imul(hash, 0x9e3779b1) >>> 2;
 }
 
 /** The hyphen isn't one, because the short groups of a UUID often have no digit. */

@@ -1,9 +1,10 @@
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import { grantedAtMs, isAcquired } from '../keyspace/grant.ts';
+import { hashKey } from '../keyspace/key-index.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import { endsEarlier, type LeaseChange } from '../keyspace/lock-watcher.ts';
-import { patternIdOf } from './habits.ts';
+import { patternHashOf } from './habits.ts';
 import { isCount } from './owners.ts';
 
 /** How the leases like a given one are released. */
@@ -19,16 +20,18 @@ export interface UsualHold {
 interface Endings {
   releasedCount: number;
   byHolderCount: number;
-  /** An expiry or an increment adds `unreleasedWeight`, and a release takes one away. */
-  unreleased: number;
+  /** Expiries and increments. */
+  otherCount: number;
   /** How long the last ones were held before their release. */
   readonly heldMs: number[];
+  /** The last hold of some slow keys, by `hashKey`. Quick and slow tasks may share a pattern. */
+  slowMs: RecentMap<number, number> | undefined;
 }
 
 const releasedCountMin = 3;
 const recentIdCount = 512;
 const sampleCount = 32;
-const unreleasedWeight = 8;
+const slowKeyCount = 16;
 
 /**
  * Learns from the lock history which leases are usually released, and after how long. Throttles and
@@ -38,7 +41,7 @@ const unreleasedWeight = 8;
  * isn't enough: Laravel's scheduler has one for its locks and for its marks of finished runs.
  */
 export class HoldTimes {
-  /** By `patternIdOf` and `lengthOf`. Only patterns with a release take memory. */
+  /** By `patternHashOf` and `lengthOf`. Only patterns with a release take memory. */
   readonly #endings: RecentMap<number, Map<number, Endings>>;
   /** The number of current leases, by `slotOf`. */
   readonly #heldCounts = new Int32Array(limits.keyPatternCountMax);
@@ -51,33 +54,34 @@ export class HoldTimes {
 
   /** Returns undefined unless leases like this one are usually released. */
   find(lease: Lease): UsualHold | undefined {
-    const id = this.#patternIdOf(lease);
+    const id = this.#patternHashOf(lease);
     const byLength = this.#endings.find(id);
     if (byLength === undefined) return undefined;
     const own = byLength.get(lengthOf(lease));
-    const otherCount = (this.#heldCounts[slotOf(id, lengthOf(lease))] ?? 0) - 1;
-    if (otherCount > (own?.releasedCount ?? 0)) return undefined;
+    const heldCount = (this.#heldCounts[slotOf(id, lengthOf(lease))] ?? 0) - 1;
+    if (heldCount > (own?.releasedCount ?? 0)) return undefined;
     // A holder may have died before it could set the usual expiry.
     const endings = own ?? [...byLength.values()].find(areReleases);
     if (endings === undefined || !areReleases(endings)) return undefined;
+    const ownMs = endings.slowMs?.find(hashKey(lease.key, 0)) ?? 0;
     const longest = endings.heldMs.toSorted((one, other) => other - one);
     return {
       // With enough samples, one outlier doesn't count.
-      ms: longest[longest.length < 10 ? 0 : 1] ?? 0,
+      ms: Math.max(longest[longest.length < 10 ? 0 : 1] ?? 0, ownMs),
       isByHolder: 2 * endings.byHolderCount > endings.releasedCount,
       isOfOtherLength: own === undefined,
     };
   }
 
   granted(lease: Lease): void {
-    if (mayBeLock(lease)) this.#countHeld(this.#patternIdOf(lease), lengthOf(lease), 1);
+    if (mayBeLock(lease)) this.#countHeld(this.#patternHashOf(lease), lengthOf(lease), 1);
   }
 
   /** @param isExceptional whether an operator has made the change */
   changed({ lease, next, kind, cause, atMs }: LeaseChange, isExceptional: boolean): void {
     if (next !== undefined) this.granted(next);
     if (!mayBeLock(lease)) return;
-    const id = this.#patternIdOf(lease);
+    const id = this.#patternHashOf(lease);
     const sinceMs = grantedAtMs(lease);
     const length = lengthOf(lease, sinceMs);
     this.#countHeld(id, length, -1);
@@ -86,13 +90,10 @@ export class HoldTimes {
     const isCut = next !== undefined && endsEarlier(next, lease) && lengthOf(next) < length;
     if (kind === 'released' || isCut) {
       const endings = this.#getEndings(id, length);
-      endings.heldMs[endings.releasedCount % sampleCount] = atMs - sinceMs;
-      endings.releasedCount += 1;
+      addRelease(endings, lease, atMs - sinceMs);
       endings.byHolderCount += Number(cause === undefined);
-      endings.unreleased = Math.max(endings.unreleased - 1, 0);
     } else if ((next === undefined || isCount(lease, next)) && this.#endings.find(id)) {
-      const endings = this.#getEndings(id, length);
-      endings.unreleased = Math.min(endings.unreleased + unreleasedWeight, 2 * sampleCount);
+      this.#getEndings(id, length).otherCount += 1;
     }
   }
 
@@ -101,12 +102,12 @@ export class HoldTimes {
     this.#heldCounts.fill(0);
   }
 
-  #patternIdOf({ key, token }: Lease): number {
+  #patternHashOf({ key, token }: Lease): number {
     const ids = this.#recentIds;
     const at = 2 * (token % recentIdCount);
     if (ids[at] !== token) {
       ids[at] = token;
-      ids[at + 1] = patternIdOf(key);
+      ids[at + 1] = patternHashOf(key);
     }
     return ids[at + 1] ?? 0;
   }
@@ -120,15 +121,30 @@ export class HoldTimes {
     const byLength = this.#endings.find(id) ?? new Map<number, Endings>();
     const known = byLength.get(length);
     if (known !== undefined) return known;
-    const endings: Endings = { releasedCount: 0, byHolderCount: 0, unreleased: 0, heldMs: [] };
+    const endings: Endings = {
+      releasedCount: 0,
+      byHolderCount: 0,
+      otherCount: 0,
+      heldMs: [],
+      slowMs: undefined,
+    };
     this.#endings.set(id, byLength.set(length, endings), byLength.size);
     return endings;
   }
 }
 
-/** One recent expiry may have been a crash. */
-function areReleases({ releasedCount, unreleased }: Endings): boolean {
-  return releasedCount >= releasedCountMin && unreleased <= unreleasedWeight;
+function addRelease(endings: Endings, { key }: Lease, heldMs: number): void {
+  endings.heldMs[endings.releasedCount % sampleCount] = heldMs;
+  endings.releasedCount += 1;
+  const isSlow = heldMs > limits.stuckMsMin / 2;
+  if (!isSlow && !endings.slowMs?.find(hashKey(key, 0))) return;
+  endings.slowMs ??= new RecentMap(slowKeyCount);
+  endings.slowMs.set(hashKey(key, 0), isSlow ? heldMs : 0, 1);
+}
+
+/** Some expiries may have been crashes. */
+function areReleases({ releasedCount, otherCount }: Endings): boolean {
+  return releasedCount >= releasedCountMin && otherCount <= 1 + releasedCount / 5;
 }
 
 function mayBeLock(lease: Lease): boolean {

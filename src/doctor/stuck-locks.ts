@@ -4,7 +4,7 @@ import { grantedAtMs, isAcquired, isForSession, peerAddressOf } from '../keyspac
 import { findHold, firstHoldersOf } from '../keyspace/holders.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Lease, leaseOfHold } from '../keyspace/lease.ts';
+import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import type { LeaseChange } from '../keyspace/lock-watcher.ts';
 import { clientOf, findAcquirer, type Sender } from './client.ts';
 import type { DoctorState } from './examination.ts';
@@ -13,7 +13,7 @@ import { type Group, mergeGroups } from './groups.ts';
 import { patternIdOf } from './habits.ts';
 import { HoldTimes } from './hold-times.ts';
 import type { StuckFacts } from './note.ts';
-import { ownersOf } from './owners.ts';
+import { isExclusive, looksLikeData } from './owners.ts';
 import { forceCommand, stuckMessage } from './wording.ts';
 
 /*
@@ -22,7 +22,7 @@ import { forceCommand, stuckMessage } from './wording.ts';
  *
  *   wanted     The leader has refused the lock to a client.
  *   overdue    A note has told all replicas. The holder's node reports a closed connection.
- *   reported   Two rounds later, a second note has made it a finding.
+ *   reported   At least two rounds later, a second note has made it a finding.
  *
  * Any change of the lease ends the entry, and with it the finding.
  */
@@ -43,6 +43,9 @@ interface Entry {
 
 /** A lock is overdue after this multiple of its usual time. */
 const usualFactor = 4;
+
+/** A connected holder with less time left may still extend its lease, or mean it to expire. */
+const patienceMs = 300_000;
 
 /** The number of refusals that make up for having seen no release of a lease of that length. */
 const insistentCount = 10;
@@ -87,6 +90,7 @@ export class StuckLocks {
 
   /** Counts a request that has found the lock taken. Only the leader sees those. */
   noteWanted(stored: Lease, count: 'refusalCount' | 'readCount', nowMs: number): void {
+    if (count === 'readCount' && (stored.type !== 'string' || looksLikeData(stored.value))) return;
     let entry = this.#entries.get(idOf(stored));
     if (entry === undefined || !contains(stored, entry.lease)) {
       const lease = oldestHoldOf(stored);
@@ -160,6 +164,8 @@ export class StuckLocks {
     if (state === 'overdue') {
       // The holder's node needs a round of its own.
       if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
+      const endsSoon = lease.expiresAtMs !== NEVER && lease.expiresAtMs - nowMs < patienceMs;
+      if (endsSoon && facts.closedAtMs === undefined) return false;
       entry.state = 'reported';
       entry.reportedAtMs = this.#doctor.wallMs;
       return true;
@@ -233,7 +239,8 @@ export class StuckLocks {
 /** The node of a session's lock extends it, and releases it if the connection closes. */
 function isLock(lease: Lease): boolean {
   if (kindOf(lease) !== 'lock' || isForSession(lease)) return false;
-  return isAcquired(lease) || (lease.type !== 'string' && ownersOf(lease).length > 0);
+  // Of a collection with several owners, only the first client is known, and KFORCE frees all.
+  return isExclusive(lease) && (isAcquired(lease) || lease.type === 'zset');
 }
 
 /** Of several holders, the one that has had the lock longest can be stuck. */

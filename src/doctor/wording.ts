@@ -59,7 +59,9 @@ export function stuckMessage(
   { closedAtMs, refusalCount, readCount, usualMs }: StuckFacts,
 ): ByteString {
   const closed =
-    closedAtMs === undefined ? '' : `, whose connection closed at ${timeOf(closedAtMs)}`;
+    closedAtMs === undefined
+      ? ', which may still be connected'
+      : `, whose connection closed at ${timeOf(closedAtMs)}`;
   const count = refusalCount || readCount;
   const wanted = refusalCount > 0 ? 'It has been refused' : 'Other clients have checked it';
   return (

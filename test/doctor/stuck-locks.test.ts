@@ -135,6 +135,31 @@ test('the first refusal of an old lock is enough, and freeing it teaches no long
   }
 });
 
+test.each([
+  [300, false, 0],
+  [300, true, 1],
+  [600, false, 1],
+])('a lease of %i s, connection closed: %s, gives %i findings', (seconds, isClosed, count) => {
+  const library: Library = {
+    ...plain,
+    acquire: (client, key) => client.say(`SET ${key} 1 NX EX ${seconds}`),
+  };
+  const clinic = work(new Clinic(), { library });
+  for (const client of [clinic.billing, clinic.mailer]) library.acquire(client, 'sync:42', '');
+  if (isClosed) clinic.billing.client.close();
+  expect(stuckIn(clinic.wait(90_000))).toHaveLength(count);
+});
+
+test('some earlier crashes hide no stuck lock', () => {
+  const library: Library = {
+    ...plain,
+    acquire: (client, key) => client.say(`SET ${key} 1 NX EX 100`),
+  };
+  const clinic = work(new Clinic(), { library, count: 20 });
+  for (const id of [1, 2, 3]) library.acquire(clinic.cron, `sync:${id}`, '');
+  expect(stuckIn(die(clinic.wait(102_000), library).wait(70_000))).toHaveLength(1);
+});
+
 test('a holder that died before its EXPIRE is stuck', () => {
   const clinic = work(new Clinic(), { library: libraries['SETNX and EXPIRE'] });
   clinic.billing.say('SETNX sync:42 1');
@@ -206,6 +231,29 @@ describe('no lock is stuck in', () => {
     'jobs that always take long'({ billing, mailer }, step) {
       if (step % 8 === 0) billing.say('DEL job:1');
       for (const client of [billing, mailer]) plain.acquire(client, 'job:1', 'a');
+    },
+    'a slow task among quick ones'({ billing, mailer, cron }, step) {
+      if (step % 14 === 4) cron.say('DEL task-2');
+      for (const client of [cron, mailer]) plain.acquire(client, 'task-2', 'a');
+      for (let count = 0; count < 10; count += 1)
+        billing.exec('SET task-1 a NX EX 3600', 'DEL task-1');
+    },
+    'a throttle whose pattern has the same ID as that of a lock'({ billing, mailer }) {
+      billing.exec('SET Funique:9 a NX EX 3600', 'DEL Funique:9');
+      mailer.say('SET Fthrottle:1 1 NX EX 3600');
+    },
+    'a semaphore with several holders'({ billing, mailer, cron }, step) {
+      const take = `if redis.call('exists',KEYS[1])==1 and redis.call('zcard',KEYS[1])>1 then
+        return 0 end redis.call('zadd',KEYS[1],1,ARGV[1]) redis.call('expire',KEYS[1],3600)`;
+      billing.eval(take, `permits ${RANDOM_A}`);
+      mailer.eval(take, `permits ${RANDOM_B}`);
+      cron.eval(take, 'permits third');
+      if (step < 5) billing.say('DEL permits');
+    },
+    'a cache that its filler invalidates'({ billing, cron }, step) {
+      billing.say(`SET user:${step} {"a":1} NX EX 3600`);
+      if (step !== 5) billing.say(`DEL user:${step}`);
+      cron.say('GET user:5');
     },
     'a cache that writers invalidate'({ billing, mailer, cron }, step) {
       billing.say(`SET price:${step} 5 NX EX 3600`);

@@ -48,7 +48,10 @@ async function forceMatching(
   const { client, output, isJson } = context;
   const locks = await listLocks(client, pattern);
   if (locks.length === 0) {
-    output.print([], `no lock matches ${quoted(pattern)}`);
+    const hint = pattern.includes('\\')
+      ? '; in a pattern, write each backslash of a name twice'
+      : '';
+    output.print([], `no lock matches ${quoted(pattern)}${hint}`);
     return exitCodes.done;
   }
   if (!isJson || !yes) output.printTable(locks, lockHeads, lockRows);
@@ -80,7 +83,7 @@ async function confirm({ owners }: Context, count: number): Promise<boolean> {
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   const answer = await new Promise<string>((resolve) => {
     lines.once('close', () => resolve(''));
-    const risk = 'A holder that is still working will overlap with the next one.';
+    const risk = 'This deletes these keys, even if a holder is still working, or a key holds data.';
     lines.question(`${risk} Release ${leases(count)}? [y/N] `, resolve);
   });
   lines.close();
