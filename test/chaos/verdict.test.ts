@@ -128,7 +128,7 @@ describe('findGrowth', () => {
   test('finds a peak above the bound that the manual gives', () => {
     const samples = hour(0).map((sample) => ({ ...sample, peakMb: 251 }));
     expect(findGrowth(1, samples)).toEqual(['node 1: resident MB reached 251; the bound is 250']);
-    expect(readFileSync('docs/operate/sizing.md', 'utf8')).toContain(`about ${residentMbMax} MB`);
+    expect(readFileSync('docs/operate/sizing.md', 'utf8')).toContain(`below ${residentMbMax} MB`);
   });
 
   test('finds a leak of two megabytes per minute', () => {
