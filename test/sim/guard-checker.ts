@@ -177,7 +177,10 @@ export class GuardChecker {
     const { job, args } = request;
     request.answeredAtMicros = span.answeredAtMicros;
     const isError = reply.kind === 'error';
-    check(!isError || isCarelessKey(job.key), 'correct programs get no error', () => show(request));
+    // On Redis, a SET XX that a fault has delayed beyond its lease would replace the next holder.
+    const isLate = job.hold?.lapse !== undefined && this.#lockOf(job.key).wasDelayed;
+    const mayFail = isCarelessKey(job.key) || (isLate && args.includes('XX'));
+    check(!isError || mayFail, 'correct programs get no error', () => show(request));
     const isDone = reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
     const isChange = isRelease(args) || args[0] === 'PEXPIRE' || args.includes('XX');
     if (isChange && !isDone) this.#checkRefusal(request, isError, span);
