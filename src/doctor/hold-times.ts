@@ -20,11 +20,11 @@ export interface UsualHold {
 interface Endings {
   releasedCount: number;
   byHolderCount: number;
-  /** Expiries and increments. */
-  otherCount: number;
+  /** Recent releases, and recent expiries and increments. */
+  readonly recent: { released: number; other: number };
   /** How long the last ones were held before their release. */
   readonly heldMs: number[];
-  /** The last hold of some slow keys, by `hashKey`. Quick and slow tasks may share a pattern. */
+  /** The usual hold of some slow keys, by `hashKey`. Quick and slow tasks may share a pattern. */
   slowMs: RecentMap<number, number> | undefined;
 }
 
@@ -93,7 +93,7 @@ export class HoldTimes {
       addRelease(endings, lease, atMs - sinceMs);
       endings.byHolderCount += Number(cause === undefined);
     } else if ((next === undefined || isCount(lease, next)) && this.#endings.find(id)) {
-      this.#getEndings(id, length).otherCount += 1;
+      countRecent(this.#getEndings(id, length), 'other');
     }
   }
 
@@ -124,7 +124,7 @@ export class HoldTimes {
     const endings: Endings = {
       releasedCount: 0,
       byHolderCount: 0,
-      otherCount: 0,
+      recent: { released: 0, other: 0 },
       heldMs: [],
       slowMs: undefined,
     };
@@ -136,15 +136,24 @@ export class HoldTimes {
 function addRelease(endings: Endings, { key }: Lease, heldMs: number): void {
   endings.heldMs[endings.releasedCount % sampleCount] = heldMs;
   endings.releasedCount += 1;
-  const isSlow = heldMs > limits.stuckMsMin / 2;
-  if (!isSlow && !endings.slowMs?.find(hashKey(key, 0))) return;
+  countRecent(endings, 'released');
+  const beforeMs = endings.slowMs?.find(hashKey(key, 0));
+  if (beforeMs === undefined && heldMs <= limits.stuckMsMin / 2) return;
   endings.slowMs ??= new RecentMap(slowKeyCount);
-  endings.slowMs.set(hashKey(key, 0), isSlow ? heldMs : 0, 1);
+  // A slow task may sometimes have nothing to do.
+  endings.slowMs.set(hashKey(key, 0), Math.max(heldMs, 0.9 * (beforeMs ?? 0)), 1);
+}
+
+function countRecent({ recent }: Endings, kind: keyof Endings['recent']): void {
+  recent[kind] += 1;
+  if (recent.released + recent.other < 2 * sampleCount) return;
+  recent.released >>= 1;
+  recent.other >>= 1;
 }
 
 /** Some expiries may have been crashes. */
-function areReleases({ releasedCount, otherCount }: Endings): boolean {
-  return releasedCount >= releasedCountMin && otherCount <= 1 + releasedCount / 5;
+function areReleases({ recent: { released, other } }: Endings): boolean {
+  return released >= releasedCountMin && other <= 1 + released / 5;
 }
 
 function mayBeLock(lease: Lease): boolean {

@@ -21,7 +21,7 @@ import { forceCommand, stuckMessage } from './wording.ts';
  * longer than locks like it are usually held. The life cycle of its entry:
  *
  *   wanted     The leader has refused the lock to a client.
- *   overdue    A note has told all replicas. The holder's node reports a closed connection.
+ *   overdue    A note has told all replicas. The holder's node reports on its connection.
  *   reported   At least two rounds later, a second note has made it a finding.
  *
  * Any change of the lease ends the entry, and with it the finding.
@@ -39,6 +39,8 @@ interface Entry {
   facts: { -readonly [Name in keyof StuckFacts]: StuckFacts[Name] };
   /** The Unix time of the finding. */
   reportedAtMs: number;
+  /** The log time at which the holder's connection was last reported as open. */
+  openAtMs: number;
 }
 
 /** A lock is overdue after this multiple of its usual time. */
@@ -120,6 +122,8 @@ export class StuckLocks {
       }
       const { state, lease, holder, facts } = entry;
       if (state === 'overdue' && facts.closedAtMs === undefined) addresses.add(holder.address);
+      // A new leader waits for the next report.
+      if (!isLeader) entry.openAtMs = keyspace.nowMs;
       if (
         !isLeader ||
         noteBytes > limits.stuckNoteBytesMax ||
@@ -145,13 +149,15 @@ export class StuckLocks {
     entry.reportedAtMs = finding?.atMs ?? 0;
   }
 
-  /** @param closings the Unix times at which connections have closed, by their addresses */
+  /** @param closings the Unix times at which connections have closed, or 0 if they are open */
   noteClosed(closings: ReadonlyMap<string, number>, nowMs: number): void {
     const startMs = this.#doctor.wallMs - nowMs;
-    for (const { lease, facts } of this.#entries.values()) {
+    for (const entry of this.#entries.values()) {
+      const { lease, facts } = entry;
       const atMs = closings.get(peerAddressOf(lease));
+      if (atMs === 0) entry.openAtMs = nowMs;
       // An earlier connection may have had the same port. The clocks of nodes differ slightly.
-      if (atMs !== undefined && atMs > startMs + grantedAtMs(lease) - limits.stuckRoundMs) {
+      if (atMs && atMs > startMs + grantedAtMs(lease) - limits.stuckRoundMs) {
         facts.closedAtMs ??= atMs;
       }
     }
@@ -165,7 +171,7 @@ export class StuckLocks {
       // The holder's node needs a round of its own.
       if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
       const endsSoon = lease.expiresAtMs !== NEVER && lease.expiresAtMs - nowMs < patienceMs;
-      if (endsSoon && facts.closedAtMs === undefined) return false;
+      if (endsSoon && nowMs - entry.openAtMs < 3 * limits.stuckRoundMs) return false;
       entry.state = 'reported';
       entry.reportedAtMs = this.#doctor.wallMs;
       return true;
@@ -205,6 +211,7 @@ export class StuckLocks {
       state: 'wanted',
       facts: { token: lease.token, refusalCount: 0, readCount: 0, usualMs: 0, overdueAtMs: 0 },
       reportedAtMs: 0,
+      openAtMs: 0,
     };
     this.#entries.set(idOf(lease), entry);
     this.#weigh(lease, 1);

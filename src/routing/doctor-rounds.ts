@@ -30,10 +30,12 @@ export class DoctorRounds {
   tick(nowMs: number): void {
     if (nowMs < this.#dueMs) return;
     this.#dueMs = nowMs + limits.stuckRoundMs;
+    let open: ReadonlySet<string> | undefined;
     for (const context of this.#partitions) {
-      const { doctor, keyspace, partition } = context;
+      const { doctor, keyspace, partition, server } = context;
       const closings = doctor.stuck.review(keyspace, partition.ready).flatMap((address) => {
-        const atMs = this.#closings.find(address);
+        open ??= new Set(Array.from(server.sessions.all(), ({ peerAddress }) => peerAddress));
+        const atMs = open.has(address) ? 0 : this.#closings.find(address);
         return atMs === undefined ? [] : [address, String(atMs)];
       });
       if (closings.length > 0) this.#ask(context, ['KDOCTOR', ...closings]);

@@ -160,6 +160,18 @@ test('some earlier crashes hide no stuck lock', () => {
   expect(stuckIn(die(clinic.wait(102_000), library).wait(70_000))).toHaveLength(1);
 });
 
+test('a short lease is stuck after an outage, and after its closing has been forgotten', () => {
+  const library: Library = {
+    ...plain,
+    acquire: (client, key) => client.say(`SET ${key} 1 NX EX 100`),
+  };
+  const clinic = work(new Clinic({ nodeCount: 3 }), { library });
+  for (let id = 0; id < 40; id += 1) library.acquire(clinic.cron, `sync:${id}`, '');
+  die(work(clinic.wait(102_000), { library, count: 100, heldMs: 0 }), library);
+  clinic.cluster.kill(3);
+  expect(stuckIn(clinic.wait(70_000), clinic.open('', 'h', 1))).toHaveLength(1);
+});
+
 test('a holder that died before its EXPIRE is stuck', () => {
   const clinic = work(new Clinic(), { library: libraries['SETNX and EXPIRE'] });
   clinic.billing.say('SETNX sync:42 1');
@@ -233,7 +245,7 @@ describe('no lock is stuck in', () => {
       for (const client of [billing, mailer]) plain.acquire(client, 'job:1', 'a');
     },
     'a slow task among quick ones'({ billing, mailer, cron }, step) {
-      if (step % 14 === 4) cron.say('DEL task-2');
+      if (step % 14 === 4) cron.exec('DEL task-2', 'SET task-2 a NX EX 3600', 'DEL task-2');
       for (const client of [cron, mailer]) plain.acquire(client, 'task-2', 'a');
       for (let count = 0; count < 10; count += 1)
         billing.exec('SET task-1 a NX EX 3600', 'DEL task-1');

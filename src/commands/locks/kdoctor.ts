@@ -18,7 +18,7 @@ interface Part {
 /** A node of 0.3.0 has no remedy for these, and would fail if it had to describe one. */
 const laterKinds: readonly FindingKind[] = ['stuck-lock', 'outvoted-release', 'guard-does-not-fit'];
 
-/** `KDOCTOR`. A node adds the addresses of closed connections, each with its Unix time. */
+/** `KDOCTOR`. A node adds addresses of connections, each with the time of its close, or 0. */
 export const kdoctor: Command = {
   name: 'kdoctor',
   arity: -1,
