@@ -45,9 +45,11 @@ export class Compaction {
 
   /** Returns whether a follower can still continue from the log, but lacks the entry at `index`. */
   hasFollowerBefore(index: Index): boolean {
-    return this.#raft
-      .progress()
-      .some(({ matchIndex }) => matchIndex >= this.#compactedIndex && matchIndex < index);
+    return this.#raft.progress().some(({ matchIndex, nextIndex }) => {
+      // A former leader that is paused hasn't answered in this term.
+      const lastIndex = matchIndex || nextIndex - 1;
+      return lastIndex >= this.#compactedIndex && lastIndex < index;
+    });
   }
 
   /**

@@ -175,6 +175,7 @@ test.each([
 test.each([
   ['has the entries of the last checkpoint', 20, limits.checkpointLogBytes / 8],
   ['can still continue from the log', 10, limits.checkpointLogBytes],
+  ['has not answered since the election', 0, limits.checkpointLogBytes],
   ['needs a snapshot anyway', 9, limits.checkpointLogBytes / 8],
 ])('the length of the log if a silent follower %s', async (_, matchIndex, dueBytes) => {
   const partition = changedPartition([self], 1);
@@ -185,7 +186,7 @@ test.each([
   Object.defineProperties(partition.raft, {
     durableIndex: { get: () => appliedIndex },
     configurationAt: { value: () => configuration },
-    progress: { value: () => [{ matchIndex, isActive: false, state: 'probe' }] },
+    progress: { value: () => [{ matchIndex, nextIndex: 15, isActive: false, state: 'probe' }] },
     compact: { value: () => undefined },
   });
   const compaction = new Compaction(partition.raft, indexOf(0));
