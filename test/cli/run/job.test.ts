@@ -109,8 +109,10 @@ describe.skipIf(process.platform !== 'linux').each([
 describe.skipIf(process.platform !== 'linux')('run', () => {
   test('keeps the lock for the background work of a successful command', async () => {
     const job = await start('WORK & $READY');
-    const notice = `keeping the lock until its processes do: ${job.worker}`;
-    await eventually('run waits', msMax, () => job.running.output.includes(notice) || undefined);
+    const notice = /keeping the lock until its processes do: ([\d ]+)\./;
+    const pids = await eventually('run waits', msMax, () => notice.exec(job.running.output)?.[1]);
+    // The worker's `sleep` may be listed first, for example after the ids have wrapped around.
+    expect(pids.split(' ')).toContain(`${job.worker}`);
     expect(await client.send('EXISTS', job.name)).toBe(1);
     job.finish();
     expect((await job.running.ended()).code).toBe(0);
