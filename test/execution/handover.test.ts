@@ -148,7 +148,9 @@ describe('KMLOCK with WAIT', () => {
   });
 });
 
-test('after random requests, no client waits although its locks are free or its own', () => {
+test('after random requests, no client waits although its locks are free or its own', {
+  tags: 'nightly',
+}, () => {
   const prng = new Prng(seedOf());
   const locks = new Locks();
   const { keyspace } = locks.cluster.node(1).partition(1);

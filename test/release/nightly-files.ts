@@ -10,6 +10,7 @@ export const nightlyFiles = [
   'compat/node-redis-warlock/node-redis-warlock.test.ts',
   'compat/node-redis4/node-redis4.test.ts',
   'compat/node-redis5/node-redis5.test.ts',
+  'compat/node-redis6/client-side-cache.test.ts',
   'compat/node-redis6/node-redis6.test.ts',
   'compat/redis-semaphore/redis-semaphore.test.ts',
   'compat/redlock-universal/redlock-universal.test.ts',

@@ -87,7 +87,7 @@ test('two copies wait for the third node, and then follow it', nightly, async ()
   expect(await lock(group, 1, 'later-19', 'bob')).toBeNull();
 });
 
-test('a later node refuses a leader that moved copies have elected', async () => {
+test('a later node refuses a leader that moved copies have elected', nightly, async () => {
   const group = await outliveCopies('snapshot');
   for (const id of [1, 2, 3]) await group.addPlace(id);
   await start(group, [1, 2]);

@@ -164,7 +164,7 @@ describe('a backup of a running server', () => {
     expect(await repaired.send('KLOCK', 'later', 'me', '9000')).toBeGreaterThan(second + 1_000);
   });
 
-  test('is restored into the root folder of a new ext4 volume', async () => {
+  test('is restored into the root folder of a new ext4 volume', { tags: 'nightly' }, async () => {
     const data = join(folder, 'volume');
     await mkdir(join(data, 'lost+found'), { recursive: true });
     await run('restore', file, '--data', data);

@@ -218,7 +218,7 @@ test('run reports a command that does not exist, and releases the lock', async (
   expect(await client.get(name)).toBeNull();
 });
 
-test('run reports a file that is not executable', async () => {
+test('run reports a file that is not executable', { tags: 'nightly' }, async () => {
   const env = { FENCEPOST_PORT: String(server.port) };
   const { code, stderr } = await runFencepost(['run', name, '--', '/dev/null'], { env });
   expect({ code, stderr }).toEqual({
