@@ -4,10 +4,16 @@ import type { Share } from './share.ts';
 
 const pauseMicros = 1_000 * timing.pauseMs;
 
-/** A flood of new connections delays requests by at most this many ticks. */
-const settleTicksMax = 30;
+/**
+ * Ends the settling during a flood of new connections. However slow the node is, it accepts at
+ * least one connection per tick, so this is enough for a listener's full backlog of 511.
+ */
+const settleTicksMax = 600;
 
-/** A node that keeps pausing begins to settle again only so often, and then runs its requests. */
+/** No request waits for other connections for more than this many ticks. */
+const waitTicksMax = 30;
+
+/** A node that keeps pausing begins to settle again only so often. */
 const pausesInARowMax = 4;
 
 /**
@@ -16,11 +22,13 @@ const pausesInARowMax = 4;
  *
  * After a pause of the process, the node reads a connection's requests before it sees the end of
  * its input. So it *settles* first: requests wait until it has accepted and read everything that
- * arrived during the pause, and for one more tick.
+ * arrived during the pause, and for one more tick. If that takes too long, each request waits only
+ * for one whole tick, in which the node reads the rest of that connection.
  */
 export class Pauses {
   #tickMicros = Number.POSITIVE_INFINITY;
   #ticksLeft = 0;
+  #waitedTicks = 0;
   #pausesInARow = 0;
   /** The time of the first tick after the pause. */
   #resumedMs: number | undefined;
@@ -28,15 +36,17 @@ export class Pauses {
   #settledMicros = Number.NEGATIVE_INFINITY;
 
   tick({ nowMicros, nowMs, readMs }: TickTimes): void {
+    const previousMicros = this.#tickMicros;
     this.#notePause(nowMicros);
     this.#tickMicros = nowMicros;
     if (this.#ticksLeft === 0) return;
-    const isRead =
-      this.#pausesInARow > pausesInARowMax ||
-      readMs >= (this.#resumedMs ?? Number.POSITIVE_INFINITY);
+    const isRead = readMs >= (this.#resumedMs ?? Number.POSITIVE_INFINITY);
     this.#resumedMs ??= nowMs;
     this.#ticksLeft = Math.min(this.#ticksLeft - 1, isRead ? 1 : settleTicksMax);
+    this.#waitedTicks += 1;
+    const isSlow = this.#waitedTicks >= waitTicksMax || this.#pausesInARow > pausesInARowMax;
     if (this.#ticksLeft === 0) this.#settledMicros = nowMicros;
+    else if (isSlow) this.#settledMicros = previousMicros;
   }
 
   isSettling(nowMicros: number): boolean {
@@ -64,6 +74,7 @@ export class Pauses {
     this.#pausesInARow = this.#ticksLeft > 0 ? this.#pausesInARow + 1 : 1;
     if (this.#pausesInARow > pausesInARowMax) return;
     this.#ticksLeft = settleTicksMax;
+    this.#waitedTicks = 0;
     this.#resumedMs = undefined;
   }
 }

@@ -15,6 +15,7 @@ afterAll(() => group.stop());
 test.for([
   { connectionCount: 400, requestCount: 1 },
   { connectionCount: 1, requestCount: 1_500 },
+  { connectionCount: 500, requestCount: 1, throttleCount: 40 },
 ])('a paused node takes no lock for clients that have left: %o', async (load) => {
   const leader = await group.leader();
   const follower = (leader % 3) + 1;
@@ -27,6 +28,13 @@ test.for([
     await once(socket, 'close');
   }
   await elapse(2 * timing.pauseMs);
+  // As under a container's CPU limit, the node then needs seconds to accept the connections.
+  for (let at = 0; at < (load.throttleCount ?? 0); at += 1) {
+    node.signal('SIGCONT');
+    await elapse(2);
+    node.signal('SIGSTOP');
+    await elapse(timing.tickMs);
+  }
   node.signal('SIGCONT');
   const clients = () => group.ask(follower, 'INFO', 'clients');
   await expect.poll(clients).toContain('connected_clients:1\r');

@@ -1,0 +1,49 @@
+import { expect, test, vi } from 'vitest';
+import { timing } from '../../src/base/timing.ts';
+import type { Request } from '../../src/execution/request.ts';
+import { Pauses } from '../../src/routing/pauses.ts';
+import type { Share } from '../../src/routing/share.ts';
+
+/** Returns a node that has just resumed, and never gets to the end of its new connections. */
+function resume() {
+  const pauses = new Pauses();
+  let nowMs = 0;
+  const tick = (gapMs: number, count = 1) => {
+    for (let at = 0; at < count; at += 1) {
+      nowMs += gapMs;
+      pauses.tick({ nowMs, nowMicros: 1_000 * nowMs, readMs: 0 });
+    }
+  };
+  const receive = () => {
+    nowMs += 1;
+    const request = { arrivalMicros: 1_000 * nowMs, abandon: vi.fn() };
+    const share = { hasInputEnded: false };
+    const admit = () => pauses.admit(request as unknown as Request, share as Share, 1_000 * nowMs);
+    return { request, share, admit };
+  };
+  tick(60_000, 2);
+  return { tick, receive };
+}
+
+test.each([
+  ['is slow', timing.tickMs, 30],
+  ['accepts one connection per tick', timing.tickMs, 511],
+  ['keeps pausing', 2 * timing.pauseMs, 5],
+])('a node that %s runs a request once it has read its connection', (_, gapMs, count) => {
+  const { tick, receive } = resume();
+  tick(gapMs, count);
+  const [staying, leaving] = [receive(), receive()];
+  tick(gapMs);
+  expect([staying.admit(), leaving.admit()]).toEqual([false, false]);
+  leaving.share.hasInputEnded = true;
+  tick(gapMs);
+  expect([staying.admit(), leaving.admit()]).toEqual([true, true]);
+  expect(staying.request.abandon).not.toHaveBeenCalled();
+  expect(leaving.request.abandon).toHaveBeenCalled();
+});
+
+test('a flood of connections delays no request after 600 ticks', () => {
+  const { tick, receive } = resume();
+  tick(timing.tickMs, 600);
+  expect(receive().admit()).toBe(true);
+});
