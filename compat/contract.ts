@@ -163,8 +163,8 @@ async function expiresLease(context: ContractContext): Promise<void> {
     expect(performance.now() - sentAtMs).toBeGreaterThanOrEqual(ttlMs - roundingMs);
     const after = await observe(context, name);
     expectTtlAbout(after, longTtlMs);
-    // On a busy machine, the first lease may expire before it is observed.
-    if (before.owner !== null) expectLaterToken(before, after);
+    // On a busy machine, the first lease may expire before or while it is observed.
+    if (before.token !== undefined) expectLaterToken(before, after);
   });
 }
 

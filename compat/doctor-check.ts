@@ -39,8 +39,14 @@ export async function runWithDoctor<Context extends Examined>(
   const { client, observer } = context;
   const possibleKinds = new Set<string>(client.lacksExpiry === true ? ['no-expiry'] : []);
   const known = new Set((await readFindings(observer)).map(versionOf));
-  await check.run({ ...context, client: timedClient(client, possibleKinds) });
-  const findings = (await readFindings(observer)).filter((each) => !known.has(versionOf(each)));
+  const names = new Set<string>();
+  await check.run({ ...context, client: timedClient(client, possibleKinds, names) });
+  // Earlier checks on the same server leave locks behind, which really are stuck a minute later.
+  const isLeftover = ({ kind, key }: ReportedFinding): boolean =>
+    kind === 'stuck-lock' && ![...names].some((name) => key.includes(name));
+  const findings = (await readFindings(observer)).filter(
+    (each) => !known.has(versionOf(each)) && !isLeftover(each),
+  );
   const falseAlarms = findings.filter(({ kind }) => !possibleKinds.has(kind));
   const messages = falseAlarms.map(({ message }) => message).join(' ');
   expect(falseAlarms, `false alarms of the doctor: ${messages}`).toEqual([]);
@@ -58,8 +64,12 @@ function versionOf({ kind, pattern, clientName, lastMs }: ReportedFinding): stri
   return JSON.stringify([kind, pattern, clientName, lastMs]);
 }
 
-/** Adds the kinds of findings that the timing of the client's calls would justify. */
-function timedClient(client: LockClient, possibleKinds: Set<string>): LockClient {
+/** Adds the kinds of findings that the timing of the client's calls would justify, and its locks. */
+function timedClient(
+  client: LockClient,
+  possibleKinds: Set<string>,
+  names: Set<string>,
+): LockClient {
   /** @param isKept whether the library may have extended the lease */
   const noteAge = ({ sentAtMs, ttlMs }: TimedLease, isKept = false): void => {
     const ageMs = performance.now() - sentAtMs + roundingMs;
@@ -85,9 +95,11 @@ function timedClient(client: LockClient, possibleKinds: Set<string>): LockClient
     };
   };
   const acquiring = async <T extends HeldLock | undefined>(
+    name: string,
     ttlMs: number,
     acquire: () => Promise<T>,
   ): Promise<T | HeldLock> => {
+    names.add(name);
     const lease = { sentAtMs: performance.now(), ttlMs };
     const attempt = acquire();
     const held = await attempt.catch(() => undefined);
@@ -98,8 +110,9 @@ function timedClient(client: LockClient, possibleKinds: Set<string>): LockClient
   };
   const timedSession = (session: LockSession): LockSession => ({
     ...session,
-    tryAcquire: (name, ttlMs) => acquiring(ttlMs, () => session.tryAcquire(name, ttlMs)),
-    acquire: (name, options) => acquiring(options.ttlMs, () => session.acquire(name, options)),
+    tryAcquire: (name, ttlMs) => acquiring(name, ttlMs, () => session.tryAcquire(name, ttlMs)),
+    acquire: (name, options) =>
+      acquiring(name, options.ttlMs, () => session.acquire(name, options)),
   });
   return { ...client, open: async (...endpoints) => timedSession(await client.open(...endpoints)) };
 }

@@ -99,6 +99,7 @@ export class LockDriver {
   readonly #process: ChildProcessByStdio<Writable, Readable, null>;
   readonly #waiting = new Map<number, Waiting>();
   #lastId = 0;
+  #failure: string | undefined;
 
   constructor([program = '', ...args]: readonly string[]) {
     this.#process = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] });
@@ -114,6 +115,7 @@ export class LockDriver {
   }
 
   call(request: DriverRequest): Promise<unknown> {
+    if (this.#failure !== undefined) return Promise.reject(new Error(this.#failure));
     this.#lastId += 1;
     const id = this.#lastId;
     return new Promise((resolve, reject) => {
@@ -137,6 +139,7 @@ export class LockDriver {
   }
 
   #fail(reason: string): void {
+    this.#failure = reason;
     for (const waiting of this.#waiting.values()) {
       waiting.reject(new Error(reason));
     }

@@ -86,9 +86,12 @@ export class Application {
 
   /** Returns whether a worker can run a job, at the latest after one error. */
   async hasRecovered(): Promise<boolean> {
-    const succeeds = async () =>
-      (await this.#run(places.length, { key: this.#newKey() })).outcome === 'released';
-    return (await succeeds()) || (await succeeds());
+    const succeeds = async (at: number) =>
+      (await this.#run(at, { key: this.#newKey() })).outcome === 'released';
+    // HAProxy can lead all connections of one list to the same node, which is no quorum.
+    const tried = this.setup.addresses === '3 × HAProxy' ? this.#sessions.keys() : [places.length];
+    for (const at of tried) if ((await succeeds(at)) || (await succeeds(at))) return true;
+    return false;
   }
 
   async close(): Promise<void> {

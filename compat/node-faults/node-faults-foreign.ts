@@ -112,7 +112,9 @@ async function survive(fault: Fault, victim: number): Promise<void> {
 
   const problems = (await Promise.all(applications.map((each) => judge(each, startMs)))).flat();
   const stuck = applications.filter((_, at) => !haveRecovered[at]);
-  problems.push(...stuck.map(({ setup }) => `${titleOf(setup)}: jobs fail after the fault`));
+  problems.push(
+    ...stuck.map(({ setup, jobs }) => explain(setup, 'jobs fail after the fault', jobs.slice(-2))),
+  );
   expect(problems.join('\n')).toBe('');
   expect(group.running.filter((id) => group.server(id).hasCrashed)).toEqual([]);
 }

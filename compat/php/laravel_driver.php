@@ -75,6 +75,8 @@ function login(RateLimiter $limiter, bool $isCorrect): bool
     return true;
 }
 
+// By default, a read gives up after a minute, which would end an idle driver.
+stream_set_timeout(STDIN, 86_400);
 while (($line = fgets(STDIN)) !== false) {
     [$call, $argument] = json_decode($line) + [1 => null];
     echo json_encode(match ($call) {

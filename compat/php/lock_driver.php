@@ -340,6 +340,8 @@ function serve(int $sessionId, $requests): void
 
 pcntl_signal(SIGCHLD, SIG_IGN); // Prevents zombies.
 $sessions = [];
+// By default, a read gives up after a minute, which would end an idle driver.
+stream_set_timeout(STDIN, 86_400);
 while (($line = fgets(STDIN)) !== false) {
     $request = json_decode($line, true, flags: JSON_THROW_ON_ERROR);
     if ($request['call'] === 'open') {
@@ -347,7 +349,6 @@ while (($line = fgets(STDIN)) !== false) {
         [$requests, $received] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
         if (pcntl_fork() === 0) {
             fclose($requests);
-            // By default, a read gives up after a minute, which would end an idle session.
             stream_set_timeout($received, 86_400);
             serve($sessionId, $received);
             exit;
