@@ -64,7 +64,7 @@ function versionOf({ kind, pattern, clientName, lastMs }: ReportedFinding): stri
   return JSON.stringify([kind, pattern, clientName, lastMs]);
 }
 
-/** Adds the kinds of findings that the timing of the client's calls would justify, and its locks. */
+/** Adds the client's locks, and the kinds of findings that the timing of its calls justifies. */
 function timedClient(
   client: LockClient,
   possibleKinds: Set<string>,
