@@ -86,11 +86,14 @@ export class Application {
 
   /** Returns whether a worker can run a job, at the latest after one error. */
   async hasRecovered(): Promise<boolean> {
-    const succeeds = async (at: number) =>
-      (await this.#run(at, { key: this.#newKey() })).outcome === 'released';
-    // HAProxy can lead all connections of one list to the same node, which is no quorum.
-    const tried = this.setup.addresses === '3 × HAProxy' ? this.#sessions.keys() : [places.length];
-    for (const at of tried) if ((await succeeds(at)) || (await succeeds(at))) return true;
+    for (const at of places) {
+      const attempt = () => this.#run(places.length + at, { key: this.#newKey() });
+      if ((await attempt()).outcome === 'released') return true;
+      const { outcome } = await attempt();
+      // HAProxy can lead all connections of one list to the same node, which is no quorum.
+      const mayLackQuorum = outcome === 'refused' && this.setup.addresses === '3 × HAProxy';
+      if (!mayLackQuorum) return outcome === 'released';
+    }
     return false;
   }
 

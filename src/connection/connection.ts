@@ -181,6 +181,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** The client has ended its side of the connection. It still gets all its replies. */
   endInput(): void {
     this.share.hasInputEnded = true;
+    // Its requests may reach the router only after the node has settled, and look new there.
+    this.share.isAbandoned ||= this.#services.router?.isSettling === true;
     this.share.isLeaving = true;
     this.#queueFlush();
     if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();

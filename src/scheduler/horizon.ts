@@ -127,10 +127,11 @@ export class Horizon {
   advance({ nowMs, micros, oldestQueuedMicros = Number.POSITIVE_INFINITY }: TurnEnd): boolean {
     if (!this.#hasAccepted) this.#readMs = this.#nextReadMs;
     const mustPoll = this.#hasAccepted || nowMs - this.#readMs > this.#tickMs;
+    // With further connections waiting, the process doesn't sleep, however late its next turn is.
+    this.#idleSinceMs = this.#hasAccepted ? undefined : nowMs;
     this.#hasAccepted = false;
     this.#runningMs += Math.min(nowMs - this.#measuredMs, timing.pauseMs);
     this.#nextReadMs = nowMs;
-    this.#idleSinceMs = nowMs;
     this.#measuredMs = nowMs;
     const backlogMs = this.#measureBacklogs({ nowMs, readMs: this.#readMs });
     this.#waitingMs = Math.min(backlogMs, this.#measureReports());

@@ -180,6 +180,16 @@ describe('leases expire', () => {
     expect(bench.delayAfter(0)).toBe(0);
   });
 
+  test('no sooner if the process gets little time to accept those connections', () => {
+    const bench = new Bench();
+    bench.horizon.noteAccepted();
+    const firstMs = bench.delayAfter(5_000);
+    for (let count = 1; count <= 5; count += 1) {
+      bench.horizon.noteAccepted();
+      expect(bench.delayAfter(tickMs)).toBe(firstMs + count * tickMs);
+    }
+  });
+
   test('only as of the arrival of a request that waits in a connection, then in the router', () => {
     const bench = new Bench();
     let oldestMs: number | undefined = bench.nowMs;

@@ -15,9 +15,22 @@ afterAll(() => group.stop());
 test.for([
   { connectionCount: 400, requestCount: 1 },
   { connectionCount: 1, requestCount: 1_500 },
-  { connectionCount: 500, requestCount: 1, throttleCount: 40 },
-])('a paused node takes no lock for clients that have left: %o', async (load) => {
+])('a paused node takes no lock for clients that have left: %o', expectNoLocks);
+
+test.for([
+  { connectionCount: 500, requestCount: 1, throttleCount: 60 },
+  { connectionCount: 20, requestCount: 500, throttleCount: 60 },
+])('nor does one that resumes with little CPU time: %o', { tags: 'nightly' }, expectNoLocks);
+
+interface Load {
+  readonly connectionCount: number;
+  readonly requestCount: number;
+  readonly throttleCount?: number;
+}
+
+async function expectNoLocks(load: Load): Promise<void> {
   const leader = await group.leader();
+  await group.ask(leader, 'FLUSHALL');
   const follower = (leader % 3) + 1;
   const node = group.server(follower);
   node.signal('SIGSTOP');
@@ -39,4 +52,4 @@ test.for([
   const clients = () => group.ask(follower, 'INFO', 'clients');
   await expect.poll(clients).toContain('connected_clients:1\r');
   expect(await group.ask(follower, 'DBSIZE')).toBe(0);
-});
+}
