@@ -154,7 +154,10 @@ export class Examination {
       if (isAcquired(lease)) this.#report.victim(lease, 'forced');
       return true;
     }
-    if (this.#changesOnlyMembers(lease, after)) return false;
+    // A collection may have several holders, but its grant names only the first.
+    if (lease.type !== 'string' && !(change === 'release' && this.#calls.some(isDelete))) {
+      return false;
+    }
     const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
     // Throttles may set the expiry again after each attempt, whether or not it succeeded.
     if (isRefused && after?.token === lease.token) return false;
@@ -186,13 +189,6 @@ export class Examination {
       else if (areOwners || isAcquired(lease)) report.victim(lease, 'overwritten');
     }
     return !isOwnClient;
-  }
-
-  /** The holders of a semaphore share its key, whichever of them has created it. */
-  #changesOnlyMembers(lease: Lease, after: Lease | undefined): boolean {
-    if (lease.type === 'string' || this.hasScript) return false;
-    if (after !== undefined) return after.type === lease.type && after.token !== lease.token;
-    return this.#calls.flatMap(valuesOf).some((value) => hasOwner(lease, value));
   }
 
   /** Returns the lapse to which a change of this lease seems to belong. */
@@ -391,6 +387,10 @@ function valuesOf(call: Call): readonly ByteString[] {
 
 function isForce({ args }: Call): boolean {
   return args[0]?.length === 6 && /kforce/i.test(args[0]);
+}
+
+function isDelete({ args }: Call): boolean {
+  return /^(del|unlink)$/i.test(args[0] ?? '');
 }
 
 function isScript({ args }: Call): boolean {

@@ -8,7 +8,7 @@ import { type Finding, type FindingFields, type FindingKind, findingOf } from '.
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
-import { looksLikeData } from './owners.ts';
+import { isExclusive, looksLikeData } from './owners.ts';
 import { mayBeHandover, type Suspicion } from './suspicion.ts';
 import {
   type Action,
@@ -66,7 +66,7 @@ export class Reporter {
     const { lapse } = suspicion;
     // A cache adds serialized values with NX too, so only the victim can show that it was a lock.
     const isData = looksLikeData(current.value);
-    const isProven = suspicion.isProven && !isData;
+    const isProven = suspicion.isProven && !isData && isExclusive(current);
     if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
     const isEnded = change === 'release' || change === 'replace';
     const isSilent = isData || (!isEnded && lapse.metToken === current.token && !!lapse.reported);
@@ -219,8 +219,8 @@ export class Reporter {
     const { sender, keyspace } = this.#request;
     const last = this.#findSuccessor(lapse, current);
     const next = last && { holder: findAcquirer(last), isCurrent: last === current };
-    const isExclusive = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
-    const isOverlap = isProven && next !== undefined && isExclusive;
+    const hasOneHolder = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
+    const isOverlap = isProven && next !== undefined && hasOneHolder;
     const sentences = [
       lateSentence(sender, action, lapse, keyspace.nowMs),
       successorSentence(next, isOverlap),

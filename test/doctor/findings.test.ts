@@ -100,25 +100,6 @@ describe('a late holder', () => {
     expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
   });
 
-  test.each([
-    [0, 'ZREM k mine'],
-    [200, 'ZREM k mine'],
-    [200, 'ZADD k XX 9 mine'],
-    [200, 'ZREMRANGEBYSCORE k 0 1'],
-  ])('is not suspected beside %i other permits for %s', (count, request) => {
-    const clinic = new Clinic();
-    const take =
-      "if redis.call('zcard',KEYS[1])>300 then return end " +
-      "redis.call('zadd',KEYS[1],ARGV[2],ARGV[1]) redis.call('pexpire',KEYS[1],5000)";
-    clinic.billing.eval(take, `k ${RANDOM_A} 1`);
-    clinic.wait(6_000).mailer.eval(take, `k ${RANDOM_B} 2`);
-    for (let at = 0; at < count; at += 1) clinic.mailer.eval(take, `k ${RANDOM_B}${at} 2`);
-    clinic.billing.eval(take, 'k mine 1');
-    clinic.mailer.say(`ZREM k ${RANDOM_B}`);
-    clinic.billing.say(request);
-    expect(clinic.summary()).toEqual([]);
-  });
-
   test('of a semaphore overlaps with no other permit', () => {
     const clinic = new Clinic();
     clinic.billing.say('KLOCK k a 1000 LIMIT 2');

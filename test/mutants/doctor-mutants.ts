@@ -113,7 +113,7 @@ export const doctorMutants: readonly Mutant[] = [
   }),
   mutant('overlap-without-successor', 'every late holder counts as an overlap', {
     file: reporter,
-    from: 'next !== undefined && isExclusive',
+    from: 'next !== undefined && hasOneHolder',
     to: 'true',
   }),
   mutant(

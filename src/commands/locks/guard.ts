@@ -270,6 +270,8 @@ function findBlock(call: Call, lease: Lease): Block | undefined {
   if (command.group === 'lease' || isGrantTo(lease, caller)) return undefined;
   const change = changeBetween(lease, keyspace.peek(lease.db, lease.key));
   if (change === undefined || change === 'extend') return undefined;
+  // A suspect may have joined a collection again, whose holders share one expiry.
+  if (change === 'shorten' && lease.type !== 'string') return undefined;
   const isNamed = namesOwner(call, lease);
   if (isNamed && mayBeUnique(lease.value)) return undefined;
   const sender = senderOf(caller);
