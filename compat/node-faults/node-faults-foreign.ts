@@ -99,6 +99,7 @@ async function survive(fault: Fault, victim: number): Promise<void> {
   console.log(
     `node ${victim} is ${fault.kind} at ${Date.now()}, and node ${leader} was the leader`,
   );
+  const times = { startMs, resumeMs: Date.now() + fault.seconds * 1000 };
   const recovered = delay(fault.seconds * 1000)
     .then(() => group.heal())
     .then(() => delay(shortInitialTtlMs + 1_000));
@@ -110,7 +111,7 @@ async function survive(fault: Fault, victim: number): Promise<void> {
     delay(settleMs),
   ]);
 
-  const problems = (await Promise.all(applications.map((each) => judge(each, startMs)))).flat();
+  const problems = (await Promise.all(applications.map((each) => judge(each, times)))).flat();
   const stuck = applications.filter((_, at) => !haveRecovered[at]);
   problems.push(
     ...stuck.map(({ setup, jobs }) => explain(setup, 'jobs fail after the fault', jobs.slice(-2))),
@@ -120,7 +121,10 @@ async function survive(fault: Fault, victim: number): Promise<void> {
 }
 
 /** Adds up the application's figures, and returns its violations. */
-async function judge(application: Application, startMs: number): Promise<readonly string[]> {
+async function judge(
+  application: Application,
+  { startMs, resumeMs }: Record<'startMs' | 'resumeMs', number>,
+): Promise<readonly string[]> {
   const { setup, jobs, failedJobs } = application;
   const count = (column: keyof Figures, amount = 1) => {
     const row = figures.get(setup) ?? (Object.fromEntries(columns.map((c) => [c, 0])) as Figures);
@@ -136,9 +140,13 @@ async function judge(application: Application, startMs: number): Promise<readonl
     ({ kind, key, lastMs }) =>
       kind === 'outvoted-release' && key.startsWith(application.prefix) && lastMs >= startMs,
   );
-  for (const { key, token, history } of await readLeftovers(application)) {
+  for (const { key, token, history, changedMs } of await readLeftovers(application)) {
     const own = jobs.filter((job) => job.key === key);
-    const cause = causeOf(token, own);
+    const found = causeOf(token, own);
+    // If a reconnect times out, ioredis drops the queued release, but still sends the acquisition
+    // again, to Redis too. Unlike a request in the paused node, that runs before the node resumes.
+    const isResent = setup.needsNoSetting === true && changedMs < resumeMs;
+    const cause = found === 'late acquisition' && isResent ? 'error' : found;
     const mayBeOutvoted = setup.addresses !== 'list' && setup.releasesOnce !== true;
     const column = isOutvoted && mayBeOutvoted && cause !== 'late acquisition' ? 'outvoted' : cause;
     count(column);
@@ -163,7 +171,8 @@ async function readLeftovers({ setup, prefix }: Application) {
     const { token, ttlMs } = await observer.observe(key);
     if (ttlMs !== -1 && ttlMs <= shortInitialTtlMs) continue;
     const events = [await observer.call('KHISTORY', key)].flat();
-    leftovers.push({ key, token, history: events.slice(-6).join('\n    ') });
+    const changedMs = Number(/time-ms,(\d+)/.exec(String(events.at(-1)))?.[1]);
+    leftovers.push({ key, token, changedMs, history: events.slice(-6).join('\n    ') });
   }
   await observer.close();
   return leftovers;
