@@ -19,6 +19,9 @@ export const votesVersion = 13;
 /** The first protocol version whose leaders find the first vote of a lease in its grant. */
 export const firstVoteVersion = 14;
 
+/** The first protocol version whose leaders read the known token of an abandoned request. */
+export const knownTokenVersion = 14;
+
 /** The first protocol version whose nodes report the ends of their logs when they connect. */
 export const logEndsVersion = 14;
 

@@ -239,10 +239,16 @@ function readTicket(reader: ByteReader): Ticket {
   return { term: reader.varint(), sequence: reader.varint(), sinceMs: reader.varint() };
 }
 
-const callerFlags = { noTouch: 1, hasAuthor: 2, isRestricted: 4, isAbandoned: 8 } as const;
+const callerFlags = {
+  noTouch: 1,
+  hasAuthor: 2,
+  isRestricted: 4,
+  isAbandoned: 8,
+  hasKnownToken: 16,
+} as const;
 
 function writeCaller(caller: Caller): void {
-  const { name, account, noTouch, author, protocol } = caller;
+  const { name, account, noTouch, author, protocol, knownToken = 0 } = caller;
   const isRestricted = account.permissions !== undefined;
   writer.string(addressWithUser(caller));
   writer.string(name.slice(0, limits.forwardedNameBytesMax));
@@ -250,11 +256,13 @@ function writeCaller(caller: Caller): void {
     (noTouch ? callerFlags.noTouch : 0) |
       (author === '' ? 0 : callerFlags.hasAuthor) |
       (isRestricted ? callerFlags.isRestricted : 0) |
-      (caller.isAbandoned === true ? callerFlags.isAbandoned : 0),
+      (caller.isAbandoned === true ? callerFlags.isAbandoned : 0) |
+      (knownToken === 0 ? 0 : callerFlags.hasKnownToken),
   );
   if (author !== '') writer.string(author);
   if (isRestricted) writer.string(account.name);
   writer.u8(protocol);
+  if (knownToken !== 0) writer.varint(knownToken);
 }
 
 function writeCommand({ db, args }: ForwardedCommand): void {
@@ -316,7 +324,9 @@ function readCaller(reader: ByteReader): Caller {
   let account = user.name === UNLIMITED.name ? UNLIMITED : { ...UNLIMITED, name: user.name };
   if ((flags & callerFlags.isRestricted) !== 0) account = deletedAccount(reader.string());
   const caller = { peerAddress, name, account, protocol: readProtocol(reader), noTouch, author };
-  return (flags & callerFlags.isAbandoned) === 0 ? caller : { ...caller, isAbandoned: true };
+  if ((flags & callerFlags.isAbandoned) === 0) return caller;
+  const knownToken = (flags & callerFlags.hasKnownToken) === 0 ? 0 : reader.varint();
+  return { ...caller, isAbandoned: true, knownToken };
 }
 
 function readCommand(reader: ByteReader): ForwardedCommand {

@@ -59,6 +59,8 @@ export class Request implements Waiter {
   /** The time of arrival by the clock of `Turn`, and the time of failure by the `WaitClock`. */
   arrivalMicros = 0;
   deadlineMs = 0;
+  /** See `Caller.knownToken`. */
+  knownToken = 0;
   /** The id with which it was last sent to a leader, or received from another node. */
   id = 0;
   /** Set if its reply must be recoverable from the log. */
@@ -196,9 +198,9 @@ export class Request implements Waiter {
 
   /** Lets the leader know that the client has given up; see `routing/pauses.ts`. */
   abandon(): void {
-    const { work } = this;
+    const { work, knownToken } = this;
     if (work.kind !== 'command' && work.kind !== 'transaction') return;
-    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true } };
+    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true, knownToken } };
   }
 
   /** Queues the request for its first attempt, or for another one after it took no effect. */

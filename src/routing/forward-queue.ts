@@ -1,6 +1,6 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { sharesVersion } from '../base/versions.ts';
+import { knownTokenVersion, sharesVersion } from '../base/versions.ts';
 import { type Admission, ChainSet } from '../execution/chain.ts';
 import type { Execution } from '../execution/execution.ts';
 import {
@@ -62,6 +62,8 @@ export class ForwardQueue {
   #awaitsLeader = false;
   /** The chains that have used up their share of replies, and their last position back then. */
   readonly #throttled = new Map<OwnChain, number>();
+  /** The last committed token at the latest tick that no pause has delayed. */
+  #knownToken = 0;
 
   constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
@@ -113,6 +115,8 @@ export class ForwardQueue {
   submit(request: Request, share: Share | undefined): void {
     const chain = this.chainOf(share);
     request.deadlineMs = this.#options.clock.nowMs + limits.leaderWaitMs;
+    // The rest of an abandoned pipeline is older than its arrival here.
+    if (share?.isAbandoned === false) request.knownToken = this.#knownToken;
     chain.add(request);
     if (chain.next === request) chain.advance(request);
   }
@@ -214,7 +218,11 @@ export class ForwardQueue {
 
   /** Fails the requests whose deadline has passed. */
   tick(): void {
-    const { nowMs } = this.#options.clock;
+    const { clock, cluster, pauses, turn } = this.#options;
+    const { nowMs } = clock;
+    if (cluster.protocolVersion >= knownTokenVersion && !pauses.isSettling(turn.nowMicros)) {
+      this.#knownToken = this.context.partition.keyspace.committed.lastToken;
+    }
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
     // The leader stops running a request once any later one shows that it has timed out.
     if (this.inFlight.timeOut(nowMs)) this.submit(new Request({ kind: 'read-index' }), undefined);

@@ -307,7 +307,7 @@ export class Checker {
   #promiseOf(owner: Owner, isAlone: boolean): number {
     if (isAlone && !owner.reliesAlone) return 0;
     const copies = owner.group.isBalanced
-      ? [copyOf(withoutRepeatedAcquisitions(owner.deliveries), this.#lagMax())]
+      ? [copyOf(withoutRepeatedAcquisitions(withoutOvertakenReleases(owner)), this.#lagMax())]
       : this.#copiesOf(owner);
     const ends = copies.map((copy) => (isAlone && copy.mayBeShared ? 0 : copy.earliestMs));
     return Math.min(medianOf(ends), owner.reliesUntilMs);
@@ -386,5 +386,16 @@ function withoutRepeatedAcquisitions(deliveries: readonly Delivery[]): readonly 
   });
   return deliveries.filter(({ intent, readAt }) => {
     return !intent.args.includes('NX') || readAt < (extension?.doneAt ?? Infinity);
+  });
+}
+
+/** One paused server runs an abandoned release before the acquisition that has followed it. */
+function withoutOvertakenReleases({ group, deliveries }: Owner): readonly Delivery[] {
+  const acquisition = deliveries.findLast(({ intent, outcome }) => {
+    return intent.op === 'acquire' && outcome === 'succeeded';
+  });
+  if (!group.hasVotes || acquisition === undefined) return deliveries;
+  return deliveries.filter(({ intent, isAbandoned, wire }) => {
+    return intent.op !== 'release' || !isAbandoned || wire.nodeId === acquisition.wire.nodeId;
   });
 }

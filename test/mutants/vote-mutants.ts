@@ -111,6 +111,12 @@ export const voteMutants: readonly Mutant[] = [
     to: ';',
   }),
   compared(
+    'abandoned-release-ends',
+    'a release that a paused node has kept ends the lease of the next attempt',
+    { file: votes, from: 'wish.mayBeOld && !wish.isFinal', to: 'false' },
+    'redsync',
+  ),
+  compared(
     'last-release-outvoted',
     'a release of node-redlock 5 needs a majority',
     { file: ballot, from: "(library === 'one-hold' && !isHold(asked))", to: 'false' },

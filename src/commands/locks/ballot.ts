@@ -340,7 +340,8 @@ export class Ballot implements KeyMask {
     const isAcquisition = isHold(asked) && (!wasHeld || known.acquiresFreeKey);
     const isFinal = isReplaced || (library === 'one-hold' && !isHold(asked));
     const onlyAddsVote = known.leavesHeldKey && this.#appearsFree(used);
-    const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal };
+    const mayBeOld = context.caller.isAbandoned === true && !this.#followsGrant(used, asked);
+    const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal, mayBeOld };
     const votes = cast(earlier.votes, this.#arrival, wish);
     const [askedMs = 0] = asked;
     const { nowMs } = this.#arrival;
@@ -352,6 +353,12 @@ export class Ballot implements KeyMask {
     const { markers } = stake ?? earlier;
     const tally = { db, key, owner, markers, votes, isStored, outvotedMs };
     return { used, after, asked, earlier, tally, isReplaced };
+  }
+
+  /** Whether this is a release whose node already knew the lease. A further vote has no token. */
+  #followsGrant({ real, tally }: UsedKey, asked: Level): boolean {
+    if (real === undefined || isHold(asked) || tally?.votes.isList === true) return false;
+    return real.token <= (this.#request.context.caller.knownToken ?? 0);
   }
 
   /** Returns the votes from before the run. An owner that has just acquired the key has none. */

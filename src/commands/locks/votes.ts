@@ -7,6 +7,7 @@ import { limits } from '../../base/limits.ts';
  * The rule: each node has the level that the owner last asked for through it. A stronger request
  * always applies. A weaker one leaves the lease at what a majority of the used nodes still asks
  * for, but only if the owner has acquired through two nodes, because no list has a smaller quorum.
+ * An abandoned request that may be old weakens the lease only as far as another used node agrees.
  *
  * design/votes.md has the argument, and `test/commands/locks/vote-model.ts` explores this file.
  */
@@ -63,6 +64,8 @@ export interface Wish {
   readonly onlyAddsVote: boolean;
   /** Whether the request applies whatever other nodes ask for. */
   readonly isFinal: boolean;
+  /** Whether its client has abandoned it, and may have asked for more since. */
+  readonly mayBeOld: boolean;
 }
 
 /** Returns the votes of an owner that has used only one node. `NO_HOLD` follows its release. */
@@ -90,13 +93,15 @@ export function cast(votes: RedlockVotes, arrival: Arrival, wish: Wish): Redlock
     ? withVote(votes.nodes, own)
     : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
   const majority = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
-  const lease = combine([votes.lease, wish.level, majority], (current, asked, agreed) => {
+  const mayBeOld = wish.mayBeOld && !wish.isFinal;
+  const kept = mayBeOld ? strongerOf(majority, askedElsewhere(votes, arrival)) : majority;
+  const lease = combine([votes.lease, wish.level, kept], (current, asked, agreed) => {
     // SETNX leaves the expiry to a later command, which may already have run.
     if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
     return Math.max(asked, wish.onlyAddsVote ? current : Math.min(current, agreed));
   });
   const counted = { ...votes, nodes, isList };
-  if (isRelease && !isHold(majority)) return afterLease(counted, nowMs, true);
+  if (isRelease && !isHold(kept)) return afterLease(counted, nowMs, true);
   return { ...counted, lease };
 }
 
@@ -185,6 +190,17 @@ function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
   const rank = nodes.length >> 1;
   if (live.length <= rank) return NO_HOLD;
   return combine(live, (...values) => valueAtRank(values, rank));
+}
+
+/**
+ * Returns what all other nodes still ask for. A client with one address continues through another
+ * node if its own is paused, and may have acquired again there.
+ */
+function askedElsewhere({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival): Level {
+  const others = nodes.filter((vote) => vote.nodeId !== nodeId);
+  if (others.some(({ hasReleased }) => hasReleased)) return NO_HOLD;
+  const live = others.map(({ level }) => level).filter((level) => isLive(level, nowMs));
+  return combine(live, Math.min);
 }
 
 /** Returns the highest value that more than `rank` values reach. `sort` allocates far more. */

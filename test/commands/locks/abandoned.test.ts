@@ -1,0 +1,119 @@
+import { describe, expect, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
+import { timing } from '../../../src/base/timing.ts';
+import { ifOwner, owner, start } from './voting-cluster.ts';
+
+const script = (text: string) => ['EVAL', text, '1', 'k', owner];
+const acquisition = ['SET', 'k', owner, 'NX', 'PX', '600000'];
+const releasing = script(ifOwner("return redis.call('del', KEYS[1])"));
+const shortening = script(ifOwner("return redis.call('pexpire', KEYS[1], 600)"));
+
+function startDelaying(nodeCount = 3) {
+  const locks = start(nodeCount);
+  const { cluster, through } = locks;
+  cluster.beforeTick = () => {
+    for (const { clock } of cluster.nodes) clock.micros += 1_000 * timing.tickMs;
+  };
+  cluster.run(100);
+  const abandon = (id: number, ...requests: string[][]) => {
+    const client = cluster.node(id).open();
+    for (const args of requests) client.run(...args);
+    client.connection.endInput();
+  };
+  /** The node was paused since the last tick, and now reads a closed connection. */
+  const resume = (id: number, ...requests: string[][]) => {
+    cluster.node(id).clock.micros += 5_000_000;
+    cluster.run(timing.tickMs);
+    abandon(id, ...requests);
+    cluster.run(1_000);
+  };
+  return { ...locks, abandon, resume, acquire: (ids: number[]) => through(ids, ...acquisition) };
+}
+
+describe.each([
+  ['a release', releasing],
+  ['a shorter time to live', shortening],
+])('%s that a paused node has kept', (_, request) => {
+  test.each([1, 2, 3])('leaves the next attempt its lock, until a release through %i', (id) => {
+    const { acquire, resume, extend, release, holder } = startDelaying();
+    acquire([1]);
+    resume(3, acquisition, request, acquisition, request);
+    expect(holder()).toBe(owner);
+    expect([extend([id]), release([id]), holder()]).toEqual([[1], [1], null]);
+  });
+
+  test.each([false, true])('does so after a lost grant (released again: %s)', (isResent) => {
+    const { cluster, acquire, resume, release, holder } = startDelaying();
+    acquire([3]);
+    cluster.run(500);
+    acquire([1]);
+    if (isResent) expect([release([1]), acquire([1])]).toEqual([[1], ['OK']]);
+    resume(3, request);
+    expect([holder(), release([1]), holder()]).toEqual([owner, [1], null]);
+  });
+
+  test('does so at the end of a long pipeline', () => {
+    const { acquire, resume, holder } = startDelaying();
+    acquire([1]);
+    resume(3, ...Array.from({ length: 1_500 }, () => ['GET', 'other']), request);
+    expect(holder()).toBe(owner);
+  });
+
+  test('applies if the owner has used no other node', () => {
+    const { acquire, resume, holder } = startDelaying();
+    acquire([3]);
+    resume(3, request);
+    expect(holder()).toBe(null);
+  });
+
+  test('completes the majority of a list', () => {
+    const { acquire, ask, resume, holder } = startDelaying();
+    acquire([1, 2, 3]);
+    ask(1, ...request);
+    expect(holder()).toBe(owner);
+    resume(3, request);
+    expect(holder()).toBe(null);
+  });
+});
+
+describe.each([
+  ['a string', acquisition, releasing],
+  ['a member', script("return redis.call('zadd', KEYS[1], 1, ARGV[1])"), ['ZREM', 'k', owner]],
+])('an abandoned release of %s through another node', (_, acquiring, request) => {
+  test('is withheld and reported if the lease began during the pause', () => {
+    const { cluster, ask, resume } = startDelaying();
+    ask(1, ...acquiring);
+    resume(3, request);
+    cluster.run(limits.outvotedReportMs);
+    const kinds = cluster.node(2).log.doctorEvents.flatMap(({ finding }) => finding?.kind ?? []);
+    expect([ask(1, 'EXISTS', 'k'), kinds]).toEqual([1, ['outvoted-release']]);
+    expect([ask(1, ...request), ask(1, 'EXISTS', 'k')]).toEqual([1, 0]);
+  });
+
+  test('applies if the lease is older than the pause', () => {
+    const { cluster, ask, resume } = startDelaying();
+    ask(1, ...acquiring);
+    cluster.run(500);
+    resume(3, request);
+    expect(ask(1, 'EXISTS', 'k')).toBe(0);
+  });
+
+  test.each([1, 3])('applies if it has waited for a failover on node %i', (id) => {
+    const { cluster, ask, abandon } = startDelaying();
+    ask(2, ...acquiring);
+    cluster.run(500);
+    cluster.kill(2);
+    abandon(id, request);
+    cluster.run(5_000);
+    expect(ask(1, 'EXISTS', 'k')).toBe(0);
+  });
+});
+
+test.each([3, 5])('a list of %i that gives up during a failover leaves no lock', (nodeCount) => {
+  const { cluster, acquire, abandon, holder } = startDelaying(nodeCount);
+  acquire([2]);
+  cluster.kill(2);
+  for (const id of cluster.ids) if (id !== 2) abandon(id, acquisition, releasing);
+  cluster.run(5_000);
+  expect(holder()).toBe(null);
+});
