@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs, isAcquired, isForSession, peerAddressOf } from '../keyspace/grant.ts';
-import { findHold, firstHoldersOf } from '../keyspace/holders.ts';
+import { findHold, outerHoldersOf } from '../keyspace/holders.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
@@ -52,8 +52,11 @@ const patienceMs = 300_000;
 /** The number of refusals that make up for having seen no release of a lease of that length. */
 const insistentCount = 10;
 
-/** A refusal must stay cheap, however many holders the lock has. */
-const comparedHolderCount = 16;
+/**
+ * A refusal must stay cheap, however many holders the lock has. A stuck holder expires before those
+ * that come and go, or after them if its lease is longer, so only both ends are compared.
+ */
+const comparedHolderCount = 8;
 
 /** The locks of one partition that are stuck, or may become so. */
 export class StuckLocks {
@@ -253,7 +256,7 @@ function isLock(lease: Lease): boolean {
 /** Of several holders, the one that has had the lock longest can be stuck. */
 function oldestHoldOf(lease: Lease): Lease {
   if (lease.type !== 'holders') return lease;
-  const hold = firstHoldersOf(lease, comparedHolderCount).reduce((one, other) =>
+  const hold = outerHoldersOf(lease, comparedHolderCount).reduce((one, other) =>
     grantedAtMs(other) < grantedAtMs(one) ? other : one,
   );
   return leaseOfHold(lease, hold.owner, hold);

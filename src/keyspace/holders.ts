@@ -37,6 +37,14 @@ export function firstHoldersOf(lease: Lease, countMax: number): readonly OwnedHo
   return [{ owner, token, expiresAtMs, serverExpiresAtMs, grant }];
 }
 
+/** Returns the holders that expire first and last, `count` of each, without reading the others. */
+export function outerHoldersOf(lease: Lease, count: number): readonly OwnedHold[] {
+  const size = holderCountOf(lease);
+  if (size <= 2 * count) return holdersOf(lease);
+  const holders = collectionOf(lease);
+  return holdsOf([...holders.slice(0, count), ...holders.slice(size - count, size)]);
+}
+
 /** Returns the length of `holdersOf` in constant time. */
 export function holderCountOf(lease: Lease): number {
   if (lease.type === 'holders') return collectionOf(lease).size;

@@ -100,6 +100,20 @@ describe('the number of checks', { tags: 'nightly' }, () => {
   });
 });
 
+test('a refusal reads as many of 1,000 holders as of 100', () => {
+  const [few, many] = [100, 1_000].map((count) => {
+    const locks = new Locks();
+    const acquire = (owner: number): string => `KLOCK a ${owner} 600000 LIMIT ${count}`;
+    locks.send(times(count, acquire));
+    const slice = vi.spyOn(Collection.prototype, 'slice');
+    expect(locks.send([acquire(count)]).map(plainReply)).toEqual([null]);
+    const { length } = slice.mock.results.flatMap(({ value }) => value);
+    slice.mockRestore();
+    return length;
+  });
+  expect(many).toBe(few);
+});
+
 test('a client stops waiting for a permit if its owner gets one on another connection', () => {
   const locks = new Locks();
   const owners = ['one', 'two', 'me', 'next', 'me'];
