@@ -94,7 +94,7 @@ export function cast(votes: RedlockVotes, arrival: Arrival, wish: Wish): Redlock
     : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
   const majority = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
   const mayBeOld = wish.mayBeOld && !wish.isFinal;
-  const kept = mayBeOld ? strongerOf(majority, askedElsewhere(votes, arrival)) : majority;
+  const kept = mayBeOld ? strongerOf(majority, askedElsewhere(votes, arrival, wish)) : majority;
   const lease = combine([votes.lease, wish.level, kept], (current, asked, agreed) => {
     // SETNX leaves the expiry to a later command, which may already have run.
     if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
@@ -193,14 +193,15 @@ function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
 }
 
 /**
- * Returns what all other nodes still ask for. A client with one address continues through another
+ * Returns what the other nodes still ask for. A client with one address continues through another
  * node if its own is paused, and may have acquired again there.
  */
-function askedElsewhere({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival): Level {
+function askedElsewhere({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival, wish: Wish): Level {
   const others = nodes.filter((vote) => vote.nodeId !== nodeId);
   if (others.some(({ hasReleased }) => hasReleased)) return NO_HOLD;
   const live = others.map(({ level }) => level).filter((level) => isLive(level, nowMs));
-  return combine(live, Math.min);
+  // A weaker level may be that of an earlier attempt, so it confirms no release.
+  return combine(live, isHold(wish.level) ? Math.min : Math.max);
 }
 
 /** Returns the highest value that more than `rank` values reach. `sort` allocates far more. */

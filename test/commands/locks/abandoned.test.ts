@@ -117,3 +117,11 @@ test.each([3, 5])('a list of %i that gives up during a failover leaves no lock',
   cluster.run(5_000);
   expect(holder()).toBe(null);
 });
+
+test('an abandoned release does not shorten the lease to the level of an earlier attempt', () => {
+  const { ask, acquire, resume } = startDelaying();
+  ask(2, 'SET', 'k', owner, 'NX', 'PX', '10000');
+  acquire([1]);
+  resume(3, releasing);
+  expect(ask(1, 'PTTL', 'k')).toBeGreaterThan(590_000);
+});
