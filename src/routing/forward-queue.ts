@@ -132,11 +132,12 @@ export class ForwardQueue {
 
   /** Sends the request if another node leads. See `Chain.admit`. */
   admit(chain: OwnChain, request: Request): Admission {
-    const { execution, gate, routes, pauses, turn } = this.#options;
+    const { cluster, execution, gate, routes, pauses, turn } = this.#options;
     const { partition } = this.context;
     if (partition.failed) return this.refuse(request, NO_LEADER);
     this.#awaitsLeader ||= !this.#isOpen();
     if (this.#awaitsLeader) return 'leader';
+    if (cluster.protocolVersion < knownTokenVersion) request.knownToken = 0;
     if (chain.share && !pauses.admit(request, chain.share, turn.nowMicros)) return 'leader';
     if (partition.ready) {
       if (execution.isRunning) return 'turn';
@@ -218,9 +219,9 @@ export class ForwardQueue {
 
   /** Fails the requests whose deadline has passed. */
   tick(): void {
-    const { clock, cluster, pauses, turn } = this.#options;
+    const { clock, pauses, turn } = this.#options;
     const { nowMs } = clock;
-    if (cluster.protocolVersion >= knownTokenVersion && !pauses.isSettling(turn.nowMicros)) {
+    if (!pauses.isSettling(turn.nowMicros)) {
       this.#knownToken = this.context.partition.keyspace.committed.lastToken;
     }
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);

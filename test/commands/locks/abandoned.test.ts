@@ -125,3 +125,12 @@ test('an abandoned release does not shorten the lease to the level of an earlier
   resume(3, releasing);
   expect(ask(1, 'PTTL', 'k')).toBeGreaterThan(590_000);
 });
+
+test('a node sends no known token while a member runs 0.3.0, which cannot read it', () => {
+  const { cluster, acquire, resume, holder } = startDelaying();
+  acquire([1]);
+  cluster.run(500);
+  cluster.protocolVersion = 13;
+  resume(3, releasing);
+  expect(holder()).toBe(owner);
+});
