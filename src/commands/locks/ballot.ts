@@ -355,7 +355,10 @@ export class Ballot implements KeyMask {
     return { used, after, asked, earlier, tally, isReplaced };
   }
 
-  /** Whether this is a release whose node already knew the lease. A further vote has no token. */
+  /**
+   * Returns whether this is a release whose node knew the lease's token before the delay, so that it
+   * can't belong to an earlier attempt. A second vote keeps the token, which then proves nothing.
+   */
   #followsGrant({ real, tally }: UsedKey, asked: Level): boolean {
     if (real === undefined || isHold(asked) || tally?.votes.isList === true) return false;
     return real.token <= (this.#request.context.caller.knownToken ?? 0);

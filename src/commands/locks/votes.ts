@@ -30,6 +30,7 @@ export interface RedlockVote {
 
 /** The state of one key and one owner. */
 export interface RedlockVotes {
+  /** Those with a hold are in the order of their last counted requests. */
   readonly nodes: readonly RedlockVote[];
   /** The level of the owner's lease when the votes were last counted. */
   readonly lease: Level;
@@ -200,8 +201,8 @@ function askedElsewhere({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival, wis
   const others = nodes.filter((vote) => vote.nodeId !== nodeId);
   if (others.some(({ hasReleased }) => hasReleased)) return NO_HOLD;
   const live = others.map(({ level }) => level).filter((level) => isLive(level, nowMs));
-  // A weaker level may be that of an earlier attempt, so it confirms no release.
-  return combine(live, isHold(wish.level) ? Math.min : Math.max);
+  // A weaker level that a stronger one has followed may be that of an earlier attempt.
+  return isHold(wish.level) ? (live.at(-1) ?? NO_HOLD) : combine(live, Math.max);
 }
 
 /** Returns the highest value that more than `rank` values reach. `sort` allocates far more. */

@@ -59,6 +59,17 @@ describe.each([
     expect(holder()).toBe(owner);
   });
 
+  test.each([
+    [1, 2],
+    [2, 1],
+  ])('is not confirmed by an earlier attempt through node %i', (earlier, later) => {
+    const { ask, acquire, resume } = startDelaying();
+    ask(earlier, 'SET', 'k', owner, 'NX', 'PX', '10000');
+    acquire([later]);
+    resume(3, request);
+    expect(ask(1, 'PTTL', 'k')).toBeGreaterThan(590_000);
+  });
+
   test('applies if the owner has used no other node', () => {
     const { acquire, resume, holder } = startDelaying();
     acquire([3]);
@@ -116,14 +127,6 @@ test.each([3, 5])('a list of %i that gives up during a failover leaves no lock',
   for (const id of cluster.ids) if (id !== 2) abandon(id, acquisition, releasing);
   cluster.run(5_000);
   expect(holder()).toBe(null);
-});
-
-test('an abandoned release does not shorten the lease to the level of an earlier attempt', () => {
-  const { ask, acquire, resume } = startDelaying();
-  ask(2, 'SET', 'k', owner, 'NX', 'PX', '10000');
-  acquire([1]);
-  resume(3, releasing);
-  expect(ask(1, 'PTTL', 'k')).toBeGreaterThan(590_000);
 });
 
 test('a node sends no known token while a member runs 0.3.0, which cannot read it', () => {
