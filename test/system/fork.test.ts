@@ -24,6 +24,12 @@ async function start(group: NodeGroup, ids: readonly number[]): Promise<void> {
   await group.leaders();
 }
 
+/** Waits until a node has applied as much as node 1. */
+async function untilReplicated(group: NodeGroup, id: number): Promise<void> {
+  const appliedOn = async (each: number) => (await group.replicas(each))[1]?.applied ?? 0;
+  await expect.poll(() => appliedOn(id)).toBeGreaterThanOrEqual(await appliedOn(1));
+}
+
 /** Stops the nodes, and copies their folders. */
 async function save(group: NodeGroup, ids: readonly number[]): Promise<void> {
   await stop(group, ids);
@@ -121,8 +127,7 @@ test('an only voter that is behind its learner grants nothing', nightly, async (
   await cp(folder, `${folder}.copy`, { recursive: true });
   group.server(1).signal('SIGCONT');
   await lock(group, 1, 'held');
-  const appliedOn = async (id: number) => (await group.replicas(id))[1]?.applied ?? 0;
-  await expect.poll(() => appliedOn(2)).toBeGreaterThanOrEqual(await appliedOn(1));
+  await untilReplicated(group, 2);
   await stop(group, [1]);
   await putBack(group, [1], 'snapshot');
   group.launch(1, group.foundingFlags(1, group.peers([1, 2])));
@@ -137,6 +142,8 @@ test('an early snapshot of a lone founder waits for the nodes in --peers', night
   for (const id of [2, 3]) await change(group, 'add', id);
   for (const id of [2, 3]) await change(group, 'promote', id);
   await lock(group, 1, 'held');
+  // A voter that was rolled back can elect a follower that lacks the lock, so none may lag.
+  for (const id of [2, 3]) await untilReplicated(group, id);
   await stop(group);
   await putBack(group, [1], 'snapshot');
   group.launch(1);
