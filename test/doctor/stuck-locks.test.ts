@@ -90,6 +90,20 @@ test.each(Object.entries(libraries))('names a stuck lock, until it is freed: %s'
   expect(stuckIn(clinic)).toEqual([]);
 });
 
+test.each([
+  ['first', 2 * hourMs],
+  ['last', hourMs / 2],
+])('names the dead one of 100 readers, which expires %s', (_, othersMs) => {
+  const clinic = work(new Clinic());
+  clinic.billing.say(`KLOCK sync:42 ${RANDOM_A} ${hourMs} SHARED`);
+  clinic.billing.client.close();
+  clinic.wait(100);
+  for (let id = 1; id < 100; id += 1) clinic.cron.say(`KLOCK sync:42 r${id} ${othersMs} SHARED`);
+  clinic.mailer.say(`KLOCK sync:42 ${RANDOM_B} 1000`);
+  const remedy = expect.stringContaining(`--owner '${RANDOM_A}'`);
+  expect(stuckIn(clinic.wait(70_000))).toMatchObject([{ 'client-name': 'billing', remedy }]);
+});
+
 test('the finding has the facts of all nodes, is counted once, and survives a failover', () => {
   const clinic = die(work(new Clinic({ nodeCount: 3 })));
   plain.acquire(clinic.cron, 'sync:42', 'c');
