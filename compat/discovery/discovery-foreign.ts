@@ -210,7 +210,10 @@ function buildLibraries(): readonly Library[] {
     ];
     const modes = ['sentinel'] as const;
     built.push(
-      { name: 'Redisson', command: [...java, 'redisson'], modes: both },
+      { name: 'Redisson', command: [...java, 'redisson'], modes },
+      // It reads the topology every 5 s, and first waits 3 s for the frozen leader. The command
+      // that it has sent meanwhile waits another 3 s.
+      { name: 'Redisson', command: [...java, 'redisson'], modes: ['cluster'], gapMsMax: 15_000 },
       // Without MasterReplica, Lettuce asks Sentinel only after its connection has closed.
       { name: 'Lettuce', command: [...java, 'lettuce'], modes, misses: { sentinel: ['frozen'] } },
       { name: 'Lettuce MasterReplica', command: [...java, 'lettuce-master-replica'], modes },
