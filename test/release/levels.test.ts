@@ -33,6 +33,13 @@ test('it enforces the bounds on real time in every file that has one', async () 
   expect((await filesMissedBy(steps)).filter(isTimed)).toEqual([]);
 });
 
+test('it gives new seeds to every file of the stage tests that takes one', async () => {
+  const isRandom = (path: string) => /^import .*\/seed\.ts';$/m.test(readFileSync(path, 'utf8'));
+  const missedBy = async (stage: string) => (await filesMissedBy(stepsOf(stage))).filter(isRandom);
+  expect(testFiles.filter(isRandom)).not.toEqual([]);
+  expect(await missedBy('seeds')).toEqual(await missedBy('tests'));
+});
+
 test('files are reported if their stage is missing, or filters their tests', async () => {
   expect(await filesMissedBy(stepsOf('tests'))).toContain('test/client/install.release.test.ts');
   expect(await filesMissedBy(stepsOf('slow'))).toEqual(expect.arrayContaining(nightlyFiles));

@@ -102,8 +102,8 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
 const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
-    summary: 'the tests of the stage tests, on new seeds',
-    steps: () => [{ command: [...vitest, ...projects], env: thorough }],
+    summary: 'the random tests of the stage tests, on new seeds',
+    steps: () => [{ command: [...vitest, ...projects, ...findRandomTests()], env: thorough }],
   },
   {
     name: 'timing',
@@ -179,6 +179,11 @@ function program(name: string, ...args: readonly string[]): Step {
 /** Returns the test files that load `test/harness/real-time.ts`, also through another module. */
 export function findTimedTests(): readonly string[] {
   return findTestsThatLoad([/^export const checksRealTime\b/m]).sort();
+}
+
+/** Returns the test files that read a variable of `thorough`. The others would only be repeated. */
+function findRandomTests(): readonly string[] {
+  return findTestsThatLoad(Object.keys(thorough).map((name) => new RegExp(name))).sort();
 }
 
 function findTests(): readonly string[] {
