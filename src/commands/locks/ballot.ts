@@ -356,7 +356,7 @@ export class Ballot implements KeyMask {
   }
 
   /**
-   * Returns whether this is a release whose node knew the lease's token before the delay, so that it
+   * Returns whether this is a release whose node knew the lease's token before the delay, so it
    * can't belong to an earlier attempt. A second vote keeps the token, which then proves nothing.
    */
   #followsGrant({ real, tally }: UsedKey, asked: Level): boolean {
