@@ -316,7 +316,8 @@ export class RequestParser {
     }
     this.#position = lineEnd + 2;
     this.#searchedCount = 0;
-    return value;
+    // All negative lengths mean the same, and none may be taken for `NO_LENGTH`.
+    return Math.max(value, -1);
   }
 
   #readInline(): ByteString[] | undefined {

@@ -27,11 +27,15 @@ describe('a request', () => {
     expect(pendingBytes).toBe(2);
   });
 
-  test.each(['*0', '*-1', '*-10'])('is ignored if it has no arguments: %s', (head) => {
-    expect(parse([`${head}\r\nPING\r\n`]).requests).toEqual([['PING']]);
-  });
+  test.each(['*0', '*-1', '*-10', '*-9007199254740991'])(
+    'is ignored if it has no arguments: %s',
+    (head) => {
+      expect(parse([`${head}\r\nPING\r\n`]).requests).toEqual([['PING']]);
+    },
+  );
 
   test.each([
+    ['*1\r\n$-9007199254740991\r\n', 'invalid bulk length'],
     ['*abc\r\n', 'invalid multibulk length'],
     ['*\r\n', 'invalid multibulk length'],
     ['*+1\r\n', 'invalid multibulk length'],
