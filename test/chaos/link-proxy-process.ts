@@ -26,7 +26,7 @@ const setup = JSON.parse(process.argv[2] ?? '{}') as LinkProxySetup;
 const proxy = await LinkProxy.open({
   ...setup.options,
   prng: new Prng(setup.seed),
-  identify: (socket) => setup.nodeOfHost[socket.remoteAddress ?? ''],
+  identify: async (socket) => setup.nodeOfHost[socket.remoteAddress ?? ''],
 });
 process.on('disconnect', () => process.exit(0));
 process.on('message', (order: LinkProxyOrder) => {

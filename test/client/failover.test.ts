@@ -28,7 +28,7 @@ beforeAll(async () => {
       listen: { host: '127.0.0.1', port: 0 },
       target: server,
       prng: new Prng(1),
-      identify: () => 1,
+      identify: async () => 1,
     });
   proxies = [await open(), await open()];
 });

@@ -27,7 +27,7 @@ beforeEach(async () => {
     listen: { host, port: 0 },
     target: { host, port },
     prng: new Prng(1),
-    identify: () => caller,
+    identify: async () => caller,
   });
   client = connect({ host, port: proxy.port, noDelay: true });
 });
@@ -94,9 +94,9 @@ test.each([
 test('findCaller finds the process at the other end of a connection', async () => {
   await answerOnce();
   const accepted = { localPort: proxy.port, remotePort: client.localPort };
-  expect(findCaller(accepted, [process.ppid, process.pid])).toBe(process.pid);
-  expect(findCaller(accepted, [process.ppid])).toBeUndefined();
-  expect(findCaller({ ...accepted, localPort: 1 }, [process.pid])).toBeUndefined();
+  expect(await findCaller(accepted, [process.ppid, process.pid])).toBe(process.pid);
+  expect(await findCaller(accepted, [process.ppid])).toBeUndefined();
+  expect(await findCaller({ ...accepted, localPort: 1 }, [process.pid])).toBeUndefined();
 });
 
 async function answerOnce(): Promise<void> {

@@ -8,7 +8,7 @@ export interface LinkProxyOptions {
   readonly target: { readonly host: string; readonly port: number };
   readonly prng: Prng;
   /** Returns the ID of the connecting node, or undefined if it can't be identified any more. */
-  readonly identify: (socket: Socket) => number | undefined;
+  readonly identify: (socket: Socket) => Promise<number | undefined>;
 }
 
 /** The directions that are open between the proxy's node and a connecting node. */
@@ -37,7 +37,7 @@ export class LinkProxy {
 
   private constructor(options: LinkProxyOptions) {
     this.#options = options;
-    this.#server = createServer((socket) => this.#accept(socket));
+    this.#server = createServer((socket) => void this.#accept(socket));
   }
 
   static async open(options: LinkProxyOptions): Promise<LinkProxy> {
@@ -72,9 +72,11 @@ export class LinkProxy {
     });
   }
 
-  #accept(accepted: Socket): void {
+  async #accept(accepted: Socket): Promise<void> {
     const { target, identify } = this.#options;
-    const nodeId = identify(accepted);
+    accepted.on('error', () => accepted.destroy());
+    const nodeId = await identify(accepted);
+    if (accepted.destroyed || !this.#server.listening) return void accepted.destroy();
     // No cut would apply to such a connection. A node that is still running connects again.
     if (nodeId === undefined) return void accepted.destroy();
     const passageOf = (): OpenDirections => this.#passages.get(nodeId) ?? open;

@@ -68,8 +68,8 @@ export class LoopbackNetwork implements ClusterNetwork {
         listen: { host, port: peerPort },
         target: { host: peerHost, port: peerPort },
         prng: new Prng(seed + nodeId),
-        identify: (socket) => {
-          const pid = findCaller(socket, [...nodeOfPid.keys()]);
+        identify: async (socket) => {
+          const pid = await findCaller(socket, [...nodeOfPid.keys()]);
           return pid === undefined ? undefined : nodeOfPid.get(pid);
         },
       });

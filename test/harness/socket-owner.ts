@@ -1,4 +1,5 @@
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { execFile } from 'node:child_process';
+import { readdirSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
 type Ports = Pick<Socket, 'localPort' | 'remotePort'>;
@@ -8,23 +9,36 @@ type Ports = Pick<Socket, 'localPort' | 'remotePort'>;
  * table in /proc lists an inode for each port, and a process's open files include the inodes of its
  * sockets.
  */
-export function findCaller(accepted: Ports, pids: readonly number[]): number | undefined {
-  const inode = inodeOf(accepted);
+export async function findCaller(
+  accepted: Ports,
+  pids: readonly number[],
+): Promise<number | undefined> {
+  const inode = await inodeOf(accepted);
   if (inode === undefined) return undefined;
   return pids.find((pid) => socketsOf(pid).has(`socket:[${inode}]`));
 }
 
-/** Both ports must match, because connections to different servers can share a local port. */
-function inodeOf({ remotePort = 0, localPort = 0 }: Ports): string | undefined {
-  for (const line of readFileSync('/proc/net/tcp', 'latin1').split('\n')) {
-    const [, from = '', to = '', , , , , , , inode = '0'] = line.trim().split(/\s+/);
-    if (portOf(from) === remotePort && portOf(to) === localPort && inode !== '0') return inode;
-  }
-  return undefined;
+/**
+ * Both ports must match, because connections to different servers can share a local port. Another
+ * process searches the table: with thousands of sockets, that would stall every link of a proxy.
+ */
+async function inodeOf({ remotePort = 0, localPort = 0 }: Ports): Promise<string | undefined> {
+  const pattern = `:${hexOf(remotePort)} [0-9A-F]*:${hexOf(localPort)} `;
+  const lines = await new Promise<string>((resolve, reject) => {
+    execFile('grep', [pattern, '/proc/net/tcp'], (error, output) => {
+      // The exit code 1 means that no line matches.
+      if (error === null || error.code === 1) resolve(output);
+      else reject(error);
+    });
+  });
+  return lines
+    .split('\n')
+    .map((line) => line.trim().split(/\s+/)[9] ?? '0')
+    .find((inode) => inode !== '0');
 }
 
-function portOf(address: string): number {
-  return Number.parseInt(address.slice(-4), 16);
+function hexOf(port: number): string {
+  return port.toString(16).toUpperCase().padStart(4, '0');
 }
 
 function socketsOf(pid: number): ReadonlySet<string> {
