@@ -1,4 +1,5 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { Connection } from '../../test/harness/connection.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { startServer } from '../../test/harness/server-process.ts';
 import { readFindings } from '../doctor-check.ts';
@@ -39,6 +40,7 @@ export interface Application {
 
 interface Deployment {
   readonly group: NodeGroup;
+  readonly balancerPort: number;
   readonly fencepost: LockObserver;
   readonly redis: LockObserver;
   readonly holder: Process;
@@ -96,7 +98,8 @@ async function deploy({ guardPatterns }: Section, command: readonly string[]): P
       FENCEPOST_URL: `redis://127.0.0.1:${balancer.port}`,
       LOCK_CLIENT_NAME: `shop-web-${id}`,
     });
-  return { group, fencepost, redis, holder: await start(1), rival: await start(2) };
+  const [holder, rival] = [await start(1), await start(2)];
+  return { group, balancerPort: balancer.port, fencepost, redis, holder, rival };
 }
 
 /** Lets the holder take the lock, and returns its key. */
@@ -127,7 +130,12 @@ async function expectOneHolderThroughFaults(deployment: Deployment, key: string)
     await group.ask(2, 'FENCEPOST', 'TRANSFER', 'ALL', String(leader));
     await expect.poll(() => group.leader()).toBe(leader);
     const { token = 0 } = await fencepost.observe(key);
+    const witness = await Connection.open(deployment.balancerPort);
+    onTestFinished(() => witness.close());
+    await witness.send('PING');
     await group.inject(fault, leader);
+    // A request that overtakes the balancer's closing of its connection fails, as with Redis.
+    if (fault === 'killed') await witness.send('PING').catch(() => undefined);
     expect(await rival('lock'), `the leader is ${fault}`).toBe(false);
     expect((await fencepost.observe(key)).token).toBe(token);
     await holder('unlock');
