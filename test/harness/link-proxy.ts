@@ -75,7 +75,10 @@ export class LinkProxy {
   async #accept(accepted: Socket): Promise<void> {
     const { target, identify } = this.#options;
     accepted.on('error', () => accepted.destroy());
-    const nodeId = await identify(accepted);
+    const nodeId = await identify(accepted).catch((error: unknown) => {
+      accepted.destroy();
+      throw error;
+    });
     if (accepted.destroyed || !this.#server.listening) return void accepted.destroy();
     // No cut would apply to such a connection. A node that is still running connects again.
     if (nodeId === undefined) return void accepted.destroy();
