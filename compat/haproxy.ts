@@ -37,7 +37,8 @@ export async function startHaproxy(
     });
   expect(text).not.toMatch(/10\.0\.0\.|bind :/);
   const file = join(group.folder, `haproxy-${port}.cfg`);
-  writeFileSync(file, text);
+  // With one thread, a reply shows that HAProxy has handled the earlier events of all connections.
+  writeFileSync(file, `global\n    nbthread 1\n${text}`);
   const process = new RunningProcess({ command: ['haproxy', '-db', '-n', '400', '-f', file] });
   const connection = await eventually('HAProxy listens', 30_000, () =>
     Connection.open(port).catch(() => undefined),

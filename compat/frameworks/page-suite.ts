@@ -130,12 +130,9 @@ async function expectOneHolderThroughFaults(deployment: Deployment, key: string)
     await group.ask(2, 'FENCEPOST', 'TRANSFER', 'ALL', String(leader));
     await expect.poll(() => group.leader()).toBe(leader);
     const { token = 0 } = await fencepost.observe(key);
-    const witness = await Connection.open(deployment.balancerPort);
-    onTestFinished(() => witness.close());
-    await witness.send('PING');
     await group.inject(fault, leader);
     // A request that overtakes the balancer's closing of its connection fails, as with Redis.
-    if (fault === 'killed') await witness.send('PING').catch(() => undefined);
+    if (fault === 'killed') await ping(deployment.balancerPort);
     expect(await rival('lock'), `the leader is ${fault}`).toBe(false);
     expect((await fencepost.observe(key)).token).toBe(token);
     await holder('unlock');
@@ -147,6 +144,12 @@ async function expectOneHolderThroughFaults(deployment: Deployment, key: string)
     expect(await holder('lock')).toBe(true);
     expect((await fencepost.observe(key)).token).toBeGreaterThan(token);
   }
+}
+
+async function ping(port: number): Promise<void> {
+  const connection = await Connection.open(port);
+  onTestFinished(() => connection.close());
+  expect(await connection.send('PING')).toBe('PONG');
 }
 
 async function expectName(fencepost: LockObserver, key: string, isNamed: boolean): Promise<void> {
