@@ -3,6 +3,7 @@ import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import { findErrorKind } from '../base/error-kind.ts';
 import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
+import { Unanswered } from './connection.ts';
 import { Databases } from './databases.ts';
 import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
@@ -275,11 +276,12 @@ export class FencepostClient {
 
   async #call(nodes: Nodes, words: Words): Promise<unknown> {
     this.#checkDatabase?.();
-    const { reply } = await nodes.request(words, {
-      key: String(words[keyPositionsOf(words)[0] ?? 1] ?? ''),
-      limitMs: nodes.replyMsMax,
-      isAtMostOnce: !isRepeatable(words),
-    });
+    const key = String(words[keyPositionsOf(words)[0] ?? 1] ?? '');
+    const isAtMostOnce = !isRepeatable(words);
+    const unanswered = isAtMostOnce ? new Unanswered() : undefined;
+    const { reply } = await nodes
+      .request(words, { key, limitMs: nodes.replyMsMax, isAtMostOnce, unanswered })
+      .finally(() => unanswered?.abandon());
     return reply;
   }
 
@@ -313,7 +315,9 @@ export class FencepostClient {
     }
     // Many calls may share a signal, for example that of a shutdown.
     if (signal) setMaxListeners(0, signal);
-    const lease = new Lease(nodes, { names: [first, ...others], owner, ttlMs, mode });
+    const isOwnerChosen = given.owner !== undefined;
+    const names = [first, ...others] as const;
+    const lease = new Lease(nodes, { names, owner, isOwnerChosen, ttlMs, mode });
     const answer = await lease.acquire(waitMs, signal);
     if (answer.kind === 'refusal') return answer.holder;
     const onEnd = (lock: Lock) => this.#locks.delete(lock);

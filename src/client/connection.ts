@@ -329,6 +329,37 @@ export class Connection {
   }
 }
 
+/**
+ * Commands that could harm a later lease. Suppose that a frozen node keeps a release, and the client
+ * acquires the lock again through another node. When the first node resumes, only the closed
+ * connection tells it that the release is old.
+ */
+export class Unanswered {
+  readonly #commands = new Set<{ readonly connection: Connection }>();
+  #isAbandoned = false;
+
+  get isAbandoned(): boolean {
+    return this.#isAbandoned;
+  }
+
+  async send(connection: Connection, words: Words): Promise<unknown> {
+    if (this.#isAbandoned) throw new Error('the client has abandoned the command');
+    const command = { connection };
+    this.#commands.add(command);
+    try {
+      return await connection.send(words);
+    } finally {
+      this.#commands.delete(command);
+    }
+  }
+
+  /** Closes the connections that still owe a reply, and sends nothing more. */
+  abandon(): void {
+    this.#isAbandoned = true;
+    for (const { connection } of this.#commands) connection.close();
+  }
+}
+
 /** Converts the buffers in a reply to texts, without loss. */
 function decodeReply(reply: unknown): unknown {
   if (Buffer.isBuffer(reply)) return decodeText(reply);

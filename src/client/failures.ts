@@ -55,7 +55,13 @@ export class Failures {
 /** Returns whether another attempt, perhaps through another node, can succeed. */
 export function isTemporary(failure: unknown): boolean {
   if (!(failure instanceof ReplyError)) return !isMistake(failure);
-  return failure instanceof UncertainError || failure.code === 'TRYAGAIN' || isRefusal(failure);
+  if (failure instanceof UncertainError || failure.code === 'TRYAGAIN') return true;
+  return isLate(failure) || isRefusal(failure);
+}
+
+/** Returns whether a node has dropped a delayed command, because its key was written meanwhile. */
+export function isLate(failure: unknown): boolean {
+  return failure instanceof ReplyError && failure.code === 'LATE';
 }
 
 /** Returns whether the client's settings are wrong, at least for one node. */

@@ -1,4 +1,5 @@
 import { channel } from 'node:diagnostics_channel';
+import { Unanswered } from './connection.ts';
 import type { LossReason } from './errors.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import { type Nodes, pause, type Wait } from './nodes.ts';
@@ -7,6 +8,8 @@ export interface LeaseOptions {
   readonly names: readonly [string, ...string[]];
   /** Unique, so that every command can be repeated safely. */
   readonly owner: string;
+  /** Set if the caller chose the owner, and so might use it for a later lease too. */
+  readonly isOwnerChosen: boolean;
   readonly ttlMs: number;
   /** `SHARED` or `LIMIT n`; empty for an exclusive lock. */
   readonly mode: readonly (string | number)[];
@@ -80,8 +83,11 @@ export class Lease {
   readonly #nodes: Nodes;
   /** The lease was released, or the client gave up acquiring it. */
   #isOver = false;
+  /** With a generated owner, connections stay open instead, so that a late grant is released. */
+  readonly #unanswered: Unanswered | undefined;
 
   constructor(nodes: Nodes, options: LeaseOptions) {
+    this.#unanswered = options.isOwnerChosen ? new Unanswered() : undefined;
     this.#nodes = nodes;
     this.options = options;
   }
@@ -151,7 +157,8 @@ export class Lease {
    */
   async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | undefined> {
     const { names, owner, ttlMs } = this.options;
-    const options = { limitMs, patienceMs: Math.min(ttlMs / 6, 1_000) };
+    const patienceMs = Math.min(ttlMs / 6, 1_000);
+    const options = { limitMs, patienceMs, unanswered: this.#unanswered };
     const answers = await Promise.all(
       names.map((key) => this.#nodes.request(['KEXTEND', key, owner, ttlMs], { key, ...options })),
     );
@@ -164,11 +171,20 @@ export class Lease {
   /** Returns whether the lease was still held; undefined if unknown, because a reply was lost. */
   async release(): Promise<boolean | undefined> {
     this.#isOver = true;
-    const { names, owner } = this.options;
+    const { names, owner, isOwnerChosen } = this.options;
     const [key] = names;
     const isGroup = names.length > 1;
     const args = isGroup ? ['KMUNLOCK', names.length, ...names, owner] : ['KUNLOCK', key, owner];
-    const answer = await this.#nodes.request(args, { key, limitMs: this.#nodes.replyMsMax });
+    const unanswered = this.#unanswered;
+    // The write that has overtaken a late release may be a new lease of a chosen owner.
+    const answer = await this.#nodes
+      .request(args, {
+        key,
+        limitMs: this.#nodes.replyMsMax,
+        unanswered,
+        failsIfLate: isOwnerChosen,
+      })
+      .finally(() => unanswered?.abandon());
     if (answer.reply === names.length) return true;
     return answer.isRepeated ? undefined : false;
   }
@@ -184,6 +200,7 @@ export class Lease {
         limitMs,
         signal,
         first: wait?.node,
+        unanswered: this.#unanswered,
         // A node that was suspended may grant the lock when it resumes.
         onLateReply: () => {
           if (this.#isOver) this.release().catch(() => undefined);

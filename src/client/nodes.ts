@@ -1,9 +1,9 @@
 import { encodeText } from '../base/lossless-text.ts';
 import { slotOf } from '../keyspace/slot.ts';
 import { addPrefix, removePrefix, type Words } from './command-keys.ts';
-import { Connection, connectMsDefault } from './connection.ts';
+import { Connection, connectMsDefault, type Unanswered } from './connection.ts';
 import { ClusterDownError } from './errors.ts';
-import { Failures, isMistake, isTemporary } from './failures.ts';
+import { Failures, isLate, isMistake, isTemporary } from './failures.ts';
 import { joinAddress, type Settings } from './settings.ts';
 
 export interface RequestOptions {
@@ -20,6 +20,10 @@ export interface RequestOptions {
   readonly onLateReply?: () => void;
   /** Never sends the command again if it may have run. */
   readonly isAtMostOnce?: boolean;
+  /** Collects the copies of the command that have no reply yet. */
+  readonly unanswered?: Unanswered | undefined;
+  /** Rejects after the error `LATE`, instead of sending the command again. */
+  readonly failsIfLate?: boolean;
 }
 
 export interface Answer {
@@ -201,7 +205,8 @@ export class Nodes {
           }
           sentCount += 1;
           const sentAtMs = performance.now();
-          const reply = removePrefix(await connection.send(args), words, this.#prefix);
+          const sending = options.unanswered?.send(connection, args) ?? connection.send(args);
+          const reply = removePrefix(await sending, words, this.#prefix);
           trust(node, connection);
           isAnswered = true;
           if (isSettled) return onLateReply?.();
@@ -209,7 +214,8 @@ export class Nodes {
         } catch (failure) {
           if (!this.#isClosed && (isTemporary(failure) || isMistake(failure))) this.#avoid(node);
           if (isSettled || (failures.isInFlight && !isOnlyCopy)) return;
-          const final = this.#isClosed ? failure : failures.add(failure, node.address);
+          const isFinal = this.#isClosed || endsRequest(failure, options);
+          const final = isFinal ? failure : failures.add(failure, node.address);
           if (final !== undefined) return settle(() => reject(final));
           clearTimeout(retryTimer);
           retryTimer = setTimeout(() => void attempt(), attemptCount === 1 ? 0 : randomPauseMs());
@@ -364,6 +370,10 @@ export class Nodes {
     this.#nodes.set(address, node);
     return node;
   }
+}
+
+function endsRequest(failure: unknown, { unanswered, failsIfLate }: RequestOptions): boolean {
+  return unanswered?.isAbandoned === true || (failsIfLate === true && isLate(failure));
 }
 
 /** Waits for the login. Meanwhile, `opening` contains the connection. */
