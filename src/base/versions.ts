@@ -11,34 +11,10 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 12, current: 14 };
+export const protocolVersions: VersionRange = { oldest: 14, current: 14 };
 
-/** The first protocol version whose leaders count the votes of unique owners. */
-export const votesVersion = 13;
-
-/** The first protocol version whose leaders find the first vote of a lease in its grant. */
-export const firstVoteVersion = 14;
-
-/** The first protocol version whose leaders read the known token of an abandoned request. */
-export const knownTokenVersion = 14;
-
-/** The first protocol version whose nodes report the ends of their logs when they connect. */
-export const logEndsVersion = 14;
-
-/** The first protocol version whose nodes report their health to each other. */
-export const healthVersion = 13;
-
-/** The first protocol version whose leaders return a request that follows a parked one. */
-export const sharesVersion = 13;
-
-/** The first protocol version whose nodes report how long their requests have waited. */
-export const delayVersion = 13;
-
-/** The first protocol version whose nodes report their settings, and pass CONFIG SET on. */
-export const settingsVersion = 14;
-
-/** The first protocol version whose nodes know more than five kinds of findings. */
-export const findingsVersion = 14;
+/** The first release that speaks the oldest protocol version. Older clusters go through it. */
+export const oldestPeerRelease = '0.4.0';
 
 /** Log segments and the identity file. */
 export const logVersions: VersionRange = { oldest: 2, current: 2 };

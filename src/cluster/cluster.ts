@@ -1,7 +1,7 @@
 import { assertNever, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { delayVersion, logEndsVersion, protocolVersions } from '../base/versions.ts';
+import { protocolVersions } from '../base/versions.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
@@ -208,7 +208,7 @@ export class Cluster {
     if (direction === 'incoming') this.#addresses.addCaller(hello);
     if (hello.waiting === undefined) this.health.linkUp(hello, direction);
     this.settings.linkUp(hello.nodeId);
-    if (hello.waiting !== undefined || hello.protocolVersions.current < logEndsVersion) return;
+    if (hello.waiting !== undefined) return;
     const { nodeId, sendControl } = this.#options;
     const ends = this.#acceptance.logEnds;
     sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends }));
@@ -328,7 +328,7 @@ export class Cluster {
 
   /** Reports to the leaders how long requests have been waiting here, and once that none is. */
   reportDelay(delayMs: number): void {
-    if (delayMs + this.#reportedDelayMs === 0 || this.protocolVersion < delayVersion) return;
+    if (delayMs + this.#reportedDelayMs === 0) return;
     this.#reportedDelayMs = delayMs;
     this.#sendToAll({ kind: 'delay', nodeId: this.nodeId, delayMs });
   }

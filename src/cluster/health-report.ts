@@ -1,7 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
 import { timing } from '../base/timing.ts';
-import { type Interest, interests, UNKNOWN_INTEREST } from '../partition/interest.ts';
+import { type Interest, interests } from '../partition/interest.ts';
 import { type ReplicaId, replicaIdOf } from '../raft/types.ts';
 
 /** How long the recent writes of a node's log have taken. Quick writes count as 0. */
@@ -28,7 +28,6 @@ export interface HealthReport {
   readonly reached: readonly number[];
   /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
   readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
-  /** Nodes with protocol version 13 neither send nor read this last field. */
   readonly interest: Interest;
 }
 
@@ -58,7 +57,8 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   for (let count = reader.varint(); count > 0; count -= 1) {
     laggards.set(reader.varint(), readIds(reader).map(replicaIdOf));
   }
-  const interest = (reader.done ? undefined : interests[reader.u8()]) ?? UNKNOWN_INTEREST;
+  const interest = interests[reader.u8()];
+  if (interest === undefined) throw new FencepostError('DATA_FORMAT', 'unknown interest of a node');
   return { disk, diskPeakMs, reached, laggards, interest };
 }
 

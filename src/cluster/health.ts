@@ -1,6 +1,5 @@
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
-import { healthVersion } from '../base/versions.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
 import { type Interest, interests } from '../partition/interest.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -207,7 +206,7 @@ export class Health {
         !reached.includes(nodeId) &&
         reached.some((other) => this.#findReport(other)?.reached.includes(nodeId));
       peer.missedSinceMs = isMissed ? (peer.missedSinceMs ?? monotonicMs()) : undefined;
-      const isDue = peer.links.has('dialled') && reports(peer) && !peer.sent?.equals(body);
+      const isDue = peer.links.has('dialled') && !peer.sent?.equals(body);
       if (isDue && sendControl(nodeId, body)) peer.sent = body;
     }
   }
@@ -243,7 +242,7 @@ export class Health {
     if (peer === undefined) return 'one-way';
     if (peer.links.size < 2)
       return nowMs - peer.sinceMs > timing.silentMs ? 'one-way' : 'connecting';
-    return peer.report === undefined && reports(peer) ? 'connecting' : 'up';
+    return peer.report === undefined ? 'connecting' : 'up';
   }
 
   /** A silent node's report may be outdated. */
@@ -288,10 +287,8 @@ export class Health {
     const others = voters.filter(
       (id) => nodeOf(id) !== this.#options.nodeId && this.isConnected(id),
     );
-    // Compared with an older node, which sends no reports, only a stalled disk is slow.
-    const unknownMs = timing.diskStallMs / timing.diskSlowFactor;
     const otherMs = Math.min(
-      ...others.map((id) => this.#findReport(nodeOf(id))?.diskPeakMs ?? unknownMs),
+      ...others.flatMap((id) => this.#findReport(nodeOf(id))?.diskPeakMs ?? []),
     );
     const isSuspect = ownMs >= timing.diskSlowMs && ownMs > timing.diskSlowFactor * otherMs;
     const nowMs = this.#options.monotonicMs();
@@ -317,8 +314,4 @@ export class Health {
     this.#peers.set(nodeId, peer);
     return peer;
   }
-}
-
-function reports({ hello }: Peer): boolean {
-  return (hello?.protocolVersions.current ?? 0) >= healthVersion;
 }

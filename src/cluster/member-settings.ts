@@ -1,6 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { settingsVersion } from '../base/versions.ts';
 import { type AdminRequest, type ClusterNode, nameNodes } from '../commands/server/cluster-view.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -12,9 +11,8 @@ import { findMember, memberDb } from './member-record.ts';
 
 /*
  * A leader applies its own settings to all locks of its partitions, so some must be the same on
- * every node. Each node sends them to its peers when they change, and on every new link. That works
- * while an earlier release leads partition 0. A leader of this release also stores them there, for
- * nodes that start while a member is down.
+ * every node. Each node sends them to its peers when they change, and on every new link. The leader
+ * of partition 0 also stores them there, for nodes that start while a member is down.
  *
  * CONFIG SET adds its changes to such a message. The peers apply them, and report their new values.
  */
@@ -78,7 +76,6 @@ export class MemberSettings {
 
   /** Returns the settings of a member; those of its last report if it is down. */
   of(nodeId: number): ClusterNode['settings'] {
-    if (this.#isEarlierRelease(nodeId)) return 'unreported';
     return this.#findCurrent(nodeId) ?? this.#findStored(nodeId) ?? this.#received.get(nodeId);
   }
 
@@ -118,7 +115,7 @@ export class MemberSettings {
     const values = settings?.read();
     if (values === undefined) return;
     for (const peer of this.#cluster.peers.keys()) {
-      if (peer === nodeId || (this.#versionOf(peer) ?? 0) < settingsVersion) continue;
+      if (peer === nodeId || this.#cluster.health.helloOf(peer) === undefined) continue;
       if (changes.size === 0 && this.#sent.get(peer) === values) continue;
       const message: ControlMessage = { kind: 'settings', nodeId, values, changes };
       if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, values);
@@ -142,7 +139,7 @@ export class MemberSettings {
     const nowMs = this.#options.monotonicMs();
     for (const pending of this.#pending.splice(0)) {
       const lacking = [...this.#cluster.peers.keys()].filter((id) => !this.#has(id, pending.names));
-      const mayFollow = lacking.some((id) => this.#isRunning(id) && !this.#isEarlierRelease(id));
+      const mayFollow = lacking.some((id) => this.#isRunning(id));
       if (mayFollow && nowMs < pending.deadlineMs) this.#pending.push(pending);
       else pending.done(this.#replyWithout(lacking));
     }
@@ -168,8 +165,7 @@ export class MemberSettings {
   /** Returns the values of this node, or of a peer that still runs and would report a change. */
   #findCurrent(nodeId: number): SettingValues | undefined {
     if (nodeId === this.#options.nodeId) return this.#options.settings?.read();
-    const reports = this.#isRunning(nodeId) && !this.#isEarlierRelease(nodeId);
-    return reports ? this.#received.get(nodeId) : undefined;
+    return this.#isRunning(nodeId) ? this.#received.get(nodeId) : undefined;
   }
 
   #findStored(nodeId: number): SettingValues | undefined {
@@ -180,14 +176,6 @@ export class MemberSettings {
 
   #isRunning(nodeId: number): boolean {
     return this.#cluster.health.stateOf(nodeId) !== 'down';
-  }
-
-  #isEarlierRelease(nodeId: number): boolean {
-    return (this.#versionOf(nodeId) ?? settingsVersion) < settingsVersion;
-  }
-
-  #versionOf(nodeId: number): number | undefined {
-    return this.#cluster.health.helloOf(nodeId)?.protocolVersions.current;
   }
 }
 

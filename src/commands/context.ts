@@ -78,8 +78,6 @@ export interface KeyContext extends CommandContext {
    * script, because votes are counted for the script as a whole.
    */
   readonly nodeId?: number;
-  /** The latest protocol version that all members support. Undefined if `nodeId` is. */
-  readonly protocolVersion?: number;
   /** Undefined for the commands of a script. */
   readonly doctor?: Doctor;
   /** Undefined in the doctor's dry runs. */

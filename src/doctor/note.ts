@@ -7,8 +7,7 @@ import type { Habits } from './habits.ts';
 /*
  * Only the leader sees requests that change nothing, such as a refused release. It passes its
  * conclusions to the other replicas as messages on a shard channel. They are therefore committed
- * together with the request, and need no new kind of effect: a node of an earlier release delivers
- * them to the subscribers of that channel, of which there are none.
+ * together with the request, and need no kind of effect of their own.
  */
 
 export const noteChannel = '__fencepost__:doctor';
@@ -95,14 +94,14 @@ const endings = [
 ] as const;
 const certainties = ['possible', 'proven'] as const;
 
-/** Nodes of 0.3.0 read and write `isBlocked` under another name. */
+/** Logs and peers have `isBlocked` under another name. */
 type EncodedNote = Omit<Note, 'isBlocked'> & { readonly isWithheld: boolean };
 
 export function encodeNote({ isBlocked, ...fields }: Note): ByteString {
   return JSON.stringify({ ...fields, isWithheld: isBlocked } satisfies EncodedNote);
 }
 
-/** Returns undefined for other messages, which a leader of an earlier release lets clients send. */
+/** Returns undefined for other messages, which clients may have left in an old log. */
 export function decodeNote(message: ByteString): Note | undefined {
   try {
     const note: unknown = JSON.parse(message);

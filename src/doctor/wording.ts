@@ -11,7 +11,7 @@ import type { Ending, StuckFacts } from './note.ts';
 export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
 
 /** Why the requests of a Redlock library got no votes. */
-export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node' | 'old-members';
+export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node';
 
 export type RedlockReport = readonly [Lease, RedlockProblem];
 
@@ -210,9 +210,6 @@ const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
   'short-owner':
     `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
     `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,
-  'old-members':
-    `${atSeveralNodes} upgrade all members of the cluster: --unique-owners has no ` +
-    'effect until then',
   'same-node':
     'clients requested a lock several times through one node with the same owner, and only one ' +
     'request can succeed. If they use a Redlock library, list each node only once, and see ' +

@@ -59,8 +59,6 @@ export interface PeerRequest {
   readonly term: number;
   /** Whether its connection is new, or its last request took long; see `Worker.longRunCount`. */
   readonly isSlow: boolean;
-  /** Whether the sender knows the answers `returned` and `delayed`. Those of 0.2.0 don't. */
-  readonly isPatient: boolean;
   /** The receiver must have applied partition 0 up to this index, to know the scripts. */
   readonly scriptsIndex: number;
   readonly sequence: RequestSequence;
@@ -127,7 +125,8 @@ const workTags = {
   'read-index': 7,
 } as const;
 
-const requestFlags = { isSlow: 1, hasSequence: 2, isBarrier: 4, isPatient: 8 } as const;
+/** A node with protocol version 14 misreads a request that lacks the two bits of `always`. */
+const requestFlags = { isSlow: 1, isBarrier: 4, always: 2 | 8 } as const;
 
 const writer = new ByteWriter();
 
@@ -139,8 +138,7 @@ export function encodeRequest(request: PeerRequest): Buffer {
   const { id, sequence, ticket, work } = request;
   writer.u8(
     (request.isSlow ? requestFlags.isSlow : 0) |
-      requestFlags.hasSequence |
-      (request.isPatient ? requestFlags.isPatient : 0) |
+      requestFlags.always |
       (sequence.isBarrier ? requestFlags.isBarrier : 0),
   );
   writer.varint(request.scriptsIndex);
@@ -161,18 +159,13 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const term = reader.varint();
   const flags = reader.u8();
   const isSlow = (flags & requestFlags.isSlow) !== 0;
-  const isPatient = (flags & requestFlags.isPatient) !== 0;
   const scriptsIndex = reader.varint();
-  const hasSequence = (flags & requestFlags.hasSequence) !== 0;
-  // A node of 0.2.0 omits it just after its start.
-  const sequence = hasSequence
-    ? readSequence(reader, { id, flags })
-    : { previousId: 0, oldestId: 0, isBarrier: false };
+  const sequence = readSequence(reader, { id, flags });
   const tag = reader.u8();
   const ticket = tag === workTags.waitingCommand ? readTicket(reader) : undefined;
-  const work = readWork(reader, tag, hasSequence);
+  const work = readWork(reader, tag);
   if (!reader.done) throw damaged('bytes follow a request');
-  return { startId, id, partition, term, isSlow, isPatient, scriptsIndex, sequence, ticket, work };
+  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, ticket, work };
 }
 
 function readSequence(
@@ -275,7 +268,7 @@ function writeStrings(strings: readonly ByteString[]): void {
   for (const each of strings) writer.string(each);
 }
 
-function readWork(reader: ByteReader, tag: number, hasWatched: boolean): Work {
+function readWork(reader: ByteReader, tag: number): Work {
   switch (tag) {
     case workTags.command:
     case workTags.waitingCommand:
@@ -285,7 +278,7 @@ function readWork(reader: ByteReader, tag: number, hasWatched: boolean): Work {
       const watchId = reader.varint();
       const watchedCount = reader.varint();
       const queue = readMany(reader, readCommand);
-      const watched = hasWatched ? readMany(reader, readWatched) : [];
+      const watched = readMany(reader, readWatched);
       return { kind: 'transaction', caller, watchId, watchedCount, watched, queue };
     }
     case workTags.watch: {

@@ -24,7 +24,7 @@ export interface ContextOptions {
   readonly commands: CommandTable;
   /** The wall clock in ms since 1970 at the time of the turn. */
   readonly wallMs: () => number;
-  readonly cluster: Pick<PeerPort, 'protocolVersion' | 'isReachable'>;
+  readonly cluster: Pick<PeerPort, 'isReachable'>;
 }
 
 /**
@@ -107,7 +107,6 @@ export class PartitionContext implements KeyContext {
   readonly #meta: Partition;
   readonly #map: PartitionMap;
   readonly #wallMs: () => number;
-  readonly #cluster: ContextOptions['cluster'];
   #caller: Caller | undefined;
   db = 0;
   nodeId = 0;
@@ -119,7 +118,7 @@ export class PartitionContext implements KeyContext {
     partition: Partition,
     meta: Partition,
     map: PartitionMap,
-    { server, commands, wallMs, cluster }: ContextOptions,
+    { server, commands, wallMs }: ContextOptions,
   ) {
     this.partition = partition;
     this.queue = new WaitQueue(partition);
@@ -129,7 +128,6 @@ export class PartitionContext implements KeyContext {
     this.#meta = meta;
     this.#map = map;
     this.#wallMs = wallMs;
-    this.#cluster = cluster;
     partition.doctor.start(server);
     partition.guard.server = server;
   }
@@ -162,10 +160,6 @@ export class PartitionContext implements KeyContext {
 
   get wallMs(): number {
     return this.#wallMs();
-  }
-
-  get protocolVersion(): number {
-    return this.#cluster.protocolVersion;
   }
 
   /** Whether a script or transaction in this partition may use the keys. */

@@ -2,7 +2,6 @@ import { splitAddress } from '../base/address.ts';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
-import { votesVersion } from '../base/versions.ts';
 import { isHeldBy, mayBeUnique } from '../commands/locks/levels.ts';
 import { findTally } from '../commands/locks/vote-record.ts';
 import { looksLikeData } from '../doctor/owners.ts';
@@ -114,15 +113,14 @@ function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
 }
 
 function findProblem(
-  { keyspace, protocolVersion }: PartitionContext,
+  { keyspace }: PartitionContext,
   lease: Lease,
   owner: ByteString,
 ): RedlockProblem | undefined {
   if (!mayBeUnique(owner)) return 'short-owner';
   // Both nodes have a vote, perhaps from an earlier attempt.
   const { db, key } = lease;
-  if (findTally(keyspace, { db, key, owner }, lease) !== undefined) return undefined;
-  return protocolVersion < votesVersion ? 'old-members' : 'no-setting';
+  return findTally(keyspace, { db, key, owner }, lease) === undefined ? 'no-setting' : undefined;
 }
 
 function hostOf({ peerAddress }: Pick<Repeat, 'peerAddress'>): string {

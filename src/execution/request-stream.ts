@@ -77,9 +77,7 @@ export class RequestStream {
   /** The latest `RequestSequence.oldestId`, and the id of the latest barrier. */
   #oldestId = 0;
   #barrierId = 0;
-  #lastId = 0;
   #renewedMs = 0;
-  #isPatient = false;
 
   constructor(context: PartitionContext, origin: Origin, options: RequestStreamOptions) {
     this.chainSet = new ChainSet(options.turn, origin.nodeId);
@@ -91,12 +89,8 @@ export class RequestStream {
 
   receive(received: PeerRequest): void {
     const { id, sequence, work } = received;
-    const { oldestId } = sequence;
-    // Without a sequence, the connections are unknown, so all requests keep their order.
-    const previousId = oldestId === 0 ? this.#lastId : sequence.previousId;
-    this.#lastId = id;
+    const { previousId, oldestId } = sequence;
     this.#oldestId = oldestId;
-    this.#isPatient = received.isPatient;
     this.#unlogged.forgetBelow(oldestId);
     if (sequence.isBarrier) {
       this.#barrierId = id;
@@ -130,7 +124,7 @@ export class RequestStream {
     if (nowMs - this.#renewedMs < limits.delayNoticeMs) return;
     this.#renewedMs = nowMs;
     const isDelayed = [...this.chainSet.backlog].some(({ obstacle }) => obstacle !== 'leader');
-    if ((isDelayed || this.#origin.hasUnsentAnswers) && this.#isPatient) {
+    if (isDelayed || this.#origin.hasUnsentAnswers) {
       this.#answer(this.#origin.lastId, { kind: 'delayed' });
     }
   }
@@ -142,9 +136,7 @@ export class RequestStream {
     if (this.#context.partition.servingTerm !== received.term) {
       return this.#mayServeLater(request) ? 'leader' : this.#refuse(request);
     }
-    if (received.isPatient && chain.returns(request)) {
-      return this.#leave(request, { kind: 'returned' });
-    }
+    if (chain.returns(request)) return this.#leave(request, { kind: 'returned' });
     if (execution.isRunning) return 'turn';
     // The end of a wait has its own chain, but must follow the request that it names.
     const target = work.kind === 'end-wait' ? this.#waits.get(work.requestId) : undefined;

@@ -78,9 +78,8 @@ const Partition = z
 const Stats = z
   .object({
     held: z.int().openapi({ description: 'How many locks are held' }),
-    // Leaders of earlier releases don't report these.
-    counters: z.int().default(0).openapi({ description: 'How many keys are counters' }),
-    dataKeys: z.int().default(0).openapi({ description: 'How many are lists or rate limits' }),
+    counters: z.int().openapi({ description: 'How many keys are counters' }),
+    dataKeys: z.int().openapi({ description: 'How many are lists or rate limits' }),
     waiters: z.int(),
     longestWaitMs: z.int(),
     grants: z.int().openapi({ description: 'How many locks the current leaders have granted' }),

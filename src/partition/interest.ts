@@ -10,7 +10,7 @@ export const interests = ['nothing', 'messages', 'changes'] as const;
  */
 export type Interest = (typeof interests)[number];
 
-/** A node that doesn't report its interest may have subscribers. */
+/** A node that hasn't reported its interest yet may have subscribers. */
 export const UNKNOWN_INTEREST: Interest = 'messages';
 
 export function awaits(interest: Interest, effects: readonly Effect[]): boolean {

@@ -1,6 +1,5 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { knownTokenVersion, sharesVersion } from '../base/versions.ts';
 import { type Admission, ChainSet } from '../execution/chain.ts';
 import type { Execution } from '../execution/execution.ts';
 import {
@@ -126,18 +125,16 @@ export class ForwardQueue {
    * pipeline of locks that are free needs no round trip for each.
    */
   mayFollow(previous: Request, request: Request): boolean {
-    const hasReturns = this.#options.cluster.protocolVersion >= sharesVersion;
-    return previous.state === 'sent' && request.mayWait && hasReturns;
+    return previous.state === 'sent' && request.mayWait;
   }
 
   /** Sends the request if another node leads. See `Chain.admit`. */
   admit(chain: OwnChain, request: Request): Admission {
-    const { cluster, execution, gate, routes, pauses, turn } = this.#options;
+    const { execution, gate, routes, pauses, turn } = this.#options;
     const { partition } = this.context;
     if (partition.failed) return this.refuse(request, NO_LEADER);
     this.#awaitsLeader ||= !this.#isOpen();
     if (this.#awaitsLeader) return 'leader';
-    if (cluster.protocolVersion < knownTokenVersion) request.knownToken = 0;
     if (chain.share && !pauses.admit(request, chain.share, turn.nowMicros)) return 'leader';
     if (partition.ready) {
       if (execution.isRunning) return 'turn';
@@ -275,7 +272,6 @@ export class ForwardQueue {
       partition: this.context.partition.id,
       term: route.term,
       isSlow: false,
-      isPatient: true,
       scriptsIndex: 0,
       sequence: { previousId: 0, oldestId: id, isBarrier: true },
       ticket: undefined,
@@ -296,7 +292,6 @@ export class ForwardQueue {
       partition: this.context.partition.id,
       term: route.term,
       isSlow,
-      isPatient: true,
       scriptsIndex: gate.indexFor(request),
       sequence: this.inFlight.sequenceOf(id, request),
       ticket: request.ticket,

@@ -2,7 +2,12 @@ import { createHmac, timingSafeEqual } from 'node:crypto';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { describeVersions, type VersionRange } from '../base/versions.ts';
+import {
+  describeVersions,
+  oldestPeerRelease,
+  protocolVersions,
+  type VersionRange,
+} from '../base/versions.ts';
 
 /*
  * The handshake at the start of a link between the dialler D and the acceptor A:
@@ -282,14 +287,16 @@ function findVersionRefusal(ours: VersionRange, theirs: VersionRange): Refusal |
   return withUpgradeAdvice({ code: refusalCodes.protocolVersion, text });
 }
 
-/** Reads the text, because a node of 0.1.1 that refuses this one sends nothing else. */
+/** Reads the text, because an old node that refuses this one sends nothing else. */
 function withUpgradeAdvice(refusal: Refusal): Refusal {
   const { code, text } = refusal;
-  if (code !== refusalCodes.protocolVersion || !/ 10(, [^;]+)?$/.test(text)) return refusal;
+  const latestVersions = /(\d+), the other node (?:\d+ to )?(\d+)$/.exec(text)?.slice(1) ?? [];
+  const isTooOld = latestVersions.some((version) => Number(version) < protocolVersions.oldest);
+  if (code !== refusalCodes.protocolVersion || !isTooOld) return refusal;
   const advice =
-    'protocol 10 is that of release 0.1.1, which reports 0.1.0. Upgrade all nodes to 0.2.0 ' +
-    'first, or stop all nodes once and start them with the new version; the data stays whole ' +
-    'either way';
+    `one of the nodes runs a release before ${oldestPeerRelease}. Upgrade all nodes to ` +
+    `${oldestPeerRelease} first, or stop all nodes once and start them with the new version; the ` +
+    'data stays whole either way';
   return { code, text: `${text}; ${advice}` };
 }
 

@@ -307,7 +307,7 @@ function readMessage(reader: ByteReader): Message {
         commitIndex: indexOf(reader.varint()),
         readId: reader.varint(),
       };
-      // Unused, but nodes with protocol version 4 expect this flag to be false.
+      // Unused, but nodes with protocol version 14 send and expect this flag.
       readFlag(reader);
       return heartbeat;
     }

@@ -1,8 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
-import { healthVersion, protocolVersions } from '../../src/base/versions.ts';
-import { decodeControl, encodeControl } from '../../src/cluster/control-message.ts';
+import { decodeControl } from '../../src/cluster/control-message.ts';
 import { Health } from '../../src/cluster/health.ts';
 import { findRelief, groupOf } from '../../src/cluster/leadership.ts';
 import { DiskWatch } from '../../src/node/disk-watch.ts';
@@ -77,8 +76,8 @@ class Trio {
   readonly #members = ids.map((id) => new Member(id, this));
   readonly #links = new Set<string>();
 
-  constructor(version = protocolVersions.current) {
-    for (const from of ids) for (const to of ids) if (from !== to) this.link(from, to, version);
+  constructor() {
+    for (const from of ids) for (const to of ids) if (from !== to) this.link(from, to);
     this.pass(1_000);
   }
 
@@ -86,9 +85,8 @@ class Trio {
     return this.#members[nodeId - 1] as Member;
   }
 
-  link(from: number, to: number, current = protocolVersions.current): void {
-    const helloOf = (nodeId: number) =>
-      ({ nodeId, incarnation: 1, protocolVersions: { oldest: 12, current } }) as PeerHello;
+  link(from: number, to: number): void {
+    const helloOf = (nodeId: number) => ({ nodeId, incarnation: 1 }) as PeerHello;
     this.#links.add(`${from}>${to}`);
     this.at(to).health.linkUp(helloOf(from), 'incoming');
     this.at(from).health.linkUp(helloOf(to), 'dialled');
@@ -150,13 +148,11 @@ test('a healthy cluster sends no reports after the first ones', () => {
   expect([trio.statesOf(3), trio.at(2).sentCount]).toEqual([['up', 'up', 'up'], sentCount]);
 });
 
-test('a peer is not up before its report has arrived, unless its version sends none', () => {
+test('a peer is not up before its report has arrived', () => {
   const trio = new Trio();
   trio.cut(2, 1);
   trio.at(1).health.linkUp({ nodeId: 2 } as PeerHello, 'incoming');
   expect(trio.at(1).health.stateOf(2)).toBe('connecting');
-  const old = new Trio(healthVersion - 1);
-  expect([old.statesOf(2), old.at(1).sentCount]).toEqual([['up', 'up', 'up'], 0]);
 });
 
 describe('disks', () => {
@@ -166,14 +162,6 @@ describe('disks', () => {
     expect(trio.pass(2_500)).toHaveLength(1);
     expect(trio.statesOf(1).join()).toMatch(/^(\w+-disk,?){3}$/);
     expect(trio.served).toEqual([true, true, true]);
-  });
-
-  test('among nodes that send no reports, a leader hands over only if its disk stalls', () => {
-    const trio = new Trio(healthVersion - 1);
-    for (const id of ids) trio.at(id).writeMs = 1_000;
-    expect(trio.pass(10_000)).toEqual([]);
-    trio.at(1).writeMs = never;
-    expect(trio.pass(3_000)).toHaveLength(1);
   });
 
   test('a single slow write causes no handover', () => {
@@ -328,16 +316,4 @@ test('a node reports its first subscriber at once, and the loss of its last one 
   }
   trio.pass(timing.healthMs);
   expect(peerInterests.get(2)).toBe('nothing');
-});
-
-test('a node whose report has no interest counts as having subscribers', () => {
-  const report = {
-    disk: 'ok',
-    diskPeakMs: 0,
-    reached: [],
-    laggards: new Map(),
-    interest: 'nothing',
-  } as const;
-  const body = encodeControl({ kind: 'health', nodeId: 2, report }).subarray(0, -1);
-  expect(decodeControl(body)).toMatchObject({ report: { interest: 'messages' } });
 });

@@ -19,8 +19,6 @@ const ids = [1, 2, 3];
 /** Three nodes that share one copy of partition 0. Node 3 leads. */
 class Nodes {
   readonly down = new Set<number>();
-  /** These run 0.3.0, which would close the connection after a report. */
-  readonly old = new Set<number>();
   nowMs = 0;
   sentCount = 0;
   readonly #keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
@@ -40,8 +38,7 @@ class Nodes {
     const log = createLogger({ level: 'silent', format: 'text', write: () => {} });
     const raft = { leader: replicaOf(3, 1) };
     const partition = { ready: nodeId === 3, keyspace: this.#keyspace, raft } as Partition;
-    const helloOf = (id: number) =>
-      ({ protocolVersions: { oldest: 12, current: this.old.has(id) ? 13 : 14 } }) as PeerHello;
+    const helloOf = (id: number) => ({ nodeId: id }) as PeerHello;
     const options = {
       nodeId,
       partitions: [partition, partition],
@@ -61,7 +58,7 @@ class Nodes {
 
   check(): void {
     for (const [id, { settings }] of this.#nodes) {
-      if (!this.down.has(id) && !this.old.has(id)) settings.check();
+      if (!this.down.has(id)) settings.check();
     }
   }
 
@@ -70,7 +67,6 @@ class Nodes {
     this.check();
     for (let next = this.#inFlight.shift(); next; next = this.#inFlight.shift()) {
       const [to, message] = [next[0], decodeControl(next[1])];
-      expect(this.old.has(to)).toBe(false);
       this.sentCount += 1;
       if (message.kind === 'settings') this.#nodes.get(to)?.settings.receive(message);
     }
@@ -133,13 +129,6 @@ test('a node that starts while another is down knows the settings of that one', 
   expect(nodes.seenBy(1).durability).toBe('"durable" on nodes 1 and 3, "ephemeral" on node 2');
 });
 
-test('upgraded nodes compare their settings while an earlier release leads', () => {
-  const nodes = new Nodes({ 'max-ttl': '60' });
-  nodes.old.add(3);
-  nodes.settle();
-  expect(nodes.seenBy(2)).toEqual({ 'max-ttl': '"60" on node 1, "0" on node 2' });
-});
-
 test('CONFIG SET on a follower replies once all nodes have the value', () => {
   const nodes = new Nodes();
   nodes.settle();
@@ -150,12 +139,11 @@ test('CONFIG SET on a follower replies once all nodes have the value', () => {
 });
 
 test.each([
-  ['a follower is down', 'down', 2, OK],
-  ['the leader is down', 'down', 3, partial('node 3')],
-  ['the leader runs an earlier release', 'old', 3, partial('node 3')],
-] as const)('CONFIG SET says whether it has an effect if %s', (_name, state, nodeId, reply) => {
+  ['a follower is down', 2, OK],
+  ['the leader is down', 3, partial('node 3')],
+] as const)('CONFIG SET says whether it has an effect if %s', (_name, nodeId, reply) => {
   const nodes = new Nodes();
-  nodes[state].add(nodeId);
+  nodes.down.add(nodeId);
   nodes.settle();
   const replies = nodes.setOn(1);
   nodes.settle();

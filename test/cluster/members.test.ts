@@ -113,14 +113,14 @@ test('a cluster uses a new protocol version only after its last member has been 
   const { oldest, current } = protocolVersions;
   expect(cluster.protocolVersion).toBe(oldest);
   connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: current + 1 } });
-  connect(cluster, { ...hello(3, 1), protocolVersions: { oldest: 1, current: current - 1 } });
-  expect(cluster.protocolVersion).toBe(current - 1);
+  connect(cluster, { ...hello(3, 1), protocolVersions: { oldest: 1, current: oldest } });
+  expect(cluster.protocolVersion).toBe(oldest);
   connect(cluster, hello(3, 1));
   expect(cluster.protocolVersion).toBe(current);
 });
 
 test('a restarted node knows the protocol version although another member is down', () => {
-  const { current } = protocolVersions;
+  const { oldest, current } = protocolVersions;
   const { keyspace, commit } = recordOf([1, 2]);
   const peers = new Map([1, 2].map((nodeId) => [nodeId, `host${nodeId}:1`]));
   const meta = {
@@ -129,18 +129,20 @@ test('a restarted node knows the protocol version although another member is dow
     keyspace,
     raft: { lastIndex: 1, configuration: { voters: [] } },
   } as unknown as Partition;
-  recordProtocolVersion(keyspace, 10);
+  // The data of 0.3.0 names a version that this build doesn't speak.
+  recordProtocolVersion(keyspace, 13);
   commit();
   const cluster = clusterOf([meta], undefined, { peers });
-  expect(cluster.protocolVersion).toBe(protocolVersions.oldest);
+  expect(cluster.protocolVersion).toBe(oldest);
+  expect(cluster.hello().protocolVersions).toEqual(protocolVersions);
   recordProtocolVersion(keyspace, current);
   commit();
   expect(cluster.protocolVersion).toBe(current);
   // Older builds couldn't apply the log, so the handshake refuses them.
   expect(cluster.hello().protocolVersions).toEqual({ oldest: current, current });
   // A member that was downgraded in the meantime counts with its actual version.
-  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: current - 1 } });
-  expect(cluster.protocolVersion).toBe(current - 1);
+  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: oldest } });
+  expect(cluster.protocolVersion).toBe(oldest);
 });
 
 test('a restarted node soon gets its slots back, unless it was away for long', () => {

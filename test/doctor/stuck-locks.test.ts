@@ -123,13 +123,6 @@ test('the finding has the facts of all nodes, is counted once, and survives a fa
   expect(clinic.groups(clinic.cron)).toEqual([]);
 });
 
-test('a node of 0.3.0 gets no kind of finding that it cannot describe', () => {
-  const clinic = die(work(new Clinic({ nodeCount: 2 }))).wait(70_000);
-  expect(clinic.groups()).toHaveLength(1);
-  clinic.cluster.protocolVersion = 13;
-  expect(clinic.groups()).toEqual([]);
-});
-
 test.each(['DEL sync:42', 'FLUSHALL', 'EXPIRE sync:42 7200'])('%s ends the finding', (line) => {
   const clinic = die(work(new Clinic())).wait(70_000);
   expect(stuckIn(clinic)).toHaveLength(1);

@@ -64,7 +64,6 @@ const request: fc.Arbitrary<PeerRequest> = fc
     partition: count,
     term: count,
     isSlow: fc.boolean(),
-    isPatient: fc.boolean(),
     scriptsIndex: count,
     sequence: fc.record({
       previousId: fc.nat(100_000),
@@ -121,6 +120,21 @@ test('a decoded request equals the encoded one', () => {
       expect(decodeRequest(encodeRequest(each))).toEqual(each);
     }),
   );
+});
+
+test('a request has the bytes that a node of 0.4.0 sends and expects', () => {
+  const barrier: PeerRequest = {
+    startId: 'a',
+    id: 7,
+    partition: 1,
+    term: 2,
+    isSlow: false,
+    scriptsIndex: 3,
+    sequence: { previousId: 6, oldestId: 5, isBarrier: true },
+    ticket: undefined,
+    work: { kind: 'read-index' },
+  };
+  expect(encodeRequest(barrier).toString('hex')).toBe('01610701020e03010207');
 });
 
 test('a log entry keeps its effects and its receipts', () => {
@@ -204,7 +218,6 @@ test('one large message does not enlarge the encoders permanently', async () => 
         term: 1,
         sequence: { previousId: 0, oldestId: 1, isBarrier: false },
         ticket: undefined,
-        isPatient: true,
         isSlow: false,
         scriptsIndex: 0,
         work,

@@ -13,7 +13,7 @@ const script =
 
 /** Returns the reports of all nodes. */
 function reportsOf(cluster: SmallCluster): readonly string[] {
-  const problems = ['no-setting', 'short-owner', 'same-node', 'old-members'] as const;
+  const problems = ['no-setting', 'short-owner', 'same-node'] as const;
   const events = cluster.nodes.flatMap(({ log }) => log.doctorEvents);
   return events.flatMap(({ finding }) => {
     const problem = problems.find((each) => finding?.message.endsWith(redlockSentence(each)));
@@ -111,13 +111,6 @@ describe('the report names the cause', () => {
     const cluster = new SmallCluster();
     cluster.uniqueOwners = () => true;
     expect(sendTo(cluster, [1, 2, 3], 'worker-1')).toEqual(['redlock: k short-owner']);
-  });
-
-  test('a member is too old for votes', () => {
-    const cluster = new SmallCluster();
-    cluster.uniqueOwners = () => true;
-    cluster.protocolVersion = 12;
-    expect(sendTo(cluster, [1, 2, 3])).toEqual(['redlock: k old-members']);
   });
 });
 

@@ -11,9 +11,13 @@ export const releases = {
   '16c10793': '16c10793bf362d57530ba10e84a036b73552802b',
   '08eebd17': '08eebd17eb2852350f71e6690324d69be841fe64',
   cbe0c65c: 'cbe0c65cbcfeddb17f8c2c1460fd3f5fd5a35b6c',
+  '70d69a75': '70d69a752403bdc89ecab5b9dd6a860381e0bc49',
 } as const;
 
 export type Release = keyof typeof releases;
+
+/** The release from which a cluster upgrades to this build one node at a time. */
+export const lastRelease = '70d69a75' satisfies Release;
 
 /** Returns false in a shallow clone, and in a copy of the files without their history. */
 export function isInHistory(release: Release): boolean {

@@ -447,7 +447,7 @@ describe('KLOCK with SESSION HEARTBEAT', () => {
     expect([client.isOpen, ask(cluster, 'GET a')]).toEqual([false, null]);
   });
 
-  test('the leader, which may run an earlier release, does not see the option', () => {
+  test('the leader does not see the option', () => {
     const cluster = new SmallCluster().lead(1);
     const outcome = cluster.node(2).open().say('KLOCK HEARTBEAT HEARTBEAT 3000 heartbeat SESSION');
     cluster.node(2).endTurn();

@@ -111,7 +111,7 @@ function settingsOf(profile: Profile): readonly string[] {
     'overload client': isCluster && profile.hasOverload === true && flushClientCount <= 1,
     'guarded workers': workerClientCount > 0 && profile.isGuarded === true,
     'unguarded workers': workerClientCount > 0 && profile.isGuarded !== true,
-    'Redlock with counted votes': profile.redlockClientCount > 0 && profile.upgradeAtMs === 0,
+    Redlock: profile.redlockClientCount > 0,
     upgrade: profile.upgradeAtMs > 0,
     'encoded messages': isCluster && profile.encodesMessages,
     'lost frames': isCluster && network.lossOneIn > 0,

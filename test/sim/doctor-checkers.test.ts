@@ -37,7 +37,7 @@ class History {
     const calm = { abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
-    this.findings = new FindingChecker({ book, countsVotes: true, trace: () => undefined });
+    this.findings = new FindingChecker({ book, trace: () => undefined });
   }
 
   wait(ms: number): void {

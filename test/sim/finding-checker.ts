@@ -19,8 +19,6 @@ import { redlockKeys } from './vote-checker.ts';
 
 export interface FindingCheckerOptions {
   readonly book: LeaseBook;
-  /** Whether the nodes count the votes of Redlock lists from the start. */
-  readonly countsVotes: boolean;
   readonly trace: (line: string) => void;
 }
 
@@ -81,7 +79,7 @@ export class FindingChecker {
 
   /** Call this after the lease book has the entry. */
   check(finding: Finding, lapse: LapseId | undefined, place: Place): void {
-    const { book, countsVotes, trace } = this.#options;
+    const { book, trace } = this.#options;
     const describe = (): string => `${finding.message} (entry ${place.entry.index})`;
     trace(`finding: ${finding.kind}: ${describe()}`);
     this.findingCount += 1;
@@ -107,9 +105,8 @@ export class FindingChecker {
         return check(isEndless, 'a lock without an expiry has none', describe);
       }
       case 'redlock-without-quorum': {
-        const isTrue = finding.message.includes('through one node')
-          ? this.#wasRepeated(finding, recent)
-          : !countsVotes;
+        const isTrue =
+          finding.message.includes('through one node') && this.#wasRepeated(finding, recent);
         return check(isTrue, 'Redlock lists that get votes cause no finding', describe);
       }
       case 'outvoted-release': {

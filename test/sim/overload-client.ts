@@ -6,7 +6,7 @@ import { check } from './violation.ts';
 export interface OverloadClientOptions extends ConnectionOptions {
   /** Keeps a node from starting commands for some time, while its timers and sockets work. */
   readonly overload: (nodeId: number, ms: number) => void;
-  readonly profile: Pick<Profile, 'nodeCount' | 'upgradeAtMs'>;
+  readonly profile: Pick<Profile, 'nodeCount'>;
 }
 
 const ttlMs = 2_000;
@@ -15,7 +15,6 @@ const overloadMs = 2_500;
 const grantMsMax = 300;
 /** Less than the time to live plus `timing.expiryDelayMsMax`, on the fastest clock. */
 const waitMsMax = 4_400;
-const upgradeMsMax = 60_000;
 const thinkMicrosMax = 15_000_000;
 
 /**
@@ -49,9 +48,7 @@ export class OverloadClient {
     const key = `overloaded:${id}.${this.#count}`;
     const { nowMs: sentMs, nowMicros: sentMicros } = scheduler;
     const checkExtension = (reply: Reply): void => {
-      const isUpgraded = profile.upgradeAtMs === 0 || sentMs > profile.upgradeAtMs + upgradeMsMax;
-      const isReported =
-        profile.nodeCount === 1 || (isUpgraded && port.wasFlawlessSince(sentMicros));
+      const isReported = profile.nodeCount === 1 || port.wasFlawlessSince(sentMicros);
       const isCovered = isReported && scheduler.nowMs - sentMs < waitMsMax;
       const isLost = reply.kind === 'null';
       check(!isLost || !isCovered, 'no lease expires while its extension waits', () => key);

@@ -150,8 +150,7 @@ export class World {
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
-    const countsVotes = profile.upgradeAtMs === 0;
-    this.findings = new FindingChecker({ book, countsVotes, trace });
+    this.findings = new FindingChecker({ book, trace });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, isInHistory } from '../harness/release-build.ts';
+import { buildRelease, isInHistory, lastRelease } from '../harness/release-build.ts';
 import { expectContents, open, type Stored, unpack } from '../store/release-checks.ts';
 import { day, type Sample, samples } from '../store/release-samples.ts';
 import { settleMsMax } from '../store/stored-site.ts';
@@ -10,6 +10,12 @@ const options = { timeout: 300_000, skip: !isInHistory('ca9a0cd4') };
 const clusters = samples.filter(
   ({ release, nodeCount, signal }) =>
     ['ca9a0cd4', '16c10793'].includes(release) && nodeCount === 3 && signal === 'SIGKILL',
+);
+
+/** ca9a0cd4 has another handshake, so its nodes and this build can't tell each other why. */
+const refusedClusters = samples.filter(
+  ({ release, nodeCount, signal }) =>
+    !['ca9a0cd4', lastRelease].includes(release) && nodeCount === 3 && signal === 'SIGKILL',
 );
 
 test.for(clusters)(
@@ -46,7 +52,7 @@ test.for(clusters)(
   },
 );
 
-test.for(clusters.slice(1))(
+test.for(refusedClusters)(
   'a node among those of $release says what to do',
   options,
   async (sample) => {
@@ -55,7 +61,7 @@ test.for(clusters.slice(1))(
     site.useBuild(repositoryFolder());
     await site.group.end(2, 'SIGTERM');
     await site.start(2);
-    const advice = 'Upgrade all nodes to 0.2.0 first, or stop all nodes once';
+    const advice = 'Upgrade all nodes to 0.4.0 first, or stop all nodes once';
     await expect.poll(() => site.group.server(2).output).toContain(advice);
     await site.endAll('SIGTERM');
     await open(stored);

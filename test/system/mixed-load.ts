@@ -15,7 +15,7 @@ const pauseMs = 10;
 interface Client {
   /** A new owner for each round. */
   readonly owner: string;
-  /** Whether its node runs the release. */
+  /** Whether its node runs a release before the last one. */
   readonly isOld: boolean;
   /** @throws Error if the reply is an error */
   send(...args: readonly string[]): Promise<PlainReply>;

@@ -8,9 +8,10 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { Redis, type RedisOptions } from 'ioredis';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { protocolVersions } from '../../src/base/versions.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { reservePorts } from '../harness/free-port.ts';
-import { buildRelease, isInHistory } from '../harness/release-build.ts';
+import { buildRelease, isInHistory, lastRelease } from '../harness/release-build.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { redisIsMissing, startServer } from '../harness/server-process.ts';
 
@@ -240,14 +241,16 @@ async function migrate(application: Application, FENCEPOST_URL: string): Promise
   return env.REDIS_URL;
 }
 
-test.skipIf(!isLinux || redisIsMissing || !isInHistory('cbe0c65c')).for(['single node', 'cluster'])(
+test
+  .skipIf(!isLinux || redisIsMissing || !isInHistory(lastRelease))
+  .for(['single node', 'cluster'])(
   'an application runs through its migration, grow, TLS, users, and an upgrade of the %s',
   { tags: 'nightly', timeout: 480_000 },
   async (upgraded) => {
     const [, grow = '', wait = ''] = blocksOf('Keep the data');
     const [open = '', load = '', close = '', turnOff = ''] = blocksOf('Add TLS');
     const password = 'a $ecret|&';
-    let build = `${await buildRelease('cbe0c65c')}/`;
+    let build = `${await buildRelease(lastRelease)}/`;
     await prepareMachines(password);
     const port = ports.get('7379') ?? 0;
     const args = ['--requirepass-file', join(folder, 'fencepost/password')];
@@ -306,6 +309,8 @@ test.skipIf(!isLinux || redisIsMissing || !isInHistory('cbe0c65c')).for(['single
     // ioredis waits up to 5 s before it reconnects. A lost lease would pause the jobs for 30 s.
     expect(pauseMs).toBeLessThan(restartMs + 10_000);
     expect(await paste(`${status}fencepost call ACL LIST`)).toContain('user default off');
-    expect(await paste(`${login}fencepost call INFO`)).toContain('cluster_protocol_version:14');
+    expect(await paste(`${login}fencepost call INFO`)).toContain(
+      `cluster_protocol_version:${protocolVersions.current}`,
+    );
   },
 );

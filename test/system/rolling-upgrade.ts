@@ -1,6 +1,6 @@
 import { rm } from 'node:fs/promises';
 import { expect, onTestFinished, type TestContext } from 'vitest';
-import { protocolVersions, votesVersion } from '../../src/base/versions.ts';
+import { protocolVersions } from '../../src/base/versions.ts';
 import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
@@ -9,6 +9,7 @@ import { checksRealTime } from '../harness/real-time.ts';
 import {
   buildRelease,
   isInHistory,
+  lastRelease,
   missingHistoryText,
   type Release,
 } from '../harness/release-build.ts';
@@ -20,21 +21,41 @@ const settleMsMax = 60_000;
 
 const patientNode = new URL('../harness/patient-node.js', import.meta.url);
 
+/** A release that a cluster goes through, and the protocol version that it has afterwards. */
+interface Step {
+  readonly release: Release;
+  readonly protocolVersion: number;
+}
+
+const lastStep: Step = { release: lastRelease, protocolVersion: 14 };
+
+/** The releases between each release and this build; see docs/operate/upgrade.md. */
+const stepsFrom = {
+  '16c10793': [{ release: '08eebd17', protocolVersion: 12 }, lastStep],
+  '08eebd17': [lastStep],
+  cbe0c65c: [lastStep],
+  '70d69a75': [],
+} satisfies Partial<Record<Release, readonly Step[]>>;
+
 /**
- * Replaces the nodes of a release one by one under load, which must cause no client error. A
- * cluster from before 08eebd17 first goes through 08eebd17.
+ * Replaces the nodes of a release one by one under load, which must cause no client error. An older
+ * cluster first goes through the last release.
  */
-export async function upgradeUnderLoad(release: Release, { skip }: TestContext): Promise<void> {
+export async function upgradeUnderLoad(
+  release: keyof typeof stepsFrom,
+  { skip }: TestContext,
+): Promise<void> {
   if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
-  const hasVotes = release === 'cbe0c65c';
-  const oldVersion = hasVotes ? votesVersion : protocolVersions.oldest;
-  const oldBuild = await buildRelease(hasVotes ? release : '08eebd17');
+  const oldBuild = await buildRelease(lastRelease);
   const { group, load, stored } = await startUnderLoad(release);
-  const votes = hasVotes ? await VoteChecks.start(group) : undefined;
-  if (!hasVotes && release !== '08eebd17') {
-    for (const id of ids) await restart(group, load, { id, build: oldBuild });
-    await awaitVersion(group, protocolVersions.oldest);
+  // The first release with votes stored them in another form, which must survive both upgrades.
+  const earlyVotes = release === 'cbe0c65c' ? await VoteChecks.start(group, release) : undefined;
+  for (const step of stepsFrom[release]) {
+    const build = await buildRelease(step.release);
+    for (const id of ids) await restart(group, load, { id, build, isOld: step !== lastStep });
+    await awaitVersion(group, step.protocolVersion);
   }
+  const votes = earlyVotes ?? (await VoteChecks.start(group, lastRelease));
 
   for (const id of [1, 2]) {
     await restart(group, load, { id, build: repositoryFolder() });
@@ -42,9 +63,9 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
     for (const leader of [id, id + 1]) {
       await lead(group, load, leader);
       expect(await readLastingData(group, leader)).toEqual(stored);
-      await (votes?.checkLeader() ?? expectNoVotes(group));
+      await votes.checkLeader();
     }
-    for (const each of ids) expect(await versionOf(group, each)).toBe(oldVersion);
+    for (const each of ids) expect(await versionOf(group, each)).toBe(lastStep.protocolVersion);
   }
 
   // The last old node loses its data, so it has to read the snapshots of this build.
@@ -53,7 +74,7 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
   expect(group.server(3).output).toContain('installed a snapshot');
   await lead(group, load, 3);
   expect(await readLastingData(group, 3)).toEqual(stored);
-  await votes?.checkLeader();
+  await votes.checkLeader();
 
   await restart(group, load, { id: 3, build: repositoryFolder() });
   await awaitVersion(group, protocolVersions.current);
@@ -69,18 +90,18 @@ export async function upgradeUnderLoad(release: Release, { skip }: TestContext):
     await lead(group, load, id);
     expect(await readLastingData(group, id)).toEqual(stored);
     expect(await versionOf(group, id)).toBe(protocolVersions.current);
-    await votes?.checkLeader();
+    await votes.checkLeader();
   }
   expect(await sendToAll(group, unlock)).toEqual([1, 1, 1]);
   await load.stop();
   expect(load.problems).toEqual([]);
-  await votes?.releaseAll();
+  await votes.releaseAll();
 }
 
-/** Replaces each node of a release once. The cluster must keep its data and serve its clients. */
-export async function upgradeOnce(release: Release, { skip }: TestContext): Promise<void> {
-  if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
-  const { group, load, stored } = await startUnderLoad(release);
+/** Replaces each node of the last release once. The cluster must keep its data and its clients. */
+export async function upgradeOnce({ skip }: TestContext): Promise<void> {
+  if (process.env.CI !== 'true') skip(!isInHistory(lastRelease), missingHistoryText(lastRelease));
+  const { group, load, stored } = await startUnderLoad(lastRelease);
   for (const id of ids) await restart(group, load, { id, build: repositoryFolder() });
   await awaitVersion(group, protocolVersions.current);
   expect(await readLastingData(group, 1)).toEqual(stored);
@@ -105,15 +126,9 @@ async function startUnderLoad(release: Release) {
     await Promise.all([load.stop(), group.stop()]);
   });
   const stored = await storeLastingData(group);
-  for (const id of ids) load.attach(group.place(id).port, { isOld: true });
+  for (const id of ids) load.attach(group.place(id).port, { isOld: release !== lastRelease });
   await load.progress();
   return { group, load, stored };
-}
-
-/** A leader of 08eebd17 would end the lease with the first release, so no leader counts votes. */
-async function expectNoVotes(group: NodeGroup): Promise<void> {
-  expect(await sendToAll(group, acquire)).toEqual(['OK', null, null]);
-  expect(await sendToAll(group, unlock)).toEqual([1, 0, 0]);
 }
 
 /** The number of times that `upgradeUnderLoad` checks a leader. */
@@ -133,11 +148,13 @@ class VoteChecks {
     this.#group = group;
   }
 
-  static async start(group: NodeGroup): Promise<VoteChecks> {
+  static async start(group: NodeGroup, release: Release): Promise<VoteChecks> {
     const checks = new VoteChecks(group);
     for (let at = 0; at < leaderCount; at += 1) checks.#untouched.push(await checks.#acquire());
     checks.#latest = await checks.#acquire();
-    expect(await listVoteRecords(group)).toHaveLength(4 * (leaderCount + 1));
+    // Since 70d69a75, a string with a single vote needs no record.
+    const recordCount = release === 'cbe0c65c' ? 4 : 3;
+    expect(await listVoteRecords(group)).toHaveLength(recordCount * (leaderCount + 1));
     return checks;
   }
 
@@ -171,11 +188,13 @@ interface Restart {
   readonly id: number;
   readonly build: string;
   readonly losesData?: boolean;
+  /** Whether the build is a release before the last one. */
+  readonly isOld?: boolean;
 }
 
 /** Follows the steps in docs/operate/upgrade.md. The node restarts from a checkpoint and a log. */
 async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promise<void> {
-  const { id, build, losesData = false } = step;
+  const { id, build, losesData = false, isOld = false } = step;
   const { port, folder } = group.place(id);
   await writeCheckpoints(group, id);
   await load.detach(port);
@@ -193,7 +212,7 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   }
   // A node that can't read its folder would hide that by copying the data from the others.
   expect(started.output).not.toContain('the data folder is not usable');
-  load.attach(port, { isOld: build !== repositoryFolder() });
+  load.attach(port, { isOld });
   await load.progress();
 }
 

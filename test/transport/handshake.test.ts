@@ -141,8 +141,8 @@ describe('a handshake', () => {
   });
 
   test('fails without a common protocol version before a hello is sent', () => {
-    const hello = helloOf(1, { protocolVersions: { oldest: 6, current: 7 } });
-    const peer = helloOf(2, { protocolVersions: { oldest: 4, current: 5 } });
+    const hello = helloOf(1, { protocolVersions: { oldest: 96, current: 97 } });
+    const peer = helloOf(2, { protocolVersions: { oldest: 94, current: 95 } });
     const { dialled, accepted } = converse(
       dialler({ hello: () => hello }),
       acceptor({ hello: () => peer }),
@@ -150,19 +150,22 @@ describe('a handshake', () => {
     expect([codeOf(dialled), codeOf(accepted)]).toEqual(['protocol-version', 'protocol-version']);
     expect(dialled).toMatchObject({
       refusal: {
-        text: 'no common protocol version: this node supports 4 to 5, the other node 6 to 7',
+        text: 'no common protocol version: this node supports 94 to 95, the other node 96 to 97',
       },
     });
   });
 
-  test.each([dialler, acceptor])('tells how to upgrade a node that speaks protocol 10', (old) => {
+  test.each([
+    ['0.1.1', dialler, { oldest: 10, current: 10 }],
+    ['0.2.0', acceptor, { oldest: 10, current: 12 }],
+    ['0.3.0', dialler, { oldest: 12, current: 13 }],
+    ['0.3.0', acceptor, { oldest: 13, current: 13 }],
+  ])('tells how to upgrade a node of %s', (_, old, protocolVersions) => {
     const options = (side: unknown) =>
-      side === old
-        ? { hello: () => helloOf(1, { protocolVersions: { oldest: 10, current: 10 } }) }
-        : {};
+      side === old ? { hello: () => helloOf(1, { protocolVersions }) } : {};
     const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
     const text = expect.stringMatching(
-      /^[^;]+; [^;]+ to 0\.2\.0 first, or stop all nodes[^;]+;[^;]+$/,
+      /^[^;]+; [^;]+ to 0\.4\.0 first, or stop all nodes[^;]+;[^;]+$/,
     );
     expect([dialled, accepted]).toMatchObject([{ refusal: { text } }, { refusal: { text } }]);
   });

@@ -160,12 +160,9 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
-function settingLines({ nodes, differingSettings }: ClusterStatus): string {
-  const lines = [
-    ...differingSettings.map(({ name, values }) => `warning: ${name} differs: ${values}\n`),
-    ...nodes
-      .filter(({ settings }) => settings === 'unreported')
-      .map(({ id }) => `node ${id} runs an earlier release, so its settings can't be compared\n`),
-  ];
+function settingLines({ differingSettings }: ClusterStatus): string {
+  const lines = differingSettings.map(
+    ({ name, values }) => `warning: ${name} differs: ${values}\n`,
+  );
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

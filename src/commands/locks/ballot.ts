@@ -1,7 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
-import { firstVoteVersion, votesVersion } from '../../base/versions.ts';
 import { type AppliedKeyEffect, isKeyEffect, keyOf, leaseAfter } from '../../keyspace/effect.ts';
 import type { KeyMask } from '../../keyspace/effect-recorder.ts';
 import { idWithNode, nodeOfGrant } from '../../keyspace/grant.ts';
@@ -102,10 +101,9 @@ interface Outcome {
   readonly isReplaced: boolean;
 }
 
-/** Returns whether the owners of a key are unique, and every member knows the rule. */
+/** Returns whether the owners of a key are unique. */
 export function startsVotes({ context, library }: LockRequest, key: ByteString): boolean {
   if (key.length > limits.uniqueKeyBytesMax) return false;
-  if ((context.protocolVersion ?? 0) < votesVersion) return false;
   return library !== undefined || context.server.uniqueOwners?.(key, context.meter) === true;
 }
 
@@ -154,7 +152,6 @@ export class Ballot implements KeyMask {
 
   grantIdOf(key: ByteString, value: ByteString, id: ByteString): ByteString {
     const request = this.#request;
-    if ((request.context.protocolVersion ?? 0) < firstVoteVersion) return id;
     const isVote = request.owners.includes(value) && startsVotes(request, key);
     return isVote ? idWithNode(id, request.nodeId) : id;
   }

@@ -1,8 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { findingsVersion } from '../../base/versions.ts';
-import { type FindingKind, isSerious, patternOf } from '../../doctor/finding.ts';
+import { isSerious, patternOf } from '../../doctor/finding.ts';
 import { type Group, mergeGroups } from '../../doctor/groups.ts';
 import { remedyOf } from '../../doctor/wording.ts';
 import { array, bulk, integer, map, OK, type Reply } from '../../resp/reply.ts';
@@ -14,9 +13,6 @@ interface Part {
   readonly omittedCount: number;
   readonly groups: readonly Group[];
 }
-
-/** A node of 0.3.0 has no remedy for these, and would fail if it had to describe one. */
-const laterKinds: readonly FindingKind[] = ['stuck-lock', 'outvoted-release', 'guard-does-not-fit'];
 
 /** `KDOCTOR`. A node adds addresses of connections, each with the time of its close, or 0. */
 export const kdoctor: Command = {
@@ -31,23 +27,20 @@ export const kdoctor: Command = {
   complexity: 'O(N), where N is the number of groups of findings',
   arguments: [],
   runs: 'every',
-  execute({ doctor, caller, meter, keyspace, protocolVersion = findingsVersion }, [, ...closings]) {
+  execute({ doctor, caller, meter, keyspace }, [, ...closings]) {
     assert(doctor !== undefined, 'a command that scripts cannot call runs in a partition');
     if (closings.length > 0) {
       if (caller.peerAddress !== '') return wrongArity('kdoctor');
       const times = new Map<string, number>();
       for (let at = 1; at < closings.length; at += 2)
         times.set(closings[at - 1] ?? '', Number(closings[at]));
-      // A node of 0.3.0 reports every connection, without a time.
-      if (times.size > 0) doctor.stuck.noteClosed(times, keyspace.nowMs);
+      doctor.stuck.noteClosed(times, keyspace.nowMs);
       return OK;
     }
     const { permissions } = caller.account;
     const mayRead = (key: ByteString): boolean => permissions?.allowsReading(key, meter) !== false;
     const omittedCount = mayRead('*') ? doctor.groups.omittedCount : 0;
-    const groups = [...doctor.groups.list(mayRead), ...doctor.stuck.list(keyspace, mayRead)].filter(
-      ({ worst }) => protocolVersion >= findingsVersion || !laterKinds.includes(worst.kind),
-    );
+    const groups = [...doctor.groups.list(mayRead), ...doctor.stuck.list(keyspace, mayRead)];
     return bulk(JSON.stringify({ sinceMs: doctor.sinceMs, omittedCount, groups } satisfies Part));
   },
   merge(replies) {

@@ -276,7 +276,7 @@ export function isSessionLock({ name }: Command, args: readonly ByteString[]): b
 
 /**
  * Removes `HEARTBEAT` from a valid `KLOCK … SESSION`. Only the node of the client hears the
- * heartbeats, and a leader of an earlier release would refuse the option.
+ * heartbeats, so the leader has no use for the option.
  */
 export function withoutHeartbeat(args: readonly ByteString[]): readonly ByteString[] {
   return args.filter((arg, at) => at < 4 || asciiUpper(arg) !== 'HEARTBEAT');

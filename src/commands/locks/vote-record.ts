@@ -28,7 +28,7 @@ import {
  *   value   <held> <withdrawn> <kept> <keptUntilMs> <isReleased>
  *           <isList> <unawareUntilMs> <outvotedMs> <released> <lease> <levels> <members>
  *
- * Release 0.3.0 reads and writes only the first line. `held` lists the nodes that have a level, in
+ * A record that 0.3.0 has stored has only the first line. `held` lists the nodes with a level, in
  * the order of `levels`, and `withdrawn` the others. `kept` are those whose level has outlived the
  * lease.
  */

@@ -26,11 +26,8 @@ export interface ClusterNode {
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
-  /**
-   * Its values of `sharedSettingNames`: `unreported` if it runs an earlier release, and undefined
-   * until its first report.
-   */
-  readonly settings?: ReadonlyMap<ByteString, ByteString> | 'unreported' | undefined;
+  /** Its values of `sharedSettingNames`; undefined until its first report. */
+  readonly settings?: ReadonlyMap<ByteString, ByteString> | undefined;
 }
 
 /** The settings that decide a lock's fate. A leader applies its own, so all nodes need the same. */
@@ -171,7 +168,7 @@ export function differingSettingsOf(nodes: readonly ClusterNode[]): ReadonlyMap<
   for (const name of sharedSettingNames) {
     const idsByValue = new Map<ByteString, readonly number[]>();
     for (const { nodeId, settings } of nodes) {
-      const value = typeof settings === 'object' ? settings.get(name) : undefined;
+      const value = settings?.get(name);
       if (value !== undefined) idsByValue.set(value, [...(idsByValue.get(value) ?? []), nodeId]);
     }
     if (idsByValue.size < 2) continue;

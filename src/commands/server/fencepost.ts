@@ -287,7 +287,6 @@ function nodeLine(node: ClusterNode, port: number, groups: readonly ClusterGroup
     ['role', role],
     ['leads', groups.filter(({ leader }) => leader === nodeId).length],
     ...(wanted === undefined ? [] : [['wanted', wanted] as const]),
-    ...(node.settings === 'unreported' ? [['settings', node.settings] as const] : []),
   ]);
 }
 

@@ -128,12 +128,3 @@ test.each([3, 5])('a list of %i that gives up during a failover leaves no lock',
   cluster.run(5_000);
   expect(holder()).toBe(null);
 });
-
-test('a node sends no known token while a member runs 0.3.0, which cannot read it', () => {
-  const { cluster, acquire, resume, holder } = startDelaying();
-  acquire([1]);
-  cluster.run(500);
-  cluster.protocolVersion = 13;
-  resume(3, releasing);
-  expect(holder()).toBe(owner);
-});

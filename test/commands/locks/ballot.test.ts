@@ -82,12 +82,12 @@ describe('the rule does not apply', () => {
     expect(holder()).toBe(null);
   });
 
-  test('until all members support it, and not to a lease from before', () => {
+  test('not to a lease from before the setting', () => {
     const { cluster, acquire, release, recordCount } = start();
-    cluster.protocolVersion = 12;
+    cluster.uniqueOwners = () => false;
     expect(acquire([1, 2])).toEqual(['OK', null]);
     expect(recordCount()).toBe(0);
-    cluster.protocolVersion = 13;
+    cluster.uniqueOwners = () => true;
     expect(acquire([1, 3])).toEqual([null, null]);
     release([1, 2, 3]);
     expect(acquire([1, 2, 3])).toEqual(['OK', 'OK', 'OK']);
