@@ -423,6 +423,14 @@ export const limits = {
   receiptBytesMax: 4 * 1024,
   /** Maximum number of replies without a receipt that a leader keeps per node and partition. */
   unloggedReplyCountMax: 65_536,
+  /** The removed keys, and the elements, whose last write a node remembers for late commands. */
+  recentWriteCount: 262_144,
+  /** Deleting or replacing a collection with more elements counts as a write of the whole key. */
+  comparedElementCountMax: 1_000,
+  /** So many writes of late commands per partition don't count against their successors. */
+  lateWriteCountMax: 65_536,
+  /** The log indexes, one per tick, that a node remembers to date its delayed commands. */
+  seenIndexCountMax: 1_200,
   /** Time after which a node repeats a barrier that got no answer. */
   barrierMs: 1_000,
   /** Maximum number of clients that hold one lock at the same time (`KLOCK … LIMIT`). */

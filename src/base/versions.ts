@@ -11,7 +11,10 @@ export interface VersionRange {
 }
 
 /** Messages between nodes. Two nodes use the latest version that both support. */
-export const protocolVersions: VersionRange = { oldest: 14, current: 14 };
+export const protocolVersions: VersionRange = { oldest: 14, current: 15 };
+
+/** The first protocol version whose nodes mark late requests, and answer roll calls. */
+export const lateVersion = 15;
 
 /** The first release that speaks the oldest protocol version. Older clusters go through it. */
 export const oldestPeerRelease = '0.4.0';

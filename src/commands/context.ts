@@ -26,8 +26,6 @@ export interface Caller extends KeyspaceCaller, ClientRoute {
   readonly protocol: 2 | 3;
   /** Whether the client has closed its connection while its node delayed the request. */
   readonly isAbandoned?: boolean;
-  /** If so, the leases up to this token are older than the request. */
-  readonly knownToken?: number;
   /** The ID and the handshake of the session. Absent on other nodes. */
   readonly id?: number;
   readonly handshake?: Handshake;

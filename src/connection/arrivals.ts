@@ -34,6 +34,12 @@ export class Arrivals {
     } else last.end = Math.max(last.end, knownEnd);
   }
 
+  /** Returns when the bytes before this position arrived, if they have had to wait. */
+  findMs(end: number): number | undefined {
+    for (const mark of this.#marks) if (mark.end >= end) return mark.ms;
+    return undefined;
+  }
+
   /** Returns when the first waiting byte arrived, if there is one. Called after each turn. */
   measureOldestMs(
     { start, end, isPaused }: Input,

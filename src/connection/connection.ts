@@ -87,6 +87,13 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #receivedBytes = 0;
   /** Undefined unless requests have had to wait since the last turn. */
   #arrivals: Arrivals | undefined;
+  readonly #acceptedMs: number;
+  /** See `ConnectionOrigin.earliestMs`. */
+  readonly #originMs: number;
+  /** The earliest time at which the bytes of the last `read` may have arrived. */
+  #readMs = 0;
+  /** When the client itself last delayed its requests. That time makes none of them late. */
+  #ownDelayMs = 0;
   /** Whether bytes have arrived since the last `takeSignOfLife`, or it found the client excused. */
   #hasSignOfLife = false;
   /** How many more bytes to read and discard after a malformed request. */
@@ -120,6 +127,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
     });
     this.#services = services;
     this.#socket = socket;
+    this.#acceptedMs = services.turn.nowMs;
+    this.#originMs = origin.earliestMs ?? Number.POSITIVE_INFINITY;
     this.#parser = new RequestParser(limits.parser);
     this.#replies = new Replies({
       socket,
@@ -149,6 +158,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
     if (this.#state !== 'open') return this.#discard(length);
     this.session.lastActiveAtMs = wallMs();
     this.#receivedBytes += length;
+    const arrivalMs = turn.horizon.arrivalMsOn(this.#acceptedMs);
+    this.#readMs = Math.min(this.#originMs, arrivalMs);
     this.#parser.feed(buffer, length);
     if (this.session.authenticated && !this.#isBlocked()) turn.offer(this);
     else this.#queueWork();
@@ -163,12 +174,14 @@ export class Connection implements ConnectionPort, Client, Backlog {
     }
     if (!this.#isBlocked()) return;
     this.#arrivals ??= new Arrivals();
-    this.#arrivals.add(this.#receivedBytes, turn.horizon.arrivalMs, this.#isReadingPaused);
+    this.#arrivals.add(this.#receivedBytes, arrivalMs, this.#isReadingPaused);
     turn.horizon.add(this);
   }
 
   measureOldestMs(times: PollTimes): number | undefined {
     const end = this.#receivedBytes;
+    if (this.isWaiting || this.#replies.isBlocked) this.#ownDelayMs = times.nowMs;
+    else if (this.#services.router?.isDelaying === true) this.#readAhead();
     // Unless the connection has to wait, the parser holds only an incomplete request.
     const start = end - (this.#isBlocked() ? this.#parser.pendingBytes + this.#postponedBytes : 0);
     const input = { start, end, isPaused: this.#isReadingPaused };
@@ -181,8 +194,6 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** The client has ended its side of the connection. It still gets all its replies. */
   endInput(): void {
     this.share.hasInputEnded = true;
-    // Its requests may reach the router only after the node has settled, and look new there.
-    this.share.isAbandoned ||= this.#services.router?.isSettling === true;
     this.share.isLeaving = true;
     this.#queueFlush();
     if (this.#state === 'open' && !this.#isBlocked()) this.closeAfterReply();
@@ -216,6 +227,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
       this.#postponed = undefined;
       this.#postponedBytes = 0;
       if (args !== undefined) {
+        this.share.earliestMs = this.#arrivals === undefined ? this.#readMs : this.#dateBacklog();
         const obstacle = dispatcher.dispatch(this, args);
         if (obstacle !== undefined) return this.#postpone(args, obstacle);
       } else {
@@ -449,6 +461,12 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.#services.registry.wake(this.session);
   }
 
+  /** Returns the earliest arrival of the last parsed request. A pipeline is as old as its start. */
+  #dateBacklog(): number {
+    const markMs = this.#arrivals?.findMs(this.#receivedBytes - this.#parser.pendingBytes);
+    return Math.max(Math.min(markMs ?? this.#readMs, this.#originMs), this.#ownDelayMs);
+  }
+
   #postpone(args: readonly ByteString[], obstacle: Postponement): void {
     this.#postponed = args;
     this.#postponedBytes = args.reduce(
@@ -595,10 +613,14 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.#socket.resume();
   }
 
-  /** After a pause, the end of the input may follow everything that the socket holds. */
+  #readAhead(): void {
+    if (this.#parser.pendingBytes <= this.#readAheadBytesMax()) this.#resumeReading();
+  }
+
+  /** During a delay, the end of the input may follow everything that the socket holds. */
   #readAheadBytesMax(): number {
     const { router, limits: own } = this.#services;
-    const mayHaveLeft = this.session.authenticated && router?.isSettling === true;
+    const mayHaveLeft = this.session.authenticated && router?.isDelaying === true;
     return own.readAheadBytesMax + (mayHaveLeft ? limits.unreadBytesMax : 0);
   }
 
@@ -613,7 +635,10 @@ const watchOverheadBytes = 200;
 
 /** Without an account, the client is `default`. */
 export type ConnectionOrigin = Pick<SessionOrigin, 'peerAddress'> &
-  Partial<Omit<SessionOrigin, 'id' | 'connectedAtMs'>>;
+  Partial<Omit<SessionOrigin, 'id' | 'connectedAtMs'>> & {
+    /** The earliest arrival of the HTTP request for which this connection runs commands. */
+    readonly earliestMs?: number | undefined;
+  };
 
 /** Receives events from connections, for INFO, the slow log and the server log. */
 export interface ConnectionObserver extends CommandObserver {

@@ -30,6 +30,11 @@ export abstract class Chain implements Worker {
   isQueued = false;
   longRunCount = 0;
   readonly chainSet: ChainSet;
+  /**
+   * The committed index at which a request of this chain last ran without being late. Its client
+   * was still waiting then, so the delay of a later request hasn't begun before.
+   */
+  sinceIndex = 0;
   #first: Request | undefined = undefined;
   #last: Request | undefined = undefined;
   #next: Request | undefined = undefined;
@@ -124,6 +129,11 @@ export abstract class Chain implements Worker {
       if (next === undefined) this.setObstacle(undefined);
     }
     if (request.state === 'answered' && from !== 'new') this.#remove(request);
+  }
+
+  /** See `sinceIndex`. */
+  noteInTime(index: number): void {
+    if (index > this.sinceIndex) this.sinceIndex = index;
   }
 
   /** Called once the connection has written the reply to a request. */

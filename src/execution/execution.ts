@@ -17,6 +17,7 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { deletedAccount } from '../commands/users/users.ts';
+import type { Late, Run } from '../partition/recent-writes.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
 import {
   array,
@@ -72,6 +73,11 @@ const TOO_MANY_WATCHED = ownError(
   `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys ` +
     'whose leader is another node',
 );
+/** Not `TRYAGAIN`: a library that repeats the command would make it look new. */
+const OVERTAKEN = ownError(
+  'late',
+  `LATE the command was delayed, and its key has been written since; ${NOTHING_WRITTEN}`,
+);
 export const TOO_MANY_SLOW = ownError(
   'count',
   `ERR more than ${limits.slowRequestCountMax} slow commands are waiting; ${NOTHING_WRITTEN}`,
@@ -106,7 +112,7 @@ export function reportQueued(
  *
  * Nothing predicts what a command costs. It first runs as a trial. If it takes too long for that,
  * or if there is no room for its reply, it is rolled back and stays queued. A command that exceeds
- * a limit is rolled back and gets an error.
+ * a limit is rolled back and gets an error. So does a late command that has been overtaken.
  */
 export class Execution {
   readonly waiting: Waiting;
@@ -248,6 +254,11 @@ export class Execution {
       const { scriptsIndex } = meta.partition;
       partition.receipts.record(receipt, { reply, hasEffects, scriptsIndex });
     }
+    if (partition.writes !== undefined) {
+      const run = runOf(context, request, effectCount);
+      if (keyspace.effectCount > effectCount) partition.writes.noteRun(run);
+      request.ranIndex = request.isLate ? 0 : run.index;
+    }
     request.withhold(reply);
     const mayUseMeta = command?.group === 'scripting' || work.kind === 'transaction';
     if (mayUseMeta && context !== meta && meta.keyspace.hasUncommitted) {
@@ -328,6 +339,8 @@ export class Execution {
         refusal = replyTooLong(remedyFor(command));
       } else if (needsReserve && !keyspace.fitsReserve(savepoint)) {
         refusal = outOfMemory(keyspace);
+      } else if (request.isLate && isOvertaken(context, request, savepoint.effectCount)) {
+        refusal = OVERTAKEN;
       }
     } catch (thrown) {
       if (!(thrown instanceof TrialOver)) refusal = timeLimitReply(thrown, remedyFor(command));
@@ -356,7 +369,10 @@ export class Execution {
     this.#begin(request);
     let reply: Reply | undefined;
     try {
+      const { effectCount } = context.keyspace;
       reply = this.#runQueue(context, work, request.nodeId);
+      const isJudged = request.isLate && reply.kind === 'array';
+      if (isJudged && isOvertaken(context, request, effectCount)) reply = OVERTAKEN;
     } catch (thrown) {
       if (!(thrown instanceof TrialOver)) reply = timeLimitReply(thrown);
     }
@@ -436,6 +452,25 @@ export class Execution {
     const target = runs === 'meta' ? this.#meta : context;
     return command.execute(target.enter(caller, db, 'transaction', '', nodeId, false), args);
   }
+}
+
+/** Returns whether a late request has just changed something that was written during its delay. */
+function isOvertaken(context: PartitionContext, request: Request, firstEffect: number): boolean {
+  const run = runOf(context, request, firstEffect);
+  return context.partition.writes?.isOvertaken(run, lateOf(request)) === true;
+}
+
+function runOf(
+  { partition, keyspace }: PartitionContext,
+  request: Request,
+  firstEffect: number,
+): Run {
+  const index = partition.raft.lastIndex + (keyspace.effectCount > 0 ? 1 : 0);
+  return { firstEffect, index, late: request.isLate ? lateOf(request) : undefined };
+}
+
+function lateOf({ nodeId, delayIndex, isAbandoned }: Request): Late {
+  return { nodeId, sinceIndex: delayIndex, hasHungUp: isAbandoned };
 }
 
 /** Returns the end of the error for a command that exceeds a limit. */

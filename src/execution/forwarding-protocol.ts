@@ -62,6 +62,8 @@ export interface PeerRequest {
   /** The receiver must have applied partition 0 up to this index, to know the scripts. */
   readonly scriptsIndex: number;
   readonly sequence: RequestSequence;
+  /** See `Request.delayIndex`. Undefined unless the request is late. */
+  readonly delayIndex?: number | undefined;
   /** See `Request.ticket`. */
   readonly ticket: Ticket | undefined;
   readonly work: Work;
@@ -77,17 +79,39 @@ export interface RequestSequence {
   readonly isBarrier: boolean;
 }
 
+/** A node's answer to a `RollCall`. It covers all requests that the node has sent before it. */
+export interface RollAnswer {
+  readonly startId: ByteString;
+  /** The id of the call. */
+  readonly id: number;
+  readonly partitions: readonly PartitionRoll[];
+}
+
+export interface PartitionRoll {
+  /** See `RequestSequence.oldestId`. */
+  readonly oldestId: number;
+  readonly late: readonly LateRequest[];
+}
+
+/** A request in flight that is late by now. */
+export interface LateRequest {
+  readonly id: number;
+  readonly delayIndex: number;
+  readonly isAbandoned: boolean;
+}
+
 /** The outcome of a request. */
 export type ResponseBody =
   /**
    * `micros`: see `Request`. `scriptsIndex`: the index of the last script change that the request
-   * may have read or made.
+   * may have read or made. `sinceIndex`: see `Chain`; 0 is left out, and version 14 always does so.
    */
   | {
       readonly kind: 'done';
       readonly reply: Reply;
       readonly micros: number;
       readonly scriptsIndex: number;
+      readonly sinceIndex?: number;
     }
   /**
    * The receiver didn't run the request, because it doesn't lead in that term. `leader` is 0 if
@@ -105,7 +129,9 @@ export type ResponseBody =
   /**
    * The receiver won't answer any more requests up to this one. Some answers may have been lost.
    */
-  | { readonly kind: 'forgotten' };
+  | { readonly kind: 'forgotten' }
+  /** Not an outcome: the receiver asks for a `RollAnswer` with this id. */
+  | { readonly kind: 'roll-call' };
 
 interface Response {
   /** The `startId` of the node that sent the request. */
@@ -126,7 +152,7 @@ const workTags = {
 } as const;
 
 /** A node with protocol version 14 misreads a request that lacks the two bits of `always`. */
-const requestFlags = { isSlow: 1, isBarrier: 4, always: 2 | 8 } as const;
+const requestFlags = { isSlow: 1, isBarrier: 4, always: 2 | 8, isLate: 16 } as const;
 
 const writer = new ByteWriter();
 
@@ -135,15 +161,17 @@ export function encodeRequest(request: PeerRequest): Buffer {
   writer.varint(request.id);
   writer.varint(request.partition);
   writer.varint(request.term);
-  const { id, sequence, ticket, work } = request;
+  const { id, sequence, delayIndex, ticket, work } = request;
   writer.u8(
     (request.isSlow ? requestFlags.isSlow : 0) |
       requestFlags.always |
+      (delayIndex === undefined ? 0 : requestFlags.isLate) |
       (sequence.isBarrier ? requestFlags.isBarrier : 0),
   );
   writer.varint(request.scriptsIndex);
   writer.varint(sequence.previousId === 0 ? 0 : id - sequence.previousId);
   writer.varint(id - sequence.oldestId);
+  if (delayIndex !== undefined) writer.varint(delayIndex);
   writer.u8(ticket === undefined ? workTags[work.kind] : workTags.waitingCommand);
   if (ticket !== undefined) writeTicket(writer, ticket);
   writeWork(work);
@@ -161,11 +189,52 @@ export function decodeRequest(body: Buffer): PeerRequest {
   const isSlow = (flags & requestFlags.isSlow) !== 0;
   const scriptsIndex = reader.varint();
   const sequence = readSequence(reader, { id, flags });
+  const delayIndex = (flags & requestFlags.isLate) === 0 ? undefined : reader.varint();
   const tag = reader.u8();
   const ticket = tag === workTags.waitingCommand ? readTicket(reader) : undefined;
   const work = readWork(reader, tag);
   if (!reader.done) throw damaged('bytes follow a request');
-  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, ticket, work };
+  return { startId, id, partition, term, isSlow, scriptsIndex, sequence, delayIndex, ticket, work };
+}
+
+/** A roll answer keeps its order among the requests. It begins with an empty `startId`. */
+export function isRollAnswer(body: Buffer): boolean {
+  return body[0] === 0;
+}
+
+export function encodeRollAnswer({ startId, id, partitions }: RollAnswer): Buffer {
+  writer.string('');
+  writer.string(startId);
+  writer.varint(id);
+  writer.varint(partitions.length);
+  for (const { oldestId, late } of partitions) {
+    writer.varint(oldestId);
+    writer.varint(late.length);
+    for (const request of late) {
+      writer.varint(request.id);
+      writer.varint(request.delayIndex);
+      writer.u8(request.isAbandoned ? 1 : 0);
+    }
+  }
+  return writer.take();
+}
+
+/** @throws FencepostError `DATA_DAMAGED` if the bytes aren't a valid answer */
+export function decodeRollAnswer(body: Buffer): RollAnswer {
+  const reader = new ByteReader(body);
+  reader.string();
+  const startId = reader.string();
+  const id = reader.varint();
+  const partitions = readMany(reader, () => ({
+    oldestId: reader.varint(),
+    late: readMany(reader, readLateRequest),
+  }));
+  if (!reader.done) throw damaged('bytes follow the answer to a roll call');
+  return { startId, id, partitions };
+}
+
+function readLateRequest(reader: ByteReader): LateRequest {
+  return { id: reader.varint(), delayIndex: reader.varint(), isAbandoned: reader.u8() !== 0 };
 }
 
 function readSequence(
@@ -237,11 +306,12 @@ const callerFlags = {
   hasAuthor: 2,
   isRestricted: 4,
   isAbandoned: 8,
-  hasKnownToken: 16,
+  /** A node with protocol version 14 appends a number, which this version skips. */
+  hasNumber: 16,
 } as const;
 
 function writeCaller(caller: Caller): void {
-  const { name, account, noTouch, author, protocol, knownToken = 0 } = caller;
+  const { name, account, noTouch, author, protocol } = caller;
   const isRestricted = account.permissions !== undefined;
   writer.string(addressWithUser(caller));
   writer.string(name.slice(0, limits.forwardedNameBytesMax));
@@ -249,13 +319,11 @@ function writeCaller(caller: Caller): void {
     (noTouch ? callerFlags.noTouch : 0) |
       (author === '' ? 0 : callerFlags.hasAuthor) |
       (isRestricted ? callerFlags.isRestricted : 0) |
-      (caller.isAbandoned === true ? callerFlags.isAbandoned : 0) |
-      (knownToken === 0 ? 0 : callerFlags.hasKnownToken),
+      (caller.isAbandoned === true ? callerFlags.isAbandoned : 0),
   );
   if (author !== '') writer.string(author);
   if (isRestricted) writer.string(account.name);
   writer.u8(protocol);
-  if (knownToken !== 0) writer.varint(knownToken);
 }
 
 function writeCommand({ db, args }: ForwardedCommand): void {
@@ -318,8 +386,8 @@ function readCaller(reader: ByteReader): Caller {
   if ((flags & callerFlags.isRestricted) !== 0) account = deletedAccount(reader.string());
   const caller = { peerAddress, name, account, protocol: readProtocol(reader), noTouch, author };
   if ((flags & callerFlags.isAbandoned) === 0) return caller;
-  const knownToken = (flags & callerFlags.hasKnownToken) === 0 ? 0 : reader.varint();
-  return { ...caller, isAbandoned: true, knownToken };
+  if ((flags & callerFlags.hasNumber) !== 0) reader.varint();
+  return { ...caller, isAbandoned: true };
 }
 
 function readCommand(reader: ByteReader): ForwardedCommand {
@@ -363,6 +431,7 @@ const answerTags = {
   parked: 5,
   returned: 6,
   delayed: 7,
+  'roll-call': 8,
 } as const;
 
 export function encodeResponse({ startId, id, partition, answer }: Response): Buffer {
@@ -375,6 +444,7 @@ export function encodeResponse({ startId, id, partition, answer }: Response): Bu
       writer.varint(answer.micros);
       writer.varint(answer.scriptsIndex);
       writeReply(writer, answer.reply);
+      if (answer.sinceIndex) writer.varint(answer.sinceIndex);
       break;
     case 'refused':
       writer.varint(answer.term);
@@ -387,6 +457,7 @@ export function encodeResponse({ startId, id, partition, answer }: Response): Bu
     case 'delayed':
     case 'lost':
     case 'forgotten':
+    case 'roll-call':
       break;
     default:
       assertNever(answer);
@@ -411,7 +482,9 @@ function readAnswer(reader: ByteReader): ResponseBody {
     case answerTags.done: {
       const micros = reader.varint();
       const scriptsIndex = reader.varint();
-      return { kind: 'done', reply: readReply(reader), micros, scriptsIndex };
+      const reply = readReply(reader);
+      const sinceIndex = reader.done ? 0 : reader.varint();
+      return { kind: 'done', reply, micros, scriptsIndex, sinceIndex };
     }
     case answerTags.refused: {
       const term = reader.varint();
@@ -425,6 +498,8 @@ function readAnswer(reader: ByteReader): ResponseBody {
       return { kind: 'lost' };
     case answerTags.forgotten:
       return { kind: 'forgotten' };
+    case answerTags['roll-call']:
+      return { kind: 'roll-call' };
     case answerTags.parked:
       return { kind: 'parked', ticket: readTicket(reader) };
     default:

@@ -1,8 +1,15 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { encodeResponse, type PeerRequest, type ResponseBody } from './forwarding-protocol.ts';
+import { lateVersion } from '../base/versions.ts';
+import {
+  encodeResponse,
+  type PeerRequest,
+  type ResponseBody,
+  type RollAnswer,
+} from './forwarding-protocol.ts';
 import type { PartitionMap } from './partition-map.ts';
 import { type Origin, RequestStream, type RequestStreamOptions } from './request-stream.ts';
+import { RollCall } from './roll-call.ts';
 
 export interface RequestReceiverOptions extends RequestStreamOptions {
   readonly partitions: PartitionMap;
@@ -12,9 +19,11 @@ export interface RequestReceiverOptions extends RequestStreamOptions {
 export class RequestReceiver {
   readonly #options: RequestReceiverOptions;
   readonly #nodes = new Map<number, SendingNode>();
+  readonly #startMicros: number;
 
   constructor(options: RequestReceiverOptions) {
     this.#options = options;
+    this.#startMicros = options.turn.nowMicros;
   }
 
   /** See `ChainSet.oldestQueuedMicros`. */
@@ -31,10 +40,16 @@ export class RequestReceiver {
     let node = this.#nodes.get(nodeId);
     if (node?.startId !== request.startId) {
       node?.retire();
-      node = new SendingNode(nodeId, request.startId, this.#options);
+      const roll = new RollCall(this.#startMicros);
+      node = new SendingNode({ nodeId, startId: request.startId, roll }, this.#options);
       this.#nodes.set(nodeId, node);
     }
     node.receive(request);
+  }
+
+  receiveRoll(nodeId: number, answer: RollAnswer): void {
+    const node = this.#nodes.get(nodeId);
+    if (node?.startId === answer.startId) node.receiveRoll(answer);
   }
 
   /** Sends the answers and runs the requests that had to wait. */
@@ -55,6 +70,10 @@ export class RequestReceiver {
   }
 }
 
+interface Sender extends Pick<Origin, 'nodeId' | 'startId'> {
+  readonly roll: RollCall;
+}
+
 /** One start of another node: its requests, and the answers that wait for room on its link. */
 class SendingNode implements Origin {
   readonly nodeId: number;
@@ -65,15 +84,17 @@ class SendingNode implements Origin {
   lastId = 0;
   withheldBytes = 0;
   readonly #options: RequestReceiverOptions;
+  readonly #roll: RollCall;
   /** Answers up to this request id may be lost, and the node doesn't know that yet; 0 if none. */
   #forgottenId = 0;
   /** Large answers that the link hasn't accepted yet. Small ones pass them. */
   #outbox: Buffer[] = [];
   #outboxBytes = 0;
 
-  constructor(nodeId: number, startId: ByteString, options: RequestReceiverOptions) {
+  constructor({ nodeId, startId, roll }: Sender, options: RequestReceiverOptions) {
     this.nodeId = nodeId;
     this.startId = startId;
+    this.#roll = roll;
     this.#options = options;
   }
 
@@ -99,6 +120,19 @@ class SendingNode implements Origin {
       this.streams.set(partition, stream);
     }
     stream.receive(request);
+  }
+
+  checkRoll(): boolean {
+    const { turn, cluster } = this.#options;
+    if (this.#roll.isRecent(turn.nowMicros) || cluster.protocolVersion < lateVersion) return true;
+    this.#maybeCallRoll();
+    return false;
+  }
+
+  receiveRoll({ id, partitions }: RollAnswer): void {
+    for (const [partition, roll] of partitions.entries())
+      this.streams.get(partition)?.noteRoll(roll);
+    this.#roll.noteAnswer(id, this.#options.turn.nowMicros);
   }
 
   answer(id: number, partition: number, answer: ResponseBody): void {
@@ -127,6 +161,10 @@ class SendingNode implements Origin {
   tick(): void {
     if (this.#forgottenId > 0) this.#reportForgotten();
     for (const stream of this.streams.values()) stream.tick();
+    // Calling ahead saves the next request a round trip.
+    const { partitions, cluster } = this.#options;
+    const leads = partitions.all.some(({ partition }) => partition.raft.isLeader);
+    if (leads && cluster.protocolVersion >= lateVersion) this.#maybeCallRoll();
   }
 
   /** Notes that answers may be lost. The node may be gone, so its clients stop waiting for keys. */
@@ -141,6 +179,19 @@ class SendingNode implements Origin {
   retire(): void {
     this.isCurrent = false;
     this.forget();
+  }
+
+  #maybeCallRoll(): void {
+    const { turn, cluster } = this.#options;
+    const id = this.#roll.takeDue(turn.nowMicros);
+    if (id === undefined) return;
+    const call = {
+      startId: this.startId,
+      id,
+      partition: 0,
+      answer: { kind: 'roll-call' },
+    } as const;
+    cluster.sendReply(this.nodeId, encodeResponse(call));
   }
 
   #reportForgotten(): void {

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { lateVersion } from '../base/versions.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
@@ -9,7 +10,7 @@ import { type ErrorReply, NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import { type Admission, Chain, ChainSet } from './chain.ts';
 import { type Execution, TOO_MANY_SLOW } from './execution.ts';
-import type { PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
+import type { PartitionRoll, PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionContext } from './partition-map.ts';
 import { findCommand, Request, type RequestState } from './request.ts';
 import type { ScriptGate } from './script-gate.ts';
@@ -36,6 +37,8 @@ export interface Origin {
   readonly hasUnsentAnswers: boolean;
   /** The total size of the large replies that wait for a commit. */
   withheldBytes: number;
+  /** Whether the node has recently said which requests are late. If not, this asks it. */
+  checkRoll(): boolean;
   answer(id: number, partition: number, answer: ResponseBody): void;
 }
 
@@ -50,6 +53,8 @@ class ReceivedRequest extends Request {
     this.id = id;
     this.ticket = received.ticket;
     this.receipt = { sender, id, previousId: sequence.previousId };
+    this.isLate = received.delayIndex !== undefined;
+    this.sinceIndex = received.delayIndex ?? 0;
   }
 }
 
@@ -77,6 +82,8 @@ export class RequestStream {
   /** The latest `RequestSequence.oldestId`, and the id of the latest barrier. */
   #oldestId = 0;
   #barrierId = 0;
+  /** The same from the latest roll answer. It doesn't end a barrier, which is never in flight. */
+  #awaitedId = 0;
   #renewedMs = 0;
 
   constructor(context: PartitionContext, origin: Origin, options: RequestStreamOptions) {
@@ -112,6 +119,21 @@ export class RequestStream {
     if (chain.next === request) chain.offer();
   }
 
+  /** Marks the requests that have become late since their node sent them, unless they have run. */
+  noteRoll({ oldestId, late }: PartitionRoll): void {
+    this.#awaitedId = oldestId;
+    if (late.length === 0) return;
+    const byId = new Map(late.map((each) => [each.id, each]));
+    for (const { next } of this.chainSet.backlog) {
+      for (let request = next; request !== undefined; request = request.next) {
+        const found = byId.get(request.id);
+        if (found === undefined || request.state !== 'queued') continue;
+        request.markLate(found.isAbandoned);
+        request.sinceIndex = found.delayIndex;
+      }
+    }
+  }
+
   /** Refuses requests whose deadline has passed, and extends the deadline of the others. */
   tick(): void {
     const { nowMs } = this.#options.clock;
@@ -138,6 +160,11 @@ export class RequestStream {
     }
     if (chain.returns(request)) return this.#leave(request, { kind: 'returned' });
     if (execution.isRunning) return 'turn';
+    if ('caller' in work) {
+      if (request.id < this.#awaitedId && !request.mayWait) return this.#leave(request, undefined);
+      if (!this.#origin.checkRoll()) return 'leader';
+      if (request.awaitsPrevious) return 'room';
+    }
     // The end of a wait has its own chain, but must follow the request that it names.
     const target = work.kind === 'end-wait' ? this.#waits.get(work.requestId) : undefined;
     if (target?.state === 'queued' && target.id < request.id) return 'room';
@@ -174,7 +201,8 @@ export class RequestStream {
     if (reply === NONE) return;
     if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
-    this.#answer(id, { kind: 'done', reply, micros, scriptsIndex });
+    const sinceIndex = this.#options.cluster.protocolVersion < lateVersion ? 0 : chain.sinceIndex;
+    this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
   }
 
   /** Only this node knows the reason of an error that it has created. */

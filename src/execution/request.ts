@@ -59,8 +59,14 @@ export class Request implements Waiter {
   /** The time of arrival by the clock of `Turn`, and the time of failure by the `WaitClock`. */
   arrivalMicros = 0;
   deadlineMs = 0;
-  /** See `Caller.knownToken`. */
-  knownToken = 0;
+  /** See `Share.earliestMs`. */
+  earliestMs = 0;
+  /** The writes up to this log index are older than its delay, if it has one. */
+  sinceIndex = 0;
+  /** Whether its client may have continued through another node; see `routing/pauses.ts`. */
+  isLate = false;
+  /** The index of an entry that follows or contains its run on this node; 0 if it was late. */
+  ranIndex = 0;
   /** The id with which it was last sent to a leader, or received from another node. */
   id = 0;
   /** Set if its reply must be recoverable from the log. */
@@ -170,6 +176,25 @@ export class Request implements Waiter {
     return this.ticket === undefined && this.work.kind !== 'end-wait';
   }
 
+  /**
+   * Whether it is late, and follows a request that wasn't. It has to wait for that one's answer,
+   * because its own delay begins only then; see `Chain.sinceIndex`.
+   */
+  get awaitsPrevious(): boolean {
+    return this.isLate && this.previous?.isLate === false;
+  }
+
+  /** The index after which a write overtakes this request, if it is late. */
+  get delayIndex(): number {
+    return Math.max(this.sinceIndex, this.chain?.sinceIndex ?? 0);
+  }
+
+  /** Whether its client has hung up while a node delayed it. */
+  get isAbandoned(): boolean {
+    const { work } = this;
+    return 'caller' in work && work.caller.isAbandoned === true;
+  }
+
   /** Adds a step between the leader's reply and the client's. Steps run in this order. */
   addStep(step: Step): this {
     assert(!this.isAnswered, 'steps are added before the reply');
@@ -196,11 +221,13 @@ export class Request implements Waiter {
     if (this.#reply.kind === 'error' && this.isDone) reporter.reportError(this.#reply, args, queue);
   }
 
-  /** Lets the leader know that the client has given up; see `routing/pauses.ts`. */
-  abandon(): void {
-    const { work, knownToken } = this;
-    if (work.kind !== 'command' && work.kind !== 'transaction') return;
-    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true, knownToken } };
+  /** A request stays late. Work that no client has sent, such as the end of a wait, never is. */
+  markLate(hasHungUp: boolean): void {
+    const { work } = this;
+    if (!('caller' in work)) return;
+    this.isLate = true;
+    if (!hasHungUp || work.caller.isAbandoned === true) return;
+    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true } };
   }
 
   /** Queues the request for its first attempt, or for another one after it took no effect. */
@@ -242,6 +269,8 @@ export class Request implements Waiter {
   release(): void {
     if (this.isAnswered) return;
     assert(this.#state === 'withheld', 'only a withheld request is released');
+    // An early reply doesn't wait for the commit.
+    if (!this.isEarly) this.chain?.noteInTime(this.ranIndex);
     this.finish(this.#reply);
   }
 

@@ -20,9 +20,7 @@ export const NOT_REPORTED: Caller = {
 };
 
 /** Returns the state of a session now, for a request that may run later. */
-export function copyOfCaller(
-  session: Required<Omit<Caller, 'isAbandoned' | 'knownToken'>>,
-): Caller {
+export function copyOfCaller(session: Required<Omit<Caller, 'isAbandoned'>>): Caller {
   const { peerAddress, name, account, protocol, noTouch, author } = session;
   const { id, handshake, localAddress, usesTls } = session;
   return {

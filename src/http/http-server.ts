@@ -12,7 +12,7 @@ import type { App } from './types.ts';
  */
 export class HttpServer extends Server {
   /** Decides when a request starts. A node replaces it, because consensus needs the thread. */
-  schedule = (start: () => void): void => start();
+  schedule = (start: () => void, _socket: Socket): void => start();
   /** The latest responses on each connection. The least recently used connection comes first. */
   readonly #responses = new Map<Socket, readonly ServerResponse[]>();
   readonly #handle: RequestListener;
@@ -77,7 +77,7 @@ export class HttpServer extends Server {
     this.schedule(() => {
       // The app wouldn't notice that the client has disconnected while the request was queued.
       if (!socket.destroyed) this.#handle(request, response);
-    });
+    }, socket);
   }
 }
 

@@ -50,6 +50,8 @@ const statuses: Readonly<Record<string, ContentfulStatusCode>> = {
   DENIED: 403,
   NOPERM: 403,
   WRONGTYPE: 409,
+  // Not 503, which proxies and HTTP libraries repeat.
+  LATE: 409,
   CLUSTERDOWN: 503,
   TRYAGAIN: 503,
   // The command may have taken effect.

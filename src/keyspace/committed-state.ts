@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
+import type { IndexTable } from '../base/index-table.ts';
 import { limits } from '../base/limits.ts';
 import { Changes } from './changes.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './collections/edit.ts';
@@ -64,6 +65,12 @@ export class CommittedState {
 
   /** The number of short leases that may be objects. Half of it is shared by size. */
   objectCountMax: number = limits.leaseObjectCountMin;
+
+  /** The index of the entry that is being applied. */
+  entryIndex = 0;
+
+  /** Keeps the `writtenIndex` of keys that are gone. A single node doesn't need it. */
+  removals: IndexTable | undefined;
 
   /** The number of databases for SELECT. */
   readonly databaseCount: number;
@@ -143,6 +150,18 @@ export class CommittedState {
     const database = this.#database(db);
     const row = database.rowOf(key, this.hashOf(key));
     return row === NO_ROW ? 0 : database.usedAtSeconds(row);
+  }
+
+  /**
+   * Returns the index of the entry that last changed or deleted a key; an expiry doesn't count.
+   * That is exact if the key exists, and otherwise may be too high. It leaves out flushes, and
+   * everything before the checkpoint from which this state was restored.
+   */
+  writtenIndex(db: number, key: ByteString): number {
+    const database = this.#database(db);
+    const hash = this.hashOf(key);
+    const row = database.rowOf(key, hash);
+    return row === NO_ROW ? (this.removals?.get(hash ^ db) ?? 0) : database.writtenIndex(row);
   }
 
   list(db: number): LeaseList {
@@ -299,7 +318,7 @@ export class CommittedState {
     const hash = this.hashOf(key);
     const database = this.#databaseForLease(db);
     assert(database.rowOf(key, hash) === NO_ROW, 'a checkpoint contains each key once');
-    database.insert(lease, hash);
+    database.markWritten(database.insert(lease, hash, true), 0, 0);
   }
 
   /** Returns whether a flush deleted the stored lease or collection with this token. */
@@ -340,10 +359,10 @@ export class CommittedState {
       assert(previous?.token === lease.token, 'only an existing lease keeps its token');
     }
     if (lease.elements !== undefined) this.hasElementRows = true;
-    const useSeconds = secondsOf(timeMs);
-    const stored = previous === undefined ? database.insert(lease, hash, useSeconds) : row;
+    const stored = previous === undefined ? database.insert(lease, hash, false) : row;
     database.changes.put(stored, previous, lease);
-    if (previous !== undefined) database.replace(row, previous, lease, useSeconds);
+    if (previous !== undefined) database.replace(row, previous, lease);
+    database.markWritten(stored, secondsOf(timeMs), this.entryIndex);
     return previous;
   }
 
@@ -355,14 +374,15 @@ export class CommittedState {
     assert(previous.token === lease.token, 'a set-expiry effect has the current token');
     database.changes.put(row, previous, lease);
     if (lease.elements !== undefined) this.hasElementRows = true;
-    database.replace(row, previous, lease, secondsOf(timeMs));
+    database.replace(row, previous, lease);
+    database.markWritten(row, secondsOf(timeMs), this.entryIndex);
     return previous;
   }
 
   #applyDelete(db: number, key: ByteString): Lease {
     const database = this.#database(db);
     const row = this.#getRow(database, key);
-    return this.#remove(database, row, database.leaseAt(row, key));
+    return this.#remove(database, row, database.leaseAt(row, key), this.entryIndex);
   }
 
   #applyExpire(db: number, key: ByteString, token: Token, timeMs: number): Lease {
@@ -371,7 +391,7 @@ export class CommittedState {
     const lease = database.leaseAt(row, key);
     assert(lease.token === token, 'an expire effect has the current token');
     assert(hasExpired(lease, timeMs), 'no lease expires early');
-    return this.#remove(database, row, lease);
+    return this.#remove(database, row, lease, database.writtenIndex(row));
   }
 
   #applyFlush(db: number): void {
@@ -383,9 +403,11 @@ export class CommittedState {
     this.#hasFlushedRows = true;
   }
 
-  #remove(database: Database, row: number, lease: Lease): Lease {
+  #remove(database: Database, row: number, lease: Lease, writtenIndex: number): Lease {
+    const hash = this.hashOf(lease.key);
     database.changes.remove(row, lease);
-    database.remove(row, lease, this.hashOf(lease.key));
+    database.remove(row, lease, hash);
+    this.removals?.raise(hash ^ lease.db, writtenIndex);
     return lease;
   }
 
@@ -528,6 +550,14 @@ export class Database {
     return this.#rows.usedAtSeconds(row);
   }
 
+  writtenIndex(row: number): number {
+    return this.#rows.writtenIndex(row);
+  }
+
+  markWritten(row: number, seconds: number, index: number): void {
+    this.#rows.markWritten(row, seconds, index);
+  }
+
   /** Returns the row of the key, or `NO_ROW`. */
   rowOf(key: ByteString, hash: number): number {
     return this.#index.find(key, hash);
@@ -546,11 +576,10 @@ export class Database {
   /**
    * Adds a lease for a new key, and returns its row.
    *
-   * @param useSeconds undefined for a restored lease, which is packed at once
+   * @param isRestored whether it comes from a checkpoint. It is then packed at once.
    */
-  insert(lease: Lease, hash: number, useSeconds?: number): number {
-    const row = this.#rows.add(lease, useSeconds === undefined);
-    this.#rows.markUsed(row, useSeconds ?? 0);
+  insert(lease: Lease, hash: number, isRestored: boolean): number {
+    const row = this.#rows.add(lease, isRestored);
     this.#index.add(row, hash);
     this.list.add(row);
     this.kindCounts[kindOf(lease)] += 1;
@@ -562,8 +591,7 @@ export class Database {
   }
 
   /** Replaces `previous`, the lease in `row`, with another lease for the same key. */
-  replace(row: number, previous: Lease, lease: Lease, useSeconds: number): void {
-    this.#rows.markUsed(row, useSeconds);
+  replace(row: number, previous: Lease, lease: Lease): void {
     this.#expiringCount += countExpiring(lease) - countExpiring(previous);
     this.kindCounts[kindOf(previous)] -= 1;
     this.kindCounts[kindOf(lease)] += 1;

@@ -17,7 +17,7 @@ import { KeyCounts } from './key-counts.ts';
 import { type KeyspaceCaller, type Lease, NEVER, type Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import type { Encounter, LockWatcher } from './lock-watcher.ts';
-import { Overlay } from './overlay.ts';
+import { type KeyState, Overlay } from './overlay.ts';
 import type { GrowthLimit } from './reserve.ts';
 import { Watches } from './watches.ts';
 
@@ -253,6 +253,11 @@ export abstract class EffectRecorder {
     };
   }
 
+  /** See `Overlay.stateBefore`. */
+  stateBefore(position: number): KeyState {
+    return this.overlay.stateBefore(position);
+  }
+
   /** Undoes all changes since the savepoint. */
   rollback(savepoint: Savepoint): void {
     assert(savepoint.effectCount <= this.#effects.length, 'a savepoint is from the current turn');
@@ -342,7 +347,7 @@ export abstract class EffectRecorder {
     const { db, key } = keyOf(effect);
     this.#noteChange(db, key, effect.kind === 'expire' ? undefined : before);
     this.push(effect, key.length + (leaseAfter(effect)?.value.length ?? 0));
-    this.overlay.set(db, key, effect, before !== undefined);
+    this.overlay.set(db, key, effect, before);
     if (before === undefined) this.#creation = effect;
   }
 
@@ -377,7 +382,7 @@ export abstract class EffectRecorder {
     this.#grownBytes += grownBytes;
     const uncommittedBytes = this.#pendingBytes + this.#effectBytes;
     if (uncommittedBytes <= limits.keptEditBytesMax) edit.keepResolved(resolved);
-    this.overlay.setEdit(edit, resolved, before !== undefined);
+    this.overlay.setEdit(edit, resolved, before);
   }
 
   /** Records an effect that changes nothing in the overlay. */

@@ -96,6 +96,11 @@ export class Keyspace extends EffectRecorder {
     return this.#expiry.ttlMsMax;
   }
 
+  /** Whether a delayed request can be overtaken here, as in the data partitions of a cluster. */
+  get hasLateRequests(): boolean {
+    return this.committed.removals !== undefined;
+  }
+
   /** Returns whether the effects since `savepoint` are allowed at the limit; see `reserve.ts`. */
   fitsReserve({ effectCount }: Pick<Savepoint, 'effectCount'>): boolean {
     const { committed, overlay, refusesUpdates } = this;

@@ -202,6 +202,18 @@ export class LeaseRows {
     this.#chunkOf(row).uses[row & rowMask] = seconds;
   }
 
+  /** Returns the index of the entry that last changed the lease; 0 if unknown. */
+  writtenIndex(row: number): number {
+    return this.#chunkOf(row).writes[row & rowMask] ?? 0;
+  }
+
+  /** A write counts as a use too. */
+  markWritten(row: number, seconds: number, index: number): void {
+    const chunk = this.#chunkOf(row);
+    chunk.uses[row & rowMask] = seconds;
+    chunk.writes[row & rowMask] = index;
+  }
+
   /** Returns the row's position in `ExpiryQueue`. */
   expiryPosition(row: number): number {
     return this.#chunkOf(row).expiryPositions[row & rowMask] ?? UNSCHEDULED;
@@ -420,11 +432,13 @@ interface Chunk {
   readonly listPositions: Int32Array;
   /** See `usedAtSeconds`. */
   readonly uses: Uint32Array;
+  /** See `writtenIndex`. */
+  readonly writes: Float64Array;
   readonly marks: Uint8Array;
   readonly states: Uint8Array;
 }
 
-const columnBytes = 4 * 8 + 4 * 4 + 3 * 2 + 3;
+const columnBytes = 5 * 8 + 4 * 4 + 3 * 2 + 3;
 
 /** Includes the reference to the object. */
 const bytesPerRow = columnBytes + 8;
@@ -433,7 +447,7 @@ const bytesPerRow = columnBytes + 8;
 function newChunk(number: number): Chunk {
   const buffer = new ArrayBuffer(rowsPerChunk * columnBytes);
   const startOf = (bytesBefore: number): number => bytesBefore * rowsPerChunk;
-  const listPositions = new Int32Array(buffer, startOf(40), rowsPerChunk);
+  const listPositions = new Int32Array(buffer, startOf(48), rowsPerChunk);
   for (let at = 0; at < rowsPerChunk; at += 1) listPositions[at] = at + 1;
   return {
     number,
@@ -444,16 +458,17 @@ function newChunk(number: number): Chunk {
     addresses: new Float64Array(buffer, startOf(8), rowsPerChunk),
     tokens: new Float64Array(buffer, startOf(16), rowsPerChunk),
     expiries: new Float64Array(buffer, startOf(24), rowsPerChunk),
-    expiryPositions: new Int32Array(buffer, startOf(32), rowsPerChunk),
-    nextToExpire: new Int32Array(buffer, startOf(36), rowsPerChunk),
+    writes: new Float64Array(buffer, startOf(32), rowsPerChunk),
+    expiryPositions: new Int32Array(buffer, startOf(40), rowsPerChunk),
+    nextToExpire: new Int32Array(buffer, startOf(44), rowsPerChunk),
     listPositions,
-    uses: new Uint32Array(buffer, startOf(44), rowsPerChunk),
-    keyBytes: new Uint16Array(buffer, startOf(48), rowsPerChunk),
-    valueBytes: new Uint16Array(buffer, startOf(50), rowsPerChunk),
-    grantBytes: new Uint16Array(buffer, startOf(52), rowsPerChunk),
-    types: new Uint8Array(buffer, startOf(54), rowsPerChunk),
-    marks: new Uint8Array(buffer, startOf(55), rowsPerChunk),
-    states: new Uint8Array(buffer, startOf(56), rowsPerChunk),
+    uses: new Uint32Array(buffer, startOf(52), rowsPerChunk),
+    keyBytes: new Uint16Array(buffer, startOf(56), rowsPerChunk),
+    valueBytes: new Uint16Array(buffer, startOf(58), rowsPerChunk),
+    grantBytes: new Uint16Array(buffer, startOf(60), rowsPerChunk),
+    types: new Uint8Array(buffer, startOf(62), rowsPerChunk),
+    marks: new Uint8Array(buffer, startOf(63), rowsPerChunk),
+    states: new Uint8Array(buffer, startOf(64), rowsPerChunk),
   };
 }
 

@@ -32,6 +32,13 @@ export interface ScanStep {
   readonly leases: readonly Lease[];
 }
 
+/** A key before a request changed it. */
+export interface KeyState {
+  readonly before: Lease | undefined;
+  /** Whether an earlier request had changed the key, and that change isn't committed yet. */
+  readonly wasUncommitted: boolean;
+}
+
 /** An uncommitted effect. An edit is stored together with the effect that it stands for. */
 type Last = AppliedKeyEffect & { readonly edit?: EditEffect; readonly savepointCount?: number };
 
@@ -48,7 +55,12 @@ interface Database {
 
 /** How to undo one effect of the current turn. */
 type Undo =
-  | { readonly kind: 'key'; readonly previous: Last | undefined; readonly size: number }
+  | {
+      readonly kind: 'key';
+      readonly previous: Last | undefined;
+      readonly before: Lease | undefined;
+      readonly size: number;
+    }
   | {
       readonly kind: 'flush';
       readonly last: KeyTable<Last>;
@@ -159,18 +171,26 @@ export class Overlay {
     return { position: end, leases };
   }
 
-  /** @param held whether `find` returned a lease for the key before the effect */
-  set(db: number, key: ByteString, effect: Last, held: boolean): void {
+  /** Returns what a key was before an effect of this turn: its first one since a savepoint. */
+  stateBefore(position: number): KeyState {
+    const undo = this.#undos[position];
+    assert(undo?.kind === 'key', 'the effect changes a key');
+    const { previous, before } = undo;
+    return { before, wasUncommitted: previous !== undefined && previous.kind !== 'expire' };
+  }
+
+  /** @param before the lease that `find` returned for the key before the effect */
+  set(db: number, key: ByteString, effect: Last, before: Lease | undefined): void {
     const database = this.#database(db);
-    const before = held ? 1 : 0;
     const after = leaseAfter(effect) === undefined ? 0 : 1;
     const { last, size } = database;
     const previous = last.set(key, effect);
     // No rollback ends at an edit after the last savepoint. Keeping each version of a collection
     // would make a script that changes thousands of elements spend its time collecting garbage.
     const isNeeded = previous?.savepointCount !== this.#savepointCount;
-    this.#undos.push({ kind: 'key', previous: isNeeded ? previous : undefined, size });
-    database.size = size + after - before;
+    if (isNeeded) this.#undos.push({ kind: 'key', previous, before, size });
+    else this.#undos.push({ kind: 'key', previous: undefined, before: undefined, size });
+    database.size = size + after - (before === undefined ? 0 : 1);
   }
 
   /** Replaces the last effect of the turn with another one for its key. It keeps the undo. */
@@ -179,11 +199,12 @@ export class Overlay {
   }
 
   /** Like `set`. @param resolved the effect that `edit` stands for */
-  setEdit(edit: EditEffect, resolved: LeaseEffect, held: boolean): void {
+  setEdit(edit: EditEffect, resolved: LeaseEffect, before: Lease | undefined): void {
     const { lease } = resolved;
     const minted = edit.minted;
     const savepointCount = this.#savepointCount;
-    this.set(edit.db, edit.key, { kind: resolved.kind, lease, minted, edit, savepointCount }, held);
+    const last = { kind: resolved.kind, lease, minted, edit, savepointCount };
+    this.set(edit.db, edit.key, last, before);
   }
 
   /** Returns the effect that an edit stands for, unless a later effect has replaced it. */

@@ -36,6 +36,7 @@ import { awaits, type Interest, UNKNOWN_INTEREST } from './interest.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
+import { RecentWrites } from './recent-writes.ts';
 import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 import { WithheldOutcomes } from './withheld-outcomes.ts';
 
@@ -106,6 +107,8 @@ export class Partition {
   readonly raft: Raft;
   readonly doctor: Doctor;
   readonly guard: Guard;
+  /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
+  readonly writes: RecentWrites | undefined;
   /** Running totals since the start. */
   readonly counts = {
     /** How often this replica became the leader. */
@@ -120,7 +123,7 @@ export class Partition {
   /** The receipts for the entry of the current turn. */
   readonly receipts = new ReceiptWriter();
   /** Receives the receipts of committed entries that other leaders have written. */
-  onReceipt: (receipt: Receipt) => void = () => undefined;
+  onReceipt: (receipt: Receipt, index: Index) => void = () => undefined;
   /** The last `interest` that each other node has reported, by its id. */
   readonly peerInterests = new Map<number, Interest>();
   readonly #hasSubscribers: () => boolean;
@@ -193,6 +196,9 @@ export class Partition {
     this.#appliedTerm = options.appliedTerm;
     this.#compaction = new Compaction(options.raft, options.appliedIndex);
     this.isOnlyReplica = options.isOnlyReplica ?? false;
+    const { keyspace, appliedIndex, partitionCount = 1 } = options;
+    const hasLateRequests = !this.isOnlyReplica && !isInternal;
+    if (hasLateRequests) this.writes = new RecentWrites(keyspace, appliedIndex, partitionCount);
     const { databaseCount } = options.keyspace.committed;
     this.#foreign = new DecodedEffects(databaseCountWithHidden(databaseCount));
     this.#appliedTimeMs = options.appliedTimeMs;
@@ -292,6 +298,7 @@ export class Partition {
     if (this.#isCommitUnannounced) this.raft.announceIfIdle();
     this.#isCommitUnannounced = false;
     this.#keyspace.committed.packUnused();
+    this.writes?.tick();
     this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
@@ -455,6 +462,7 @@ export class Partition {
     this.counts.installedSnapshots += 1;
     this.doctor.resetSince();
     this.#keyspace = this.#keyspace.withCommitted(committed);
+    this.writes?.restart(this.#keyspace, place.index);
     this.#appliedIndex = place.index;
     this.#scriptsIndex = place.index;
     this.#appliedTerm = place.term;
@@ -576,10 +584,12 @@ export class Partition {
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => {
+        if (!own) this.writes?.noteApplied(effect, previous, entry.index);
         if (isNote(effect)) this.doctor.commit(effect.message, own, this.#keyspace.committed);
         else this.#tell(effect, previous, entry.index);
       };
       this.#author = '';
+      this.#keyspace.committed.entryIndex = entry.index;
       if (own) this.#keyspace.commit(entry.index, entry.timeMs, tell);
       else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;
@@ -593,7 +603,7 @@ export class Partition {
   #applyForeign(entry: Entry, tell: EffectListener): void {
     const { effects, receipts } = this.#foreign.take(entry);
     this.#keyspace.apply(effects, entry.timeMs, tell);
-    for (const receipt of receipts) this.onReceipt(receipt);
+    for (const receipt of receipts) this.onReceipt(receipt, entry.index);
   }
 
   /** Passes on a committed effect after it is applied. */

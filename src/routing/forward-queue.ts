@@ -1,9 +1,12 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
+import { lateVersion } from '../base/versions.ts';
 import { type Admission, ChainSet } from '../execution/chain.ts';
 import type { Execution } from '../execution/execution.ts';
 import {
   encodeRequest,
+  type LateRequest,
   type PeerPort,
   type PeerRequest,
   type ResponseBody,
@@ -20,6 +23,7 @@ import { InFlight } from './in-flight.ts';
 import type { LeaderRoutes, Route } from './leader-routes.ts';
 import { OwnChain } from './own-chain.ts';
 import type { Pauses } from './pauses.ts';
+import { SeenIndexes } from './seen-indexes.ts';
 import type { Share } from './share.ts';
 
 export interface ForwardQueueOptions {
@@ -61,17 +65,18 @@ export class ForwardQueue {
   #awaitsLeader = false;
   /** The chains that have used up their share of replies, and their last position back then. */
   readonly #throttled = new Map<OwnChain, number>();
-  /** The last committed token at the latest tick that no pause has delayed. */
-  #knownToken = 0;
+  readonly #seen = new SeenIndexes();
+  /** When a leader last answered, or no request needed one. */
+  #progressMs = 0;
 
   constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
     this.chainSet = new ChainSet(options.turn, options.cluster.nodeId);
     this.inFlight = new InFlight(context);
     this.#options = options;
-    context.partition.onReceipt = (receipt) => {
-      const isOwn = receipt.startId === options.cluster.startId;
-      if (isOwn && this.inFlight.noteReceipt(receipt)) options.gate.noteIndex(receipt.scriptsIndex);
+    context.partition.onReceipt = (receipt, index) => {
+      if (receipt.startId !== options.cluster.startId) return;
+      if (this.inFlight.noteReceipt(receipt, index)) options.gate.noteIndex(receipt.scriptsIndex);
     };
   }
 
@@ -87,6 +92,11 @@ export class ForwardQueue {
       else if (share?.isOwnDelay() === false) micros = Math.min(micros, first.arrivalMicros);
     }
     return micros;
+  }
+
+  /** Whether requests wait for a leader that has been silent for as long as a pause. */
+  get isStalled(): boolean {
+    return this.#options.turn.nowMs - this.#progressMs > timing.pauseMs;
   }
 
   noteThrottled(chain: OwnChain): void {
@@ -106,7 +116,9 @@ export class ForwardQueue {
   mayRunAtOnce(share: Share | undefined): boolean {
     const { id, ready } = this.context.partition;
     const { pauses, turn } = this.#options;
-    if (share?.isAbandoned === true || pauses.isSettling(turn.nowMicros)) return false;
+    // A late request may have to wait for the one before it.
+    const isOld = share !== undefined && turn.nowMs - share.earliestMs > timing.pauseMs;
+    if ((isOld && share.hasInputEnded) || pauses.isSettling(turn.nowMicros)) return false;
     return ready && !this.#awaitsLeader && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 
@@ -114,8 +126,10 @@ export class ForwardQueue {
   submit(request: Request, share: Share | undefined): void {
     const chain = this.chainOf(share);
     request.deadlineMs = this.#options.clock.nowMs + limits.leaderWaitMs;
-    // The rest of an abandoned pipeline is older than its arrival here.
-    if (share?.isAbandoned === false) request.knownToken = this.#knownToken;
+    if (share !== undefined) {
+      request.earliestMs = share.earliestMs;
+      request.sinceIndex = this.#seen.indexAt(share.earliestMs);
+    }
     chain.add(request);
     if (chain.next === request) chain.advance(request);
   }
@@ -135,7 +149,11 @@ export class ForwardQueue {
     if (partition.failed) return this.refuse(request, NO_LEADER);
     this.#awaitsLeader ||= !this.#isOpen();
     if (this.#awaitsLeader) return 'leader';
-    if (chain.share && !pauses.admit(request, chain.share, turn.nowMicros)) return 'leader';
+    if (chain.share !== undefined) {
+      if (pauses.holdsBack(request.arrivalMicros, turn.nowMicros)) return 'leader';
+      pauses.judge(request, chain.share, turn.nowMs);
+      if (request.awaitsPrevious) return 'client';
+    }
     if (partition.ready) {
       if (execution.isRunning) return 'turn';
       return gate.mayRun(request, 0) ? 'runs' : 'leader';
@@ -149,6 +167,18 @@ export class ForwardQueue {
     }
     this.#awaitsLeader = true;
     return 'leader';
+  }
+
+  /** Judges requests again that are in flight, and returns the late ones. */
+  findLate(sent: readonly Request[]): readonly LateRequest[] {
+    const { pauses, turn } = this.#options;
+    const late: LateRequest[] = [];
+    for (const request of sent) {
+      const share = request.chain instanceof OwnChain ? request.chain.share : undefined;
+      if (share !== undefined) pauses.judge(request, share, turn.nowMs);
+      if (request.isLate) late.push(request);
+    }
+    return late;
   }
 
   run(request: Request): void {
@@ -172,9 +202,13 @@ export class ForwardQueue {
   }
 
   /** Handles the answer of another node. */
-  receive(id: number, answer: Exclude<ResponseBody, { readonly kind: 'forgotten' }>): void {
-    const { gate, clock, routes } = this.#options;
+  receive(
+    id: number,
+    answer: Exclude<ResponseBody, { readonly kind: 'forgotten' | 'roll-call' }>,
+  ): void {
+    const { gate, clock, routes, turn } = this.#options;
     const { inFlight } = this;
+    this.#progressMs = turn.nowMs;
     if (answer.kind === 'delayed') return inFlight.renew(id, clock.nowMs + limits.leaderWaitMs);
     const request = inFlight.findRequest(id);
     const route = request === undefined ? inFlight.findBarrierRoute(id) : inFlight.route;
@@ -190,6 +224,8 @@ export class ForwardQueue {
     switch (answer.kind) {
       case 'done':
         request.micros = answer.micros;
+        request.chain?.noteInTime(answer.sinceIndex ?? 0);
+        this.#seen.note(answer.sinceIndex ?? 0, turn.nowMs);
         return inFlight.answer(id, answer.reply);
       case 'parked':
         return inFlight.park(id, answer.ticket);
@@ -206,6 +242,7 @@ export class ForwardQueue {
 
   /** Resolves the requests that are in doubt, and starts those that needn't wait anymore. */
   pump(): void {
+    this.#seen.note(this.context.partition.appliedIndex, this.#options.turn.nowMs);
     if (this.inFlight.size > 0) this.#followLeader();
     this.#settleDoubted();
     // Thousands of chains may be waiting, so a turn tries them only if the first could start.
@@ -216,11 +253,9 @@ export class ForwardQueue {
 
   /** Fails the requests whose deadline has passed. */
   tick(): void {
-    const { clock, pauses, turn } = this.#options;
+    const { clock, turn } = this.#options;
     const { nowMs } = clock;
-    if (!pauses.isSettling(turn.nowMicros)) {
-      this.#knownToken = this.context.partition.keyspace.committed.lastToken;
-    }
+    if (!this.#awaitsLeader && !this.inFlight.awaitsAnswers) this.#progressMs = turn.nowMs;
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
     // The leader stops running a request once any later one shows that it has timed out.
     if (this.inFlight.timeOut(nowMs)) this.submit(new Request({ kind: 'read-index' }), undefined);
@@ -286,6 +321,7 @@ export class ForwardQueue {
     const { cluster, gate, ids } = this.#options;
     ids.last += 1;
     const id = ids.last;
+    const isMarked = request.isLate && cluster.protocolVersion >= lateVersion;
     const body = encodeRequest({
       startId: cluster.startId,
       id,
@@ -294,6 +330,7 @@ export class ForwardQueue {
       isSlow,
       scriptsIndex: gate.indexFor(request),
       sequence: this.inFlight.sequenceOf(id, request),
+      delayIndex: isMarked ? request.delayIndex : undefined,
       ticket: request.ticket,
       work: request.work,
     });

@@ -74,6 +74,11 @@ export class InFlight {
     return this.#sent.size + this.#parked.size;
   }
 
+  /** Whether the leader owes an answer. A parked request waits for its keys instead. */
+  get awaitsAnswers(): boolean {
+    return this.#sent.size > 0;
+  }
+
   /** The leader to which the requests were sent. */
   get route(): Route {
     return this.#route;
@@ -118,6 +123,15 @@ export class InFlight {
     this.#largeBytes += largeBytesOf(request);
     this.#route = route;
     request.send(id);
+  }
+
+  /** Returns the requests that this node may not have run yet, the oldest first. */
+  sentTo(nodeId: number): readonly Request[] {
+    if (nodeId !== this.#route.nodeId) return [];
+    const requests: Request[] = [];
+    for (let at = this.#sentByAge.oldest; at !== undefined; at = at.newer)
+      requests.push(at.request);
+    return requests;
   }
 
   findRequest(id: number): Request | undefined {
@@ -183,10 +197,12 @@ export class InFlight {
   }
 
   /** Keeps a committed receipt. Returns whether its request is in flight. */
-  noteReceipt(receipt: Receipt): boolean {
+  noteReceipt(receipt: Receipt, index: number): boolean {
     const attempt = this.#find(receipt.id);
-    if (attempt !== undefined) attempt.receipt = receipt;
-    return attempt !== undefined;
+    if (attempt === undefined) return false;
+    attempt.receipt = receipt;
+    if (!attempt.request.isLate) attempt.request.chain?.noteInTime(index);
+    return true;
   }
 
   /** Notes that the leader has refused a request, or can't say whether it ran. */

@@ -1,3 +1,4 @@
+import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import type { Request } from '../execution/request.ts';
 import type { Share } from './share.ts';
@@ -17,8 +18,9 @@ const waitTicksMax = 30;
 const pausesInARowMax = 4;
 
 /**
- * Finds the requests that this node has delayed for so long that their client may have given up.
- * A Redlock library then closes its connection, and never releases what such a request acquires.
+ * Finds the requests that are *late*: their client has hung up while a node delayed them, or this
+ * node was paused and has kept them for longer than a client has to wait for a reply. The client
+ * may have continued through another node since (design/forwarding.md).
  *
  * After a pause of the process, the node reads a connection's requests before it sees the end of
  * its input. So it *settles* first: requests wait until it has accepted and read everything that
@@ -34,11 +36,14 @@ export class Pauses {
   #resumedMs: number | undefined;
   /** Everything that was read until then may have waited for the last pause. */
   #settledMicros = Number.NEGATIVE_INFINITY;
+  /** The end of the last pause; infinite until the next tick. */
+  #pauseEndMs = Number.NEGATIVE_INFINITY;
 
   tick({ nowMicros, nowMs, readMs }: TickTimes): void {
     const previousMicros = this.#tickMicros;
     this.#notePause(nowMicros);
     this.#tickMicros = nowMicros;
+    this.#pauseEndMs = Math.min(this.#pauseEndMs, nowMs);
     if (this.#ticksLeft === 0) return;
     const isRead = readMs >= (this.#resumedMs ?? Number.POSITIVE_INFINITY);
     this.#resumedMs ??= nowMs;
@@ -54,23 +59,28 @@ export class Pauses {
     return this.#ticksLeft > 0;
   }
 
-  /** Returns false if the request has to wait. Otherwise marks it, if its client has given up. */
-  admit(request: Request, share: Share, nowMicros: number): boolean {
-    const { arrivalMicros } = request;
-    const hasWaited = arrivalMicros <= this.#settledMicros;
+  /** Returns whether a request that was read at this time waits until the node has settled. */
+  holdsBack(arrivalMicros: number, nowMicros: number): boolean {
     // A request waits only once, so a node that keeps pausing still makes progress.
-    if (!hasWaited && this.isSettling(nowMicros)) return false;
-    if (!share.hasInputEnded && !share.isClosed) return true;
-    const isDelayed = hasWaited || nowMicros - arrivalMicros > pauseMicros;
-    // The rest of a pipeline enters the router later, but is just as old.
-    share.isAbandoned ||= isDelayed;
-    if (share.isAbandoned) request.abandon();
-    return true;
+    return arrivalMicros > this.#settledMicros && this.isSettling(nowMicros);
+  }
+
+  /** Marks a request of this connection if it is late by now. */
+  judge(request: Request, share: Share, nowMs: number): void {
+    const { earliestMs } = request;
+    const ageMs = nowMs - earliestMs;
+    // A client such as `nc -N` ends its input at once, and nothing can overtake it so quickly.
+    if (ageMs <= timing.pauseMs) return;
+    if (share.hasInputEnded || share.isClosed) return request.markLate(true);
+    // Without a pause, the deadline ends a request in time. A wait is meant to follow other writes.
+    const isOverdue = ageMs > limits.leaderWaitMs && earliestMs < this.#pauseEndMs;
+    if (isOverdue && !request.mayWait) request.markLate(false);
   }
 
   #notePause(nowMicros: number): void {
     if (nowMicros - this.#tickMicros <= pauseMicros) return;
     this.#tickMicros = nowMicros;
+    this.#pauseEndMs = Number.POSITIVE_INFINITY;
     this.#pausesInARow = this.#ticksLeft > 0 ? this.#pausesInARow + 1 : 1;
     if (this.#pausesInARow > pausesInARowMax) return;
     this.#ticksLeft = settleTicksMax;

@@ -10,6 +10,8 @@ import { Execution } from '../execution/execution.ts';
 import {
   decodeRequest,
   decodeResponse,
+  decodeRollAnswer,
+  isRollAnswer,
   NO_PEERS,
   type PeerPort,
 } from '../execution/forwarding-protocol.ts';
@@ -37,6 +39,7 @@ import { LeaderRoutes } from './leader-routes.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
 import { Pauses } from './pauses.ts';
 import { retryPolicyOf } from './retry-policy.ts';
+import { RollAnswers } from './roll-answers.ts';
 import type { Client, Share, SharePool } from './share.ts';
 import { Transaction } from './transaction.ts';
 
@@ -81,10 +84,12 @@ export class Router {
   /** By partition. */
   readonly #queues: readonly ForwardQueue[];
   readonly #receiver: RequestReceiver;
+  readonly #rollAnswers: RollAnswers;
   readonly #connectionLocks: ConnectionLocks;
   readonly #rounds: DoctorRounds;
   readonly #clock = new WaitClock();
   readonly #pauses = new Pauses();
+  #isStalled = false;
   #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
@@ -111,6 +116,7 @@ export class Router {
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
+    this.#rollAnswers = new RollAnswers({ ...sending, queues: this.#queues });
     this.#rounds = new DoctorRounds(partitions.data, (context, args) => this.#ask(context, args));
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({
@@ -288,7 +294,8 @@ export class Router {
 
   /** @throws FencepostError `DATA_DAMAGED` if the body isn't a request */
   receiveRequest(fromNodeId: number, body: Buffer): void {
-    this.#receiver.receive(fromNodeId, decodeRequest(body));
+    if (isRollAnswer(body)) this.#receiver.receiveRoll(fromNodeId, decodeRollAnswer(body));
+    else this.#receiver.receive(fromNodeId, decodeRequest(body));
   }
 
   /** @throws FencepostError `DATA_DAMAGED` if the body isn't a reply */
@@ -296,6 +303,7 @@ export class Router {
     const { startId, id, partition, answer } = decodeResponse(body);
     if (startId !== this.#cluster.startId) return;
     if (answer.kind === 'forgotten') this.#noteGap(fromNodeId, id);
+    else if (answer.kind === 'roll-call') this.#rollAnswers.noteCall(fromNodeId, id);
     else this.#queues[partition]?.receive(id, answer);
   }
 
@@ -314,6 +322,7 @@ export class Router {
     this.#execution.waiting.leadersChanged();
     this.#receiver.pump();
     for (const queue of this.#queues) queue.pump();
+    this.#rollAnswers.pump();
   }
 
   /** Returns the requests that wait for keys of a partition, in no particular order. */
@@ -342,6 +351,11 @@ export class Router {
     return this.#pauses.isSettling(this.#options.turn.nowMicros);
   }
 
+  /** Whether requests wait because of a pause, a failover or a stalled link. */
+  get isDelaying(): boolean {
+    return this.#isStalled || this.isSettling;
+  }
+
   /** Runs the waiting commands whose keys have changed. Called before a turn ends. */
   serveWaiters(): void {
     this.#execution.waiting.serve();
@@ -357,6 +371,7 @@ export class Router {
     const { nowMicros, horizon } = this.#options.turn;
     this.#pauses.tick({ nowMicros, nowMs, readMs: horizon.arrivalMs });
     for (const queue of this.#queues) queue.tick();
+    this.#isStalled = this.#queues.some(({ isStalled }) => isStalled);
     this.#receiver.tick();
     this.#execution.tick();
     this.#partitions.tick();
@@ -499,6 +514,8 @@ function findError(replies: readonly Reply[], mutates: boolean): ErrorReply | un
   if (first === undefined) return undefined;
   const unclear = errors.find(({ text }) => text.startsWith('UNCERTAIN '));
   if (unclear !== undefined) return unclear;
+  const isPartlyLate = errors.length < replies.length && first.text.startsWith('LATE ');
+  if (isPartlyLate) return uncertain('the command was late in some partitions');
   const down = errors.find(({ text }) => text.startsWith('CLUSTERDOWN '));
   if (down === undefined || !mutates || errors.length === replies.length) return down ?? first;
   return uncertain('some partitions had no leader');

@@ -38,8 +38,8 @@ export class Share {
   /** Whether the client has ended its side. It may have closed the connection, or still read. */
   hasInputEnded = false;
   isClosed = false;
-  /** Whether the client has left while this node delayed its requests; see `Pauses`. */
-  isAbandoned = false;
+  /** The earliest time at which the command that is being dispatched may have reached the node. */
+  earliestMs = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;

@@ -54,6 +54,8 @@ export class Horizon {
   /** The sockets have no unread data from before this time; the same after the next poll phase. */
   #readMs: number;
   #nextReadMs: number;
+  /** Like `#readMs`, but without the connections that haven't been accepted yet. */
+  #polledMs: number;
   /** When the last turn ended; undefined once the time since then is accounted for. */
   #idleSinceMs: number | undefined;
   #measuredMs: number;
@@ -67,6 +69,7 @@ export class Horizon {
     this.#tickMs = tickMs;
     this.#readMs = nowMs;
     this.#nextReadMs = nowMs;
+    this.#polledMs = nowMs;
     this.#idleSinceMs = nowMs;
     this.#measuredMs = nowMs;
     this.#ownMs = nowMs;
@@ -79,6 +82,11 @@ export class Horizon {
   /** The earliest time at which data that is being read may have arrived. */
   get arrivalMs(): number {
     return this.#readMs;
+  }
+
+  /** Like `arrivalMs`, for a connection that was accepted at this time. */
+  arrivalMsOn(acceptedMs: number): number {
+    return this.#polledMs > acceptedMs ? this.#polledMs : this.#readMs;
   }
 
   /** How long the oldest request on this node has been waiting; 0 for less than a tick. */
@@ -117,6 +125,7 @@ export class Horizon {
     this.#idleSinceMs = undefined;
     this.#readMs += sleptMs;
     this.#nextReadMs += sleptMs;
+    this.#polledMs += sleptMs;
   }
 
   /**
@@ -125,6 +134,7 @@ export class Horizon {
    * @returns whether the sockets should be read again at once, because they hold it back
    */
   advance({ nowMs, micros, oldestQueuedMicros = Number.POSITIVE_INFINITY }: TurnEnd): boolean {
+    this.#polledMs = this.#nextReadMs;
     if (!this.#hasAccepted) this.#readMs = this.#nextReadMs;
     const mustPoll = this.#hasAccepted || nowMs - this.#readMs > this.#tickMs;
     // With further connections waiting, the process doesn't sleep, however late its next turn is.

@@ -11,7 +11,7 @@ export interface Flushable {
 }
 
 export interface TurnOptions {
-  readonly clock: TurnClock;
+  readonly clock: TurnClock & { readonly monotonicMs: number };
   readonly horizon: Horizon;
   /** Whether a partition's effects have reached the size limit of one entry. */
   readonly isFull: () => boolean;
@@ -122,6 +122,11 @@ export class Turn {
   /** The time at which the clock was last read. */
   get nowMicros(): number {
     return this.#options.clock.micros;
+  }
+
+  /** The same in the whole milliseconds of leases and of the `Horizon`. */
+  get nowMs(): number {
+    return this.#options.clock.monotonicMs;
   }
 
   /** Records that a command is starting. Returns the time of the last `update`. */

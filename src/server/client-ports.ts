@@ -145,7 +145,7 @@ async function listenWithoutData(waiting: WaitingNode, parts: PortParts): Promis
     services: servicesOf(parts, { commands, router: undefined, wallMs: () => Date.now() }),
   });
   const checks = (): Record<string, string> => ({ cluster: waiting.reasonToWait() });
-  http?.serve({ listener, queue: turn.http, sources: server.infoSources, checks });
+  http?.serve({ listener, turn, isSettling: () => false, sources: server.infoSources, checks });
   // The node later listens on the same port.
   resolvePort(config, listener);
   const where = listener.addresses.map(({ host, port }) => `${host}:${port}`).join(', ');

@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net';
 import type { Logger } from 'pino';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -6,7 +7,7 @@ import type { Config } from '../config/config.ts';
 import type { HttpServer } from '../http/http-server.ts';
 import type { Backend } from '../http/types.ts';
 import { encodeReply, error } from '../resp/reply.ts';
-import type { WorkQueue } from '../scheduler/work-queue.ts';
+import type { Turn } from '../scheduler/turn.ts';
 import type { InfoSources } from '../telemetry/info.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
 import { isLoopbackAddress } from '../transport/handshake.ts';
@@ -39,8 +40,9 @@ interface PortParts {
 /** The parts of a node that serve HTTP requests. */
 interface Services {
   readonly listener: Listener;
-  /** `Turn.http`. */
-  readonly queue: WorkQueue;
+  readonly turn: Turn;
+  /** See `Router.isSettling`. */
+  readonly isSettling: () => boolean;
   readonly sources: InfoSources;
   /** Returns why the node isn't ready, by check; '' if the check passed. */
   readonly checks: Backend['checks'];
@@ -118,11 +120,24 @@ export class HttpPort {
   }
 
   /** Runs the commands of all further requests as a client of `listener`. */
-  serve({ listener, queue, sources, checks }: Services): void {
-    for (const server of this.#servers)
-      server.schedule = (work) => queue.offer({ isQueued: false, work });
+  serve({ listener, turn, isSettling, sources, checks }: Services): void {
+    // A request reaches the router several turns after it was read, and would look new there.
+    const acceptedMs = new WeakMap<Socket, number>();
+    const earliestMs = new WeakMap<Socket, number>();
+    for (const server of this.#servers) {
+      server.on('connection', (socket) => {
+        acceptedMs.set(socket, turn.nowMs);
+        if (isSettling()) turn.horizon.noteAccepted();
+      });
+      server.schedule = (work, socket) => {
+        const sinceMs = acceptedMs.get(socket) ?? Number.POSITIVE_INFINITY;
+        earliestMs.set(socket, turn.horizon.arrivalMsOn(sinceMs));
+        turn.http.offer({ isQueued: false, work });
+      };
+    }
     this.#backend = {
-      connect: (stream, socket) => listener.connect(stream, socket),
+      connect: (stream, socket) =>
+        listener.connect(stream, socket, { earliestMs: earliestMs.get(socket) }),
       isOpen: () => listener.isOpen,
       onBusy: ({ remoteAddress = '', remotePort }, request) =>
         listener.observer.httpBusy({ ...request, client: textOf(remoteAddress, remotePort) }),

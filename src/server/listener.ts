@@ -110,7 +110,7 @@ export class Listener {
         ...options.tls,
         onFailed: (address, reason) => observer.handshakeFailed(address, reason),
         onAccepted: (socket, below) =>
-          this.connect(socket, socket, options.keepAlive.follow(below)),
+          this.connect(socket, socket, { onTraffic: options.keepAlive.follow(below) }),
       });
       this.#handshakes = handshakes;
       for (const server of secure) {
@@ -159,13 +159,13 @@ export class Listener {
    *
    * @param stream the server reads requests from it and writes replies to it
    * @param socket the connection of the remote client that the process acts for
-   * @param onTraffic see `KeepAlive.follow`
    */
-  connect(stream: Duplex, socket: Socket, onTraffic?: () => void): void {
+  connect(stream: Duplex, socket: Socket, { onTraffic, earliestMs }: StreamOptions = {}): void {
     const { services } = this.#options;
     if (!this.#admit(stream, socket)) return;
     const isInternal = stream !== socket;
-    connectStream(stream, { isInternal, ...this.#addressesOf(socket) }, services, onTraffic);
+    const origin = { isInternal, earliestMs, ...this.#addressesOf(socket) };
+    connectStream(stream, origin, services, onTraffic);
   }
 
   #accept(socket: Socket): void {
@@ -265,6 +265,13 @@ export class Listener {
     registry.sweep(services.wallMs(), settings.timeoutSeconds * 1000);
     registry.limitMemory(settings.heldBytesMax, subscriptions);
   }
+}
+
+interface StreamOptions {
+  /** See `KeepAlive.follow`. */
+  readonly onTraffic?: () => void;
+  /** See `ConnectionOrigin.earliestMs`. */
+  readonly earliestMs?: number | undefined;
 }
 
 const TOO_MANY_CLIENTS = error('ERR max number of clients reached');

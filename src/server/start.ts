@@ -105,7 +105,8 @@ async function start(options: Opened): Promise<RunningServer> {
   const leaseCount = running.status().databases.reduce((sum, { keyCount }) => sum + keyCount, 0);
   const listeners = await listen(running, parts, { commands, wallMs: () => clock.wallMs });
   const checks = readinessOf(running, server.infoSources.cluster);
-  http?.serve({ listener: listeners.main, queue: turn.http, sources: server.infoSources, checks });
+  const isSettling = (): boolean => running.router.isSettling;
+  http?.serve({ listener: listeners.main, turn, isSettling, sources: server.infoSources, checks });
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => running.fail(failure) });
   const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);

@@ -107,15 +107,9 @@ export const voteMutants: readonly Mutant[] = [
   ),
   compared('abandoned-request-locks', 'an acquisition takes the lock after its client has left', {
     file: 'src/routing/pauses.ts',
-    from: 'request.abandon();',
-    to: ';',
+    from: 'request.markLate(true)',
+    to: 'request.markLate(false)',
   }),
-  compared(
-    'abandoned-release-ends',
-    'a release that a paused node has kept ends the lease of the next attempt',
-    { file: votes, from: 'wish.mayBeOld && !wish.isFinal', to: 'false' },
-    'redsync',
-  ),
   compared(
     'last-release-outvoted',
     'a release of node-redlock 5 needs a majority',

@@ -16,9 +16,14 @@ function resume() {
   };
   const receive = () => {
     nowMs += 1;
-    const request = { arrivalMicros: 1_000 * nowMs, abandon: vi.fn() };
+    const arrivalMicros = 1_000 * nowMs;
+    const request = { earliestMs: 0, markLate: vi.fn() };
     const share = { hasInputEnded: false };
-    const admit = () => pauses.admit(request as unknown as Request, share as Share, 1_000 * nowMs);
+    const admit = () => {
+      if (pauses.holdsBack(arrivalMicros, 1_000 * nowMs)) return false;
+      pauses.judge(request as unknown as Request, share as Share, nowMs);
+      return true;
+    };
     return { request, share, admit };
   };
   tick(60_000, 2);
@@ -38,8 +43,8 @@ test.each([
   leaving.share.hasInputEnded = true;
   tick(gapMs);
   expect([staying.admit(), leaving.admit()]).toEqual([true, true]);
-  expect(staying.request.abandon).not.toHaveBeenCalled();
-  expect(leaving.request.abandon).toHaveBeenCalled();
+  expect(staying.request.markLate).not.toHaveBeenCalledWith(true);
+  expect(leaving.request.markLate).toHaveBeenCalledWith(true);
 });
 
 test('a flood of connections delays no request after 600 ticks', () => {

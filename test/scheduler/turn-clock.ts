@@ -1,7 +1,6 @@
 import { TurnLoop, type TurnLoopClock, type TurnLoopOptions } from '../../src/node/turn-loop.ts';
 import { Horizon } from '../../src/scheduler/horizon.ts';
 import { Turn, type TurnOptions } from '../../src/scheduler/turn.ts';
-import type { TurnClock } from '../../src/scheduler/work-queue.ts';
 
 /** A clock that advances only by the time that the test assigns to commands. */
 export class StillClock implements TurnLoopClock {
@@ -30,7 +29,7 @@ export class StillClock implements TurnLoopClock {
 }
 
 /** Returns a turn whose `requestEnd` does nothing, unless the options override it. */
-export function turnBy(clock: TurnClock, options: Partial<TurnOptions> = {}): Turn {
+export function turnBy(clock: TurnLoopClock, options: Partial<TurnOptions> = {}): Turn {
   const never = () => false;
   return new Turn({
     clock,

@@ -290,7 +290,13 @@ export class Ballot implements KeyMask {
     // The owners of one set share its expiry, so the latest one is written last.
     const endOf = ({ tally }: Outcome): number => Math.min(tally.votes.lease[0] ?? 0, 2 ** 53);
     for (const { tally, after } of holding.sort((one, other) => endOf(one) - endOf(other))) {
-      writeLevel(context.keyspace, tally, tally.votes.lease, after);
+      const { keyspace } = context;
+      const { effectCount } = keyspace;
+      writeLevel(keyspace, tally, tally.votes.lease, after);
+      // A further vote is a write even if it changes nothing, so no late release ends the lease.
+      const isSilent = this.addsVote && keyspace.effectCount === effectCount;
+      const lease = isSilent ? keyspace.peek(tally.db, tally.key) : undefined;
+      if (lease !== undefined) keyspace.setExactExpiry(lease, lease);
     }
   }
 
@@ -337,8 +343,7 @@ export class Ballot implements KeyMask {
     const isAcquisition = isHold(asked) && (!wasHeld || known.acquiresFreeKey);
     const isFinal = isReplaced || (library === 'one-hold' && !isHold(asked));
     const onlyAddsVote = known.leavesHeldKey && this.#appearsFree(used);
-    const mayBeOld = context.caller.isAbandoned === true && !this.#followsGrant(used, asked);
-    const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal, mayBeOld };
+    const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal };
     const votes = cast(earlier.votes, this.#arrival, wish);
     const [askedMs = 0] = asked;
     const { nowMs } = this.#arrival;
@@ -350,15 +355,6 @@ export class Ballot implements KeyMask {
     const { markers } = stake ?? earlier;
     const tally = { db, key, owner, markers, votes, isStored, outvotedMs };
     return { used, after, asked, earlier, tally, isReplaced };
-  }
-
-  /**
-   * Returns whether this is a release whose node knew the lease's token before the delay, so it
-   * can't belong to an earlier attempt. A second vote keeps the token, which then proves nothing.
-   */
-  #followsGrant({ real, tally }: UsedKey, asked: Level): boolean {
-    if (real === undefined || isHold(asked) || tally?.votes.isList === true) return false;
-    return real.token <= (this.#request.context.caller.knownToken ?? 0);
   }
 
   /** Returns the votes from before the run. An owner that has just acquired the key has none. */

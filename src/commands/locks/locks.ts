@@ -144,11 +144,12 @@ interface Renewal {
 function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token {
   const { owner, hold, expiresAtMs } = renewal;
   const isLater = hold.expiresAtMs !== NEVER && expiresAtMs > hold.expiresAtMs;
-  if (isLater) keyspace.extend(lease, owner, expiresAtMs);
+  if (isLater) return keyspace.extend(lease, owner, expiresAtMs);
   // The owner repeats a request that may have been cancelled on another connection, or the lock is
   // now released when this connection closes.
-  else if (isCancellable(hold) || isSessionId(keyspace.requestId))
-    keyspace.extend(lease, owner, hold.expiresAtMs);
+  const changesGrant = isCancellable(hold) || isSessionId(keyspace.requestId);
+  // In a cluster, only a write keeps a late release of this owner from ending the lease.
+  if (changesGrant || keyspace.hasLateRequests) keyspace.extend(lease, owner, hold.expiresAtMs);
   return hold.token;
 }
 

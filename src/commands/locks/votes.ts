@@ -7,7 +7,6 @@ import { limits } from '../../base/limits.ts';
  * The rule: each node has the level that the owner last asked for through it. A stronger request
  * always applies. A weaker one leaves the lease at what a majority of the used nodes still asks
  * for, but only if the owner has acquired through two nodes, because no list has a smaller quorum.
- * An abandoned request that may be old weakens the lease only as far as another used node agrees.
  *
  * design/votes.md has the argument, and `test/commands/locks/vote-model.ts` explores this file.
  */
@@ -30,7 +29,6 @@ export interface RedlockVote {
 
 /** The state of one key and one owner. */
 export interface RedlockVotes {
-  /** Those with a hold are in the order of their last counted requests. */
   readonly nodes: readonly RedlockVote[];
   /** The level of the owner's lease when the votes were last counted. */
   readonly lease: Level;
@@ -65,8 +63,6 @@ export interface Wish {
   readonly onlyAddsVote: boolean;
   /** Whether the request applies whatever other nodes ask for. */
   readonly isFinal: boolean;
-  /** Whether its client has abandoned it, and may have asked for more since. */
-  readonly mayBeOld: boolean;
 }
 
 /** Returns the votes of an owner that has used only one node. `NO_HOLD` follows its release. */
@@ -93,9 +89,7 @@ export function cast(votes: RedlockVotes, arrival: Arrival, wish: Wish): Redlock
   const nodes = isCounted
     ? withVote(votes.nodes, own)
     : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
-  const majority = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
-  const mayBeOld = wish.mayBeOld && !wish.isFinal;
-  const kept = mayBeOld ? strongerOf(majority, askedElsewhere(votes, arrival, wish)) : majority;
+  const kept = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
   const lease = combine([votes.lease, wish.level, kept], (current, asked, agreed) => {
     // SETNX leaves the expiry to a later command, which may already have run.
     if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
@@ -191,18 +185,6 @@ function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
   const rank = nodes.length >> 1;
   if (live.length <= rank) return NO_HOLD;
   return combine(live, (...values) => valueAtRank(values, rank));
-}
-
-/**
- * Returns what the other nodes still ask for. A client with one address continues through another
- * node if its own is paused, and may have acquired again there.
- */
-function askedElsewhere({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival, wish: Wish): Level {
-  const others = nodes.filter((vote) => vote.nodeId !== nodeId);
-  if (others.some(({ hasReleased }) => hasReleased)) return NO_HOLD;
-  const live = others.map(({ level }) => level).filter((level) => isLive(level, nowMs));
-  // A weaker level that a stronger one has followed may be that of an earlier attempt.
-  return isHold(wish.level) ? (live.at(-1) ?? NO_HOLD) : combine(live, Math.max);
 }
 
 /** Returns the highest value that more than `rank` values reach. `sort` allocates far more. */

@@ -1,6 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { limits } from '../../../src/base/limits.ts';
-import { timing } from '../../../src/base/timing.ts';
 import { ifOwner, owner, start } from './voting-cluster.ts';
 
 const script = (text: string) => ['EVAL', text, '1', 'k', owner];
@@ -11,23 +9,23 @@ const shortening = script(ifOwner("return redis.call('pexpire', KEYS[1], 600)"))
 function startDelaying(nodeCount = 3) {
   const locks = start(nodeCount);
   const { cluster, through } = locks;
-  cluster.beforeTick = () => {
-    for (const { clock } of cluster.nodes) clock.micros += 1_000 * timing.tickMs;
-  };
   cluster.run(100);
   const abandon = (id: number, ...requests: string[][]) => {
     const client = cluster.node(id).open();
     for (const args of requests) client.run(...args);
     client.connection.endInput();
   };
-  /** The node was paused since the last tick, and now reads a closed connection. */
+  const pause = (id: number) => {
+    cluster.run(100).freeze(id);
+    cluster.run(500);
+  };
+  /** The paused node now reads a closed connection. */
   const resume = (id: number, ...requests: string[][]) => {
-    cluster.node(id).clock.micros += 5_000_000;
-    cluster.run(timing.tickMs);
-    abandon(id, ...requests);
+    cluster.resume(id, () => abandon(id, ...requests));
     cluster.run(1_000);
   };
-  return { ...locks, abandon, resume, acquire: (ids: number[]) => through(ids, ...acquisition) };
+  const acquire = (ids: number[]) => through(ids, ...acquisition);
+  return { ...locks, abandon, pause, resume, acquire };
 }
 
 describe.each([
@@ -35,7 +33,8 @@ describe.each([
   ['a shorter time to live', shortening],
 ])('%s that a paused node has kept', (_, request) => {
   test.each([1, 2, 3])('leaves the next attempt its lock, until a release through %i', (id) => {
-    const { acquire, resume, extend, release, holder } = startDelaying();
+    const { acquire, pause, resume, extend, release, holder } = startDelaying();
+    pause(3);
     acquire([1]);
     resume(3, acquisition, request, acquisition, request);
     expect(holder()).toBe(owner);
@@ -43,9 +42,9 @@ describe.each([
   });
 
   test.each([false, true])('does so after a lost grant (released again: %s)', (isResent) => {
-    const { cluster, acquire, resume, release, holder } = startDelaying();
+    const { acquire, pause, resume, release, holder } = startDelaying();
     acquire([3]);
-    cluster.run(500);
+    pause(3);
     acquire([1]);
     if (isResent) expect([release([1]), acquire([1])]).toEqual([[1], ['OK']]);
     resume(3, request);
@@ -53,7 +52,8 @@ describe.each([
   });
 
   test('does so at the end of a long pipeline', () => {
-    const { acquire, resume, holder } = startDelaying();
+    const { acquire, pause, resume, holder } = startDelaying();
+    pause(3);
     acquire([1]);
     resume(3, ...Array.from({ length: 1_500 }, () => ['GET', 'other']), request);
     expect(holder()).toBe(owner);
@@ -63,7 +63,8 @@ describe.each([
     [1, 2],
     [2, 1],
   ])('is not confirmed by an earlier attempt through node %i', (earlier, later) => {
-    const { ask, acquire, resume } = startDelaying();
+    const { ask, acquire, pause, resume } = startDelaying();
+    pause(3);
     ask(earlier, 'SET', 'k', owner, 'NX', 'PX', '10000');
     acquire([later]);
     resume(3, request);
@@ -71,17 +72,19 @@ describe.each([
   });
 
   test('applies if the owner has used no other node', () => {
-    const { acquire, resume, holder } = startDelaying();
+    const { acquire, pause, resume, holder } = startDelaying();
     acquire([3]);
+    pause(3);
     resume(3, request);
     expect(holder()).toBe(null);
   });
 
   test('completes the majority of a list', () => {
-    const { acquire, ask, resume, holder } = startDelaying();
+    const { acquire, ask, pause, resume, holder } = startDelaying();
     acquire([1, 2, 3]);
     ask(1, ...request);
     expect(holder()).toBe(owner);
+    pause(3);
     resume(3, request);
     expect(holder()).toBe(null);
   });
@@ -91,20 +94,19 @@ describe.each([
   ['a string', acquisition, releasing],
   ['a member', script("return redis.call('zadd', KEYS[1], 1, ARGV[1])"), ['ZREM', 'k', owner]],
 ])('an abandoned release of %s through another node', (_, acquiring, request) => {
-  test('is withheld and reported if the lease began during the pause', () => {
-    const { cluster, ask, resume } = startDelaying();
+  test('is dropped if the lease began during the pause', () => {
+    const { ask, pause, resume } = startDelaying();
+    pause(3);
     ask(1, ...acquiring);
     resume(3, request);
-    cluster.run(limits.outvotedReportMs);
-    const kinds = cluster.node(2).log.doctorEvents.flatMap(({ finding }) => finding?.kind ?? []);
-    expect([ask(1, 'EXISTS', 'k'), kinds]).toEqual([1, ['outvoted-release']]);
+    expect(ask(1, 'EXISTS', 'k')).toBe(1);
     expect([ask(1, ...request), ask(1, 'EXISTS', 'k')]).toEqual([1, 0]);
   });
 
   test('applies if the lease is older than the pause', () => {
-    const { cluster, ask, resume } = startDelaying();
+    const { ask, pause, resume } = startDelaying();
     ask(1, ...acquiring);
-    cluster.run(500);
+    pause(3);
     resume(3, request);
     expect(ask(1, 'EXISTS', 'k')).toBe(0);
   });

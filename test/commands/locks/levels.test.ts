@@ -158,10 +158,11 @@ describe('a late acquisition', () => {
     const { cluster, holder } = start();
     const node = cluster.node(3);
     const client = node.open();
-    cluster.run(100);
-    node.clock.micros += 120_000_000;
-    client.say(`SET k ${owner} NX PX 600000`);
-    if (isClosed) client.connection.endInput();
+    cluster.run(100).freeze(3);
+    cluster.run(6_000).resume(3, () => {
+      client.say(`SET k ${owner} NX PX 600000`);
+      if (isClosed) client.connection.endInput();
+    });
     cluster.run(1_000);
     expect(holder()).toBe(expected);
   });
@@ -170,10 +171,11 @@ describe('a late acquisition', () => {
     const { cluster, ask } = start();
     const node = cluster.node(3);
     const client = node.open();
-    cluster.run(100);
-    node.clock.micros += 120_000_000;
-    for (let at = 0; at < 1_500; at += 1) client.say(`SET k${at} ${owner} NX PX 600000`);
-    client.connection.endInput();
+    cluster.run(100).freeze(3);
+    cluster.run(6_000).resume(3, () => {
+      for (let at = 0; at < 1_500; at += 1) client.say(`SET k${at} ${owner} NX PX 600000`);
+      client.connection.endInput();
+    });
     cluster.run(1_000);
     expect(ask(1, 'KEYS', '*')).toEqual([]);
   });
@@ -182,12 +184,11 @@ describe('a late acquisition', () => {
     const { cluster, holder } = start();
     const node = cluster.node(3);
     const client = node.open();
-    cluster.run(100);
-    node.clock.micros += 600_000;
-    cluster.run(100);
-    node.clock.micros += 120_000_000;
+    cluster.run(100).freeze(3);
+    cluster.run(600).resume(3, () => undefined);
+    cluster.run(100).freeze(3);
+    cluster.run(6_000).resume(3, () => client.say(`SET k ${owner} NX PX 600000`));
     cluster.run(50);
-    client.say(`SET k ${owner} NX PX 600000`);
     client.connection.endInput();
     cluster.run(1_000);
     expect(holder()).toBe(null);

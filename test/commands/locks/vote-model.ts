@@ -322,7 +322,6 @@ function runOnCluster(
     isAcquisition: acquires && !hasVote,
     onlyAddsVote: kind === 'set' && isHeld,
     isFinal: false,
-    mayBeOld: false,
   });
   const next = { nowMs, endMs: after.lease[0] ?? 0, grantNodeId, record };
   const [first, second] = after.nodes;

@@ -1,6 +1,6 @@
 import { limits } from '../../../src/base/limits.ts';
+import { FreezingCluster } from '../../harness/freezing-cluster.ts';
 import { plainReply } from '../../harness/small-client.ts';
-import { SmallCluster } from '../../harness/small-cluster.ts';
 
 export const owner = 'a:random%owner-1';
 export const rival = 'a-random-owner-2';
@@ -12,7 +12,7 @@ const extendScript = ifOwner("return redis.call('pexpire', KEYS[1], ARGV[2])");
 
 /** A cluster on which all keys but `plain` have unique owners. Node 2 leads. */
 export function start(nodeCount = 3) {
-  const cluster = new SmallCluster({ nodeCount, noticesPauses: true }).lead(2);
+  const cluster = new FreezingCluster({ nodeCount }).lead(2);
   cluster.uniqueOwners = (key) => key !== 'plain';
   const ask = (id: number, ...args: string[]): unknown => {
     const outcome = cluster

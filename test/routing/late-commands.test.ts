@@ -1,0 +1,329 @@
+import { describe, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { FreezingCluster } from '../harness/freezing-cluster.ts';
+import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+
+type Args = readonly string[];
+
+const LATE = expect.stringMatching(/^LATE /);
+const words = (line: string): Args => line.split(' ');
+const script = (text: string, ...values: string[]): Args => ['EVAL', text, '1', 'k', ...values];
+const ifOwner = (call: string): Args =>
+  script(`if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call(${call}) end`, 'a');
+
+/** Node 2 leads at first. Node 1 is never delayed. */
+function start(options = {}) {
+  const cluster = new FreezingCluster(options).lead(2);
+  const ask = (args: Args | string, id = 1): unknown => {
+    const client = cluster.node(id).open();
+    const answer = client.run(...(typeof args === 'string' ? words(args) : args));
+    cluster.settle();
+    for (let tick = 0; tick < 100 && !answer.isDone; tick += 1) cluster.run(50);
+    return plainReply(answer);
+  };
+  return { cluster, ask };
+}
+
+interface Delay {
+  readonly before?: readonly (Args | string)[];
+  readonly delayed: readonly (Args | string)[];
+  /** Runs through node 1 during the delay. */
+  readonly meanwhile?: readonly (Args | string)[];
+  readonly hangsUp?: boolean;
+  readonly ms?: number;
+}
+
+type Fault = (cluster: FreezingCluster, send: () => void) => () => void;
+
+const freeze =
+  (id: number): Fault =>
+  (cluster, send) => {
+    cluster.freeze(id);
+    return () => cluster.resume(id, send);
+  };
+
+/** The node of the client, and how its commands are delayed. Returns the end of the fault. */
+const faults: Readonly<Record<string, readonly [number, Fault]>> = {
+  'a frozen follower': [3, freeze(3)],
+  'a frozen leader': [2, freeze(2)],
+  'a stalled link': [
+    3,
+    (cluster, send) => {
+      cluster.stall(3);
+      send();
+      return () => cluster.heal();
+    },
+  ],
+  'a link that stalls and breaks': [
+    3,
+    (cluster, send) => {
+      cluster.stall(3);
+      send();
+      return () => {
+        cluster.isolate(3);
+        cluster.heal();
+      };
+    },
+  ],
+};
+
+function delay(fault: string, steps: Delay, { cluster, ask } = start()) {
+  const { before = [], delayed, meanwhile = [], hangsUp = true, ms = 1_500 } = steps;
+  const [id, begin] = faults[fault] ?? [];
+  if (id === undefined || begin === undefined) throw new Error(`no fault ${fault}`);
+  for (const args of before) ask(args, id);
+  const client = cluster.node(id).open();
+  cluster.run(100);
+  const answers: Answer[] = [];
+  const end = begin(cluster, () => {
+    for (const args of delayed) {
+      answers.push(client.run(...(typeof args === 'string' ? words(args) : args)));
+    }
+    if (hangsUp) client.connection.endInput();
+  });
+  cluster.run(ms);
+  expect(answers.some(({ request }) => request?.isDone && request.chain)).toBe(false);
+  for (const args of meanwhile) expect(`${ask(args)}`).not.toMatch(/^[A-Z]{3,} /);
+  end();
+  cluster.run(1_500);
+  return { ask, cluster, replies: answers.map(plainReply) };
+}
+
+const setNx = 'SET k a NX PX 60000';
+const enter = script(
+  "redis.call('hincrby', KEYS[1], 'a', 1) redis.call('pexpire', KEYS[1], 60000)",
+);
+const join = (name: string): Args =>
+  script("redis.call('zadd', KEYS[1], 1, ARGV[1]) redis.call('pexpire', KEYS[1], 60000)", name);
+
+/** The acquisition, the command that is delayed, and the commands that overtake it. */
+const overtaken: readonly (readonly [string, Args | string, Args | string, (Args | string)[]])[] = [
+  ['KUNLOCK', 'KLOCK k a 60000', 'KUNLOCK k a', ['KUNLOCK k a', 'KLOCK k a 60000']],
+  ['KUNLOCK after a shorter KLOCK', 'KLOCK k a 90000', 'KUNLOCK k a', ['KLOCK k a 100']],
+  ['KUNLOCK of a permit', 'KLOCK k a 90000 LIMIT 2', 'KUNLOCK k a', ['KLOCK k a 100 LIMIT 2']],
+  ['KMUNLOCK', 'KMLOCK 1 k a 90000', 'KMUNLOCK 1 k a', ['KMLOCK 1 k a 100']],
+  ['a release script', setNx, ifOwner("'del', KEYS[1]"), ['DEL k', setNx]],
+  ['DEL', 'SET k a NX PX 500', 'DEL k', ['SET k b PX 60000']],
+  ['a shorter PEXPIRE', setNx, ifOwner("'pexpire', KEYS[1], 1"), ['PEXPIRE k 60000']],
+  ['a script with an undeclared key', setNx, ['EVAL', "redis.call('del', 'k')", '0'], ['SET k b']],
+  ['FLUSHDB', setNx, 'FLUSHDB', ['SET k b']],
+  ['RENAME', 'SET j a', 'RENAME j k', ['SET k b']],
+  ['the release of a hash lock', enter, 'HDEL k a', ['DEL k', enter]],
+  ['ZREM', join('a'), 'ZREM k a', [join('b'), 'ZADD k 2 a']],
+  ['SREM after an extension', 'SADD k a b', 'SREM k a', ['PEXPIRE k 60000']],
+  ['DEL of a set that another member has joined', 'SADD k a', 'DEL k', ['SADD k b']],
+  ['LREM', 'RPUSH k a', 'LREM k 1 a', ['LREM k 1 a', 'RPUSH k a']],
+];
+
+describe.each(Object.keys(faults))('after %s', (fault) => {
+  test.each(overtaken)('%s leaves the newer lease', (_, first, command, meanwhile) => {
+    const { ask, replies } = delay(fault, { before: [first], delayed: [command], meanwhile });
+    expect([replies, ask('EXISTS k')]).toEqual([[LATE], 1]);
+  });
+
+  test.each(overtaken)('%s applies if nothing has overtaken it', (_, first, command) => {
+    const { replies } = delay(fault, { before: [first], delayed: [command] });
+    expect(replies).not.toEqual([LATE]);
+    expect(replies).not.toEqual(['waits']);
+  });
+
+  test('a client that waits gets no error, although its key was written', () => {
+    const steps = { before: [setNx], delayed: ['DEL k'], meanwhile: ['SET k b'], hangsUp: false };
+    expect(delay(fault, steps).replies).toEqual([1]);
+  });
+
+  test('a transaction changes nothing at all', () => {
+    const delayed = ['MULTI', 'SET j 1', 'DEL k', 'EXEC'];
+    const { ask, replies } = delay(fault, { before: [setNx], delayed, meanwhile: ['SET k b'] });
+    expect([replies.at(-1), ask('MGET j k')]).toEqual([LATE, [null, 'b']]);
+  });
+
+  test('an acquisition that its own release has overtaken leaves no lock', () => {
+    const { ask } = delay(fault, { delayed: [setNx], meanwhile: [setNx, 'DEL k'] });
+    expect(ask('EXISTS k')).toBe(0);
+  });
+
+  test('an expiry is no write', () => {
+    const { replies } = delay(fault, { before: ['SET k b PX 300'], delayed: [setNx], ms: 3_000 });
+    expect(replies).toEqual(['OK']);
+  });
+
+  test('SETNX and PEXPIRE do not conflict with each other', () => {
+    const { replies } = delay(fault, { delayed: ['SETNX k a', 'PEXPIRE k 60000'] });
+    expect(replies).toEqual([1, 1]);
+  });
+
+  test('the end of a long pipeline is as old as its start', () => {
+    const delayed = [...Array.from({ length: 5_000 }, () => 'GET other'), 'DEL k'];
+    const { ask } = delay(fault, { before: [setNx], delayed, meanwhile: ['SET k b'] });
+    expect(ask('GET k')).toBe('b');
+  });
+
+  test('a counter loses no change', () => {
+    const steps = { before: ['SET k 5'], delayed: ['DECR k'], meanwhile: ['DECR k'] };
+    expect(delay(fault, steps).replies).toEqual([3]);
+  });
+
+  const many = Array.from({ length: 2_000 }, (_, at) => `m${at}`);
+  test.each([
+    ['a sorted set', [join('a')], 'ZREM k a', [join('b'), join('c'), 'ZREM k b']],
+    ['its last member', [join('a')], 'ZREM k a', [join('b'), 'ZREM k b']],
+    ['a large set', [['SADD', 'k', 'a', ...many]], 'SREM k a', ['SADD k b', 'SREM k m7']],
+    ['a set that has grown', ['SADD k a'], 'SREM k a', [['SADD', 'k', ...many.slice(0, 99)]]],
+    ['a hash', ['HSET k a 1 b 1'], 'HDEL k a', ['HSET k b 2']],
+    ['a semaphore', ['KLOCK k a 60000 LIMIT 3'], 'KUNLOCK k a', ['KLOCK k b 60000 LIMIT 3']],
+    ['a list of permits', ['RPUSH k p'], 'RPUSH k p', ['LPOP k']],
+  ])('a release in %s applies if only others have changed', (_, before, command, meanwhile) => {
+    expect(delay(fault, { before, delayed: [command], meanwhile }).replies).toEqual([1]);
+  });
+});
+
+describe.each(['a frozen follower', 'a frozen leader'])(
+  'after %s, on an open connection',
+  (fault) => {
+    const steps = { before: [setNx], meanwhile: ['SET k b'], hangsUp: false };
+
+    test.each([
+      [3_500, 1],
+      [4_500, LATE],
+    ])('a command that has waited for %i ms gets %s', (ms, reply) => {
+      expect(delay(fault, { ...steps, delayed: ['DEL k'], ms }).replies).toEqual([reply]);
+    });
+
+    test('a read and a wait get their usual replies', () => {
+      const delayed = ['GET k', 'BLPOP list 0'];
+      const meanwhile = ['SET k b', 'RPUSH list item'];
+      const { replies } = delay(fault, { ...steps, delayed, meanwhile, ms: 6_000 });
+      expect(replies).toEqual(['b', ['list', 'item']]);
+    });
+  },
+);
+
+test.each<[string, (old: Client) => Client]>([
+  ['an old', (old) => old],
+  ['a new', (old) => old.node.open()],
+])('a fresh command on %s connection is not late while its node settles', (_, connect) => {
+  const { cluster, ask } = start();
+  const old = cluster.node(3).open();
+  cluster.run(100).freeze(3);
+  cluster.run(6_000);
+  ask(setNx);
+  cluster.resume(3, () => undefined);
+  cluster.run(50);
+  const answer = connect(old).say('DEL k');
+  expect(cluster.node(3).router.isSettling).toBe(true);
+  cluster.run(500);
+  expect(plainReply(answer)).toBe(1);
+});
+
+test('a command that its own client has delayed is not late', () => {
+  const { cluster, ask } = start();
+  const client = cluster.node(3).open();
+  client.say('BLPOP list 0');
+  const answer = client.say('DEL k');
+  cluster.run(5_000).freeze(3);
+  cluster.run(500).resume(3, () => undefined);
+  ask(setNx);
+  ask('RPUSH list item');
+  cluster.run(500);
+  expect(plainReply(answer)).toBe(1);
+});
+
+test('a late release applies however many other keys were written', () => {
+  const { cluster, ask } = start();
+  ask(setNx, 3);
+  const client = cluster.node(3).open();
+  cluster.run(100).freeze(3);
+  cluster.run(1_000);
+  for (let round = 0; round < 10; round += 1) {
+    const keys = Array.from({ length: 4_000 }, (_, at) => `${round}:${at}`);
+    ask(['MSET', ...keys.flatMap((key) => [key, 'v'])]);
+    ask(['DEL', ...keys]);
+  }
+  const answer = cluster.resume(3, () => [client.say('DEL k'), client.connection.endInput()][0]);
+  cluster.run(1_000);
+  expect(answer && plainReply(answer)).toBe(1);
+});
+
+test.each([
+  ['after a failover', (cluster: FreezingCluster) => cluster.kill(2)],
+  ['after a stall', (cluster: FreezingCluster) => cluster.stall(3)],
+])('a late PEXPIRE follows the SETNX of its connection that ran in time, %s', (_, fail) => {
+  const { cluster, ask } = start();
+  const client = cluster.node(3).open();
+  cluster.node(3).open().ask('GET k');
+  client.say('SETNX k a');
+  while (cluster.deliver(3, 2));
+  while (cluster.deliver(2, 1));
+  fail(cluster);
+  const answer = client.say('PEXPIRE k 60000');
+  client.connection.endInput();
+  cluster.run(1_000).heal();
+  cluster.run(2_000);
+  expect([plainReply(answer), ask('PERSIST k')]).toEqual([1, 1]);
+});
+
+test.each([
+  ['ends no lease', 'ZADD k 2 a', LATE],
+  ['applies if only another member has changed', join('b'), 1],
+])('under a new leader, a late release %s', (_, meanwhile, reply) => {
+  const { cluster, ask } = start({ nodeCount: 5 });
+  ask(join('a'), 3);
+  const client = cluster.node(3).open();
+  cluster.run(100).freeze(3);
+  cluster.run(1_000);
+  ask(meanwhile);
+  cluster.kill(2);
+  cluster.run(2_000);
+  const answer = cluster.resume(3, () => [client.say('ZREM k a'), client.connection.endInput()][0]);
+  cluster.run(2_000);
+  expect(answer && plainReply(answer)).toEqual(reply);
+});
+
+test('a late acquisition whose client still listens is safe from a late release elsewhere', () => {
+  const { cluster, ask } = start({ nodeCount: 5 });
+  const [first, second] = [cluster.node(3).open(), cluster.node(4).open()];
+  cluster.run(100).freeze(3);
+  cluster.freeze(4);
+  const acquired = cluster.run(6_000).resume(4, () => second.say(setNx));
+  const released = cluster.run(500).resume(3, () => first.say('DEL k'));
+  cluster.run(500);
+  expect([plainReply(acquired), plainReply(released), ask('GET k')]).toEqual(['OK', LATE, 'a']);
+});
+
+test('a command that has timed out on a stalled link no longer runs', () => {
+  const { cluster, ask } = start();
+  ask('GET k', 3);
+  cluster.stall(3);
+  const answer = cluster.node(3).open().say('DEL k');
+  cluster.run(limits.leaderWaitMs + 500);
+  ask(setNx);
+  cluster.heal();
+  cluster.run(1_000);
+  expect([plainReply(answer), ask('GET k')]).toEqual([expect.stringMatching(/^UNCERTAIN/), 'a']);
+});
+
+test('a flush that is late in only some partitions does not claim that it changed nothing', () => {
+  const steps = { delayed: ['FLUSHDB'], meanwhile: ['SET k b'] };
+  const { ask, replies } = delay('a frozen follower', steps, start({ partitionCount: 4 }));
+  expect([replies, ask('GET k')]).toEqual([[expect.stringMatching(/^UNCERTAIN/)], 'b']);
+});
+
+test('a node of 0.4.0 gets no roll call and no late mark, which it could not read', () => {
+  const cluster = start();
+  cluster.cluster.protocolVersion = 14;
+  const steps = { before: [setNx], delayed: ['DEL k'], meanwhile: ['SET k b'] };
+  expect(delay('a frozen follower', steps, cluster).replies).toEqual([1]);
+});
+
+test('a single node runs every command', () => {
+  const cluster = new FreezingCluster({ nodeCount: 1 }).lead(1);
+  const [old, next] = [cluster.node(1).open(), cluster.node(1).open()];
+  cluster.run(100).freeze(1);
+  const answer = cluster.run(6_000).resume(1, () => {
+    next.say(setNx);
+    return [old.say('DEL k'), old.connection.endInput()][0];
+  });
+  cluster.run(100);
+  expect(answer && plainReply(answer)).toBe(1);
+});
