@@ -89,7 +89,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   #arrivals: Arrivals | undefined;
   readonly #acceptedMs: number;
   /** See `ConnectionOrigin.earliestMs`. */
-  readonly #originMs: number;
+  readonly #originMs: number | undefined;
   /** The earliest time at which the bytes of the last `read` may have arrived. */
   #readMs = 0;
   /** When the client itself last delayed its requests. That time makes none of them late. */
@@ -128,7 +128,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.#services = services;
     this.#socket = socket;
     this.#acceptedMs = services.turn.nowMs;
-    this.#originMs = origin.earliestMs ?? Number.POSITIVE_INFINITY;
+    this.#originMs = origin.earliestMs;
     this.#parser = new RequestParser(limits.parser);
     this.#replies = new Replies({
       socket,
@@ -159,7 +159,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
     this.session.lastActiveAtMs = wallMs();
     this.#receivedBytes += length;
     const arrivalMs = turn.horizon.arrivalMsOn(this.#acceptedMs);
-    this.#readMs = Math.min(this.#originMs, arrivalMs);
+    this.#readMs = this.#originMs ?? arrivalMs;
     this.#parser.feed(buffer, length);
     if (this.session.authenticated && !this.#isBlocked()) turn.offer(this);
     else this.#queueWork();
@@ -464,7 +464,7 @@ export class Connection implements ConnectionPort, Client, Backlog {
   /** Returns the earliest arrival of the last parsed request. A pipeline is as old as its start. */
   #dateBacklog(): number {
     const markMs = this.#arrivals?.findMs(this.#receivedBytes - this.#parser.pendingBytes);
-    return Math.max(Math.min(markMs ?? this.#readMs, this.#originMs), this.#ownDelayMs);
+    return Math.max(this.#originMs ?? markMs ?? this.#readMs, this.#ownDelayMs);
   }
 
   #postpone(args: readonly ByteString[], obstacle: Postponement): void {

@@ -17,7 +17,6 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { deletedAccount } from '../commands/users/users.ts';
-import type { Late, Run } from '../partition/recent-writes.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
 import {
   array,
@@ -31,6 +30,7 @@ import {
 } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { DryRun } from './dry-run.ts';
+import { isOvertaken, noteRun, OVERTAKEN } from './lateness.ts';
 import {
   isPartitionCommand,
   type PartitionCommand,
@@ -72,11 +72,6 @@ const TOO_MANY_WATCHED = ownError(
   'count',
   `ERR the clients of this node watch more than ${limits.forwardedWatchCountMax} keys ` +
     'whose leader is another node',
-);
-/** Not `TRYAGAIN`: a library that repeats the command would make it look new. */
-const OVERTAKEN = ownError(
-  'late',
-  `LATE the command was delayed, and its key has been written since; ${NOTHING_WRITTEN}`,
 );
 export const TOO_MANY_SLOW = ownError(
   'count',
@@ -254,11 +249,7 @@ export class Execution {
       const { scriptsIndex } = meta.partition;
       partition.receipts.record(receipt, { reply, hasEffects, scriptsIndex });
     }
-    if (partition.writes !== undefined) {
-      const run = runOf(context, request, effectCount);
-      if (keyspace.effectCount > effectCount) partition.writes.noteRun(run);
-      request.ranIndex = request.isLate ? 0 : run.index;
-    }
+    noteRun(context, request, effectCount);
     request.withhold(reply);
     const mayUseMeta = command?.group === 'scripting' || work.kind === 'transaction';
     if (mayUseMeta && context !== meta && meta.keyspace.hasUncommitted) {
@@ -339,7 +330,7 @@ export class Execution {
         refusal = replyTooLong(remedyFor(command));
       } else if (needsReserve && !keyspace.fitsReserve(savepoint)) {
         refusal = outOfMemory(keyspace);
-      } else if (request.isLate && isOvertaken(context, request, savepoint.effectCount)) {
+      } else if (isOvertaken(context, request, savepoint.effectCount)) {
         refusal = OVERTAKEN;
       }
     } catch (thrown) {
@@ -371,8 +362,7 @@ export class Execution {
     try {
       const { effectCount } = context.keyspace;
       reply = this.#runQueue(context, work, request.nodeId);
-      const isJudged = request.isLate && reply.kind === 'array';
-      if (isJudged && isOvertaken(context, request, effectCount)) reply = OVERTAKEN;
+      if (reply.kind === 'array' && isOvertaken(context, request, effectCount)) reply = OVERTAKEN;
     } catch (thrown) {
       if (!(thrown instanceof TrialOver)) reply = timeLimitReply(thrown);
     }
@@ -452,25 +442,6 @@ export class Execution {
     const target = runs === 'meta' ? this.#meta : context;
     return command.execute(target.enter(caller, db, 'transaction', '', nodeId, false), args);
   }
-}
-
-/** Returns whether a late request has just changed something that was written during its delay. */
-function isOvertaken(context: PartitionContext, request: Request, firstEffect: number): boolean {
-  const run = runOf(context, request, firstEffect);
-  return context.partition.writes?.isOvertaken(run, lateOf(request)) === true;
-}
-
-function runOf(
-  { partition, keyspace }: PartitionContext,
-  request: Request,
-  firstEffect: number,
-): Run {
-  const index = partition.raft.lastIndex + (keyspace.effectCount > 0 ? 1 : 0);
-  return { firstEffect, index, late: request.isLate ? lateOf(request) : undefined };
-}
-
-function lateOf({ nodeId, delayIndex, isAbandoned }: Request): Late {
-  return { nodeId, sinceIndex: delayIndex, hasHungUp: isAbandoned };
 }
 
 /** Returns the end of the error for a command that exceeds a limit. */

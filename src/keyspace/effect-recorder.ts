@@ -17,7 +17,7 @@ import { KeyCounts } from './key-counts.ts';
 import { type KeyspaceCaller, type Lease, NEVER, type Token } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import type { Encounter, LockWatcher } from './lock-watcher.ts';
-import { type KeyState, Overlay } from './overlay.ts';
+import { Overlay } from './overlay.ts';
 import type { GrowthLimit } from './reserve.ts';
 import { Watches } from './watches.ts';
 
@@ -253,9 +253,12 @@ export abstract class EffectRecorder {
     };
   }
 
-  /** See `Overlay.stateBefore`. */
-  stateBefore(position: number): KeyState {
-    return this.overlay.stateBefore(position);
+  leaseBefore(position: number): Lease | undefined {
+    return this.overlay.leaseBefore(position);
+  }
+
+  followsUncommitted(position: number): boolean {
+    return this.overlay.followsUncommitted(position);
   }
 
   /** Undoes all changes since the savepoint. */

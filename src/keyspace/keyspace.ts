@@ -313,6 +313,16 @@ export class Keyspace extends EffectRecorder {
     this.mask?.repeatsExpiry(lease);
   }
 
+  /** Writes a lease that an acquisition has left as it is, so that no late release ends it. */
+  markWritten({ db, key }: Pick<Lease, 'db' | 'key'>): void {
+    // An uncommitted write of a string is already newer than every delay.
+    const lease = this.overlay.find(db, key);
+    if (lease === undefined) return;
+    if (lease.type !== 'string' || !this.overlay.hasUncommitted(db, key)) {
+      this.setExactExpiry(lease, lease);
+    }
+  }
+
   /** Like `setExpiry`, for an expiry that already has its margin. */
   setExactExpiry(lease: Lease, expiry: Pick<Lease, 'expiresAtMs' | 'serverExpiresAtMs'>): void {
     const { expiresAtMs, serverExpiresAtMs } = expiry;

@@ -32,13 +32,6 @@ export interface ScanStep {
   readonly leases: readonly Lease[];
 }
 
-/** A key before a request changed it. */
-export interface KeyState {
-  readonly before: Lease | undefined;
-  /** Whether an earlier request had changed the key, and that change isn't committed yet. */
-  readonly wasUncommitted: boolean;
-}
-
 /** An uncommitted effect. An edit is stored together with the effect that it stands for. */
 type Last = AppliedKeyEffect & { readonly edit?: EditEffect; readonly savepointCount?: number };
 
@@ -171,12 +164,16 @@ export class Overlay {
     return { position: end, leases };
   }
 
-  /** Returns what a key was before an effect of this turn: its first one since a savepoint. */
-  stateBefore(position: number): KeyState {
+  /** Returns the lease before an effect of this turn: the first on its key since a savepoint. */
+  leaseBefore(position: number): Lease | undefined {
     const undo = this.#undos[position];
-    assert(undo?.kind === 'key', 'the effect changes a key');
-    const { previous, before } = undo;
-    return { before, wasUncommitted: previous !== undefined && previous.kind !== 'expire' };
+    return undo?.kind === 'key' ? undo.before : undefined;
+  }
+
+  /** Returns whether an uncommitted write of its key precedes such an effect. */
+  followsUncommitted(position: number): boolean {
+    const undo = this.#undos[position];
+    return undo?.kind === 'key' && undo.previous !== undefined && undo.previous.kind !== 'expire';
   }
 
   /** @param before the lease that `find` returned for the key before the effect */

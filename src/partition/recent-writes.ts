@@ -8,7 +8,6 @@ import { hashKey } from '../keyspace/key-index.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Lease } from '../keyspace/lease.ts';
-import type { KeyState } from '../keyspace/overlay.ts';
 import { isInternalRecord } from '../keyspace/reserve.ts';
 
 /** A request that has just run on the leader. */
@@ -32,7 +31,10 @@ export interface Late {
 type Place = Pick<Lease, 'db' | 'key'>;
 
 /** What a whole request has made of one key. */
-interface Change extends Place, KeyState {
+interface Change extends Place {
+  readonly before: Lease | undefined;
+  /** Whether an earlier request had changed the key, and that change isn't committed yet. */
+  readonly wasUncommitted: boolean;
   readonly after: Lease | undefined;
 }
 
@@ -197,7 +199,7 @@ export class RecentWrites {
       const effect = effects[at];
       if (effect === undefined || effect.kind === 'flush' || effect.kind === 'edit') return false;
       if (!isKeyEffect(effect)) continue;
-      if (hasElements(leaseAfter(effect)) || hasElements(keyspace.stateBefore(at).before)) {
+      if (hasElements(leaseAfter(effect)) || hasElements(keyspace.leaseBefore(at))) {
         return false;
       }
     }
@@ -215,7 +217,7 @@ export class RecentWrites {
       const { db, key } = keyOf(effect);
       const id = `${db} ${key}`;
       if (changes.has(id)) continue;
-      const { before, wasUncommitted } = keyspace.stateBefore(at);
+      const [before, wasUncommitted] = [keyspace.leaseBefore(at), keyspace.followsUncommitted(at)];
       changes.set(id, { db, key, before, wasUncommitted, after: keyspace.findStored(db, key) });
     }
     return [...changes.values()].filter(({ before, after }) => {

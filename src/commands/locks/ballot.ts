@@ -293,10 +293,7 @@ export class Ballot implements KeyMask {
       const { keyspace } = context;
       const { effectCount } = keyspace;
       writeLevel(keyspace, tally, tally.votes.lease, after);
-      // A further vote is a write even if it changes nothing, so no late release ends the lease.
-      const isSilent = this.addsVote && keyspace.effectCount === effectCount;
-      const lease = isSilent ? keyspace.peek(tally.db, tally.key) : undefined;
-      if (lease !== undefined) keyspace.setExactExpiry(lease, lease);
+      if (keyspace.effectCount === effectCount && this.addsVote) keyspace.markWritten(tally);
     }
   }
 
