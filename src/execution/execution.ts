@@ -320,18 +320,15 @@ export class Execution {
   ): Reply | undefined {
     const { keyspace } = context;
     const savepoint = keyspace.savepoint();
-    const needsReserve = keyspace.isFull && mayAddData(command);
+    const wasFull = keyspace.isFull;
     this.#begin(request);
     let reply: Reply | undefined;
     let refusal: ErrorReply | undefined;
     try {
       reply = command.execute(context, args);
-      if (replyBytes(reply) > limits.replyBytesMax) {
-        refusal = replyTooLong(remedyFor(command));
-      } else if (needsReserve && !keyspace.fitsReserve(savepoint)) {
-        refusal = outOfMemory(keyspace);
-      } else if (isOvertaken(context, request, savepoint.effectCount)) {
-        refusal = OVERTAKEN;
+      if (replyBytes(reply) > limits.replyBytesMax) refusal = replyTooLong(remedyFor(command));
+      else if (wasFull || request.isLate) {
+        refusal = findRefusal(context, request, savepoint.effectCount, wasFull);
       }
     } catch (thrown) {
       if (!(thrown instanceof TrialOver)) refusal = timeLimitReply(thrown, remedyFor(command));
@@ -442,6 +439,19 @@ export class Execution {
     const target = runs === 'meta' ? this.#meta : context;
     return command.execute(target.enter(caller, db, 'transaction', '', nodeId, false), args);
   }
+}
+
+/** Returns the error for a command that has run while memory was full, or that is late. */
+function findRefusal(
+  context: PartitionContext,
+  request: Request,
+  effectCount: number,
+  wasFull: boolean,
+): ErrorReply | undefined {
+  const { keyspace } = context;
+  const needsReserve = wasFull && request.command !== undefined && mayAddData(request.command);
+  if (needsReserve && !keyspace.fitsReserve({ effectCount })) return outOfMemory(keyspace);
+  return isOvertaken(context, request, effectCount) ? OVERTAKEN : undefined;
 }
 
 /** Returns the end of the error for a command that exceeds a limit. */
