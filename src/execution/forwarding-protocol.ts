@@ -104,14 +104,14 @@ export interface LateRequest {
 export type ResponseBody =
   /**
    * `micros`: see `Request`. `scriptsIndex`: the index of the last script change that the request
-   * may have read or made. `sinceIndex`: see `Chain`; 0 is left out, and version 14 always does so.
+   * may have read or made. `sinceIndex`: see `Chain`. Protocol version 14 lacks it.
    */
   | {
       readonly kind: 'done';
       readonly reply: Reply;
       readonly micros: number;
       readonly scriptsIndex: number;
-      readonly sinceIndex?: number;
+      readonly sinceIndex?: number | undefined;
     }
   /**
    * The receiver didn't run the request, because it doesn't lead in that term. `leader` is 0 if
@@ -432,19 +432,21 @@ const answerTags = {
   returned: 6,
   delayed: 7,
   'roll-call': 8,
+  doneWithIndex: 9,
 } as const;
 
 export function encodeResponse({ startId, id, partition, answer }: Response): Buffer {
   writer.string(startId);
   writer.varint(id);
   writer.varint(partition);
-  writer.u8(answerTags[answer.kind]);
+  const hasIndex = answer.kind === 'done' && answer.sinceIndex !== undefined;
+  writer.u8(hasIndex ? answerTags.doneWithIndex : answerTags[answer.kind]);
   switch (answer.kind) {
     case 'done':
       writer.varint(answer.micros);
       writer.varint(answer.scriptsIndex);
       writeReply(writer, answer.reply);
-      if (answer.sinceIndex) writer.varint(answer.sinceIndex);
+      if (answer.sinceIndex !== undefined) writer.varint(answer.sinceIndex);
       break;
     case 'refused':
       writer.varint(answer.term);
@@ -479,11 +481,12 @@ export function decodeResponse(body: Buffer): Response {
 function readAnswer(reader: ByteReader): ResponseBody {
   const tag = reader.u8();
   switch (tag) {
-    case answerTags.done: {
+    case answerTags.done:
+    case answerTags.doneWithIndex: {
       const micros = reader.varint();
       const scriptsIndex = reader.varint();
       const reply = readReply(reader);
-      const sinceIndex = reader.done ? 0 : reader.varint();
+      const sinceIndex = tag === answerTags.done ? undefined : reader.varint();
       return { kind: 'done', reply, micros, scriptsIndex, sinceIndex };
     }
     case answerTags.refused: {

@@ -28,6 +28,8 @@ export function isOvertaken(
 ): boolean {
   const { writes } = context.partition;
   if (!request.isLate || writes === undefined) return false;
+  // A client that still waits for a lock or an item wants to follow the writes of others.
+  if (request.mayWait && !request.isAbandoned) return false;
   return writes.isOvertaken(runOf(context, request, firstEffect), lateOf(request));
 }
 
@@ -37,7 +39,7 @@ export function noteRun(context: PartitionContext, request: Request, firstEffect
   if (partition.writes === undefined) return;
   const run = runOf(context, request, firstEffect);
   if (keyspace.effectCount > firstEffect) partition.writes.noteRun(run);
-  request.ranIndex = request.isLate ? 0 : run.index;
+  request.ranIndex = run.index;
 }
 
 function runOf(context: PartitionContext, request: Request, firstEffect: number): Run {

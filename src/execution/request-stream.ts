@@ -201,7 +201,8 @@ export class RequestStream {
     if (reply === NONE) return;
     if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
-    const sinceIndex = this.#options.cluster.protocolVersion < lateVersion ? 0 : chain.sinceIndex;
+    const hasIndex = this.#options.cluster.protocolVersion >= lateVersion;
+    const sinceIndex = hasIndex ? chain.sinceIndex : undefined;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
   }
 

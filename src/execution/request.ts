@@ -65,7 +65,7 @@ export class Request implements Waiter {
   sinceIndex = 0;
   /** Whether its client may have continued through another node; see `routing/pauses.ts`. */
   isLate = false;
-  /** The index of an entry that follows or contains its run on this node; 0 if it was late. */
+  /** The index of an entry that follows or contains its run on this node. */
   ranIndex = 0;
   /** The id with which it was last sent to a leader, or received from another node. */
   id = 0;
@@ -270,8 +270,14 @@ export class Request implements Waiter {
     if (this.isAnswered) return;
     assert(this.#state === 'withheld', 'only a withheld request is released');
     // An early reply doesn't wait for the commit.
-    if (!this.isEarly) this.chain?.noteInTime(this.ranIndex);
+    if (!this.isEarly) this.noteCommitted(this.ranIndex);
     this.finish(this.#reply);
+  }
+
+  /** Called when its run is committed at this index; see `Chain.sinceIndex`. */
+  noteCommitted(index: number): void {
+    // Only commands are judged, so a WATCH doesn't show that its client was still waiting.
+    if (index > 0 && !this.isLate && 'caller' in this.work) this.chain?.noteInTime(index);
   }
 
   lose(loss: Loss, reason: string): void {

@@ -74,9 +74,11 @@ export class HttpServer extends Server {
     this.#responses.delete(socket);
     this.#responses.set(socket, [...current, response]);
     request.url = request.url?.replace(lockPath, acceptableName);
+    // A release also runs after its client has left. A closed socket keeps the addresses once read.
+    const isRelease = request.method === 'DELETE' && socket.remoteAddress !== undefined;
     this.schedule(() => {
       // The app wouldn't notice that the client has disconnected while the request was queued.
-      if (!socket.destroyed) this.#handle(request, response);
+      if (!socket.destroyed || isRelease) this.#handle(request, response);
     }, socket);
   }
 }

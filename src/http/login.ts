@@ -6,7 +6,7 @@ import type { Backend, Env } from './types.ts';
 
 /**
  * Opens a connection with the credentials and the database of the request. It closes if the client
- * disconnects.
+ * disconnects, unless the request is a release: that must still run, or its lock would stay.
  */
 export function connect(
   { env, req }: Context<Env>,
@@ -23,6 +23,7 @@ export function connect(
     ],
     onMessage,
   });
+  if (req.method === 'DELETE') return connection;
   const { signal } = req.raw;
   signal.addEventListener('abort', () => connection.close());
   if (signal.aborted) connection.close();

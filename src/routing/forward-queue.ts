@@ -118,7 +118,7 @@ export class ForwardQueue {
     const { pauses, turn } = this.#options;
     // A late request may have to wait for the one before it.
     const isOld = share !== undefined && turn.nowMs - share.earliestMs > timing.pauseMs;
-    if ((isOld && share.hasInputEnded) || pauses.isSettling(turn.nowMicros)) return false;
+    if ((isOld && share.hasHungUp) || pauses.isSettling(turn.nowMicros)) return false;
     return ready && !this.#awaitsLeader && this.#isOpen() && share?.chains[id]?.next === undefined;
   }
 

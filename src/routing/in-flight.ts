@@ -201,7 +201,7 @@ export class InFlight {
     const attempt = this.#find(receipt.id);
     if (attempt === undefined) return false;
     attempt.receipt = receipt;
-    if (!attempt.request.isLate) attempt.request.chain?.noteInTime(index);
+    attempt.request.noteCommitted(index);
     return true;
   }
 

@@ -71,10 +71,9 @@ export class Pauses {
     const ageMs = nowMs - earliestMs;
     // A client such as `nc -N` ends its input at once, and nothing can overtake it so quickly.
     if (ageMs <= timing.pauseMs) return;
-    if (share.hasInputEnded || share.isClosed) return request.markLate(true);
-    // Without a pause, the deadline ends a request in time. A wait is meant to follow other writes.
-    const isOverdue = ageMs > limits.leaderWaitMs && earliestMs < this.#pauseEndMs;
-    if (isOverdue && !request.mayWait) request.markLate(false);
+    if (share.hasHungUp) return request.markLate(true);
+    // Without a pause, its deadline would have ended the request, unless the cluster is overloaded.
+    if (ageMs > limits.leaderWaitMs && earliestMs < this.#pauseEndMs) request.markLate(false);
   }
 
   #notePause(nowMicros: number): void {

@@ -38,6 +38,8 @@ export class Share {
   /** Whether the client has ended its side. It may have closed the connection, or still read. */
   hasInputEnded = false;
   isClosed = false;
+  /** Whether the HTTP client has disconnected for which this connection runs commands. */
+  isRemoteClosed = false;
   /** The earliest time at which the command that is being dispatched may have reached the node. */
   earliestMs = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
@@ -59,6 +61,10 @@ export class Share {
     this.#pool = pool;
     this.#onChange = onChange;
     this.isOwnDelay = isOwnDelay;
+  }
+
+  get hasHungUp(): boolean {
+    return this.hasInputEnded || this.isClosed || this.isRemoteClosed;
   }
 
   /** The number of requests that aren't done. */

@@ -165,7 +165,14 @@ export class Listener {
     if (!this.#admit(stream, socket)) return;
     const isInternal = stream !== socket;
     const origin = { isInternal, earliestMs, ...this.#addressesOf(socket) };
-    connectStream(stream, origin, services, onTraffic);
+    const { share } = connectStream(stream, origin, services, onTraffic);
+    if (!isInternal) return;
+    const noteClosed = (): void => {
+      share.isRemoteClosed = true;
+    };
+    if (socket.destroyed) return noteClosed();
+    socket.once('close', noteClosed);
+    stream.once('close', () => socket.off('close', noteClosed));
   }
 
   #accept(socket: Socket): void {

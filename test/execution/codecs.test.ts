@@ -5,8 +5,11 @@ import { deletedAccount, UNLIMITED } from '../../src/commands/users/users.ts';
 import {
   decodeRequest,
   decodeResponse,
+  decodeRollAnswer,
   encodeRequest,
   encodeResponse,
+  encodeRollAnswer,
+  isRollAnswer,
   type PeerRequest,
   type ResponseBody,
 } from '../../src/execution/forwarding-protocol.ts';
@@ -164,6 +167,19 @@ test('a decoded response equals the encoded one', () => {
   );
 });
 
+test('a late request and the answer to a roll call keep their indexes', () => {
+  const late = [{ id: 7, delayIndex: 2 ** 40, isAbandoned: true }];
+  const answer = { startId: 'start', id: 2 ** 50, partitions: [{ oldestId: 5, late }] };
+  const bytes = encodeRollAnswer(answer);
+  expect([isRollAnswer(bytes), decodeRollAnswer(bytes)]).toEqual([true, answer]);
+  fc.assert(
+    fc.property(request, fc.nat(), (each, delayIndex) => {
+      const body = encodeRequest({ ...each, startId: 'start', delayIndex });
+      expect([isRollAnswer(body), decodeRequest(body).delayIndex]).toEqual([false, delayIndex]);
+    }),
+  );
+});
+
 test('a truncated request or response, or one with trailing bytes, is rejected', () => {
   fc.assert(
     fc.property(request, response, fc.nat(), (one, other, at) => {
@@ -182,7 +198,7 @@ test('a truncated request or response, or one with trailing bytes, is rejected',
 test('random bytes are rejected with DATA_DAMAGED', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
-      for (const decode of [decodeRequest, decodeResponse]) {
+      for (const decode of [decodeRequest, decodeResponse, decodeRollAnswer]) {
         try {
           decode(Buffer.from(bytes));
         } catch (failure) {

@@ -138,6 +138,15 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
     expect([replies.at(-1), ask('MGET j k')]).toEqual([LATE, [null, 'b']]);
   });
 
+  test.each([
+    ['WATCH', ['WATCH k', 'MULTI', 'DEL k', 'EXEC']],
+    ['a read', ['GET k', 'DEL k']],
+    ['a write', ['SET j 1', 'DEL k']],
+  ])('%s in the same pipeline does not make a release look new', (_, delayed) => {
+    const { ask } = delay(fault, { before: [setNx], delayed, meanwhile: ['SET k b'] });
+    expect(ask('GET k')).toBe('b');
+  });
+
   test('an acquisition that its own release has overtaken leaves no lock', () => {
     const { ask } = delay(fault, { delayed: [setNx], meanwhile: [setNx, 'DEL k'] });
     expect(ask('EXISTS k')).toBe(0);
@@ -191,10 +200,10 @@ describe.each(['a frozen follower', 'a frozen leader'])(
     });
 
     test('a read and a wait get their usual replies', () => {
-      const delayed = ['GET k', 'BLPOP list 0'];
+      const delayed = ['GET k', 'BLPOP list 0', 'DEL k'];
       const meanwhile = ['SET k b', 'RPUSH list item'];
       const { replies } = delay(fault, { ...steps, delayed, meanwhile, ms: 6_000 });
-      expect(replies).toEqual(['b', ['list', 'item']]);
+      expect(replies).toEqual(['b', ['list', 'item'], LATE]);
     });
   },
 );

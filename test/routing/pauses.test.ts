@@ -18,7 +18,7 @@ function resume() {
     nowMs += 1;
     const arrivalMicros = 1_000 * nowMs;
     const request = { earliestMs: 0, markLate: vi.fn() };
-    const share = { hasInputEnded: false };
+    const share = { hasHungUp: false };
     const admit = () => {
       if (pauses.holdsBack(arrivalMicros, 1_000 * nowMs)) return false;
       pauses.judge(request as unknown as Request, share as Share, nowMs);
@@ -40,7 +40,7 @@ test.each([
   const [staying, leaving] = [receive(), receive()];
   tick(gapMs);
   expect([staying.admit(), leaving.admit()]).toEqual([false, false]);
-  leaving.share.hasInputEnded = true;
+  leaving.share.hasHungUp = true;
   tick(gapMs);
   expect([staying.admit(), leaving.admit()]).toEqual([true, true]);
   expect(staying.request.markLate).not.toHaveBeenCalledWith(true);
