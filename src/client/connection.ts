@@ -330,9 +330,9 @@ export class Connection {
 }
 
 /**
- * Commands that could harm a later lease. Suppose that a frozen node keeps a release, and the client
- * acquires the lock again through another node. When the first node resumes, only the closed
- * connection tells it that the release is old.
+ * Commands that could harm a later lease. Suppose that a frozen node keeps a release, and the
+ * client acquires the lock again through another node. When the first node resumes, only the closed
+ * connection shows that the release is old.
  */
 export class Unanswered {
   readonly #commands = new Set<{ readonly connection: Connection }>();
