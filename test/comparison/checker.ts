@@ -13,6 +13,8 @@ export interface Violation {
     | 'lock stays'
     | `${'change' | 'release'} without effect`
     | 'wrong reply'
+    /** A client that waits for its reply gets `LATE` too early. */
+    | 'early LATE'
     | `failed ${Intent['op']}`
     | 'crash';
   readonly client: string;

@@ -87,3 +87,44 @@ describe('the comparison with separate Redis servers', () => {
     expect(kinds).toEqual(['crash']);
   });
 });
+
+describe('the comparison of delayed commands with one Redis', () => {
+  const late = new Error('LATE the command was delayed');
+
+  test('a new lease outlasts the release that each kind of fault has delayed', async () => {
+    const { violations, counts } = await compare({ seed: 1, client: 'delayed' });
+    expect(violations).toEqual([]);
+    for (const fault of ['frozen follower', 'frozen leader', 'stalled link']) {
+      expect(counts.get(`releases that a new lease has overtaken, ${fault}`)).toBeGreaterThan(0);
+    }
+    expect(counts.get('late releases that nothing has overtaken')).toBeGreaterThan(0);
+    expect(counts.get('releases whose client has waited')).toBeGreaterThan(0);
+  });
+
+  test('negative control: one server behind three proxies that pause has two holders', async () => {
+    class Proxies extends SeparateServers {
+      override readonly isSeparate = false;
+
+      override ask(_at: unknown, args: readonly string[]): Answer {
+        return super.ask({ nodeId: 1, isBalanced: true }, args);
+      }
+    }
+    const createServers = (timeline: Timeline) => new Proxies(timeline);
+    const { violations } = await compare({ seed: 1, client: 'delayed DEL', createServers });
+    expect(new Set(violations.map(({ kind }) => kind))).toEqual(new Set(['overlap']));
+  });
+
+  test('negative control: a server that drops every release is found', async () => {
+    const kinds = await kindsWith('delayed DEL', (args, run) =>
+      args[0] === 'DEL' ? late : run(args),
+    );
+    expect(kinds).toEqual(expect.arrayContaining(['early LATE', 'release without effect']));
+  });
+
+  test('negative control: a lock whose PEXPIRE is dropped is found', async () => {
+    const kinds = await kindsWith('delayed DEL', (args, run) =>
+      args[0] === 'PEXPIRE' ? late : run(args),
+    );
+    expect(new Set(kinds)).toEqual(new Set(['lock stays']));
+  });
+});

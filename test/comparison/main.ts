@@ -9,7 +9,7 @@ const usage = `usage: npm run comparison -- [options]
   --seeds N    how many seeds to run
   --seconds S  start no further seed after this time (60 without --seed or --seeds)
   --nodes N    3 or 5 (by default each seed draws it)
-  --client C   only the libraries whose name contains C
+  --client C   only the clients whose name contains C; "delayed" selects those that move on
   --separate   run against separate servers instead of the cluster, to test the checker
   --trace      print the faults, and the requests for each key with a violation
 `;

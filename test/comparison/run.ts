@@ -1,5 +1,6 @@
 import { messageOf } from '../../src/base/errors.ts';
 import { Checker, type Violation } from './checker.ts';
+import { compareDelays } from './delays.ts';
 import { Job, type Library, libraries } from './libraries.ts';
 import { type Group, Owner } from './model.ts';
 import { type Address, Network, Pipeline, Pool } from './network.ts';
@@ -11,7 +12,7 @@ export interface RunOptions {
   readonly seed: number;
   /** By default, the seed chooses 3 or 5. */
   readonly nodeCount?: number | undefined;
-  /** Runs only the libraries whose name contains this text. */
+  /** Runs only the clients whose name contains this text. */
   readonly client?: string | undefined;
   /** Replaces the cluster, for a control. */
   readonly createServers?: (timeline: Timeline) => Servers;
@@ -30,8 +31,23 @@ const busyMs = 30_000;
 const keyMs = 5_000;
 const groupCount = 6;
 
-/** Runs the clients and the faults of one seed. */
+/** Runs one seed: first the libraries, and then the delayed programs on servers of their own. */
 export async function compare(options: RunOptions): Promise<RunResult> {
+  const parts = [await compareLibraries(options), await compareDelays(options)];
+  const results = parts.filter((part) => part !== undefined);
+  if (results.length === 0) throw new RangeError(`no client's name contains ${options.client}`);
+  return {
+    violations: results.flatMap(({ violations }) => violations),
+    counts: new Map(results.flatMap(({ counts }) => [...counts])),
+    simulatedMs: results.reduce((sum, { simulatedMs }) => sum + simulatedMs, 0),
+    trace: results.flatMap(({ trace }) => trace),
+  };
+}
+
+/** Returns undefined if `options.client` excludes all libraries. */
+async function compareLibraries(options: RunOptions): Promise<RunResult | undefined> {
+  const chosen = libraries.filter(({ name }) => name.includes(options.client ?? ''));
+  if (chosen.length === 0) return undefined;
   const timeline = new Timeline(options.seed);
   const { prng } = timeline;
   const drawnCount = prng.pick([3, 3, 5]);
@@ -50,7 +66,6 @@ export async function compare(options: RunOptions): Promise<RunResult> {
     new ClusterServers(timeline, { nodeCount, hasSetting, hopMs });
   const network = new Network(timeline, servers, { nodeCount, ...odds });
   const checker = new Checker(network);
-  const chosen = libraries.filter(({ name }) => name.includes(options.client ?? ''));
   const programs: Promise<void>[] = [];
   for (let number = 1; number <= groupCount; number += 1) {
     const library = prng.pick(chosen);

@@ -39,7 +39,12 @@ export interface Servers {
   pause?(nodeId: number): void;
   kill?(nodeId: number): void;
   transferLeadership?(nodeId: number): void;
+  findLeader?(): number | undefined;
+  /** Holds back the packets of these links, and returns a function that ends the stall. */
+  stall?(links: readonly Link[]): (ending: 'delivers' | 'breaks') => void;
 }
+
+export type Link = readonly [from: number, to: number];
 
 export const wallStartMs = 1_700_000_000_000;
 
@@ -61,6 +66,7 @@ export class ClusterServers implements Servers {
   readonly #sockets = new Map<Client, SocketOptions>();
   /** The start of each node's current pause. */
   readonly #pauses = new Map<number, number>();
+  #stalled: readonly Link[] = [];
   #isHopDue = false;
 
   constructor(timeline: Timeline, { nodeCount, hasSetting, hopMs }: ClusterOptions) {
@@ -136,6 +142,29 @@ export class ClusterServers implements Servers {
     leader?.raft(1).transferLeadership(replicaOf(nodeId, 1));
   }
 
+  findLeader(): number | undefined {
+    return this.#awake().find((node) => node.leads(1))?.id;
+  }
+
+  stall(links: readonly Link[]): (ending: 'delivers' | 'breaks') => void {
+    const cluster = this.#cluster;
+    const cut = (): void => {
+      this.#setClocks();
+      for (const [from, to] of links) cluster.cut(from, to);
+    };
+    this.#stalled = links;
+    this.#timeline.after(limits.peerTimeoutMs, () => this.#stalled === links && cut());
+    return (ending) => {
+      if (ending === 'breaks') cut();
+      this.#stalled = [];
+      this.#setClocks();
+      this.#continue();
+      this.#timeline.after(this.#timeline.prng.between(2, 300), () => {
+        for (const [from, to] of links) cluster.link(from, to).up = true;
+      });
+    };
+  }
+
   /**
    * Node.js runs its timers first, and then reads the bytes that have arrived. It sees only in the
    * next pass that a peer has closed its link, so requests that it forwards earlier are lost.
@@ -202,7 +231,9 @@ export class ClusterServers implements Servers {
     for (const { id: to } of this.#awake()) {
       for (const from of this.#cluster.ids) {
         const count = this.#cluster.link(from, to).packets.length;
-        if (count > 0) links.push({ from, to, count });
+        if (count === 0 || this.#stalled.some((link) => link[0] === from && link[1] === to))
+          continue;
+        links.push({ from, to, count });
       }
     }
     return links;
@@ -236,7 +267,7 @@ export class ClusterServers implements Servers {
 
 /** A keyspace without votes for each address. All balanced connections lead to one of them. */
 export class SeparateServers implements Servers {
-  readonly isSeparate = true;
+  readonly isSeparate: boolean = true;
   readonly #timeline: Timeline;
   readonly #servers = new Map<number, OnePartition>();
 
@@ -245,8 +276,22 @@ export class SeparateServers implements Servers {
   }
 
   accept(options: SocketOptions): Socket {
-    const read = (args: readonly string[]): void => options.onReply(this.ask(options, args));
-    return { read, endInput: options.onClose };
+    let queue: (readonly string[])[] | undefined;
+    const run = (args: readonly string[]): Answer => {
+      if (args[0] === 'MULTI') {
+        queue = [];
+        return 'OK';
+      }
+      if (queue === undefined) return this.ask(options, args);
+      if (args[0] !== 'EXEC') {
+        queue.push(args);
+        return 'QUEUED';
+      }
+      const answers = queue.map((queued) => this.ask(options, queued));
+      queue = undefined;
+      return answers;
+    };
+    return { read: (args) => options.onReply(run(args)), endInput: options.onClose };
   }
 
   run(_nodeId: number, poll: () => boolean): void {

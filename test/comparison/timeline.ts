@@ -36,6 +36,11 @@ export class Timeline {
     this.trace.push({ key, text: `${(this.nowMs / 1_000).toFixed(3).padStart(8)} ${text}` });
   }
 
+  /** Drops all events, which ends `runUntil`. */
+  stop(): void {
+    this.#events.length = 0;
+  }
+
   /** After each event, the clients continue until all of them wait again. */
   async runUntil(endMs: number): Promise<void> {
     for (let event = this.#events.pop(); event && event.atMs <= endMs; event = this.#events.pop()) {
