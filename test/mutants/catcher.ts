@@ -30,6 +30,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     if (profile.ephemeralClientCount > 0) drawn.add('ephemeral-clients');
     if (profile.batchClientCount > 0) drawn.add('batch-clients');
     if (profile.transactionClientCount > 0) drawn.add('transaction-clients');
+    if (profile.lateClientCount) drawn.add('late-clients');
     if (profile.isGuarded) drawn.add('guarded-clients');
     if (!needs.every((kind) => drawn.has(kind))) return undefined;
     const { violation, counts } = await runSeed({ seed, ...options, trace: undefined });

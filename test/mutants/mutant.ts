@@ -26,7 +26,7 @@ export const catchers = [
 
 export type Catcher = (typeof catchers)[number];
 
-type ClientKind = 'batch' | 'ephemeral' | 'transaction' | 'guarded';
+type ClientKind = 'batch' | 'ephemeral' | 'transaction' | 'guarded' | 'late';
 
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {
@@ -46,7 +46,7 @@ export interface Mutant {
   readonly catcher?: Catcher;
   /** The number of simulated nodes. By default, it depends on the seed. */
   readonly nodes?: number;
-  /** For the comparison: runs only the libraries whose name contains this text. */
+  /** For the comparison: runs only the clients whose name contains this text. */
   readonly client?: string;
   /** Faults and clients that the bug needs. Seeds without them are skipped. */
   readonly needs?: readonly (FaultKind | `${ClientKind}-clients`)[];

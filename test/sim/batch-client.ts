@@ -125,7 +125,7 @@ export class BatchClient {
     const isLate =
       mayWait && reply.kind === 'null' && !this.#options.port.wasFlawlessSince(this.#sentAtMicros);
     if (reply.kind === 'error') {
-      const isDocumented = /^(CLUSTERDOWN |UNCERTAIN |UNBLOCKED |ERR .* lost with the leader)/;
+      const isDocumented = /^((CLUSTERDOWN|LATE|UNCERTAIN|UNBLOCKED) |ERR .* lost with the leader)/;
       check(isDocumented.test(reply.text), getsItsReply, () => `${name} got ${reply.text}`);
     }
     this.#isDisturbed ||= isLate || reply.kind === 'error';

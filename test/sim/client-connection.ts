@@ -4,7 +4,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import type { OnRead } from './certainty.ts';
 import type { Scheduled, Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
-import type { OnReply, SimSocket } from './sim-socket.ts';
+import type { OnReply, SentRequest, SimSocket } from './sim-socket.ts';
 import { Violation } from './violation.ts';
 
 export interface ConnectionOptions {
@@ -80,11 +80,11 @@ export class ClientConnection {
   }
 
   /** Sends a request. The reply is lost if the connection breaks first. */
-  ask(args: readonly string[], heard: OnReply, onRead?: OnRead): void {
+  ask(args: readonly string[], heard: OnReply, onRead?: OnRead): SentRequest | undefined {
     const { scheduler, port } = this.#options;
     const nodeId = this.#nodeId;
     const socket = this.#socket;
-    if (nodeId === undefined || socket === undefined) return;
+    if (nodeId === undefined || socket === undefined) return undefined;
     const watch = (sinceMicros: number): void => {
       timer = scheduler.after(sinceMicros + patienceMicros - scheduler.nowMicros, () => {
         if (socket !== this.#socket) return;
@@ -103,7 +103,7 @@ export class ClientConnection {
       this.#repliedAtMicros = scheduler.nowMicros;
       heard(reply, span);
     };
-    socket.send(args, onReply, onRead);
+    return socket.send(args, onReply, onRead);
   }
 
   /** Reports that the process at the other end has ended. */

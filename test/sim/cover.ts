@@ -29,6 +29,7 @@ const clientCounts: Readonly<Record<ClientCountName, keyof RunCounts | undefined
   batchClientCount: 'batches',
   redlockClientCount: 'quorums',
   workerClientCount: 'findings',
+  lateClientCount: 'lateDropped',
 };
 
 interface Candidate {

@@ -73,6 +73,6 @@ export class FlushClient {
 }
 
 function checkError(reply: Reply): void {
-  if (reply.kind !== 'error' || /^(CLUSTERDOWN|UNCERTAIN|LOCKED) /.test(reply.text)) return;
+  if (reply.kind !== 'error' || /^(CLUSTERDOWN|LATE|UNCERTAIN|LOCKED) /.test(reply.text)) return;
   throw new Violation('only documented errors occur', reply.text);
 }

@@ -112,7 +112,7 @@ export class HeartbeatClient {
     tenure.activeAtMicros = this.#options.scheduler.nowMicros;
     this.#connection.ask(args, (reply, { answeredAtMicros }) => {
       const isDocumented =
-        reply.kind !== 'error' || /^(CLUSTERDOWN|UNCERTAIN|UNBLOCKED) /.test(reply.text);
+        reply.kind !== 'error' || /^(CLUSTERDOWN|LATE|UNCERTAIN|UNBLOCKED) /.test(reply.text);
       check(isDocumented, 'only documented errors occur', () => JSON.stringify(reply));
       tenure.activeAtMicros = answeredAtMicros;
       then(reply);

@@ -6,6 +6,7 @@ import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import { holdersOf, isLock as isLockType } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';
+import { lateTag } from './late-write.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import { isProgramKey } from './programs.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -199,8 +200,11 @@ export class LeaseBook {
   #grant(group: GroupBook, lease: Lease, made: Omit<Version, 'lease'>): void {
     const holder = this.#last(lease.db, lease.key).lease;
     const joins = holder !== undefined && (isJoinedBy(holder, lease) || isChangeOf(holder, lease));
-    // Hidden databases contain data, not locks. So do the strings that pipelines overwrite.
-    const isData = lease.key === pipelineKeys.trail || lease.key === pipelineKeys.count;
+    // Hidden databases contain data, not locks. So do the strings that clients overwrite.
+    const isData =
+      lease.key === pipelineKeys.trail ||
+      lease.key === pipelineKeys.count ||
+      lease.key.startsWith(lateTag);
     // `GuardChecker` decides which leases workers may replace.
     const isLock = lease.db < limits.databaseCount && !isData && !isProgramKey(lease.key);
     check(

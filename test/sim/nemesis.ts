@@ -23,6 +23,8 @@ export interface NemesisOptions {
 
 const outageMs = { least: 200, most: 20_000 };
 const pauseMs = { least: 20, most: 8_000 };
+/** Most of these stalls end before the link breaks. */
+const stallMs = { least: 200, most: 3_000 };
 const slowMicrosMost = [400_000, 400_000, 3_000_000];
 const dialMicrosMost = 5_000_000;
 const wallJumpMsMost = 10_000_000;
@@ -56,6 +58,26 @@ export class Nemesis {
     const kind = this.#options.prng.pick(kinds);
     this.#count(kind);
     this.#begin(kind);
+  }
+
+  /** Delays the requests that a node gets next, if the run has pauses or one-way partitions. */
+  delay(nodeId: number): void {
+    const { profile, prng, roster, network, scheduler } = this.#options;
+    const kinds = (['pause', 'one-way'] as const).filter((kind) => profile.faults.includes(kind));
+    const node = roster.exposed.find((each) => each.nodeId === nodeId);
+    const isCalm = this.#stopped || scheduler.nowMicros < calmMicros;
+    if (isCalm || kinds.length === 0 || node === undefined) return;
+    const kind = prng.pick(kinds);
+    this.#count(kind);
+    // Another node may be the leader, which then keeps the forwarded requests.
+    if (kind === 'pause') return this.#pause(prng.oneIn(3) ? this.#pickNode() : node);
+    const peerIds = roster.exposed.map((peer) => peer.nodeId).filter((id) => id !== nodeId);
+    const ms = prng.between(stallMs.least, stallMs.most);
+    this.#tell(`the links from node ${nodeId} stall for ${ms} ms`);
+    for (const to of peerIds) network.block(nodeId, to);
+    scheduler.after(ms * 1_000, () => {
+      for (const to of peerIds) network.unblock(nodeId, to);
+    });
   }
 
   /** Ends all faults, injects no more, and starts the nodes that are down. */

@@ -8,6 +8,8 @@ import type { Scheduler } from './scheduler.ts';
 export interface NetworkPort<Frame> {
   /** Receives a frame that may be lost or repeated. */
   receiveFrame(to: number, from: number, frame: Frame): void;
+  /** Called when a link accepts a stream packet. */
+  sentStream(packet: OpaquePacket): void;
   /** Receives a stream packet. Packets arrive once and in order until the connection breaks. */
   receiveStream(to: number, from: number, packet: OpaquePacket): void;
   /** Returns whether both nodes accept a connection from `from` to `to`. */
@@ -187,6 +189,7 @@ export class Network<Frame> {
       link.repliesSentAtMicros = nowMicros + queuedMicros + Math.floor(length / replyBytesPerMicro);
       link.streamAtMicros = Math.max(link.streamAtMicros, link.repliesSentAtMicros);
     }
+    this.#port.sentStream(packet);
     this.#stream(link, packet);
     return true;
   }

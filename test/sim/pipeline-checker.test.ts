@@ -64,7 +64,7 @@ class History {
 
 const twice = 'no command runs twice';
 const ran = 'an acknowledged command ran';
-const down = 'a command that got CLUSTERDOWN never runs';
+const down = 'a command that got LATE or CLUSTERDOWN never runs';
 const order = 'the commands of a connection run in order';
 const read = 'a read sees the earlier writes of its connection, and no later';
 const popped = (...kinds: readonly StepKind[]): History =>

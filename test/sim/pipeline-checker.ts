@@ -13,6 +13,7 @@ import {
   type Step,
   writeReplyOf,
 } from './pipeline-step.ts';
+import { hadNoEffect } from './reply-checker.ts';
 import { check, Violation } from './violation.ts';
 
 /** A step that was sent. A *position* counts the committed changes of the shared keys. */
@@ -26,7 +27,7 @@ interface Sent {
   findCircumstances?: () => Circumstances;
   /** The position after its effect. */
   ranAt: number | undefined;
-  /** `done` and `no-effect` follow from a reply; `down` stands for CLUSTERDOWN. */
+  /** `done` and `no-effect` follow from a reply; `down` stands for CLUSTERDOWN or LATE. */
   answer: 'done' | 'no-effect' | 'down' | undefined;
 }
 
@@ -179,7 +180,7 @@ export class PipelineChecker {
   }
 
   #failed(sent: Sent, text: string): void {
-    if (text.startsWith('CLUSTERDOWN ')) {
+    if (hadNoEffect(text)) {
       sent.answer = 'down';
       checkUnrefused(sent);
     } else if (text.startsWith(lostReply) && sent.step.kind === 'large-script') {
@@ -251,7 +252,9 @@ function freeze(sent: Sent): void {
 
 function checkUnrefused(sent: Sent): void {
   if (sent.ranAt === undefined) return;
-  check(sent.answer !== 'down', 'a command that got CLUSTERDOWN never runs', () => nameOf(sent));
+  check(sent.answer !== 'down', 'a command that got LATE or CLUSTERDOWN never runs', () =>
+    nameOf(sent),
+  );
   const isRefused = sent.answer === 'no-effect' && !mayRepeat(sent);
   check(!isRefused, 'a refused command has no effect', () => nameOf(sent));
 }

@@ -61,6 +61,8 @@ export interface Profile {
   readonly batchClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
+  /** The number of clients that time out while a node delays their writes. */
+  readonly lateClientCount?: number;
   /** The number of clients that release locks with a plain DEL. Three correct ones join them. */
   readonly workerClientCount?: number;
   /** Whether two workers of each kind have the same host, and the same name if any. */
@@ -216,6 +218,7 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
     hasOverload: drawn.keyCount % 4 === 2,
     workerClientCount: [3, 6, 8].includes(drawn.keyCount) ? 3 : 0,
     isGuarded: drawn.keyCount > 5,
+    lateClientCount: nodeCount > 1 && drawn.keyCount % 3 === 2 ? 2 : 0,
     connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }

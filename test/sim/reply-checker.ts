@@ -119,9 +119,14 @@ export class ReplyChecker {
   }
 }
 
+/** Returns whether an error says that a fault has kept the command from changing anything. */
+export function hadNoEffect(text: string): boolean {
+  return text.startsWith('CLUSTERDOWN ') || text.startsWith('LATE ');
+}
+
 export function answerOfError({ args }: Pick<Request, 'args'>, text: string): Answer {
   if (text.startsWith('UNCERTAIN ')) return { kind: 'unknown' };
-  if (text.startsWith('CLUSTERDOWN ')) return { kind: 'down' };
+  if (hadNoEffect(text)) return { kind: 'down' };
   if (text.startsWith('NOSCRIPT ') && args[0] === 'EVALSHA') return { kind: 'no-script' };
   throw new Violation('only documented errors occur', `${args.join(' ')} got ${text}`);
 }

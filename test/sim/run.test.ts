@@ -117,6 +117,8 @@ describe('gapsOf', () => {
     withheld: 0,
     taken: 0,
     unguarded: 0,
+    lateApplied: 0,
+    lateDropped: 0,
   };
 
   test('returns nothing if all kinds of events occurred', () => {

@@ -60,6 +60,9 @@ export interface RunCounts {
   readonly withheld: number;
   readonly taken: number;
   readonly unguarded: number;
+  /** Late writes that applied, and those that got `LATE`; see `LateChecker`. */
+  readonly lateApplied: number;
+  readonly lateDropped: number;
 }
 
 /** The violated invariant and the details. */
@@ -182,6 +185,8 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     withheld: world.guard.blockedCount,
     taken: world.guard.takenCount,
     unguarded: world.guard.unguardedCount,
+    lateApplied: world.late.appliedCount,
+    lateDropped: world.late.droppedCount,
   };
   const gaps = gapsOf(counts, groups.length);
   return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, gaps };

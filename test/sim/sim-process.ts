@@ -56,6 +56,11 @@ export interface ProcessOptions {
   readonly observer: ProcessObserver;
 }
 
+export interface Pause {
+  readonly fromMicros: number;
+  readonly untilMicros: number;
+}
+
 export const simTiming = {
   electionTimeoutTicks: 10,
   heartbeatTicks: 2,
@@ -73,12 +78,14 @@ const longCommandOneIn = 50;
  * When it resumes, its timer runs first, as in Node.
  */
 export class SimProcess implements DiskUser {
+  /** The pauses that have ended, oldest first. */
+  readonly pauses: Pause[] = [];
   readonly #options: ProcessOptions;
   readonly #server: SimServer;
   #alive = true;
   #isFailing = false;
   #paused = false;
-  #resumedAtMicros = 0;
+  #pausedAtMicros = 0;
   #isResuming = false;
   #tickDue = false;
   #backlog: (() => void)[] = [];
@@ -125,7 +132,7 @@ export class SimProcess implements DiskUser {
   }
 
   get resumedAtMicros(): number {
-    return this.#resumedAtMicros;
+    return this.pauses.at(-1)?.untilMicros ?? 0;
   }
 
   /** Undefined while the process is opening its data. */
@@ -279,6 +286,7 @@ export class SimProcess implements DiskUser {
   /** Pauses the process, like SIGSTOP. */
   pause(): void {
     this.#paused = true;
+    this.#pausedAtMicros = this.#options.scheduler.nowMicros;
   }
 
   /**
@@ -288,7 +296,8 @@ export class SimProcess implements DiskUser {
   resume(): void {
     if (!this.#paused || !this.#alive) return;
     this.#paused = false;
-    this.#resumedAtMicros = this.#options.scheduler.nowMicros;
+    const untilMicros = this.#options.scheduler.nowMicros;
+    this.pauses.push({ fromMicros: this.#pausedAtMicros, untilMicros });
     const backlog = this.#backlog;
     this.#backlog = [];
     // One poll phase reads all the inputs.

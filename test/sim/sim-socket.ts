@@ -9,7 +9,7 @@ import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts'
 import type { Span } from './reply-checker.ts';
 import { ReplyParser } from './reply-parser.ts';
 import type { Scheduler } from './scheduler.ts';
-import type { SimProcess } from './sim-process.ts';
+import type { Pause, SimProcess } from './sim-process.ts';
 import { check } from './violation.ts';
 
 export type OnReply = (reply: Reply, span: Span) => void;
@@ -35,7 +35,7 @@ export interface SimSocketOptions {
   readonly address?: string | undefined;
   readonly onSent?: (request: SentRequest) => void;
   /** Called when the node writes a reply. */
-  readonly onWritten?: (args: readonly string[], reply: Reply, span: Span) => void;
+  readonly onWritten?: (request: SentRequest, reply: Reply) => void;
   readonly events: SocketEvents;
 }
 
@@ -48,6 +48,10 @@ export interface SentRequest {
   arrivesAtMicros: number;
   /** When the node took the request from its parser. A paused one does that when it resumes. */
   readAtMicros: number;
+  /** When its node could first see that the client has closed the connection; infinite until then. */
+  hungUpAtMicros: number;
+  /** All pauses of the process that has read it. */
+  pauses: readonly Pause[];
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
   isAnswered: boolean;
@@ -110,8 +114,9 @@ export class SimSocket implements Socket {
       sentAtMicros: scheduler.nowMicros,
       arrivesAtMicros: 0,
       settledAtMicros: Number.POSITIVE_INFINITY,
+      hungUpAtMicros: Number.POSITIVE_INFINITY,
     };
-    const unread = { readAtMicros: 0, findCircumstances: undefined, isAnswered: false };
+    const unread = { readAtMicros: 0, pauses: [], findCircumstances: undefined, isAnswered: false };
     const request = { args, onReply, onRead, ...times, ...unread };
     onSent?.(request);
     this.#unanswered.push(request);
@@ -220,6 +225,7 @@ export class SimSocket implements Socket {
     check(isSame, 'a node reads the requests that were sent', () => args.join(' '));
     this.#readCount += 1;
     request.readAtMicros = this.#options.scheduler.nowMicros;
+    request.pauses = this.#process?.pauses ?? [];
     request.findCircumstances = watch();
     request.onRead?.(() => circumstancesOf(request));
   }
@@ -257,6 +263,8 @@ export class SimSocket implements Socket {
 
   #endInput(): void {
     if (this.#inputState === 'open') this.#inputState = 'ending';
+    // A node that has stopped reading a socket sees its end only once it reads again.
+    if (!this.#isPaused) this.#noteHangUp();
     this.#process?.deliver(() => this.#read());
   }
 
@@ -269,11 +277,20 @@ export class SimSocket implements Socket {
     }
     if (this.#inputState !== 'ending' || this.#isPaused) return;
     this.#inputState = 'ended';
+    this.#noteHangUp();
     this.#connection?.endInput();
+  }
+
+  #noteHangUp(): void {
+    const { nowMicros } = this.#options.scheduler;
+    for (const each of this.#unanswered) {
+      each.hungUpAtMicros = Math.min(each.hungUpAtMicros, nowMicros);
+    }
   }
 
   #reset(): void {
     this.#input = '';
+    this.#noteHangUp();
     this.#process?.deliver(() => this.#connection?.close('connection error'));
   }
 
@@ -294,7 +311,7 @@ export class SimSocket implements Socket {
     if (!isUncertain) request.settledAtMicros = scheduler.nowMicros;
     checkCertainty(request.args, reply, seen);
     const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
-    onWritten?.(request.args, reply, span);
+    onWritten?.(request, reply);
     return () => request.onReply(reply, span);
   }
 

@@ -9,6 +9,8 @@ import { EphemeralClient } from './ephemeral-client.ts';
 import { FlushClient } from './flush-client.ts';
 import type { GuardChecker } from './guard-checker.ts';
 import { HeartbeatClient } from './heartbeat-client.ts';
+import type { LateChecker } from './late-checker.ts';
+import { LateClient } from './late-client.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { MessageChecker } from './message-checker.ts';
 import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
@@ -28,8 +30,8 @@ import { WorkerClient, type WorkerClientOptions } from './worker-client.ts';
 
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
- * locks, Redlock or caches, locks carelessly, sends heartbeats, flushes a database, or overloads a
- * node.
+ * locks, Redlock or caches, locks carelessly, sends heartbeats, flushes a database, overloads a
+ * node, or times out.
  */
 export interface OtherClient {
   start(): void;
@@ -49,7 +51,9 @@ export interface TrafficOptions {
   readonly pipelines: PipelineChecker;
   readonly votes: VoteChecker;
   readonly guard: GuardChecker;
+  readonly late: LateChecker;
   readonly strikeNow: () => void;
+  readonly delay: (nodeId: number) => void;
   readonly overload: OverloadClientOptions['overload'];
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
@@ -127,6 +131,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     clients.push(
       new WorkerClient({ ...connection(clients.length), checker, strikeNow, ...worker }),
     );
+  }
+  for (let at = 0; at < (profile.lateClientCount ?? 0); at += 1) {
+    const own = { checker: options.late, delay: options.delay };
+    clients.push(new LateClient({ ...connection(clients.length), ...own }));
   }
   return clients;
 }

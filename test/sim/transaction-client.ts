@@ -1,6 +1,6 @@
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import type { Span } from './reply-checker.ts';
+import { hadNoEffect, type Span } from './reply-checker.ts';
 import type { Executed, QueuedOperation, TransactionChecker } from './transaction-checker.ts';
 import type { TrustBook } from './trust-book.ts';
 import { Violation } from './violation.ts';
@@ -122,7 +122,7 @@ export class TransactionClient {
     }
     const text = reply.kind === 'error' ? reply.text : reply.kind;
     if (text.startsWith('UNCERTAIN ')) return;
-    if (text.startsWith('CLUSTERDOWN ')) return this.#aborted(executed);
+    if (hadNoEffect(text)) return this.#aborted(executed);
     throw new Violation('only documented errors occur', `EXEC got ${text}`);
   }
 

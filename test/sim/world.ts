@@ -13,6 +13,7 @@ import { EphemeralChecker } from './ephemeral-checker.ts';
 import { FindingChecker } from './finding-checker.ts';
 import { GroupChecker, type OnCommitted } from './group-checker.ts';
 import { findNote, GuardChecker } from './guard-checker.ts';
+import { LateChecker } from './late-checker.ts';
 import { LeaseBook } from './lease-book.ts';
 import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
@@ -63,6 +64,8 @@ const recordsMax = 11;
 const spareCount = 6;
 const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
+/** After this time, all nodes know that the others are upgraded, even if one was cut off. */
+const upgradeMsMax = 60_000;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
 const watchMicros = 1_000_000;
@@ -92,6 +95,7 @@ export class World {
   readonly votes: VoteChecker;
   readonly guard: GuardChecker;
   readonly findings: FindingChecker;
+  readonly late: LateChecker;
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -151,6 +155,7 @@ export class World {
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
     this.findings = new FindingChecker({ book, trace });
+    this.late = this.#makeLateChecker();
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -261,6 +266,13 @@ export class World {
     }
   }
 
+  #makeLateChecker(): LateChecker {
+    const { profile, scheduler } = this;
+    const { upgradeAtMs } = profile;
+    const sinceMicros = upgradeAtMs === 0 ? 0 : 1_000 * (upgradeAtMs + upgradeMsMax);
+    return new LateChecker({ profile, sinceMicros, nowMicros: () => scheduler.nowMicros });
+  }
+
   #makeGroups(): readonly GroupChecker[] {
     const { profile, book, messages } = this;
     const founders = [...foundersOf(profile).keys()].map((id) => replicaOf(id, firstIncarnation));
@@ -277,6 +289,7 @@ export class World {
         }
         this.#trace?.committed(partition, entry, effects);
         this.#checkDoctor(partition, entry, effects);
+        this.late.committed(effects, this.groups[partition]?.appendedAtMicros(entry) ?? 0);
       };
       return new GroupChecker({ partition, founders, book, onCommitted });
     });
@@ -305,7 +318,9 @@ export class World {
       pipelines: this.pipelines,
       votes: this.votes,
       guard: this.guard,
+      late: this.late,
       strikeNow: () => this.nemesis.strikeNow(),
+      delay: (nodeId) => this.nemesis.delay(nodeId),
       overload: (nodeId, ms) => this.#node(nodeId).process?.overload(ms),
       replies,
       trust: this.#trust,
@@ -356,12 +371,14 @@ export class World {
             const { process } = this.#node(nodeId);
             return process?.router === undefined || this.#clientsStopped ? undefined : process;
           },
-          onWritten: (args, reply, { readAtMicros }) => {
+          onWritten: (sent, reply) => {
+            const { args, readAtMicros } = sent;
             const describe = (): string => {
               const [request, text] = [args.join(' '), JSON.stringify(reply)].map(shorten);
               return `client ${id} at node ${nodeId}: ${request}: ${text}`;
             };
             this.#trace?.tell(describe());
+            this.late.written(sent, reply);
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             check(
@@ -459,10 +476,14 @@ export class World {
         const { transport } = up(to);
         deliver(to, () => transport?.receiveFrame(from, frame));
       },
+      sentStream: (packet) => this.late.packetSent(packet),
       receiveStream: (to, from, packet) => {
         const { transport } = up(to);
         if (packet.kind === 'snapshot') this.drainDue = true;
-        deliver(to, () => transport?.receiveStream(from, packet));
+        deliver(to, () => {
+          this.late.packetRead(packet);
+          transport?.receiveStream(from, packet);
+        });
       },
       shakeHands: (from, to) => {
         const dialler = up(from).transport;

@@ -1,0 +1,120 @@
+import { describe, expect, test } from 'vitest';
+import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import type { Lease } from '../../src/keyspace/lease.ts';
+import { error, OK } from '../../src/resp/reply.ts';
+import type { OpaquePacket } from '../../src/transport/packet.ts';
+import { type Journey, LateChecker } from './late-checker.ts';
+import { type LateWrite, requestsOf, targetOf } from './late-write.ts';
+
+const LATE = error('LATE the command was delayed');
+const overwrites = 'a late command never overwrites a newer write';
+const waits = 'a client that waits gets no LATE within four seconds';
+
+interface Times {
+  readonly sentMs: number;
+  readonly hungUpMs?: number;
+  readonly pauseMs?: readonly [from: number, until: number];
+}
+
+function start() {
+  const network = { delayMicrosMax: 300, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
+  let nowMs = 0;
+  const profile = { tickMs: 50, drift: 0, network };
+  const checker = new LateChecker({ profile, sinceMicros: 0, nowMicros: () => 1_000 * nowMs });
+  const send = (times: Times, own: Partial<LateWrite> = {}, connection: object = {}) => {
+    const { sentMs, hungUpMs = Infinity, pauseMs } = times;
+    const write: LateWrite = { id: checker.nextId(), kind: 'set', place: 0, ...own };
+    const journey: Journey = {
+      args: requestsOf(write).at(-1) ?? [],
+      sentAtMicros: 1_000 * sentMs,
+      arrivesAtMicros: 1_000 * sentMs,
+      hungUpAtMicros: 1_000 * hungUpMs,
+      pauses: pauseMs ? [{ fromMicros: 1_000 * pauseMs[0], untilMicros: 1_000 * pauseMs[1] }] : [],
+    };
+    checker.sent(write, journey, connection);
+    return {
+      pass(fromMs: number, untilMs: number): void {
+        const packet: OpaquePacket = { kind: 'request', body: Buffer.from(journey.args.join()) };
+        nowMs = fromMs;
+        checker.packetSent(packet);
+        nowMs = untilMs;
+        checker.packetRead(packet);
+      },
+      run(atMs: number): void {
+        // The cast is safe: the checker reads only these fields.
+        const lease = { key: targetOf(write)[0], type: 'string', value: `${write.id}` } as Lease;
+        checker.committed([{ kind: 'put', lease, minted: true } as AppliedEffect], 1_000 * atMs);
+      },
+      reply(atMs: number, reply = LATE): void {
+        nowMs = atMs;
+        checker.written(journey, reply);
+        checker.answered(write.id, reply);
+      },
+    };
+  };
+  return { checker, send };
+}
+
+/** Runs a write that was sent at 0 ms after one that was sent at 600 ms. */
+function overtake(times: Omit<Times, 'sentMs'>, ranMs: number, passMs?: readonly [number, number]) {
+  const { send } = start();
+  const old = send({ sentMs: 0, ...times });
+  send({ sentMs: 600 }).run(601);
+  if (passMs !== undefined) old.pass(...passMs);
+  old.run(ranMs);
+}
+
+describe('LateChecker', () => {
+  test.each<[string, Parameters<typeof overtake>]>([
+    ['its client hung up during a pause', [{ hungUpMs: 500, pauseMs: [0, 1_000] }, 1_000]],
+    ['its client hung up before its node passed it on', [{ hungUpMs: 500 }, 902, [900, 901]]],
+    ['its client hung up while a link stalled', [{ hungUpMs: 500 }, 901, [1, 900]]],
+    ['its node was paused for five seconds', [{ pauseMs: [0, 5_000] }, 5_000]],
+    ['the leader was paused for five seconds', [{}, 5_000, [1, 5_000]]],
+  ])('negative control: rejects an overtaken write if %s', (_, args) => {
+    expect(() => overtake(...args)).toThrow(overwrites);
+  });
+
+  test.each<[string, Parameters<typeof overtake>]>([
+    ['its client waits during a pause of three seconds', [{ pauseMs: [0, 3_000] }, 3_000]],
+    ['its client hung up after a healthy link had taken it', [{ hungUpMs: 500 }, 900, [1, 2]]],
+    ['its client hung up after it ran', [{ hungUpMs: 1_001, pauseMs: [0, 1_000] }, 1_000]],
+  ])('accepts an overtaken write if %s', (_, args) => {
+    expect(() => overtake(...args)).not.toThrow();
+  });
+
+  test('accepts and counts a late write after writes of other keys and of its connection', () => {
+    const { checker, send } = start();
+    const connection = {};
+    const old = send({ sentMs: 0, hungUpMs: 500 }, {}, connection);
+    send({ sentMs: 100 }, {}, connection).run(101);
+    send({ sentMs: 600 }, { place: 1 }).run(601);
+    old.run(1_000);
+    expect(checker.appliedCount).toBe(1);
+  });
+
+  test('negative control: rejects a write that gets LATE and runs, in either order', () => {
+    const { send } = start();
+    const times = { sentMs: 0, hungUpMs: 500 };
+    const [first, second] = [send(times), send(times)];
+    first.run(1_000);
+    expect(() => first.reply(1_000)).toThrow('never runs');
+    second.reply(1_000);
+    expect(() => second.run(1_000)).toThrow('never runs');
+  });
+
+  test('negative control: rejects LATE for a counter, and OK for a write that is missing', () => {
+    const { send } = start();
+    const times = { sentMs: 0, hungUpMs: 500 };
+    expect(() => send(times, { kind: 'incr' }).reply(1_000)).toThrow('a counter never gets LATE');
+    expect(() => send(times).reply(1_000, OK)).toThrow('an acknowledged command ran');
+  });
+
+  test('a client that waits may get LATE only four seconds after the start of a pause', () => {
+    const { send } = start();
+    expect(() => send({ sentMs: 4_900, pauseMs: [0, 5_000] }).reply(5_100)).not.toThrow();
+    expect(() => send({ sentMs: 0, pauseMs: [0, 3_000] }).reply(3_100)).toThrow(waits);
+    expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
+    expect(() => send({ sentMs: 0 }).reply(5_000)).toThrow(waits);
+  });
+});

@@ -1,0 +1,74 @@
+import { assertNever } from '../../src/base/errors.ts';
+
+/** All keys of these writes begin with this tag, so they are in one partition. */
+export const lateTag = '{late}';
+export const counterKey = `${lateTag}count`;
+/** A removal leaves no value, so its script also sets a key that ends with its id. */
+export const markPrefix = `${lateTag}removed:`;
+
+/** A write has an id of nine digits, which shows it in the log and in packets between nodes. */
+export const firstWriteId = 770_000_000;
+const idPattern = /77\d{7}/g;
+
+export type WriteKind = 'set' | 'script' | 'exec' | 'del' | 'hset' | 'hdel' | 'zadd' | 'incr';
+
+export interface LateWrite {
+  readonly id: number;
+  readonly kind: WriteKind;
+  /** Selects one of several strings, or an element of the hash or the sorted set. */
+  readonly place: number;
+}
+
+/** The writes of one group compete for the same strings or elements. */
+export const writeGroups: readonly (readonly WriteKind[])[] = [
+  ['set', 'script', 'exec', 'del'],
+  ['set', 'script', 'exec', 'del'],
+  ['hset', 'hset', 'hdel'],
+  ['zadd'],
+  ['incr'],
+];
+
+const setLua = "return redis.call('SET', KEYS[1], ARGV[1])";
+const removeLua = `if redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2)) == 0 then return nil end
+  return redis.call('SET', KEYS[2], 'mark', 'PX', 1000)`;
+
+/** The reply to the last request is nil if the write has changed nothing. */
+export function requestsOf(write: LateWrite): readonly (readonly string[])[] {
+  const { id, kind } = write;
+  const [key = '', element = ''] = targetOf(write);
+  // A number would make the key a counter.
+  const set = ['SET', key, `value ${id}`];
+  const remove = ['EVAL', removeLua, '2', key, `${markPrefix}${id}`];
+  switch (kind) {
+    case 'set':
+      return [set];
+    case 'script':
+      return [['EVAL', setLua, '1', ...set.slice(1)]];
+    case 'exec':
+      return [['MULTI'], set, ['EXEC']];
+    case 'del':
+      return [[...remove, 'DEL']];
+    case 'hset':
+      return [['HSET', key, element, `value ${id}`]];
+    case 'hdel':
+      return [[...remove, 'HDEL', element]];
+    case 'zadd':
+      return [['ZADD', key, `${id}`, element]];
+    case 'incr':
+      return [['INCRBY', key, `${id}`]];
+    default:
+      return assertNever(kind);
+  }
+}
+
+/** Returns the key that a write changes, and in a collection also the element. */
+export function targetOf({ kind, place }: LateWrite): readonly string[] {
+  if (kind === 'incr') return [counterKey];
+  if (kind === 'zadd') return [`${lateTag}zset`, `member:${place}`];
+  if (kind === 'hset' || kind === 'hdel') return [`${lateTag}hash`, `field:${place}`];
+  return [`${lateTag}string:${place}`];
+}
+
+export function idsIn(text: string): readonly number[] {
+  return (text.match(idPattern) ?? []).map(Number);
+}
