@@ -1,7 +1,8 @@
+import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { findException, findRefusal } from './exceptions.ts';
 import { type Copy, copyOf, type Delivery, type Intent, type Owner } from './model.ts';
-import type { Message, Network, Wire } from './network.ts';
+import type { Arrival, Message, Network, Wire } from './network.ts';
 import { inspectScript, writeMember } from './scripts.ts';
 import { type Answer, wallStartMs } from './servers.ts';
 
@@ -31,6 +32,8 @@ const settleMs = 2_500;
 const lateExpiryMs = timing.expiryDelayMsMax + 500;
 /** Also covers the hops between the nodes, which delay each reading of the cluster's clock. */
 const roundingMs = 15;
+/** A node needs a few ticks after a pause until it has read everything and can date requests. */
+export const settlingMs = 200;
 /** The time to live of the key that shows the cluster's clock. */
 const clockMs = 1e9;
 
@@ -80,13 +83,13 @@ export class Checker {
     const onSend = (arrivalMs: number): void => {
       owner.activeMs = Math.max(owner.activeMs, arrivalMs);
     };
-    const onRead = (wire: Wire, isAbandoned: boolean) => {
+    const onRead = (wire: Wire, arrival: Arrival) => {
       const start = { readAt: this.#nextPosition(), readMs: this.#nowMs(), lagMs: this.#lagMs };
       const end = { doneAt: Infinity, doneMs: Infinity, isWrong: false };
       const delivery: Delivery = {
         intent,
         wire,
-        isAbandoned,
+        ...arrival,
         ...start,
         ...end,
         outcome: 'pending',
@@ -146,6 +149,9 @@ export class Checker {
     owner.activeMs = Math.max(owner.activeMs, this.#nowMs());
     this.#dueMs.set(owner.key, 0);
     this.count('requests');
+    if (answer instanceof Error && answer.message.startsWith('LATE ')) {
+      return this.#noteLate(owner, delivery, isHeard);
+    }
     const isRefusal = answer instanceof Error && answer.message.startsWith('TRYAGAIN');
     if (answer === undefined || (answer instanceof Error && !isRefusal)) {
       delivery.outcome = 'unknown';
@@ -177,6 +183,23 @@ export class Checker {
     const refusal = findRefusal(owner, delivery);
     if (refusal !== undefined) return this.#except(owner, refusal);
     this.#reportUnlessExcepted('wrong reply', owner, `${asked} of ${owner.name} gets ${answer}`);
+  }
+
+  /** The request has changed nothing, although a server of its own would have run it. */
+  #noteLate(owner: Owner, delivery: Delivery, isHeard: boolean): void {
+    const { intent, wire, arrivalMs } = delivery;
+    this.count('requests of libraries that got LATE');
+    Object.assign(delivery, { doneAt: this.#nextPosition(), doneMs: this.#nowMs() });
+    delivery.outcome = 'refused';
+    owner.wasOvertaken ||= intent.op !== 'acquire';
+    // One server would have run it before the write that has overtaken it.
+    if (owner.group.isBalanced) owner.deliveries.splice(owner.deliveries.indexOf(delivery), 1);
+    // A paused node can't date what it reads, so it counts from its last tick before the pause.
+    const { startMs = 0, endMs = -Infinity } = this.#network.pauses.get(wire.nodeId) ?? {};
+    const keptMs = this.#nowMs() - Math.min(startMs, arrivalMs) + 2 * timing.tickMs;
+    const isOverdue = arrivalMs < endMs + settlingMs && keptMs > limits.leaderWaitMs;
+    if (!isHeard || isOverdue) return;
+    this.#report('early LATE', owner, `${intent.op} of ${owner.name} arrived at ${arrivalMs}`);
   }
 
   /**
@@ -392,12 +415,12 @@ function withoutRepeatedAcquisitions(deliveries: readonly Delivery[]): readonly 
 }
 
 /** One paused server runs an abandoned release before the acquisition that has followed it. */
-function withoutOvertakenReleases({ group, deliveries }: Owner): readonly Delivery[] {
+function withoutOvertakenReleases({ deliveries }: Owner): readonly Delivery[] {
   const acquisition = deliveries.findLast(({ intent, outcome }) => {
     return intent.op === 'acquire' && outcome === 'succeeded';
   });
-  if (!group.hasVotes || acquisition === undefined) return deliveries;
-  return deliveries.filter(({ intent, isAbandoned, wire }) => {
-    return intent.op !== 'release' || !isAbandoned || wire.nodeId === acquisition.wire.nodeId;
+  if (acquisition === undefined) return deliveries;
+  return deliveries.filter(({ intent, isAbandoned, arrivalMs }) => {
+    return intent.op !== 'release' || !isAbandoned || arrivalMs >= acquisition.arrivalMs;
   });
 }

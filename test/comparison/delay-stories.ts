@@ -1,5 +1,5 @@
 import { limits } from '../../src/base/limits.ts';
-import type { Violation } from './checker.ts';
+import { settlingMs, type Violation } from './checker.ts';
 import { type Command, type LockStyle, shortMs } from './lock-styles.ts';
 import { type Network, Wire } from './network.ts';
 import type { Answer } from './servers.ts';
@@ -34,8 +34,6 @@ const [worker, successor, neighbour, rival] = [
   'neighbour_______',
   'rival___________',
 ];
-/** A node needs a few ticks after a pause until it has read everything and can date requests. */
-const settlingMs = 200;
 
 /**
  * The programs that use one key during one fault. They see only their own replies, and in the end

@@ -105,10 +105,7 @@ function isFollowedByWeaker(owner: Owner, request: Delivery): boolean {
   });
   const used = nodesOf(writes.filter((each) => each.outcome === 'succeeded'));
   const isOverruled = 2 * stronger.length <= new Set([...used, ...stronger]).size;
-  // With one address, an abandoned request may be older than the acquisition.
-  return (
-    isOverruled && writes.some((each) => isCertain(each) && !each.isAbandoned && isWeaker(each))
-  );
+  return isOverruled && writes.some((each) => isCertain(each) && isWeaker(each));
 }
 
 /** Returns whether the server has all it needs to refuse an acquisition of a finished owner. */

@@ -1,4 +1,4 @@
-import type { Wire } from './network.ts';
+import type { Arrival, Wire } from './network.ts';
 
 /*
  * The model of separate Redis servers. Two independent runs would soon differ by luck, so the model
@@ -21,11 +21,9 @@ export interface Intent {
 }
 
 /** A copy of a request that a node has read. `…At` are positions in the order of all events. */
-export interface Delivery {
+export interface Delivery extends Arrival {
   readonly intent: Intent;
   readonly wire: Pick<Wire, 'nodeId'>;
-  /** Whether it has waited in a paused node until its client closed the connection. */
-  readonly isAbandoned: boolean;
   readonly readAt: number;
   readonly readMs: number;
   /** How far the cluster's clock was behind at least. Failovers stop it. */
@@ -64,6 +62,8 @@ export class Owner {
   /** When a node has last received or answered one of its requests, or will. */
   activeMs = 0;
   isInCall = false;
+  /** Whether one of its releases or extensions has got `LATE`. */
+  wasOvertaken = false;
   exception: string | undefined;
 
   constructor(group: Group, key: string, name: string) {

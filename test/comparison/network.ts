@@ -7,10 +7,14 @@ export interface Message {
   readonly onSend?: (arrivalMs: number) => void;
   /**
    * Returns a function that receives the reply, or undefined if the node will write none.
-   *
-   * @param isAbandoned whether the end of the connection has arrived while the node was paused
    */
-  readonly onRead?: (wire: Wire, isAbandoned: boolean) => (answer: Answer) => void;
+  readonly onRead?: (wire: Wire, arrival: Arrival) => (answer: Answer) => void;
+}
+
+export interface Arrival {
+  readonly arrivalMs: number;
+  /** Whether it has waited in a paused node until its client closed the connection. */
+  readonly isAbandoned: boolean;
 }
 
 /** A connection library's way to a node, or to the load balancer. */
@@ -42,6 +46,8 @@ export class Network {
   readonly ids: readonly number[];
   readonly wires = new Set<Wire>();
   readonly down = new Map<number, 'paused' | 'dead'>();
+  /** The latest pause of each node. */
+  readonly pauses = new Map<number, { readonly startMs: number; readonly endMs: number }>();
   /** When the latest pause ends. */
   resumeMs = 0;
 
@@ -57,6 +63,7 @@ export class Network {
     timeline.note(`node ${nodeId} pauses for ${ms} ms`);
     this.down.set(nodeId, 'paused');
     this.resumeMs = timeline.nowMs + ms;
+    this.pauses.set(nodeId, { startMs: timeline.nowMs, endMs: this.resumeMs });
     this.servers.pause?.(nodeId);
     // A load balancer closes the connections of a node that fails its health checks.
     const checkMs = timeline.prng.between(1_000, 8_000);
@@ -99,7 +106,7 @@ export class Wire {
   isOpen = true;
   readonly #network: Network;
   #socket: Socket | undefined;
-  readonly #unread: Message[] = [];
+  readonly #unread: (Message & { readonly arrivalMs: number })[] = [];
   #isEndUnread = false;
   #isAbandoned = false;
   readonly #observers: (((answer: Answer) => void) | undefined)[] = [];
@@ -136,7 +143,7 @@ export class Wire {
       return Promise.resolve(LOST);
     }
     if (isReset) timeline.after(prng.pick([0, 0, 3, 30]), () => this.close());
-    this.#carry('node', () => this.#unread.push(message));
+    this.#carry('node', () => this.#unread.push({ ...message, arrivalMs: timeline.nowMs }));
     message.onSend?.(this.#lastArrivalMs.node);
     return new Promise((resolve) => {
       this.#callers.push(resolve);
@@ -170,8 +177,8 @@ export class Wire {
       };
       this.#socket = this.#network.servers.accept({ nodeId, isBalanced, onReply, onClose });
     } else if (this.#unread.length > 0) {
-      for (const { args, onRead } of this.#unread.splice(0)) {
-        this.#observers.push(onRead?.(this, this.#isAbandoned));
+      for (const { args, onRead, arrivalMs } of this.#unread.splice(0)) {
+        this.#observers.push(onRead?.(this, { arrivalMs, isAbandoned: this.#isAbandoned }));
         this.#socket.read(args);
       }
     } else {
