@@ -65,7 +65,7 @@ export class LateChecker {
   readonly #options: LateCheckerOptions;
   readonly #sent = new Map<number, Sent>();
   readonly #passes = new WeakMap<OpaquePacket, Pass>();
-  /** The committed writes of each key or element. */
+  /** The committed writes of each key or element on which a client may rely. */
   readonly #histories = new Map<string, Sent[]>();
   #count = 0;
   #lastId = firstWriteId;
@@ -152,7 +152,8 @@ export class LateChecker {
     const target = targetOf(sent.write).join(' ');
     const history = this.#histories.get(target) ?? [];
     this.#histories.set(target, history);
-    history.push(sent);
+    // A client that has hung up relies on none of its writes, so they overtake nothing.
+    if (sent.journey.hungUpAtMicros > ranAtMicros + turnMicros) history.push(sent);
     const reason = this.#findLateness(sent, ranAtMicros);
     if (reason === undefined) return;
     this.appliedCount += 1;
@@ -207,7 +208,7 @@ export class LateChecker {
   }
 }
 
-function isLateReply(reply: Reply): boolean {
+export function isLateReply(reply: Reply): boolean {
   return reply.kind === 'error' && reply.text.startsWith('LATE ');
 }
 
