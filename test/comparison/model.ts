@@ -62,8 +62,6 @@ export class Owner {
   /** When a node has last received or answered one of its requests, or will. */
   activeMs = 0;
   isInCall = false;
-  /** Whether one of its releases or extensions has got `LATE`. */
-  wasOvertaken = false;
   exception: string | undefined;
 
   constructor(group: Group, key: string, name: string) {

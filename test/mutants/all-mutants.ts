@@ -5,6 +5,7 @@ import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
 import { healthMutants } from './health-mutants.ts';
 import { heartbeatMutants } from './heartbeat-mutants.ts';
+import { lateMutants } from './late-mutants.ts';
 import { leaseMutants } from './lease-mutants.ts';
 import { logMutants } from './log-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
@@ -22,6 +23,7 @@ export const mutants: readonly Mutant[] = [
   ...forwardingMutants,
   ...connectionMutants,
   ...voteMutants,
+  ...lateMutants,
   ...heartbeatMutants,
   ...rollbackMutants,
   ...healthMutants,

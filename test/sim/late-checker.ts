@@ -139,6 +139,16 @@ export class LateChecker {
     });
   }
 
+  /**
+   * Returns whether this is `LATE` for a client that has hung up during a delay. A node without
+   * faults delays requests too, if it is overloaded, or takes slow commands for a pause.
+   */
+  followsHangUp({ arrivesAtMicros, hungUpAtMicros }: Journey, reply: Reply): boolean {
+    const nowMicros = this.#options.nowMicros();
+    const ageMicros = nowMicros - arrivesAtMicros + 1_000 * this.#options.profile.tickMs;
+    return isLateReply(reply) && hungUpAtMicros <= nowMicros && ageMicros > pauseMicros;
+  }
+
   #get(id: number): Sent {
     const sent = this.#sent.get(id);
     if (sent === undefined) throw new Violation('only commands that were sent run', `write ${id}`);
@@ -208,7 +218,7 @@ export class LateChecker {
   }
 }
 
-export function isLateReply(reply: Reply): boolean {
+function isLateReply(reply: Reply): boolean {
   return reply.kind === 'error' && reply.text.startsWith('LATE ');
 }
 

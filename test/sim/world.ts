@@ -13,7 +13,7 @@ import { EphemeralChecker } from './ephemeral-checker.ts';
 import { FindingChecker } from './finding-checker.ts';
 import { GroupChecker, type OnCommitted } from './group-checker.ts';
 import { findNote, GuardChecker } from './guard-checker.ts';
-import { isLateReply, LateChecker } from './late-checker.ts';
+import { LateChecker } from './late-checker.ts';
 import { LeaseBook } from './lease-book.ts';
 import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
@@ -381,8 +381,7 @@ export class World {
             this.late.written(sent, reply);
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
-            // An overload is no flaw, but it delays a request until its client hangs up.
-            if (this.profile.hasOverload === true && isLateReply(reply)) return;
+            if (this.late.followsHangUp(sent, reply)) return;
             check(
               !this.#wasFlawlessSince(readAtMicros),
               'a healthy cluster gives no error',

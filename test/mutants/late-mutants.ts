@@ -1,0 +1,152 @@
+import type { Edit, Mutant } from './mutant.ts';
+
+const pauses = 'src/routing/pauses.ts';
+const execution = 'src/execution/execution.ts';
+const writes = 'src/partition/recent-writes.ts';
+
+/** The comparison's delayed programs find these. `seed` is known to catch the mutant. */
+function compared(name: string, breaks: string, seed: number, edit: Edit, style = ''): Mutant {
+  return { name, breaks, seed, edits: [edit], catcher: 'comparison', client: `delayed ${style}` };
+}
+
+/** The simulator has to find these, also during crashes and partitions. */
+function simulated(name: string, breaks: string, seed: number, edit: Edit): Mutant {
+  return { name, breaks, seed, edits: [edit], nodes: 3, needs: ['late-clients', 'pause'] };
+}
+
+const hangUp = 'share.hasInputEnded || share.isClosed';
+const overdue = 'ageMs > limits.leaderWaitMs &&';
+
+/** Mutants for each clause of the rule for late commands. */
+export const lateMutants: readonly Mutant[] = [
+  compared('hang-up-ignored', 'a command is not late although its client has hung up', 1, {
+    file: pauses,
+    from: hangUp,
+    to: 'false',
+  }),
+  compared('long-pause-ignored', 'a command is not late after a pause of over four seconds', 1, {
+    file: pauses,
+    from: overdue,
+    to: 'false &&',
+  }),
+  compared(
+    'short-pause-is-late',
+    'a command is late after a short pause while its client waits',
+    2,
+    {
+      file: pauses,
+      from: overdue,
+      to: '',
+    },
+  ),
+  simulated('waiting-client-is-late', 'any delay makes a command late while its client waits', 3, {
+    file: pauses,
+    from: hangUp,
+    to: 'true',
+  }),
+  compared('roll-call-skipped', 'a leader trusts the requests that a stalled link delivers', 1, {
+    file: 'src/execution/request-receiver.ts',
+    from: 'this.#roll.isRecent(turn.nowMicros)',
+    to: 'true',
+  }),
+  simulated('roll-answer-ignored', 'a request cannot become late once its node has sent it', 3, {
+    file: 'src/execution/request-stream.ts',
+    from: 'request.markLate(found.isAbandoned);',
+    to: ';',
+  }),
+  compared('own-pause-forgotten', 'a frozen node dates a command by the time that it reads it', 1, {
+    file: 'src/connection/connection.ts',
+    from: 'turn.horizon.arrivalMsOn(this.#acceptedMs)',
+    to: 'turn.nowMs',
+  }),
+  simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
+    file: execution,
+    from: 'request.isLate && isOvertaken(',
+    to: 'false && isOvertaken(',
+  }),
+  simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
+    file: execution,
+    from: 'isJudged && isOvertaken(',
+    to: 'false && isOvertaken(',
+  }),
+  compared(
+    'late-always-dropped',
+    'a late release is dropped although nothing has overtaken it',
+    1,
+    {
+      file: writes,
+      from: 'Math.max(writtenIndex, this.#unknownIndex) > late.sinceIndex',
+      to: 'true',
+    },
+  ),
+  compared(
+    'late-counter-dropped',
+    'a late DECR is dropped, which loses a permit',
+    1,
+    {
+      file: writes,
+      from: 'isCounter(before) || isCounter(after)',
+      to: 'false',
+    },
+    'semaphore in a counter',
+  ),
+  compared(
+    'elements-not-separate',
+    "another member's write makes a late release fail",
+    1,
+    {
+      file: writes,
+      from: 'names === undefined || isNewer(',
+      to: 'true || isNewer(',
+    },
+    'semaphore',
+  ),
+  compared(
+    'element-conflict-ignored',
+    'a late release removes a member that was added again',
+    1,
+    {
+      file: writes,
+      from: 'names.some((name) => isNewer(',
+      to: 'names.some((name) => false && isNewer(',
+    },
+    'semaphore',
+  ),
+  compared('pipeline-looks-new', 'the rest of a long pipeline is younger than its start', 1, {
+    file: 'src/connection/connection.ts',
+    from: 'markMs ?? this.#readMs',
+    to: 'this.#services.turn.nowMs',
+  }),
+  compared(
+    'repeated-klock-silent',
+    'a repeated KLOCK does not count as a write',
+    1,
+    {
+      file: 'src/commands/locks/locks.ts',
+      from: 'changesGrant || keyspace.hasLateRequests',
+      to: 'changesGrant',
+    },
+    'KUNLOCK',
+  ),
+  compared('late-pair-conflicts', 'a late PEXPIRE conflicts with the SETNX before it', 1, {
+    file: writes,
+    from: 'this.#findEarlier(stamp, late)?.index ?? stamp.index',
+    to: 'stamp.index',
+  }),
+  compared('earlier-leader-keys', 'a new leader forgets which keys the last one has written', 1, {
+    file: 'src/partition/partition.ts',
+    from: 'committed.entryIndex = entry.index;',
+    to: 'committed.entryIndex = own ? entry.index : 0;',
+  }),
+  compared(
+    'earlier-leader-elements',
+    'a new leader forgets the elements of the last one',
+    1,
+    {
+      file: 'src/partition/partition.ts',
+      from: 'this.writes?.noteApplied(effect, previous, entry.index);',
+      to: ';',
+    },
+    'semaphore',
+  ),
+];
