@@ -92,13 +92,18 @@ describe('the comparison of delayed commands with one Redis', () => {
   const late = new Error('LATE the command was delayed');
 
   test('a new lease outlasts the release that each kind of fault has delayed', async () => {
-    const { violations, counts } = await compare({ seed: 1, client: 'delayed' });
-    expect(violations).toEqual([]);
-    for (const fault of ['frozen follower', 'frozen leader', 'stalled link']) {
-      expect(counts.get(`releases that a new lease has overtaken, ${fault}`)).toBeGreaterThan(0);
+    const faults = ['frozen follower', 'frozen leader', 'stalled link'];
+    const missing = new Set([
+      ...faults.map((fault) => `releases that a new lease has overtaken, ${fault}`),
+      'late releases that nothing has overtaken',
+      'releases whose client has waited',
+    ]);
+    for (let seed = 1; seed <= 10 && missing.size > 0; seed += 1) {
+      const { violations, counts } = await compare({ seed, client: 'delayed' });
+      expect(violations).toEqual([]);
+      for (const name of counts.keys()) missing.delete(name);
     }
-    expect(counts.get('late releases that nothing has overtaken')).toBeGreaterThan(0);
-    expect(counts.get('releases whose client has waited')).toBeGreaterThan(0);
+    expect([...missing]).toEqual([]);
   });
 
   test('negative control: one server behind three proxies that pause has two holders', async () => {

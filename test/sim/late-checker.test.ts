@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
-import { error, OK } from '../../src/resp/reply.ts';
+import { error, OK, type Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { type Journey, LateChecker } from './late-checker.ts';
 import { type LateWrite, requestsOf, targetOf } from './late-write.ts';
@@ -45,7 +45,7 @@ function start() {
         const lease = { key: targetOf(write)[0], type: 'string', value: `${write.id}` } as Lease;
         checker.committed([{ kind: 'put', lease, minted: true } as AppliedEffect], 1_000 * atMs);
       },
-      reply(atMs: number, reply = LATE): void {
+      reply(atMs: number, reply: Reply = LATE): void {
         nowMs = atMs;
         checker.written(journey, reply);
         checker.answered(write.id, reply);

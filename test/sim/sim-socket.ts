@@ -48,7 +48,7 @@ export interface SentRequest {
   arrivesAtMicros: number;
   /** When the node took the request from its parser. A paused one does that when it resumes. */
   readAtMicros: number;
-  /** When its node could first see that the client has closed the connection; infinite until then. */
+  /** When its node could first see that the client has hung up; infinite until then. */
   hungUpAtMicros: number;
   /** All pauses of the process that has read it. */
   pauses: readonly Pause[];
