@@ -427,7 +427,7 @@ export const limits = {
   recentWriteCount: 262_144,
   /** Deleting or replacing a collection with more elements counts as a write of the whole key. */
   comparedElementCountMax: 1_000,
-  /** So many writes of late commands per partition don't count against their successors. */
+  /** The latest writes of late commands that a partition hides from their successors, at least. */
   lateWriteCountMax: 65_536,
   /** The log indexes, one per tick, that a node remembers to date its delayed commands. */
   seenIndexCountMax: 1_200,

@@ -3,6 +3,7 @@ import type { Late, Run } from '../partition/recent-writes.ts';
 import { ownError } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 import type { Request } from './request.ts';
+import { commandsOf } from './work.ts';
 
 /*
  * The leader's part of the rule for late commands (design/forwarding.md#late-commands): a late
@@ -45,9 +46,11 @@ export function noteRun(context: PartitionContext, request: Request, firstEffect
 function runOf(context: PartitionContext, request: Request, firstEffect: number): Run {
   const { partition, keyspace } = context;
   const index = partition.raft.lastIndex + (keyspace.effectCount > 0 ? 1 : 0);
-  return { firstEffect, index, late: request.isLate ? lateOf(request) : undefined };
+  const late = request.isLate ? lateOf(request) : undefined;
+  return { firstEffect, index, commands: commandsOf(request.work), late };
 }
 
-function lateOf({ nodeId, delayIndex, isAbandoned }: Request): Late {
-  return { nodeId, sinceIndex: delayIndex, hasHungUp: isAbandoned };
+function lateOf({ nodeId, work, delayIndex, isAbandoned }: Request): Late {
+  const connection = `${nodeId} ${'caller' in work ? work.caller.peerAddress : ''}`;
+  return { connection, sinceIndex: delayIndex, hasHungUp: isAbandoned };
 }

@@ -53,7 +53,8 @@ class ReceivedRequest extends Request {
     this.id = id;
     this.ticket = received.ticket;
     this.receipt = { sender, id, previousId: sequence.previousId };
-    this.isLate = received.delayIndex !== undefined;
+    // While a member runs 0.4.0, an abandoned request has no index, so any write overtakes it.
+    this.isLate = received.delayIndex !== undefined || this.isAbandoned;
     this.sinceIndex = received.delayIndex ?? 0;
   }
 }

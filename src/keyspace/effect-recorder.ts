@@ -82,6 +82,8 @@ export abstract class EffectRecorder {
   protected savedToken = 0;
   /** The keys that the scripts of the current request have found free. */
   protected readonly missedKeys: ByteString[] = [];
+  /** The strings that the current request has incremented, although they aren't counters. */
+  protected readonly incrementedKeys = new Set<ByteString>();
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
   readonly #encounters: Encounter[] = [];
@@ -120,6 +122,11 @@ export abstract class EffectRecorder {
     this.#requestId = '';
     this.#creation = undefined;
     truncate(this.missedKeys);
+    if (this.incrementedKeys.size > 0) this.incrementedKeys.clear();
+  }
+
+  hasIncremented(key: ByteString): boolean {
+    return this.incrementedKeys.has(key);
   }
 
   /** The first leases that the current request has changed or was refused, for its observers. */

@@ -1,14 +1,15 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { IndexTable } from '../base/index-table.ts';
 import { limits } from '../base/limits.ts';
-import { timing } from '../base/timing.ts';
 import { findChangedElements } from '../keyspace/collections/changed-elements.ts';
+import { collectionOf } from '../keyspace/collections/packed.ts';
 import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../keyspace/effect.ts';
 import { hashKey } from '../keyspace/key-index.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import { type Lease, NEVER } from '../keyspace/lease.ts';
 import { isInternalRecord } from '../keyspace/reserve.ts';
+import { type LateClient, LateWrites, type Stamp } from './late-writes.ts';
 
 /** A request that has just run on the leader. */
 export interface Run {
@@ -16,17 +17,20 @@ export interface Run {
   readonly firstEffect: number;
   /** The index of the entry that gets its effects. */
   readonly index: number;
+  readonly commands: readonly { readonly args: readonly ByteString[] }[];
   /** Undefined unless the request is late. */
   readonly late: Late | undefined;
 }
 
-export interface Late {
-  /** The node of its client. */
-  readonly nodeId: number;
+export interface Late extends LateClient {
   /** The writes up to this index are older than the delay. */
   readonly sinceIndex: number;
-  readonly hasHungUp: boolean;
 }
+
+/** Stands for all elements of a collection. */
+const ALL = undefined;
+
+type ElementName = ByteString | typeof ALL;
 
 type Place = Pick<Lease, 'db' | 'key'>;
 
@@ -36,19 +40,6 @@ interface Change extends Place {
   /** Whether an earlier request had changed the key, and that change isn't committed yet. */
   readonly wasUncommitted: boolean;
   readonly after: Lease | undefined;
-}
-
-/** Something that can be written, and an index that is no lower than that of its last write. */
-interface Stamp {
-  readonly id: string;
-  readonly index: number;
-}
-
-/** The `Stamp.index` from before late requests wrote something. */
-interface EarlierStamp {
-  readonly index: number;
-  /** The node whose further late requests see this index; undefined for all nodes. */
-  readonly nodeId: number | undefined;
 }
 
 /**
@@ -64,9 +55,7 @@ export class RecentWrites {
   readonly #elements: IndexTable;
   /** By database. */
   readonly #flushIndexes = new Map<number, number>();
-  /** By `Stamp.id`, until a request that isn't late writes the same thing. */
-  readonly #earlier = new Map<string, EarlierStamp>();
-  #earlierTicksLeft = 0;
+  readonly #lateWrites = new LateWrites();
   #keyspace: Keyspace;
   /** The writes up to this index are unknown, because a checkpoint or snapshot contains them. */
   #unknownIndex = 0;
@@ -86,18 +75,17 @@ export class RecentWrites {
     keyspace.committed.removals = this.#removals;
     this.#keyspace = keyspace;
     this.#unknownIndex = appliedIndex;
-    this.#earlier.clear();
+    this.#lateWrites.clear();
   }
 
   tick(): void {
-    this.#earlierTicksLeft -= 1;
-    if (this.#earlierTicksLeft === 0) this.#earlier.clear();
+    this.#lateWrites.tick();
   }
 
   /** Returns whether a late request has changed something that was written during its delay. */
   isOvertaken({ firstEffect, index }: Run, late: Late): boolean {
     const isNewer = (stamp: Stamp): boolean => {
-      const writtenIndex = this.#findEarlier(stamp, late)?.index ?? stamp.index;
+      const writtenIndex = this.#lateWrites.indexFor(stamp, late);
       return Math.max(writtenIndex, this.#unknownIndex) > late.sinceIndex;
     };
     if (this.#flushedBy(firstEffect).length > 0 && isNewer(this.#anyStamp())) return true;
@@ -107,19 +95,19 @@ export class RecentWrites {
   /** Records the writes of a request that this replica has run. */
   noteRun(run: Run): void {
     const { firstEffect, index, late } = run;
-    if (late !== undefined || this.#earlier.size > 0) this.#updateEarlier(run);
+    if (late !== undefined || !this.#lateWrites.isEmpty) this.#updateLateWrites(run);
     this.#lastIndex = index;
     // The committed state records strings.
     if (this.#changesOnlyStrings(firstEffect)) return;
     for (const db of this.#flushedBy(firstEffect)) this.#flushIndexes.set(db, index);
     for (const change of this.#changesOf(firstEffect)) {
-      if (!this.#noteElements(change, index)) this.#noteWholeKey(change, index);
+      this.#noteElements(change, writtenElements(change, run), index);
     }
   }
 
   /** Records an effect from another leader, whose entries don't show where a request ends. */
   noteApplied(effect: AppliedEffect, before: Lease | undefined, index: number): void {
-    if (this.#earlier.size > 0) this.#earlier.clear();
+    this.#lateWrites.clear();
     if (effect.kind === 'flush') this.#flushIndexes.set(effect.db, index);
     else if (!isKeyEffect(effect) || effect.kind === 'expire') return;
     this.#lastIndex = Math.max(this.#lastIndex, index);
@@ -128,68 +116,50 @@ export class RecentWrites {
     if (!hasElements(before) && !hasElements(after)) return;
     const { db, key } = keyOf(effect);
     const edited = this.#edited;
-    const change = { db, key, before, after };
+    const changed = findChangedElements(before, after);
     // A semaphore's script runs ZADD and then PEXPIRE. That doesn't concern the other members.
     const followsEdit = edited?.index === index && edited.key === key && edited.db === db;
-    if (this.#noteElements(change, index)) this.#edited = { db, key, index };
-    else if (!followsEdit || effect.kind !== 'set-expiry') this.#noteWholeKey(change, index);
+    if (changed === undefined && followsEdit && effect.kind === 'set-expiry') return;
+    const names = changed === undefined ? [ALL] : [...changed.before, ...changed.after];
+    this.#noteElements({ db, key }, names, index);
+    if (changed !== undefined) this.#edited = { db, key, index };
   }
 
   #conflicts(change: Change, index: number, isNewer: (stamp: Stamp) => boolean): boolean {
     const { before, after } = change;
     // Increments commute, and a semaphore that is a number would lose a permit for good.
     if (isCounter(before) || isCounter(after)) return false;
+    if (after !== undefined && this.#keyspace.hasIncremented(change.key)) return false;
     const changed = findChangedElements(before, after);
     // An item that is pushed is new, even if the list has had an equal one.
     const added = (before ?? after)?.type === 'list' ? [] : (changed?.after ?? []);
-    const names = changed === undefined ? undefined : [...changed.before, ...added];
-    if (names?.length === 0) return false;
+    const names = [...(changed?.before ?? []), ...added];
+    // The release of a member may set the expiry to that of the others, as Symfony's does. But an
+    // acquisition or extension that shortens it can end their newer leases.
+    const concernsKey = changed === undefined || (changed.after.length > 0 && isShortened(change));
+    if (!concernsKey && names.length === 0) return false;
     if (isNewer(this.#flushStamp(change.db))) return true;
     if (!isNewer(this.#keyStamp(change, index))) return false;
-    // A request that changes elements is judged by these, whatever it does to the key's expiry.
-    if (names === undefined || isNewer(this.#elementStamp(change, undefined))) return true;
+    if (concernsKey || isNewer(this.#elementStamp(change, ALL))) return true;
     return names.some((name) => isNewer(this.#elementStamp(change, name)));
   }
 
-  /**
-   * Hides the writes of a late request from the late requests that follow it through its node, as
-   * `PEXPIRE` follows `SETNX`. If its client has hung up, no program relies on these writes, so
-   * they overtake no request of another node either.
-   */
-  #updateEarlier({ firstEffect, index, late }: Run): void {
+  #updateLateWrites(run: Run): void {
+    const { firstEffect, index, late } = run;
     const stamps = this.#flushedBy(firstEffect).map((db) => this.#flushStamp(db));
     for (const change of this.#changesOf(firstEffect)) {
-      const changed = findChangedElements(change.before, change.after);
-      const names = changed === undefined ? [undefined] : [...changed.before, ...changed.after];
       stamps.push(this.#keyStamp(change, index));
-      for (const name of names) stamps.push(this.#elementStamp(change, name));
+      for (const name of writtenElements(change, run))
+        stamps.push(this.#elementStamp(change, name));
     }
     for (const stamp of [...stamps, this.#anyStamp()]) {
-      const earlier = late && this.#findEarlier(stamp, late);
-      this.#earlier.delete(stamp.id);
-      if (late === undefined || this.#earlier.size >= limits.lateWriteCountMax) continue;
-      const nodeId = late.hasHungUp ? earlier?.nodeId : late.nodeId;
-      this.#earlier.set(stamp.id, { index: earlier?.index ?? stamp.index, nodeId });
-      this.#earlierTicksLeft = earlierTicks;
+      if (late === undefined) this.#lateWrites.delete(stamp);
+      else this.#lateWrites.add(stamp, late);
     }
   }
 
-  #findEarlier({ id }: Stamp, { nodeId }: Late): EarlierStamp | undefined {
-    const earlier = this.#earlier.get(id);
-    return (earlier?.nodeId ?? nodeId) === nodeId ? earlier : undefined;
-  }
-
-  /** Returns false if the change concerns the key as a whole. */
-  #noteElements(change: Omit<Change, 'wasUncommitted'>, index: number): boolean {
-    const changed = findChangedElements(change.before, change.after);
-    if (changed === undefined) return false;
-    for (const name of changed.before) this.#elements.raise(this.#hashOf(change, name), index);
-    for (const name of changed.after) this.#elements.raise(this.#hashOf(change, name), index);
-    return true;
-  }
-
-  #noteWholeKey(place: Place, index: number): void {
-    this.#elements.raise(this.#hashOf(place, undefined), index);
+  #noteElements(place: Place, names: readonly ElementName[], index: number): void {
+    for (const name of names) this.#elements.raise(this.#hashOf(place, name), index);
   }
 
   #changesOnlyStrings(firstEffect: number): boolean {
@@ -246,22 +216,40 @@ export class RecentWrites {
     return { id: `key ${db} ${key}`, index };
   }
 
-  /** @param name undefined for the writes that concern all elements */
-  #elementStamp(place: Place, name: ByteString | undefined): Stamp {
+  #elementStamp(place: Place, name: ElementName): Stamp {
     const { db, key } = place;
-    const id =
-      name === undefined ? `all ${db} ${key}` : `element ${db} ${key.length} ${key}${name}`;
+    const id = name === ALL ? `all ${db} ${key}` : `element ${db} ${key.length} ${key}${name}`;
     return { id, index: this.#elements.get(this.#hashOf(place, name)) };
   }
 
-  #hashOf({ db, key }: Place, name: ByteString | undefined): number {
+  #hashOf({ db, key }: Place, name: ElementName): number {
     const hash = this.#keyspace.committed.hashOf(key) ^ db;
-    return name === undefined ? hash : hashKey(name, hash);
+    return name === ALL ? hash : hashKey(name, hash);
   }
 }
 
-/** The requests of one delay run within a short time of each other. */
-const earlierTicks = limits.leaderWaitMs / timing.tickMs;
+/** Returns the elements that a request has written; none if the key is a string. */
+function writtenElements({ before, after }: Change, { commands }: Run): readonly ElementName[] {
+  if (!hasElements(before) && !hasElements(after)) return [];
+  const changed = findChangedElements(before, after);
+  if (changed !== undefined) return [...changed.before, ...changed.after];
+  if (before === undefined || before.type !== after?.type) return [ALL];
+  // A reader's script checks its own member, and then extends the whole set. That renews no other
+  // reader, whereas a bare PEXPIRE renews all. A collection that was replaced has a new token.
+  if (before.token !== after.token) return [ALL];
+  const members = collectionOf(after);
+  const named = commands.flatMap(({ args }) => args.filter((arg) => members.find(arg)));
+  return named.length > 0 ? named : [ALL];
+}
+
+/** Returns whether a key now ends sooner. */
+function isShortened({ before, after }: Change): boolean {
+  const endOf = ({ expiresAtMs }: Lease): number =>
+    expiresAtMs === NEVER ? Infinity : expiresAtMs;
+  // A lock with several holders expires with its last one, not at `expiresAtMs`.
+  if (before === undefined || after === undefined || after.type === 'holders') return false;
+  return endOf(after) < endOf(before);
+}
 
 function isCounter(lease: Lease | undefined): boolean {
   return lease !== undefined && kindOf(lease) === 'counter';

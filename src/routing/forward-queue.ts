@@ -170,7 +170,7 @@ export class ForwardQueue {
   }
 
   /** Judges requests again that are in flight, and returns the late ones. */
-  findLate(sent: readonly Request[]): readonly LateRequest[] {
+  judgeAgain(sent: readonly Request[]): readonly LateRequest[] {
     const { pauses, turn } = this.#options;
     const late: LateRequest[] = [];
     for (const request of sent) {

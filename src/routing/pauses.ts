@@ -6,6 +6,12 @@ import type { Share } from './share.ts';
 const pauseMicros = 1_000 * timing.pauseMs;
 
 /**
+ * Only after such a pause is a command late while its client waits. Settling and an election take
+ * up to a second more. Overload and throttling can keep a command as long, but must cause no error.
+ */
+const longPauseMicros = 1_000 * (limits.leaderWaitMs - 1_000);
+
+/**
  * Ends the settling during a flood of new connections. However slow the node is, it accepts at
  * least one connection per tick, so this is enough for a listener's full backlog of 511.
  */
@@ -36,7 +42,7 @@ export class Pauses {
   #resumedMs: number | undefined;
   /** Everything that was read until then may have waited for the last pause. */
   #settledMicros = Number.NEGATIVE_INFINITY;
-  /** The end of the last pause; infinite until the next tick. */
+  /** The end of the last long pause; infinite until the next tick. */
   #pauseEndMs = Number.NEGATIVE_INFINITY;
 
   tick({ nowMicros, nowMs, readMs }: TickTimes): void {
@@ -72,14 +78,13 @@ export class Pauses {
     // A client such as `nc -N` ends its input at once, and nothing can overtake it so quickly.
     if (ageMs <= timing.pauseMs) return;
     if (share.hasHungUp) return request.markLate(true);
-    // Without a pause, its deadline would have ended the request, unless the cluster is overloaded.
     if (ageMs > limits.leaderWaitMs && earliestMs < this.#pauseEndMs) request.markLate(false);
   }
 
   #notePause(nowMicros: number): void {
     if (nowMicros - this.#tickMicros <= pauseMicros) return;
+    if (nowMicros - this.#tickMicros > longPauseMicros) this.#pauseEndMs = Number.POSITIVE_INFINITY;
     this.#tickMicros = nowMicros;
-    this.#pauseEndMs = Number.POSITIVE_INFINITY;
     this.#pausesInARow = this.#ticksLeft > 0 ? this.#pausesInARow + 1 : 1;
     if (this.#pausesInARow > pausesInARowMax) return;
     this.#ticksLeft = settleTicksMax;

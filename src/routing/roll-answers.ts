@@ -39,7 +39,7 @@ export class RollAnswers {
       if (mustSettle && sent.some(({ length }) => length > 0)) continue;
       const partitions = queues.map((queue, at) => ({
         oldestId: sent[at]?.[0]?.id ?? ids.last + 1,
-        late: queue.findLate(sent[at] ?? []),
+        late: queue.judgeAgain(sent[at] ?? []),
       }));
       // If the link is down, the leader calls again.
       cluster.sendRequest(nodeId, encodeRollAnswer({ startId: cluster.startId, id, partitions }));

@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { FreezingCluster } from '../harness/freezing-cluster.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
@@ -96,6 +96,9 @@ const enter = script(
 const join = (name: string): Args =>
   script("redis.call('zadd', KEYS[1], 1, ARGV[1]) redis.call('pexpire', KEYS[1], 60000)", name);
 
+const read = (name: string): Args =>
+  script("redis.call('sadd', KEYS[1], ARGV[1]) redis.call('pexpire', KEYS[1], 60000)", name);
+
 /** The acquisition, the command that is delayed, and the commands that overtake it. */
 const overtaken: readonly (readonly [string, Args | string, Args | string, (Args | string)[]])[] = [
   ['KUNLOCK', 'KLOCK k a 60000', 'KUNLOCK k a', ['KUNLOCK k a', 'KLOCK k a 60000']],
@@ -112,6 +115,13 @@ const overtaken: readonly (readonly [string, Args | string, Args | string, (Args
   ['ZREM', join('a'), 'ZREM k a', [join('b'), 'ZADD k 2 a']],
   ['SREM after an extension', 'SADD k a b', 'SREM k a', ['PEXPIRE k 60000']],
   ['DEL of a set that another member has joined', 'SADD k a', 'DEL k', ['SADD k b']],
+  ['SREM after a repeated SADD', 'SADD k a b', 'SREM k a', [read('a')]],
+  [
+    'an extension that would shorten the lease of a new member',
+    join('a'),
+    script("redis.call('zadd', KEYS[1], 2, 'a') redis.call('pexpire', KEYS[1], 1)"),
+    [join('b')],
+  ],
   ['LREM', 'RPUSH k a', 'LREM k 1 a', ['LREM k 1 a', 'RPUSH k a']],
 ];
 
@@ -168,8 +178,8 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
     expect(ask('GET k')).toBe('b');
   });
 
-  test('a counter loses no change', () => {
-    const steps = { before: ['SET k 5'], delayed: ['DECR k'], meanwhile: ['DECR k'] };
+  test.each(['SET k 5', 'SET k 5 EX 600'])('a counter loses no change after %s', (first) => {
+    const steps = { before: [first], delayed: ['DECR k'], meanwhile: ['DECR k'] };
     expect(delay(fault, steps).replies).toEqual([3]);
   });
 
@@ -181,6 +191,19 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
     ['a set that has grown', ['SADD k a'], 'SREM k a', [['SADD', 'k', ...many.slice(0, 99)]]],
     ['a hash', ['HSET k a 1 b 1'], 'HDEL k a', ['HSET k b 2']],
     ['a semaphore', ['KLOCK k a 60000 LIMIT 3'], 'KUNLOCK k a', ['KLOCK k b 60000 LIMIT 3']],
+    [
+      'a semaphore whose holder repeats KLOCK',
+      ['KLOCK k a 60000 LIMIT 3', 'KLOCK k b 60000 LIMIT 3'],
+      'KUNLOCK k a',
+      ['KLOCK k b 100 LIMIT 3'],
+    ],
+    ['a set whose reader extends it', ['SADD k a b'], 'SREM k a', [read('b')]],
+    [
+      'a set whose expiry it shortens',
+      [join('a')],
+      script("redis.call('zrem', KEYS[1], 'a') return redis.call('pexpire', KEYS[1], 9000)"),
+      [join('b')],
+    ],
     ['a list of permits', ['RPUSH k p'], 'RPUSH k p', ['LPOP k']],
   ])('a release in %s applies if only others have changed', (_, before, command, meanwhile) => {
     expect(delay(fault, { before, delayed: [command], meanwhile }).replies).toEqual([1]);
@@ -318,11 +341,42 @@ test('a flush that is late in only some partitions does not claim that it change
   expect([replies, ask('GET k')]).toEqual([[expect.stringMatching(/^UNCERTAIN/)], 'b']);
 });
 
-test('a node of 0.4.0 gets no roll call and no late mark, which it could not read', () => {
-  const cluster = start();
-  cluster.cluster.protocolVersion = 14;
-  const steps = { before: [setNx], delayed: ['DEL k'], meanwhile: ['SET k b'] };
-  expect(delay('a frozen follower', steps, cluster).replies).toEqual([1]);
+test('while a member runs 0.4.0, any write overtakes a release whose client has hung up', () => {
+  const mixed = start();
+  mixed.cluster.protocolVersion = 14;
+  const steps = { before: [setNx], delayed: ['DEL k'] };
+  expect(delay('a frozen follower', steps, mixed).replies).toEqual([LATE]);
+});
+
+test('a late release ends no lease that another connection of its node has just got', () => {
+  const { cluster, ask } = start();
+  const [first, second] = [cluster.node(3).open(), cluster.node(3).open()];
+  cluster.run(100).freeze(3);
+  const answers = cluster.run(6_000).resume(3, () => [second.say(setNx), first.say('DEL k')]);
+  cluster.run(500);
+  expect([...answers.map(plainReply), ask('GET k')]).toEqual(['OK', LATE, 'a']);
+});
+
+test('a throttled node gives no error to a client that waits, however long that takes', () => {
+  const { cluster, ask } = start();
+  const clients = Array.from({ length: 12 }, () => cluster.node(3).open());
+  const answers = clients.map((client) => {
+    cluster.run(50).freeze(3);
+    cluster.run(2_000);
+    ask('SET k other');
+    return cluster.resume(3, () => client.say('SET k v'));
+  });
+  cluster.run(1_000);
+  expect(new Set(answers.map(plainReply))).toEqual(new Set(['OK']));
+});
+
+test('every late SETNX gets its expiry, also if there are more than the leader remembers', () => {
+  const { lateWriteCountMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { lateWriteCountMax }));
+  Object.assign(limits, { lateWriteCountMax: 10 });
+  const delayed = Array.from({ length: 100 }, (_, at) => [`SETNX ${at} a`, `PEXPIRE ${at} 60000`]);
+  const steps = { delayed: delayed.flat(), hangsUp: false, ms: 5_000 };
+  expect(new Set(delay('a frozen follower', steps).replies)).toEqual(new Set([1]));
 });
 
 test('a single node runs every command', () => {
