@@ -67,13 +67,14 @@ export class ForwardQueue {
   readonly #throttled = new Map<OwnChain, number>();
   readonly #seen = new SeenIndexes();
   /** When a leader last answered, or no request needed one. */
-  #progressMs = 0;
+  #progressMs: number;
 
   constructor(context: PartitionContext, options: ForwardQueueOptions) {
     this.context = context;
     this.chainSet = new ChainSet(options.turn, options.cluster.nodeId);
     this.inFlight = new InFlight(context);
     this.#options = options;
+    this.#progressMs = options.turn.nowMs;
     context.partition.onReceipt = (receipt, index) => {
       if (receipt.startId !== options.cluster.startId) return;
       if (this.inFlight.noteReceipt(receipt, index)) options.gate.noteIndex(receipt.scriptsIndex);
@@ -94,9 +95,9 @@ export class ForwardQueue {
     return micros;
   }
 
-  /** Whether requests wait for a leader that has been silent for as long as a pause. */
-  get isStalled(): boolean {
-    return this.#options.turn.nowMs - this.#progressMs > timing.pauseMs;
+  /** How long requests have been waiting for any answer of a leader. */
+  get stalledMs(): number {
+    return this.#options.turn.nowMs - this.#progressMs;
   }
 
   noteThrottled(chain: OwnChain): void {

@@ -34,6 +34,8 @@ const pausesInARowMax = 4;
  * for one whole tick, in which the node reads the rest of that connection.
  */
 export class Pauses {
+  /** Whether requests have waited for a leader for as long as a pause. */
+  isStalled = false;
   #tickMicros = Number.POSITIVE_INFINITY;
   #ticksLeft = 0;
   #waitedTicks = 0;
@@ -58,6 +60,15 @@ export class Pauses {
     const isSlow = this.#waitedTicks >= waitTicksMax || this.#pausesInARow > pausesInARowMax;
     if (this.#ticksLeft === 0) this.#settledMicros = nowMicros;
     else if (isSlow) this.#settledMicros = previousMicros;
+  }
+
+  /**
+   * A node without a leader doesn't read the rest of a long pipeline either, and only the commands
+   * that it has read have a deadline. So a long stall counts like a long pause.
+   */
+  noteStall(stalledMs: number, nowMs: number): void {
+    this.isStalled = stalledMs > timing.pauseMs;
+    if (1_000 * stalledMs > longPauseMicros) this.#pauseEndMs = nowMs;
   }
 
   isSettling(nowMicros: number): boolean {

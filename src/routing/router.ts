@@ -89,7 +89,6 @@ export class Router {
   readonly #rounds: DoctorRounds;
   readonly #clock = new WaitClock();
   readonly #pauses = new Pauses();
-  #isStalled = false;
   #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
@@ -353,7 +352,7 @@ export class Router {
 
   /** Whether requests wait because of a pause, a failover or a stalled link. */
   get isDelaying(): boolean {
-    return this.#isStalled || this.isSettling;
+    return this.#pauses.isStalled || this.isSettling;
   }
 
   /** Runs the waiting commands whose keys have changed. Called before a turn ends. */
@@ -371,7 +370,7 @@ export class Router {
     const { nowMicros, horizon } = this.#options.turn;
     this.#pauses.tick({ nowMicros, nowMs, readMs: horizon.arrivalMs });
     for (const queue of this.#queues) queue.tick();
-    this.#isStalled = this.#queues.some(({ isStalled }) => isStalled);
+    this.#pauses.noteStall(Math.max(...this.#queues.map(({ stalledMs }) => stalledMs)), nowMs);
     this.#receiver.tick();
     this.#execution.tick();
     this.#partitions.tick();

@@ -14,7 +14,7 @@ function simulated(name: string, breaks: string, seed: number, edit: Edit): Muta
   return { name, breaks, seed, edits: [edit], nodes: 3, needs: ['late-clients', 'pause'] };
 }
 
-const hangUp = 'share.hasInputEnded || share.isClosed';
+const hangUp = 'share.hasHungUp';
 const overdue = 'ageMs > limits.leaderWaitMs &&';
 
 /** Mutants for each clause of the rule for late commands. */
@@ -35,8 +35,8 @@ export const lateMutants: readonly Mutant[] = [
     2,
     {
       file: pauses,
-      from: overdue,
-      to: '',
+      from: `${overdue} earliestMs < this.#pauseEndMs`,
+      to: 'true',
     },
   ),
   simulated('waiting-client-is-late', 'any delay makes a command late while its client waits', 3, {
@@ -61,13 +61,13 @@ export const lateMutants: readonly Mutant[] = [
   }),
   simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
     file: execution,
-    from: 'request.isLate && isOvertaken(',
-    to: 'false && isOvertaken(',
+    from: 'isOvertaken(context, request, effectCount) ?',
+    to: 'false ?',
   }),
   simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
     file: execution,
-    from: 'isJudged && isOvertaken(',
-    to: 'false && isOvertaken(',
+    from: '&& isOvertaken(context, request, effectCount))',
+    to: '&& false)',
   }),
   compared(
     'late-always-dropped',
@@ -96,7 +96,7 @@ export const lateMutants: readonly Mutant[] = [
     1,
     {
       file: writes,
-      from: 'names === undefined || isNewer(',
+      from: 'concernsKey || isNewer(',
       to: 'true || isNewer(',
     },
     'semaphore',
@@ -130,7 +130,7 @@ export const lateMutants: readonly Mutant[] = [
   ),
   compared('late-pair-conflicts', 'a late PEXPIRE conflicts with the SETNX before it', 1, {
     file: writes,
-    from: 'this.#findEarlier(stamp, late)?.index ?? stamp.index',
+    from: 'this.#lateWrites.indexFor(stamp, late)',
     to: 'stamp.index',
   }),
   compared('earlier-leader-keys', 'a new leader forgets which keys the last one has written', 1, {

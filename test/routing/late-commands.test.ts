@@ -335,6 +335,19 @@ test('a command that has timed out on a stalled link no longer runs', () => {
   expect([plainReply(answer), ask('GET k')]).toEqual([expect.stringMatching(/^UNCERTAIN/), 'a']);
 });
 
+test('the end of a long pipeline is late after four seconds without a leader', () => {
+  const { cluster, ask } = start();
+  const client = cluster.node(3).open();
+  cluster.isolate(3);
+  for (let at = 0; at < limits.shareCountMax + 100; at += 1) client.say('EXISTS k');
+  const answer = client.say('DEL k');
+  cluster.run(5_000);
+  ask(setNx);
+  cluster.heal();
+  cluster.run(3_000);
+  expect([plainReply(answer), ask('GET k')]).toEqual([LATE, 'a']);
+});
+
 test('a flush that is late in only some partitions does not claim that it changed nothing', () => {
   const steps = { delayed: ['FLUSHDB'], meanwhile: ['SET k b'] };
   const { ask, replies } = delay('a frozen follower', steps, start({ partitionCount: 4 }));
