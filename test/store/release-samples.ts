@@ -38,11 +38,15 @@ export const samples: readonly Sample[] = [
   { release: 'cbe0c65c', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
   { release: 'cbe0c65c', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
   { release: 'cbe0c65c', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
+  { release: '70d69a75', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
+  { release: '70d69a75', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
+  { release: '70d69a75', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
 ];
 
 /** Returns the locks with votes: in a checkpoint, and in the log after it. */
 export function listLocksOf({ release, nodeCount }: Sample, site: Site): readonly ListLocks[] {
-  if (release !== 'cbe0c65c' || nodeCount === 1) return [];
+  const hasVotes = release === 'cbe0c65c' || release === '70d69a75';
+  if (!hasVotes || nodeCount === 1) return [];
   return ['early', 'late'].map((name) => new ListLocks(site.group, name));
 }
 
