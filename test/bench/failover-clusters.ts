@@ -2,6 +2,7 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { SharedLoad } from '../harness/shared-load.ts';
 import { findEtcdVersion, readMetric, startEtcdGroup } from './cluster-target.ts';
 import { EtcdClient } from './etcd-client.ts';
 import { releaseSha1 } from './requests.ts';
@@ -22,6 +23,8 @@ export interface FailingCluster {
   /** Waits until all nodes are healthy. Returns the leader, followed by the others. */
   roles(): Promise<readonly number[]>;
   open(node: number): Promise<LockingClient>;
+  /** Starts clients that share keys. Absent for etcd, which lacks their commands. */
+  shareKeys?(nodes: readonly number[], prefix: string): Promise<SharedLoad>;
   inject(fault: Fault, node: number): Promise<void>;
   recover(fault: Fault, node: number): Promise<void>;
   countLocks(node: number, prefix: string): Promise<number>;
@@ -91,6 +94,8 @@ async function startFencepost(folder: string, build: string | undefined): Promis
         close: () => connection.close(),
       };
     },
+    shareKeys: (nodes, prefix) =>
+      SharedLoad.start({ ports: nodes.map((node) => group.portOf(node)), prefix, clientCount: 2 }),
     inject: async (fault, node) => {
       if (fault === 'kill') await group.end(node, 'SIGKILL');
       else group.server(node).signal('SIGSTOP');

@@ -7,7 +7,7 @@ export interface FaultSample {
   /** The longest time between two successful replies on any connection. */
   readonly gapMs: number;
   readonly errorCount: number;
-  /** Locks that still existed after all clients had stopped. */
+  /** Locks that still existed after all clients had stopped, and shared permits that were lost. */
   readonly leftCount: number;
 }
 
@@ -69,6 +69,7 @@ export async function measureFault(
   const clients = await Promise.all(
     Array.from({ length: connectionCount }, (_, at) => cluster.open(healthy[at % 2] ?? 0)),
   );
+  const shared = await cluster.shareKeys?.(healthy, `${prefix}shared:`);
   /** When each connection began the last pair that succeeded. */
   const servedAtMs = clients.map(() => 0);
   let [gapMs, errorCount, faultAtMs, isStopping] = [0, 0, Number.POSITIVE_INFINITY, false];
@@ -97,19 +98,23 @@ export async function measureFault(
     const isServed = () => servedAtMs.every((ms) => ms > sinceMs) || undefined;
     await eventually('every connection is served', servedMsMax, isServed);
   };
+  let lostCount = 0;
   try {
     await untilServed();
     await elapse(calmMs * (1 + Math.random()));
     faultAtMs = monotonicMs();
     await cluster.inject(fault, leader);
     await untilServed();
+    await shared?.progress();
     isStopping = true;
     await Promise.all(loops);
   } finally {
     isStopping = true;
     for (const client of clients) client.close();
+    lostCount = (await shared?.stop()) ?? 0;
   }
-  const leftCount = await cluster.countLocks(healthy[0] ?? 0, prefix);
+  errorCount += shared?.errors.length ?? 0;
+  const leftCount = lostCount + (await cluster.countLocks(healthy[0] ?? 0, prefix));
   await cluster.recover(fault, leader);
   return { gapMs, errorCount, leftCount };
 }

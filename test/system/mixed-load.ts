@@ -5,6 +5,7 @@ import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import type { NodeGroup } from '../harness/node-group.ts';
 import { releaseScript, sha1Hex } from '../harness/request.ts';
+import { SharedLoad } from '../harness/shared-load.ts';
 
 /** Long enough that no lease expires, and no client gives up waiting, during a test. */
 const longMs = '600000';
@@ -127,7 +128,8 @@ interface Worker {
 /**
  * Uses locks in every style through every attached node, on connections that never retry. Each
  * error reply, lost connection or unexpected reply is a problem, and so are two holders, a token
- * that doesn't grow, and a lost update.
+ * that doesn't grow, and a lost update. A `SharedLoad` runs on the same nodes, and must lose no
+ * permit.
  */
 export class MixedLoad {
   readonly #errors: string[] = [];
@@ -135,6 +137,7 @@ export class MixedLoad {
   readonly #counters = new Map<string, number>();
   #workers: Worker[] = [];
   #roundCount = 0;
+  #shared: SharedLoad | undefined;
 
   /** The scripts that the server must know before the load starts. */
   static readonly scripts: readonly string[] = [releaseScript];
@@ -143,7 +146,10 @@ export class MixedLoad {
   static async start(group: NodeGroup, ids: readonly number[]): Promise<MixedLoad> {
     for (const source of MixedLoad.scripts) await group.ask(ids[0] ?? 1, 'SCRIPT', 'LOAD', source);
     const load = new MixedLoad();
-    for (const id of ids) load.attach(group.place(id).port, { isOld: false });
+    await load.attach(
+      ids.map((id) => group.portOf(id)),
+      { isOld: false },
+    );
     await load.progress();
     return load;
   }
@@ -152,48 +158,71 @@ export class MixedLoad {
     const violations = [...this.#sections].flatMap(([key, section]) =>
       section.violations.map((violation) => `${key}: ${violation}`),
     );
-    return [...this.#errors, ...violations];
+    return [...this.#errors, ...(this.#shared?.errors ?? []), ...violations];
   }
 
-  /** Starts one worker for each style on a node. */
-  attach(port: number, { isOld }: Pick<Worker, 'isOld'>): void {
-    for (const [style, round] of Object.entries(styles)) {
-      const name = `${style} on port ${port}`;
-      const worker = {
-        name,
-        port,
-        isOld,
-        done: Promise.resolve(),
-        grantedRound: 0,
-        isStopped: false,
-      };
-      worker.done = this.#work(worker, round);
-      this.#workers.push(worker);
+  /** Starts one worker for each style on each of the nodes. */
+  async attach(ports: readonly number[], { isOld }: Pick<Worker, 'isOld'>): Promise<void> {
+    for (const port of ports) {
+      for (const [style, round] of Object.entries(styles)) {
+        const name = `${style} on port ${port}`;
+        const worker = {
+          name,
+          port,
+          isOld,
+          done: Promise.resolve(),
+          grantedRound: 0,
+          isStopped: false,
+        };
+        worker.done = this.#work(worker, round);
+        this.#workers.push(worker);
+      }
     }
+    await this.#restartShared();
   }
 
-  /** Lets the workers of a node finish their rounds, as a load balancer would before a restart. */
-  async detach(port: number): Promise<void> {
-    const leaving = this.#workers.filter((worker) => worker.port === port);
-    this.#workers = this.#workers.filter((worker) => worker.port !== port);
+  /** Lets the workers of nodes finish their rounds, as a load balancer would before a restart. */
+  async detach(ports: readonly number[]): Promise<void> {
+    const leaving = this.#workers.filter(({ port }) => ports.includes(port));
+    this.#workers = this.#workers.filter((worker) => !leaving.includes(worker));
     for (const worker of leaving) worker.isStopped = true;
-    await Promise.all(leaving.map(({ done }) => done));
+    await Promise.all([...leaving.map(({ done }) => done), this.#restartShared()]);
   }
 
   async stop(): Promise<void> {
-    const ports = new Set(this.#workers.map(({ port }) => port));
-    await Promise.all([...ports].map((port) => this.detach(port)));
+    await this.detach(this.#ports);
   }
 
   /** Waits until every worker has acquired and released its lock again. Rejects on a problem. */
   async progress(): Promise<void> {
     const lastRound = this.#roundCount;
+    await this.#shared?.progress();
     for (const worker of this.#workers) {
       await eventually(`${worker.name} gets its lock`, 2 * replyMsMax, () => {
         if (this.problems.length > 0) throw new Error(this.problems.join('\n'));
         return worker.grantedRound > lastRound ? true : undefined;
       });
     }
+  }
+
+  get #ports(): readonly number[] {
+    return [...new Set(this.#workers.map(({ port }) => port))];
+  }
+
+  /** Its pools use two nodes each, so it begins again whenever the nodes change. */
+  async #restartShared(): Promise<void> {
+    const last = this.#shared;
+    const ports = this.#ports;
+    try {
+      const lostCount = (await last?.stop()) ?? 0;
+      if (lostCount > 0) this.#errors.push(`${lostCount} shared permits or locks were lost`);
+    } catch (failure) {
+      this.#errors.push(`the shared permits can't be counted: ${failure}`);
+    }
+    this.#errors.push(...(last?.errors ?? []));
+    this.#shared = undefined;
+    if (ports.length === 0) return;
+    this.#shared = await SharedLoad.start({ ports, prefix: 'shared:', clientCount: 1 });
   }
 
   async #work(worker: Worker, round: (client: Client) => Promise<boolean>): Promise<void> {

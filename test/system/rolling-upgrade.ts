@@ -126,7 +126,10 @@ async function startUnderLoad(release: Release) {
     await Promise.all([load.stop(), group.stop()]);
   });
   const stored = await storeLastingData(group);
-  for (const id of ids) load.attach(group.place(id).port, { isOld: release !== lastRelease });
+  await load.attach(
+    ids.map((id) => group.portOf(id)),
+    { isOld: release !== lastRelease },
+  );
   await load.progress();
   return { group, load, stored };
 }
@@ -197,7 +200,7 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   const { id, build, losesData = false, isOld = false } = step;
   const { port, folder } = group.place(id);
   await writeCheckpoints(group, id);
-  await load.detach(port);
+  await load.detach([port]);
   const stopped = await group.end(id, 'SIGTERM');
   expect(await stopped.ended(), stopped.output).toEqual({ code: 0, signal: null });
   if (losesData) await rm(folder, { recursive: true });
@@ -212,7 +215,7 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   }
   // A node that can't read its folder would hide that by copying the data from the others.
   expect(started.output).not.toContain('the data folder is not usable');
-  load.attach(port, { isOld });
+  await load.attach([port], { isOld });
   await load.progress();
 }
 
