@@ -110,11 +110,12 @@ describe('LateChecker', () => {
     expect(() => send(times).reply(1_000, OK)).toThrow('an acknowledged command ran');
   });
 
-  test('a client that waits may get LATE only four seconds after the start of a pause', () => {
+  test('a client that waits may get LATE only four seconds after its delay began', () => {
     const { send } = start();
     expect(() => send({ sentMs: 4_900, pauseMs: [0, 5_000] }).reply(5_100)).not.toThrow();
     expect(() => send({ sentMs: 0, pauseMs: [0, 3_000] }).reply(3_100)).toThrow(waits);
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
-    expect(() => send({ sentMs: 0 }).reply(5_000)).toThrow(waits);
+    expect(() => send({ sentMs: 0 }).reply(3_800)).toThrow(waits);
+    expect(() => send({ sentMs: 0 }).reply(4_100)).not.toThrow();
   });
 });

@@ -131,7 +131,7 @@ export class LateChecker {
     if (!isLateReply(reply) || journey.hungUpAtMicros <= nowMicros) return;
     const { tickMs, drift } = this.#options.profile;
     // A paused node can't date what it reads, so it counts from its last tick before the pause.
-    const keptMicros = nowMicros - this.#findPauseStart(journey) + 1_000 * tickMs;
+    const keptMicros = nowMicros - this.#findDelayStart(journey) + 1_000 * tickMs;
     const isOverdue = keptMicros * (1 + drift) + 10 * turnMicros > deadlineMicros;
     check(isOverdue, 'a client that waits gets no LATE within four seconds', () => {
       const waitedMs = Math.round((nowMicros - journey.arrivesAtMicros) / 1_000);
@@ -206,15 +206,15 @@ export class LateChecker {
     return isDelayed || isStalled ? 'its client had hung up' : undefined;
   }
 
-  /** Returns the start of the pauses in a row that have delayed a request; infinite if none has. */
-  #findPauseStart({ arrivesAtMicros, pauses }: Journey): number {
+  /** Returns the arrival of a request, or the start of the pauses in a row that have kept it. */
+  #findDelayStart({ arrivesAtMicros, pauses }: Journey): number {
     const settleMicros = 1_000 * this.#options.profile.tickMs * settleTicks;
-    let startMicros = Infinity;
+    let startMicros = arrivesAtMicros;
     for (const { fromMicros, untilMicros } of pauses.toReversed()) {
-      if (untilMicros + settleMicros < Math.min(startMicros, arrivesAtMicros)) break;
-      startMicros = fromMicros;
+      if (untilMicros + settleMicros < startMicros) break;
+      startMicros = Math.min(startMicros, fromMicros);
     }
-    return startMicros === Infinity ? startMicros : Math.min(startMicros, arrivesAtMicros);
+    return startMicros;
   }
 }
 
