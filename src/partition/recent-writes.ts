@@ -3,7 +3,7 @@ import { IndexTable } from '../base/index-table.ts';
 import { limits } from '../base/limits.ts';
 import { findChangedElements } from '../keyspace/collections/changed-elements.ts';
 import { collectionOf } from '../keyspace/collections/packed.ts';
-import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../keyspace/effect.ts';
+import { type AppliedEffect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import { hashKey } from '../keyspace/key-index.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -107,14 +107,15 @@ export class RecentWrites {
 
   /** Records an effect from another leader, whose entries don't show where a request ends. */
   noteApplied(effect: AppliedEffect, before: Lease | undefined, index: number): void {
+    const after = 'lease' in effect ? effect.lease : undefined;
+    if (after === undefined && effect.kind !== 'delete' && effect.kind !== 'flush') return;
     this.#lateWrites.clear();
+    this.#lastIndex = index;
     if (effect.kind === 'flush') this.#flushIndexes.set(effect.db, index);
-    else if (!isKeyEffect(effect) || effect.kind === 'expire') return;
-    this.#lastIndex = Math.max(this.#lastIndex, index);
-    if (effect.kind === 'flush') return;
-    const after = leaseAfter(effect);
-    if (!hasElements(before) && !hasElements(after)) return;
-    const { db, key } = keyOf(effect);
+    const collection = hasElements(after) ? after : before;
+    // The committed state records strings.
+    if (collection === undefined || collection.type === 'string') return;
+    const { db, key } = collection;
     const edited = this.#edited;
     const changed = findChangedElements(before, after);
     // A semaphore's script runs ZADD and then PEXPIRE. That doesn't concern the other members.
@@ -168,10 +169,8 @@ export class RecentWrites {
     for (let at = firstEffect; at < effects.length; at += 1) {
       const effect = effects[at];
       if (effect === undefined || effect.kind === 'flush' || effect.kind === 'edit') return false;
-      if (!isKeyEffect(effect)) continue;
-      if (hasElements(leaseAfter(effect)) || hasElements(keyspace.leaseBefore(at))) {
-        return false;
-      }
+      if ('lease' in effect && effect.lease.type !== 'string') return false;
+      if (hasElements(keyspace.leaseBefore(at))) return false;
     }
     return true;
   }
