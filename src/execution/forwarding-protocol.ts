@@ -22,8 +22,8 @@ export interface PeerPort {
    * spaces; see `grant.ts`.
    */
   readonly startId: ByteString;
-  /** The latest protocol version that all members support. */
-  readonly protocolVersion: number;
+  /** The latest protocol version that another node supports. */
+  protocolVersionOf(nodeId: number): number;
   /** The node that leads the partition in the local replica's current term, if known. */
   leaderOf(partition: number): number | undefined;
   isReachable(nodeId: number): boolean;
@@ -37,7 +37,7 @@ export interface PeerPort {
 export const NO_PEERS: PeerPort = {
   nodeId: 0,
   startId: '',
-  protocolVersion: protocolVersions.current,
+  protocolVersionOf: () => protocolVersions.current,
   leaderOf: () => undefined,
   isReachable: () => false,
   sendRequest: () => false,

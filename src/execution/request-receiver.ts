@@ -98,6 +98,10 @@ class SendingNode implements Origin {
     this.#options = options;
   }
 
+  get marksLate(): boolean {
+    return this.#options.cluster.protocolVersionOf(this.nodeId) >= lateVersion;
+  }
+
   get hasRoom(): boolean {
     return this.withheldBytes + this.#outboxBytes < limits.largeBytesInFlightMax;
   }
@@ -123,8 +127,8 @@ class SendingNode implements Origin {
   }
 
   checkRoll(): boolean {
-    const { turn, cluster } = this.#options;
-    if (this.#roll.isRecent(turn.nowMicros) || cluster.protocolVersion < lateVersion) return true;
+    const { turn } = this.#options;
+    if (this.#roll.isRecent(turn.nowMicros) || !this.marksLate) return true;
     this.#maybeCallRoll();
     return false;
   }
@@ -162,9 +166,9 @@ class SendingNode implements Origin {
     if (this.#forgottenId > 0) this.#reportForgotten();
     for (const stream of this.streams.values()) stream.tick();
     // Calling ahead saves the next request a round trip.
-    const { partitions, cluster } = this.#options;
+    const { partitions } = this.#options;
     const leads = partitions.all.some(({ partition }) => partition.raft.isLeader);
-    if (leads && cluster.protocolVersion >= lateVersion) this.#maybeCallRoll();
+    if (leads && this.marksLate) this.#maybeCallRoll();
   }
 
   /** Notes that answers may be lost. The node may be gone, so its clients stop waiting for keys. */

@@ -2,7 +2,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { lateVersion } from '../base/versions.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
@@ -30,6 +29,8 @@ export interface Origin {
   readonly startId: ByteString;
   /** False once the node has started again. */
   readonly isCurrent: boolean;
+  /** False for a node of 0.4.0, which knows neither late requests nor roll calls. */
+  readonly marksLate: boolean;
   /** The highest id so far. */
   readonly lastId: number;
   /** Whether another large reply fits on the way to the node. */
@@ -53,7 +54,7 @@ class ReceivedRequest extends Request {
     this.id = id;
     this.ticket = received.ticket;
     this.receipt = { sender, id, previousId: sequence.previousId };
-    // While a member runs 0.4.0, an abandoned request has no index, so any write overtakes it.
+    // An abandoned request from a node of 0.4.0 has no index, so any write overtakes it.
     this.isLate = received.delayIndex !== undefined || this.isAbandoned;
     this.sinceIndex = received.delayIndex ?? 0;
   }
@@ -202,8 +203,7 @@ export class RequestStream {
     if (reply === NONE) return;
     if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
-    const hasIndex = this.#options.cluster.protocolVersion >= lateVersion;
-    const sinceIndex = hasIndex ? chain.sinceIndex : undefined;
+    const sinceIndex = this.#origin.marksLate ? chain.sinceIndex : undefined;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
   }
 

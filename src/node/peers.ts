@@ -272,8 +272,10 @@ export class Peers implements PeerPort {
     this.#transport?.setPeers(sortedPeers(peers).filter(({ nodeId }) => nodeId !== this.nodeId));
   }
 
-  get protocolVersion(): number {
-    return this.#parts?.cluster.protocolVersion ?? protocolVersions.oldest;
+  protocolVersionOf(nodeId: number): number {
+    const hello = this.#parts?.cluster.helloOf(nodeId);
+    // Without a hello, nothing can be sent to the node, and its requests wait for a roll call.
+    return hello?.protocolVersions.current ?? protocolVersions.current;
   }
 
   /** Undefined until `open` has been called. */

@@ -322,7 +322,7 @@ export class ForwardQueue {
     const { cluster, gate, ids } = this.#options;
     ids.last += 1;
     const id = ids.last;
-    const isMarked = request.isLate && cluster.protocolVersion >= lateVersion;
+    const isMarked = request.isLate && cluster.protocolVersionOf(route.nodeId) >= lateVersion;
     const body = encodeRequest({
       startId: cluster.startId,
       id,

@@ -198,9 +198,7 @@ export class SmallNode {
     return {
       nodeId: id,
       startId: `start-of-${id}`,
-      get protocolVersion() {
-        return cluster.protocolVersion;
-      },
+      protocolVersionOf: () => cluster.protocolVersion,
       isReachable: () => cluster.isReachable,
       leaderOf: (number) => nodeOf(this.raft(number).leader),
       sendRequest: (to, body) => cluster.send(id, to, { kind: 'request', body }),

@@ -354,7 +354,7 @@ test('a flush that is late in only some partitions does not claim that it change
   expect([replies, ask('GET k')]).toEqual([[expect.stringMatching(/^UNCERTAIN/)], 'b']);
 });
 
-test('while a member runs 0.4.0, any write overtakes a release whose client has hung up', () => {
+test('any write overtakes an abandoned release from a node of 0.4.0', () => {
   const mixed = start();
   mixed.cluster.protocolVersion = 14;
   const steps = { before: [setNx], delayed: ['DEL k'] };
