@@ -32,6 +32,8 @@ export interface Delivery extends Arrival {
   doneAt: number;
   doneMs: number;
   outcome: 'pending' | 'unknown' | 'succeeded' | 'refused';
+  /** Whether it has got `LATE`. */
+  isDropped?: boolean;
   /** Whether one server would have given the opposite reply. */
   isWrong: boolean;
 }
