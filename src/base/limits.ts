@@ -429,6 +429,8 @@ export const limits = {
   comparedElementCountMax: 1_000,
   /** The latest writes of late commands that a partition hides from their successors, at least. */
   lateWriteCountMax: 65_536,
+  /** Time after the last such write at which the partition forgets them all. */
+  lateWriteMs: 60_000,
   /** The log indexes, one per tick, that a node remembers to date its delayed commands. */
   seenIndexCountMax: 1_200,
   /** Time after which a node repeats a barrier that got no answer. */

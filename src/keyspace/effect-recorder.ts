@@ -75,6 +75,10 @@ export abstract class EffectRecorder {
   readonly history: LockHistory;
   /** Set by the partition, unless its keys are internal. */
   watcher: LockWatcher | undefined;
+  /** The strings that the current request has incremented, although they aren't counters. */
+  readonly incrementedKeys = new Set<ByteString>();
+  /** The keys whose lease an outvoted release of the current request has only shortened. */
+  readonly outvotedKeys = new Set<ByteString>();
   protected mask: KeyMask | undefined;
   protected readonly overlay: Overlay;
   protected readonly watches = new Watches();
@@ -82,8 +86,6 @@ export abstract class EffectRecorder {
   protected savedToken = 0;
   /** The keys that the scripts of the current request have found free. */
   protected readonly missedKeys: ByteString[] = [];
-  /** The strings that the current request has incremented, although they aren't counters. */
-  protected readonly incrementedKeys = new Set<ByteString>();
   readonly #reportedUntilMs: number;
   #effects: Effect[] = [];
   readonly #encounters: Encounter[] = [];
@@ -122,11 +124,6 @@ export abstract class EffectRecorder {
     this.#requestId = '';
     this.#creation = undefined;
     truncate(this.missedKeys);
-    if (this.incrementedKeys.size > 0) this.incrementedKeys.clear();
-  }
-
-  hasIncremented(key: ByteString): boolean {
-    return this.incrementedKeys.has(key);
   }
 
   /** The first leases that the current request has changed or was refused, for its observers. */
@@ -143,6 +140,8 @@ export abstract class EffectRecorder {
   forgetEncounters(): void {
     truncate(this.#encounters);
     this.#hasChangedKey = false;
+    if (this.incrementedKeys.size > 0) this.incrementedKeys.clear();
+    if (this.outvotedKeys.size > 0) this.outvotedKeys.clear();
   }
 
   noteEncounter(encounter: Encounter): void {

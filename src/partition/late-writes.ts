@@ -26,7 +26,7 @@ interface Earlier {
  * `PEXPIRE` follows `SETNX`. If its client has hung up, no program relies on these writes, so they
  * are hidden from all late requests: the releases of a Redlock list don't overtake each other.
  *
- * The requests of one delay run within a short time, so only the latest writes are kept.
+ * Only the leader knows these writes, and it keeps only the latest ones.
  */
 export class LateWrites {
   /** By `Stamp.id`. When the recent ones fill up, they replace the old ones. */
@@ -43,8 +43,16 @@ export class LateWrites {
     return this.#find(stamp, client)?.index ?? stamp.index;
   }
 
-  /** @param stamp from before the write */
-  add(stamp: Stamp, client: LateClient): void {
+  /**
+   * @param stamp from before the write
+   * @param client undefined for an ordinary write, which counts against every late request
+   */
+  note(stamp: Stamp, client: LateClient | undefined): void {
+    if (client === undefined) {
+      this.#recent.delete(stamp.id);
+      this.#old.delete(stamp.id);
+      return;
+    }
     const earlier = this.#find(stamp, client);
     const connection = client.hasHungUp ? earlier?.connection : client.connection;
     if (this.#recent.size >= limits.lateWriteCountMax) {
@@ -52,13 +60,7 @@ export class LateWrites {
       this.#recent = new Map();
     }
     this.#recent.set(stamp.id, { index: earlier?.index ?? stamp.index, connection });
-    this.#ticksLeft = limits.leaderWaitMs / timing.tickMs;
-  }
-
-  /** Called for a write that isn't late, which counts against every late request. */
-  delete({ id }: Stamp): void {
-    this.#recent.delete(id);
-    this.#old.delete(id);
+    this.#ticksLeft = limits.lateWriteMs / timing.tickMs;
   }
 
   clear(): void {

@@ -32,6 +32,9 @@ const ALL = undefined;
 
 type ElementName = ByteString | typeof ALL;
 
+/** A client that has released its lock relies on it as little as one that has hung up. */
+const FINISHED: LateClient = { connection: '', hasHungUp: true };
+
 type Place = Pick<Lease, 'db' | 'key'>;
 
 /** What a whole request has made of one key. */
@@ -95,7 +98,8 @@ export class RecentWrites {
   /** Records the writes of a request that this replica has run. */
   noteRun(run: Run): void {
     const { firstEffect, index, late } = run;
-    if (late !== undefined || !this.#lateWrites.isEmpty) this.#updateLateWrites(run);
+    const mayHide = late !== undefined || this.#keyspace.outvotedKeys.size > 0;
+    if (mayHide || !this.#lateWrites.isEmpty) this.#updateLateWrites(run);
     this.#lastIndex = index;
     // The committed state records strings.
     if (this.#changesOnlyStrings(firstEffect)) return;
@@ -130,7 +134,7 @@ export class RecentWrites {
     const { before, after } = change;
     // Increments commute, and a semaphore that is a number would lose a permit for good.
     if (isCounter(before) || isCounter(after)) return false;
-    if (after !== undefined && this.#keyspace.hasIncremented(change.key)) return false;
+    if (after !== undefined && this.#keyspace.incrementedKeys.has(change.key)) return false;
     const changed = findChangedElements(before, after);
     // An item that is pushed is new, even if the list has had an equal one.
     const added = (before ?? after)?.type === 'list' ? [] : (changed?.after ?? []);
@@ -147,15 +151,14 @@ export class RecentWrites {
 
   #updateLateWrites(run: Run): void {
     const { firstEffect, index, late } = run;
-    const stamps = this.#flushedBy(firstEffect).map((db) => this.#flushStamp(db));
+    const flushes = this.#flushedBy(firstEffect).map((db) => this.#flushStamp(db));
+    for (const stamp of [...flushes, this.#anyStamp()]) this.#lateWrites.note(stamp, late);
     for (const change of this.#changesOf(firstEffect)) {
-      stamps.push(this.#keyStamp(change, index));
-      for (const name of writtenElements(change, run))
-        stamps.push(this.#elementStamp(change, name));
-    }
-    for (const stamp of [...stamps, this.#anyStamp()]) {
-      if (late === undefined) this.#lateWrites.delete(stamp);
-      else this.#lateWrites.add(stamp, late);
+      const client = this.#keyspace.outvotedKeys.has(change.key) ? FINISHED : late;
+      this.#lateWrites.note(this.#keyStamp(change, index), client);
+      for (const name of writtenElements(change, run)) {
+        this.#lateWrites.note(this.#elementStamp(change, name), client);
+      }
     }
   }
 

@@ -289,11 +289,14 @@ export class Ballot implements KeyMask {
     }
     // The owners of one set share its expiry, so the latest one is written last.
     const endOf = ({ tally }: Outcome): number => Math.min(tally.votes.lease[0] ?? 0, 2 ** 53);
-    for (const { tally, after } of holding.sort((one, other) => endOf(one) - endOf(other))) {
+    holding.sort((one, other) => endOf(one) - endOf(other));
+    for (const { tally, after, asked } of holding) {
       const { keyspace } = context;
       const { effectCount } = keyspace;
       writeLevel(keyspace, tally, tally.votes.lease, after);
-      if (keyspace.effectCount === effectCount && this.addsVote) keyspace.markWritten(tally);
+      const hasWritten = keyspace.effectCount > effectCount;
+      if (!hasWritten && this.addsVote) keyspace.markWritten(tally);
+      if (hasWritten && !isHold(asked)) keyspace.outvotedKeys.add(tally.key);
     }
   }
 

@@ -122,6 +122,19 @@ describe.each([
   });
 });
 
+test("a list's outvoted release doesn't overtake the one that a paused node has kept", () => {
+  const { cluster, acquire, pause, resume, release, holder } = startDelaying();
+  for (const id of [2, 3, 1]) {
+    acquire([id]);
+    cluster.run(100);
+  }
+  pause(3);
+  expect([release([1]), holder()]).toEqual([[1], owner]);
+  cluster.run(7_000);
+  resume(3, releasing);
+  expect(holder()).toBe(null);
+});
+
 test.each([3, 5])('a list of %i that gives up during a failover leaves no lock', (nodeCount) => {
   const { cluster, acquire, abandon, holder } = startDelaying(nodeCount);
   acquire([2]);
