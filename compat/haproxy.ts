@@ -14,8 +14,8 @@ export interface Balancer {
 }
 
 export interface BalancerOptions {
-  /** `first` sends every connection to the healthy node with the lowest ID. */
-  readonly balance: 'roundrobin' | 'first';
+  /** The file has `leastconn`. `first` sends all connections to the first healthy node. */
+  readonly balance: 'leastconn' | 'roundrobin' | 'first';
   /** The limit for idle clients. */
   readonly idleTime?: string;
 }
@@ -45,4 +45,10 @@ export async function startHaproxy(
   );
   connection.close();
   return { port, process };
+}
+
+/** Returns whether every node that has failed HAProxy's check has passed it again. */
+export function usesAllNodes({ process }: Balancer): boolean {
+  const count = (state: string) => process.output.split(` is ${state}`).length;
+  return count('DOWN') === count('UP');
 }

@@ -37,6 +37,9 @@ export interface DrivenLibrary extends Omit<LockClient, 'open'> {
   readonly command: readonly string[];
 }
 
+/** The library has waited for a lock in vain, without an error of its own. */
+export class WaitEndedError extends Error {}
+
 export function drivenClient({ command, ...client }: DrivenLibrary): LockClient {
   let driver: LockDriver | undefined;
   return {
@@ -157,7 +160,7 @@ function openSession(driver: LockDriver, session: number): LockSession {
     acquire: async (name, { ttlMs, waitMs }) => {
       const held = await acquire(name, ttlMs, waitMs);
       if (held === undefined) {
-        throw new Error(`the lock was not released within ${waitMs} ms`);
+        throw new WaitEndedError(`the lock was not released within ${waitMs} ms`);
       }
       return held;
     },

@@ -24,7 +24,7 @@ declare module 'redlock4' {
     lock(resource: string | readonly string[], ttlMs: number): Promise<Lock>;
   }
 
-  export { Redlock as default };
+  export { Redlock as default, type Settings };
 }
 
 declare module 'redlock5' {

@@ -61,10 +61,11 @@ const poll = 10 * time.Millisecond
 
 var (
 	libraries = map[string]func(servers []endpoint) (session, error){
-		"go-redis":    openRecipe,
-		"redsync":     openRedsync,
-		"redislock":   openRedislock,
-		"rueidislock": openRueidislock,
+		"go-redis":         openRecipe,
+		"redsync":          openRedsync,
+		"redsync-defaults": openRedsyncWithDefaults,
+		"redislock":        openRedislock,
+		"rueidislock":      openRueidislock,
 	}
 	isCluster = slices.Contains(os.Args, "--cluster")
 

@@ -14,6 +14,8 @@ import (
 type redsyncSession struct {
 	*redsync.Redsync
 	clients []driver.UniversalClient
+	// Set if it retries as the library does by default, whatever time the caller wants to wait.
+	hasDefaults bool
 }
 
 func openRedsync(servers []endpoint) (session, error) {
@@ -27,16 +29,25 @@ func openRedsync(servers []endpoint) (session, error) {
 		pools = append(pools, goredis.NewPool(client))
 		clients = append(clients, client)
 	}
-	return redsyncSession{redsync.New(pools...), clients}, nil
+	return redsyncSession{redsync.New(pools...), clients, false}, nil
+}
+
+func openRedsyncWithDefaults(servers []endpoint) (session, error) {
+	opened, err := openRedsync(servers)
+	if err != nil {
+		return nil, err
+	}
+	changed := opened.(redsyncSession)
+	changed.hasDefaults = true
+	return changed, nil
 }
 
 func (s redsyncSession) acquire(name string, ttl, wait time.Duration) (lock, error) {
-	mutex := s.NewMutex(
-		name,
-		redsync.WithExpiry(ttl),
-		redsync.WithTries(1+int(wait/poll)),
-		redsync.WithRetryDelay(poll),
-	)
+	options := []redsync.Option{redsync.WithExpiry(ttl)}
+	if !s.hasDefaults {
+		options = append(options, redsync.WithTries(1+int(wait/poll)), redsync.WithRetryDelay(poll))
+	}
+	mutex := s.NewMutex(name, options...)
 	if taken, err := isHeld(true, mutex.Lock()); !taken {
 		return nil, err
 	}

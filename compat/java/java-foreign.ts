@@ -1,7 +1,5 @@
-import { execFile, spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { execFile } from 'node:child_process';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
@@ -18,8 +16,6 @@ import {
   describeForwardedClient,
 } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
 import {
   expectNoHiddenErrors,
   startTarget,
@@ -28,26 +24,23 @@ import {
   targetKind,
   withServer,
 } from '../target.ts';
+import {
+  buildJavaDriver,
+  classpathFile,
+  type JavaLibrary,
+  javaArgs,
+  javaClient,
+  redisson3ClasspathFile,
+} from './java-client.ts';
 
 /*
  * Tests lock libraries for Java. Maven only compiles the project in this folder and downloads its
  * packages. The tests start Java themselves.
  */
 
-interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
-  /** The name in Library.java. */
-  readonly id: string;
-  /** The name of its package without the group. */
-  readonly artifact: string;
-}
-
 /** The system properties of a JUnit test. */
 type Properties = Readonly<Record<string, string | number | boolean>>;
 
-const folder = fileURLToPath(new URL('.', import.meta.url));
-const classpathFile = `${folder}target/classpath`;
-/** The same packages, but with Redisson 3, whose watchdog stops after the first error. */
-const redisson3ClasspathFile = `${folder}target/classpath-redisson-3`;
 const junitMsMax = 300_000;
 const shedLock = {
   artifact: 'shedlock-provider-redis-spring',
@@ -55,42 +48,13 @@ const shedLock = {
   storedKey: (name: string) => `job-lock:default:${name}`,
 } as const;
 
-const skipped = build();
-test.skipIf(skipped !== undefined)('the Java project builds', () => {
-  expect(skipped).toBeUndefined();
-});
-if (skipped === undefined) {
+if (buildJavaDriver()) {
   describeLibraries();
   describeShedLockDefaults();
   describeRedissonLeaseTime();
   describeRedissonFailover();
   describeRedisson();
   describeRedissonAtScale();
-} else {
-  console.warn(`the Java clients are skipped: ${skipped}`);
-}
-
-/** Compiles the project. Returns a reason if Java, Maven or a package is not available. */
-function build(): string | undefined {
-  const missing = ['java', 'mvn'].filter((tool) => spawnSync(tool, ['-version']).status !== 0);
-  if (missing.length > 0) return `${missing.join(' and ')} is not installed`;
-  const listTo = (file: string) => ['dependency:build-classpath', `-Dmdep.outputFile=${file}`];
-  return (
-    runMaven(['test-compile', ...listTo(classpathFile)]) ??
-    runMaven(['-Dredisson.version=3.27.2', ...listTo(redisson3ClasspathFile)])
-  );
-}
-
-/** Returns a reason if a package is not available. */
-function runMaven(goals: readonly string[]): string | undefined {
-  const { status, stdout } = spawnSync('mvn', ['--batch-mode', '--quiet', ...goals], {
-    cwd: folder,
-    encoding: 'utf8',
-  });
-  if (status === 0) return undefined;
-  const unavailable = /Could not (?:find|resolve|transfer) .*/.exec(stdout)?.[0];
-  if (unavailable === undefined) throw new Error(`the Java project does not build:\n${stdout}`);
-  return unavailable;
 }
 
 function describeLibraries(): void {
@@ -195,14 +159,6 @@ function describeRedissonFailover(): void {
   for (const file of [redisson3ClasspathFile, classpathFile]) {
     for (const library of libraries) describeFailover(javaClient(library, file));
   }
-}
-
-function javaClient({ id, artifact, ...client }: JavaLibrary, file = classpathFile): LockClient {
-  return drivenClient({
-    ...client,
-    version: new RegExp(`/${artifact}-(\\d[^/]*)\\.jar`).exec(classpath(file))?.[1] ?? 'unknown',
-    command: ['java', ...javaArgs(file), 'fencepost.LockDriver', id],
-  });
 }
 
 function describeRedisson(): void {
@@ -315,14 +271,4 @@ async function runJunit(name: string, properties: Properties): Promise<void> {
     (error: { stdout: string }) => error.stdout || String(error),
   );
   expect(failure).toBeUndefined();
-}
-
-function javaArgs(file = classpathFile): readonly string[] {
-  const classes = [`${folder}target/classes`, `${folder}target/test-classes`, classpath(file)];
-  const quiet = '-Dorg.slf4j.simpleLogger.defaultLogLevel=error';
-  return ['-XX:+UseSerialGC', quiet, '-cp', classes.join(':')];
-}
-
-function classpath(file: string): string {
-  return readFileSync(file, 'utf8').trim();
 }

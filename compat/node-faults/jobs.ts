@@ -82,7 +82,7 @@ async function hold(job: Job, held: HeldLock, mode: LockMode, work?: JobPlan['wo
 }
 
 /** Returns undefined after an error, and marks the job as failed. */
-async function record<T>(job: Job, name: string, call?: Promise<T>): Promise<T | undefined> {
+export async function record<T>(job: Job, name: string, call?: Promise<T>): Promise<T | undefined> {
   const sentAtMs = Date.now();
   const note = (result: unknown) =>
     job.calls.push(`${name} at ${sentAtMs} took ${Date.now() - sentAtMs} ms: ${result}`);

@@ -1,5 +1,5 @@
 import { Redis } from 'ioredis5';
-import Redlock from 'redlock4';
+import Redlock, { type Settings } from 'redlock4';
 import { installedVersion } from '../installed-version.ts';
 import {
   acquireOnce,
@@ -24,23 +24,44 @@ export function redlock4Client(overrides: RetryOptions = {}): LockClient {
       );
       return {
         tryAcquire: (name, ttlMs) =>
-          acquireOnce(isLockError, () => acquire(servers, name, ttlMs, 0)),
+          acquireOnce(isLockError, () => acquire(servers, name, ttlMs, polling(0))),
         tryAcquireAll: (names, ttlMs) =>
-          acquireOnce(isLockError, () => acquire(servers, names, ttlMs, 0)),
-        acquire: (name, { ttlMs, waitMs }) => acquire(servers, name, ttlMs, triesWithin(waitMs)),
+          acquireOnce(isLockError, () => acquire(servers, names, ttlMs, polling(0))),
+        acquire: (name, { ttlMs, waitMs }) =>
+          acquire(servers, name, ttlMs, polling(triesWithin(waitMs))),
         close: () => quitAll(servers),
       };
     },
   };
 }
 
+/** Leaves all options of ioredis and redlock at their defaults, so every attempt has retries. */
+export const redlock4WithDefaults: LockClient = {
+  ...redlock4Client(),
+  open: async ({ host, port }) => {
+    const redis = new Redis({ host, port });
+    // Without a listener, ioredis prints the error.
+    redis.on('error', () => {});
+    await redis.ping();
+    return {
+      tryAcquire: (name, ttlMs) => acquireOnce(isLockError, () => acquire([redis], name, ttlMs)),
+      acquire: (name, { ttlMs }) => acquire([redis], name, ttlMs),
+      close: () => quitAll([redis]),
+    };
+  },
+};
+
+function polling(retryCount: number): Settings {
+  return { retryCount, retryDelay: pollMs, retryJitter: pollMs };
+}
+
 async function acquire(
   servers: readonly Redis[],
   resource: string | readonly string[],
   ttlMs: number,
-  retryCount: number,
+  settings?: Settings,
 ): Promise<HeldLock> {
-  const redlock = new Redlock(servers, { retryCount, retryDelay: pollMs, retryJitter: pollMs });
+  const redlock = new Redlock(servers, settings);
   let lock = await redlock.lock(resource, ttlMs);
   return {
     extend: async (newTtlMs) =>

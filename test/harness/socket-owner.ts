@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readdirSync, readlinkSync } from 'node:fs';
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Socket } from 'node:net';
 
 type Ports = Pick<Socket, 'localPort' | 'remotePort'>;
@@ -16,6 +16,23 @@ export async function findCaller(
   const inode = await inodeOf(accepted);
   if (inode === undefined) return undefined;
   return pids.find((pid) => socketsOf(pid).has(`socket:[${inode}]`));
+}
+
+/** Counts the process's connections to a loopback port on which the server has bytes to read. */
+export function countUnreadConnections({ pid, port }: Record<'pid' | 'port', number>): number {
+  const rows = readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .map((line) => {
+      const [, local = '', remote = '', , queues = '', , , , , inode] = line.trim().split(/\s+/);
+      return { local, remote, unreadBytes: Number.parseInt(queues.slice(9), 16), inode };
+    })
+    .filter(({ local, remote }) => [local, remote].some((end) => end.endsWith(`:${hexOf(port)}`)));
+  const own = socketsOf(pid);
+  const callers = rows
+    .filter(({ inode }) => own.has(`socket:[${inode}]`))
+    .map(({ local }) => local);
+  return rows.filter(({ remote, unreadBytes }) => unreadBytes > 0 && callers.includes(remote))
+    .length;
 }
 
 /**

@@ -66,6 +66,16 @@ enum Library {
       return new RedissonSession(host, port, clientName, RedissonSession.Kind.LEASE_TIME);
     }
   },
+  REDISSON_DEFAULTS {
+    LockSession open(String host, int port, String clientName) {
+      return RedissonWorkerSession.open(host, port, server -> {});
+    }
+  },
+  REDISSON_LONG_TIMEOUT {
+    LockSession open(String host, int port, String clientName) {
+      return RedissonWorkerSession.open(host, port, server -> server.setTimeout(5000));
+    }
+  },
   SHEDLOCK {
     LockSession open(String host, int port, String clientName) {
       return ShedLockSession.withSafeUpdate(connect(host, port, clientName));

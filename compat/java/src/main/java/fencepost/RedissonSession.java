@@ -42,7 +42,7 @@ final class RedissonSession implements LockSession {
     return isAcquired ? hold(lock::unlock) : null;
   }
 
-  private static HeldLock hold(Runnable release) {
+  static HeldLock hold(Runnable release) {
     return new HeldLock() {
       @Override
       public boolean extend(long ttlMs) {
