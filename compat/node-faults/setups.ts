@@ -42,10 +42,8 @@ function redlockSetups(): readonly Setup[] {
     { name: 'redlock 4', client: redlock4Client(ioredisDefaults) },
     { name: 'redlock 5', client: redlock5Client(ioredisDefaults), releasesOnce: true },
   ];
-  const safe = ['list', 'HAProxy'] as const;
-  // Version 4 releases between attempts, so each address of its list must stay with one node.
   return usages.flatMap((usage) =>
-    (usage.releasesOnce ? ([...safe, '3 × HAProxy'] as const) : safe).map((addresses) => ({
+    (['list', 'HAProxy', '3 × HAProxy'] as const).map((addresses) => ({
       ...usage,
       addresses,
       needsNoSetting: true,
