@@ -191,7 +191,6 @@ export class Checker {
     this.count('requests of libraries that got LATE');
     Object.assign(delivery, { doneAt: this.#nextPosition(), doneMs: this.#nowMs() });
     delivery.outcome = 'refused';
-    delivery.isDropped = true;
     // One server would have run it before the write that has overtaken it.
     if (owner.group.isBalanced) owner.deliveries.splice(owner.deliveries.indexOf(delivery), 1);
     // A paused node can't date what it reads, so it counts from its last tick before the pause.

@@ -21,7 +21,6 @@ export function findException(
   { lagMs, freeMs = 0 }: { readonly lagMs: number; readonly freeMs?: number },
 ): string | undefined {
   if (owner.group.isBalanced) return isOutvoted(owner, lagMs) ? severalNodes : undefined;
-  if (losesLateRelease(owner)) return 'the releases of a list overtake its late release';
   // With one address, each of these requests would have to leave such a lease.
   const causes = owner.deliveries.filter(
     (each) =>
@@ -62,17 +61,6 @@ export function findRefusal(owner: Owner, refused: Delivery): string | undefined
   const hasReleased = earlier.some((each) => each.intent.op === 'release');
   const hasEnded = hasReleased || followsExpiredList(earlier);
   return owner.group.isBalanced && hasEnded ? severalNodes : undefined;
-}
-
-/** An outvoted release can shorten the lease, and that write overtakes the deciding release. */
-function losesLateRelease({ group, deliveries, askedMs }: Owner): boolean {
-  const releases = deliveries.filter(({ intent }) => intent.op === 'release');
-  const isOvertaken = (late: Delivery): boolean =>
-    releases.some(({ wire, outcome, doneAt }) => {
-      return wire.nodeId !== late.wire.nodeId && outcome === 'succeeded' && doneAt < late.doneAt;
-    });
-  const isFinished = group.hasVotes && askedMs === 0;
-  return isFinished && releases.some((each) => each.isDropped === true && isOvertaken(each));
 }
 
 /** Returns whether an acquisition has followed the expiry of a lease with several votes. */

@@ -32,8 +32,6 @@ export interface Delivery extends Arrival {
   doneAt: number;
   doneMs: number;
   outcome: 'pending' | 'unknown' | 'succeeded' | 'refused';
-  /** Whether it has got `LATE`. */
-  isDropped?: boolean;
   /** Whether one server would have given the opposite reply. */
   isWrong: boolean;
 }
