@@ -233,6 +233,7 @@ export class Execution {
   /** Runs a parked request whose keys have changed. */
   #runAgain(context: PartitionContext, request: WaitingRequest): void {
     const { effectCount } = context.keyspace;
+    context.keyspace.forgetEncounters();
     this.#enter(context, request, request.work, true);
     const reply = this.#execute(context, request, request.command, request.work.args);
     assert(reply !== undefined, 'a parked request needs no trial');

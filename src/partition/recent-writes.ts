@@ -5,7 +5,7 @@ import { findChangedElements } from '../keyspace/collections/changed-elements.ts
 import { collectionOf } from '../keyspace/collections/packed.ts';
 import { type AppliedEffect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import { hashKey } from '../keyspace/key-index.ts';
-import { kindOf } from '../keyspace/key-kind.ts';
+import { isInteger, kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import { isInternalRecord } from '../keyspace/reserve.ts';
@@ -124,7 +124,9 @@ export class RecentWrites {
     const changed = findChangedElements(before, after);
     // A semaphore's script runs ZADD and then PEXPIRE. That doesn't concern the other members.
     const followsEdit = edited?.index === index && edited.key === key && edited.db === db;
-    if (changed === undefined && followsEdit && effect.kind === 'set-expiry') return;
+    // A repeated KLOCK moves no expiry, and does concern its holder.
+    const movesExpiry = effect.kind === 'set-expiry' && before?.expiresAtMs !== after?.expiresAtMs;
+    if (changed === undefined && followsEdit && movesExpiry) return;
     const names = changed === undefined ? [ALL] : [...changed.before, ...changed.after];
     this.#noteElements({ db, key }, names, index);
     if (changed !== undefined) this.#edited = { db, key, index };
@@ -134,14 +136,14 @@ export class RecentWrites {
     const { before, after } = change;
     // Increments commute, and a semaphore that is a number would lose a permit for good.
     if (isCounter(before) || isCounter(after)) return false;
-    if (after !== undefined && this.#keyspace.incrementedKeys.has(change.key)) return false;
+    if (this.#keyspace.incrementedKeys.has(change.key) && keepsNumber(change)) return false;
     const changed = findChangedElements(before, after);
     // An item that is pushed is new, even if the list has had an equal one.
     const added = (before ?? after)?.type === 'list' ? [] : (changed?.after ?? []);
     const names = [...(changed?.before ?? []), ...added];
     // The release of a member may set the expiry to that of the others, as Symfony's does. But an
     // acquisition or extension that shortens it can end their newer leases.
-    const concernsKey = changed === undefined || (changed.after.length > 0 && isShortened(change));
+    const concernsKey = changed === undefined || (added.length > 0 && isShortened(change));
     if (!concernsKey && names.length === 0) return false;
     if (isNewer(this.#flushStamp(change.db))) return true;
     if (!isNewer(this.#keyStamp(change, index))) return false;
@@ -242,6 +244,13 @@ function writtenElements({ before, after }: Change, { commands }: Run): readonly
   const members = collectionOf(after);
   const named = commands.flatMap(({ args }) => args.filter((arg) => members.find(arg)));
   return named.length > 0 ? named : [ALL];
+}
+
+/** Returns whether a key was a number, and is still there for at least as long. */
+function keepsNumber(change: Change): boolean {
+  const { before, after } = change;
+  if (before?.type !== 'string' || after === undefined) return false;
+  return isInteger(before.value) && !isShortened(change);
 }
 
 /** Returns whether a key now ends sooner. */

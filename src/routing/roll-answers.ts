@@ -13,7 +13,7 @@ export interface RollAnswersOptions {
   readonly ids: { readonly last: number };
 }
 
-/** Tells each leader which of the requests that it has got are late by now; see `RollCall`. */
+/** Reports to each leader which of its requests from this node are late by now; see `RollCall`. */
 export class RollAnswers {
   readonly #options: RollAnswersOptions;
   /** The unanswered calls, by the node that has sent them. */

@@ -122,6 +122,12 @@ const overtaken: readonly (readonly [string, Args | string, Args | string, (Args
     script("redis.call('zadd', KEYS[1], 2, 'a') redis.call('pexpire', KEYS[1], 1)"),
     [join('b')],
   ],
+  [
+    'an increment that shortens the expiry',
+    'SET k 1 PX 60000',
+    script("redis.call('incr', KEYS[1]) redis.call('pexpire', KEYS[1], 1)"),
+    ['SET k 7 PX 60000'],
+  ],
   ['LREM', 'RPUSH k a', 'LREM k 1 a', ['LREM k 1 a', 'RPUSH k a']],
 ];
 
@@ -203,6 +209,12 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
       [join('a')],
       script("redis.call('zrem', KEYS[1], 'a') return redis.call('pexpire', KEYS[1], 9000)"),
       [join('b')],
+    ],
+    [
+      'a list that it gives an expiry',
+      ['RPUSH k p'],
+      script("redis.call('rpush', KEYS[1], 'p') return redis.call('pexpire', KEYS[1], 60000)"),
+      ['RPUSH k p'],
     ],
     ['a list of permits', ['RPUSH k p'], 'RPUSH k p', ['LPOP k']],
   ])('a release in %s applies if only others have changed', (_, before, command, meanwhile) => {
@@ -310,6 +322,22 @@ test.each([
   const answer = cluster.resume(3, () => [client.say('ZREM k a'), client.connection.endInput()][0]);
   cluster.run(2_000);
   expect(answer && plainReply(answer)).toEqual(reply);
+});
+
+test('a new leader knows of a repeated KLOCK that shares its entry with another holder', () => {
+  const { cluster, ask } = start({ nodeCount: 5 });
+  ask('KLOCK k a 90000 LIMIT 3');
+  const client = cluster.node(3).open();
+  cluster.run(100).freeze(3);
+  const leader = cluster.run(500).node(2);
+  leader.runPass(() => {
+    for (const owner of ['b', 'a']) leader.open().say(`KLOCK k ${owner} 30000 LIMIT 3`);
+  });
+  cluster.run(200).kill(2);
+  const answer = cluster.run(2_000).resume(3, () => client.say('KUNLOCK k a'));
+  client.connection.endInput();
+  cluster.run(2_000);
+  expect(plainReply(answer)).toEqual(LATE);
 });
 
 test('a late acquisition whose client still listens is safe from a late release elsewhere', () => {

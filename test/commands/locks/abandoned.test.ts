@@ -135,6 +135,20 @@ test("a list's outvoted release doesn't overtake the one that a paused node has 
   expect(holder()).toBe(null);
 });
 
+test("a late DEL leaves the lease that a waiter has got after a list's outvoted release", () => {
+  const { cluster, ask, pause, resume, release, holder } = startDelaying(5);
+  for (const id of [1, 2, 5, 4]) {
+    ask(id, 'SET', 'k', owner, 'NX', 'PX', '3000');
+    cluster.run(50);
+  }
+  pause(3);
+  ask(1, 'KLOCK', 'k', 'waiter', '60000', 'WAIT', '20000');
+  release([4]);
+  cluster.run(4_000);
+  resume(3, ['DEL', 'k']);
+  expect(holder()).toBe('waiter');
+});
+
 test.each([3, 5])('a list of %i that gives up during a failover leaves no lock', (nodeCount) => {
   const { cluster, acquire, abandon, holder } = startDelaying(nodeCount);
   acquire([2]);
