@@ -53,7 +53,11 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
 
   test('if a follower is throttled', () => throttleFollower({ stopMs: 400, runMs: 100 }));
 
-  test.for([{ stopMs: 80, runMs: 20 }])(
+  test.for([
+    { stopMs: 80, runMs: 20 },
+    { stopMs: 350, runMs: 30 },
+    { stopMs: 900, runMs: 100 },
+  ])(
     'if a follower runs for $runMs ms after each $stopMs ms',
     { tags: 'nightly' },
     throttleFollower,
