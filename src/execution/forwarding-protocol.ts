@@ -84,6 +84,8 @@ export interface RollAnswer {
   readonly startId: ByteString;
   /** The id of the call. */
   readonly id: number;
+  /** The time of the answer, by the monotonic clock of its node. */
+  readonly sentMicros: number;
   readonly partitions: readonly PartitionRoll[];
 }
 
@@ -202,10 +204,11 @@ export function isRollAnswer(body: Buffer): boolean {
   return body[0] === 0;
 }
 
-export function encodeRollAnswer({ startId, id, partitions }: RollAnswer): Buffer {
+export function encodeRollAnswer({ startId, id, sentMicros, partitions }: RollAnswer): Buffer {
   writer.string('');
   writer.string(startId);
   writer.varint(id);
+  writer.varint(sentMicros);
   writer.varint(partitions.length);
   for (const { oldestId, late } of partitions) {
     writer.varint(oldestId);
@@ -225,12 +228,13 @@ export function decodeRollAnswer(body: Buffer): RollAnswer {
   reader.string();
   const startId = reader.string();
   const id = reader.varint();
+  const sentMicros = reader.varint();
   const partitions = readMany(reader, () => ({
     oldestId: reader.varint(),
     late: readMany(reader, readLateRequest),
   }));
   if (!reader.done) throw damaged('bytes follow the answer to a roll call');
-  return { startId, id, partitions };
+  return { startId, id, sentMicros, partitions };
 }
 
 function readLateRequest(reader: ByteReader): LateRequest {

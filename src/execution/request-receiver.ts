@@ -133,10 +133,10 @@ class SendingNode implements Origin {
     return false;
   }
 
-  receiveRoll({ id, partitions }: RollAnswer): void {
-    for (const [partition, roll] of partitions.entries())
+  receiveRoll(answer: RollAnswer): void {
+    for (const [partition, roll] of answer.partitions.entries())
       this.streams.get(partition)?.noteRoll(roll);
-    this.#roll.noteAnswer(id, this.#options.turn.nowMicros);
+    this.#roll.noteAnswer(answer, this.#options.turn.nowMicros);
   }
 
   answer(id: number, partition: number, answer: ResponseBody): void {

@@ -1,4 +1,5 @@
 import { timing } from '../base/timing.ts';
+import type { RollAnswer } from './forwarding-protocol.ts';
 
 /** A call that its node hasn't answered yet. */
 interface OpenCall {
@@ -12,15 +13,20 @@ interface OpenCall {
  *
  * Suppose that a node forwards a release, and then the link stalls or the leader freezes. The
  * client hangs up, but only its own node sees that. So the leader asks the node again and again
- * which of its requests are late, and runs them only while the last answered call is recent. The
- * leader measures that with its own clock, from the moment at which it has asked.
+ * which of its requests are late, and runs them only while the last answer is recent.
+ *
+ * An answer carries the time of the node's own clock, because a throttled node may take long to
+ * give an answer that is fresh all the same. No answer is older than its call, or younger than its
+ * arrival, and that bounds the difference between the two clocks.
  */
 export class RollCall {
-  /** When the last call began that the node has answered. */
+  /** The earliest time at which the node may have given its last answer. */
   #answeredMicros: number;
   #open: OpenCall | undefined;
-  /** The durations of the last calls. A stall makes one of them long, and a slow link all. */
-  readonly #roundTrips = [0, 0, 0];
+  /** This node's clock is at least this far ahead of the other one. */
+  #offsetMicros = Number.NEGATIVE_INFINITY;
+  /** How old the last answers were. A stall makes one of them old, and a slow link all. */
+  readonly #ages = [0, 0, 0];
   #trustedMicros = pauseMicros;
 
   /** @param startMicros a time before this node had any link, so that every request is younger */
@@ -43,13 +49,15 @@ export class RollCall {
     return this.#open.id;
   }
 
-  noteAnswer(id: number, nowMicros: number): void {
+  noteAnswer({ id, sentMicros }: Pick<RollAnswer, 'id' | 'sentMicros'>, nowMicros: number): void {
     if (id !== this.#open?.id) return;
-    this.#answeredMicros = this.#open.beganMicros;
+    const offsetMicros = Math.max(this.#offsetMicros, this.#open.beganMicros - sentMicros);
+    this.#offsetMicros = Math.min(offsetMicros, nowMicros - sentMicros);
+    this.#answeredMicros = sentMicros + this.#offsetMicros;
     this.#open = undefined;
-    this.#roundTrips.shift();
-    this.#roundTrips.push(nowMicros - this.#answeredMicros);
-    this.#trustedMicros = pauseMicros + Math.min(...this.#roundTrips);
+    this.#ages.shift();
+    this.#ages.push(nowMicros - this.#answeredMicros);
+    this.#trustedMicros = pauseMicros + Math.min(...this.#ages);
   }
 }
 

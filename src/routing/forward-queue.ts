@@ -74,7 +74,7 @@ export class ForwardQueue {
     this.chainSet = new ChainSet(options.turn, options.cluster.nodeId);
     this.inFlight = new InFlight(context);
     this.#options = options;
-    this.#progressMs = options.turn.nowMs;
+    this.#progressMs = options.clock.nowMs;
     context.partition.onReceipt = (receipt, index) => {
       if (receipt.startId !== options.cluster.startId) return;
       if (this.inFlight.noteReceipt(receipt, index)) options.gate.noteIndex(receipt.scriptsIndex);
@@ -95,9 +95,9 @@ export class ForwardQueue {
     return micros;
   }
 
-  /** How long requests have been waiting for any answer of a leader. */
+  /** How long requests have been waiting for any answer of a leader. A pause hardly counts. */
   get stalledMs(): number {
-    return this.#options.turn.nowMs - this.#progressMs;
+    return this.#options.clock.nowMs - this.#progressMs;
   }
 
   noteThrottled(chain: OwnChain): void {
@@ -209,7 +209,7 @@ export class ForwardQueue {
   ): void {
     const { gate, clock, routes, turn } = this.#options;
     const { inFlight } = this;
-    this.#progressMs = turn.nowMs;
+    this.#progressMs = clock.nowMs;
     if (answer.kind === 'delayed') return inFlight.renew(id, clock.nowMs + limits.leaderWaitMs);
     const request = inFlight.findRequest(id);
     const route = request === undefined ? inFlight.findBarrierRoute(id) : inFlight.route;
@@ -254,9 +254,8 @@ export class ForwardQueue {
 
   /** Fails the requests whose deadline has passed. */
   tick(): void {
-    const { clock, turn } = this.#options;
-    const { nowMs } = clock;
-    if (!this.#awaitsLeader && !this.inFlight.awaitsAnswers) this.#progressMs = turn.nowMs;
+    const { nowMs } = this.#options.clock;
+    if (!this.#awaitsLeader && !this.inFlight.awaitsAnswers) this.#progressMs = nowMs;
     this.context.partition.giveUpOlderThan(limits.leaderWaitMs);
     // The leader stops running a request once any later one shows that it has timed out.
     if (this.inFlight.timeOut(nowMs)) this.submit(new Request({ kind: 'read-index' }), undefined);

@@ -115,7 +115,7 @@ export class Router {
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
-    this.#rollAnswers = new RollAnswers({ ...sending, queues: this.#queues });
+    this.#rollAnswers = new RollAnswers({ ...options, ...sending, queues: this.#queues });
     this.#rounds = new DoctorRounds(partitions.data, (context, args) => this.#ask(context, args));
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({

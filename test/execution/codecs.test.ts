@@ -169,7 +169,12 @@ test('a decoded response equals the encoded one', () => {
 
 test('a late request and the answer to a roll call keep their indexes', () => {
   const late = [{ id: 7, delayIndex: 2 ** 40, isAbandoned: true }];
-  const answer = { startId: 'start', id: 2 ** 50, partitions: [{ oldestId: 5, late }] };
+  const answer = {
+    startId: 'start',
+    id: 2 ** 50,
+    sentMicros: 2 ** 49,
+    partitions: [{ oldestId: 5, late }],
+  };
   const bytes = encodeRollAnswer(answer);
   expect([isRollAnswer(bytes), decodeRollAnswer(bytes)]).toEqual([true, answer]);
   fc.assert(

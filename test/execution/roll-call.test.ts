@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest';
 import { RollCall } from '../../src/execution/roll-call.ts';
 
-/** Returns whether the node is trusted after each of its answers, which take these times. */
+const otherClockMicros = 777_000_000;
+
+/** Returns whether the node is trusted after each of its answers, which travel for these times. */
 function trustAfter(...roundTripsMs: number[]): boolean[] {
   const roll = new RollCall(0);
   let nowMicros = 10_000_000;
@@ -9,8 +11,9 @@ function trustAfter(...roundTripsMs: number[]): boolean[] {
   return roundTripsMs.map((ms) => {
     nowMicros += 150_000;
     const id = roll.takeDue(nowMicros) ?? 0;
+    const sentMicros = nowMicros + otherClockMicros;
     nowMicros += 1_000 * ms;
-    roll.noteAnswer(id, nowMicros);
+    roll.noteAnswer({ id, sentMicros }, nowMicros);
     return roll.isRecent(nowMicros);
   });
 }
@@ -27,6 +30,16 @@ test('a call that may be lost is repeated, and still counts from its beginning',
   const roll = new RollCall(0);
   const id = roll.takeDue(1_000_000) ?? 0;
   expect([roll.takeDue(1_050_000), roll.takeDue(2_000_000)]).toEqual([undefined, id]);
-  roll.noteAnswer(id, 2_001_000);
+  roll.noteAnswer({ id, sentMicros: 5 }, 2_001_000);
   expect(roll.isRecent(2_001_000)).toBe(false);
+});
+
+test('an answer counts if only its node was slow to give it', () => {
+  const roll = new RollCall(0);
+  const answer = (calledMicros: number, nowMicros: number): boolean => {
+    const id = roll.takeDue(calledMicros) ?? 0;
+    roll.noteAnswer({ id, sentMicros: nowMicros + otherClockMicros }, nowMicros);
+    return roll.isRecent(nowMicros);
+  };
+  expect([answer(1_000_000, 1_001_000), answer(1_200_000, 3_000_000)]).toEqual([true, true]);
 });
