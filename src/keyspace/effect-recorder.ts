@@ -79,6 +79,8 @@ export abstract class EffectRecorder {
   readonly incrementedKeys = new Set<ByteString>();
   /** The keys whose lease an outvoted release of the current request has only shortened. */
   readonly outvotedKeys = new Set<ByteString>();
+  /** How often KFORCE has run. A request that calls it overrides the votes. */
+  forceCount = 0;
   protected mask: KeyMask | undefined;
   protected readonly overlay: Overlay;
   protected readonly watches = new Watches();

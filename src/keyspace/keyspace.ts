@@ -438,11 +438,10 @@ export class Keyspace extends EffectRecorder {
   }
 
   /**
-   * Records that the client of the current command forces the release of the lease with its next
+   * Records that the client of the current command forces the release of a lease with its next
    * change, and why.
    */
-  force({ db, key }: Lease, reason: ByteString): void {
-    assert(this.findStored(db, key) !== undefined, 'a forced lease exists');
+  force(reason: ByteString): void {
     assert(this.caller !== undefined, 'only a command forces a release');
     const { name } = this.caller;
     const peerAddress = addressWithUser(this.caller);

@@ -105,7 +105,10 @@ const statements = `set K A, set K A nx px T, set K A nx px T, set K B px T, set
   copy L K replace, move K 1, zadd K T A, zadd L T A, zadd L T B, zadd K T B T W, zadd K inf A,
   zrem K A, zrem K W, zincrby K T A, zpopmin K, zunionstore K 1 L, zunionstore K 2 K L,
   zrangestore K L 0 -1, hset K A T, hdel K A, sadd K A, sunionstore K L, rpush K A, lpop K, incr K,
-  zadd K T B, mset K A L A, msetnx K A L A, delex K ifeq A, set K B ifeq A`.split(/,\s+/);
+  zadd K T B, mset K A L A, msetnx K A L A, delex K ifeq A, set K B ifeq A,
+  klock K A T, klock K B T, klock K A T shared, klock K B T limit 2, klock K B T get, kextend K A T,
+  kunlock K A, kmlock 2 K L A T, kmunlock 2 K L A, kforce K, kforce K owner A, kforce L owner B,
+  kforce K token 1, kget K, khistory K, kwaiters K, kfence K T`.split(/,\s+/);
 const guards = [
   'true',
   `redis.pcall('get', KEYS[1]) == ARGV[1]`,

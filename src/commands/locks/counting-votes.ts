@@ -21,6 +21,8 @@ import { findRecord } from './vote-record.ts';
  *   a separate server might answer differently         it runs again on that server's keys, which
  *                                                      counts if it acquires or releases them
  *   it weakens a lease against the majority            it runs again on a copy
+ *
+ * KFORCE overrides the votes, in a script too. If any run calls it, the real run counts.
  */
 
 /** The arguments of a request that say which locks it means. */
@@ -107,9 +109,19 @@ class Poll {
   }
 
   decide(): Reply {
+    const { keyspace } = this.#request.context;
+    const { forceCount } = keyspace;
+    const ballot = this.#runOn(REAL);
+    if (ballot.isPlain || keyspace.forceCount > forceCount) return this.#reply;
+    const reply = this.#applyVotes(ballot);
+    if (keyspace.forceCount === forceCount) return reply;
+    this.#runAgainOn(REAL);
+    return this.#reply;
+  }
+
+  #applyVotes(first: Ballot): Reply {
     const attempt = this.#attempt;
-    let ballot = this.#runOn(REAL);
-    if (ballot.isPlain) return this.#reply;
+    let ballot = first;
     let late = ballot.findLate();
     if (late === undefined && ballot.isDisputed) {
       const { isIdle } = ballot;
