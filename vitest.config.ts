@@ -16,6 +16,7 @@ const clusters = ['test/system/**/*.test.ts', 'test/chaos/**/*.test.ts'];
 const slow = [
   'test/{bench,cli,comparison,faults,mutants,sim}/**/*.test.ts',
   'test/cluster/bootstrap-crashes.test.ts',
+  'test/execution/every-write.test.ts',
   'test/raft/{any-message,randomized}.test.ts',
   'test/routing/order.test.ts',
   'test/server/{fuzz,tracking-races}.test.ts',
@@ -47,6 +48,8 @@ function project(name: string, include: string[], exclude: string[]) {
     include,
     exclude: ['**/node_modules/**', ...exclude],
     pool: 'forks' as const,
+    // For the files that start servers without `test/harness/product.ts`, which has the reason.
+    env: { EXIT_ON_FENCEPOST_BUG: '1' },
     tags: [{ name: 'nightly', description: 'repeats a mechanism that every commit tests' }],
     testTimeout: 120_000,
     hookTimeout: 120_000,

@@ -8,7 +8,7 @@ export default defineConfig({
   test: {
     include: ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'],
     tags: [{ name: 'nightly' }],
-    env: { COMPAT_ALL_FAULTS: process.env.COMPAT_ALL_FAULTS ?? '1' },
+    env: { COMPAT_ALL_FAULTS: process.env.COMPAT_ALL_FAULTS ?? '1', EXIT_ON_FENCEPOST_BUG: '1' },
     testTimeout: 60_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 30_000 } },

@@ -24,6 +24,7 @@ tests:
       - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
       - { series: 'fencepost_refused_commands_total{reason="size"}', values: 2x240 }
       - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
+      - { series: 'fencepost_internal_errors_total{job="fencepost", source="command"}', values: 2x240 }
       - { series: 'fencepost_doctor_serious_findings_total{job="fencepost"}', values: 0x20 4x220 }
       - { series: 'fencepost_doctor_findings_total{job="fencepost", kind="close-call"}', values: 0+9x240 }
       - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="a"}', values: 0x240 }
@@ -46,6 +47,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostTwoHolders }
       - { eval_time: 1h, alertname: FencepostMissingCommand }
       - { eval_time: 1h, alertname: FencepostRollbacks }
+      - { eval_time: 1h, alertname: FencepostInternalError }
       - { eval_time: 1h, alertname: FencepostRefusedCommands }
       - { eval_time: 1h, alertname: FencepostAuditEventsLost }
 
@@ -154,7 +156,10 @@ tests:
       - { series: 'fencepost_refused_commands_total{reason="max_ttl"}', values: 0x200 1x40 }
       - { series: 'fencepost_refused_commands_total{reason="time"}', values: 0x200 1x40 }
       - { series: 'fencepost_refused_commands_total{reason="missing_command"}', values: 0x200 1x40 }
+      - { series: 'fencepost_refused_commands_total{reason="internal"}', values: 0x200 1x40 }
       - { series: 'fencepost_rollbacks_total{limit="time"}', values: 0x200 1x40 }
+      - { series: 'fencepost_internal_errors_total{source="command"}', values: 0x200 1x40 }
+      - { series: 'fencepost_internal_errors_total{source="doctor"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="a"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="b"}', values: 0x210 1x30 }
       - { series: fencepost_audit_events_lost_total, values: 0x200 7x40 }
@@ -181,5 +186,6 @@ tests:
           - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }
           - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }
           - { labels: '{alertname="FencepostRollbacks"}', value: 1 }
+          - { labels: '{alertname="FencepostInternalError"}', value: 2 }
           - { labels: '{alertname="FencepostRefusedCommands"}', value: 1 }
           - { labels: '{alertname="FencepostAuditEventsLost"}', value: 1 }

@@ -227,10 +227,20 @@ groups:
             works, but a long script blocks its node, and can cause an election. The other limits are in
             docs/reference/limits.md.
 
-      # Leaves out the refusals for which one of the two rules above fires.
+      - alert: FencepostInternalError
+        expr: increase(fencepost_internal_errors_total[15m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: '{{ $labels.instance }} hit a bug in Fencepost (source: {{ $labels.source }})'
+          runbook: >-
+            The node continues, and a request that failed has changed nothing. Please report the stack in its log:
+            docs/operate/monitor.md, "Internal errors".
+
+      # Leaves out the refusals for which one of the three rules above fires.
       - alert: FencepostRefusedCommands
         expr: >-
-          increase(fencepost_refused_commands_total{reason!="missing_command"}[15m]) > 0
+          increase(fencepost_refused_commands_total{reason!~"missing_command|internal"}[15m]) > 0
           unless on (job, instance, reason)
           label_replace(increase(fencepost_rollbacks_total[15m]) > 0, "reason", "$1", "limit", "(.*)")
         labels:

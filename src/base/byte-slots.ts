@@ -1,4 +1,4 @@
-import { assert } from './errors.ts';
+import { assertFatal } from './errors.ts';
 
 /**
  * Stores many short byte sequences in a few large buffers.
@@ -39,11 +39,11 @@ export class ByteSlots {
   /** Frees a slot. */
   free(address: number): void {
     const page = this.#pageAt(address);
-    assert(page.usedCount > 0, 'a freed slot was allocated');
+    assertFatal(page.usedCount > 0, 'a freed slot was allocated');
     page.usedCount -= 1;
     if (page.slotBytes > sharedBytesMax) return this.#dropPage(page);
     const pages = this.#open[classOf(page.slotBytes)];
-    assert(pages !== undefined, 'every page has a size class');
+    assertFatal(pages !== undefined, 'every page has a size class');
     const offset = address % pageBytes;
     page.bytes.writeInt32LE(page.freeOffset, offset);
     page.freeOffset = offset;
@@ -97,7 +97,7 @@ export class ByteSlots {
 
   #pageAt(address: number): Page {
     const page = this.#pages[Math.floor(address / pageBytes)];
-    assert(page !== undefined, 'the page of an address exists');
+    assertFatal(page !== undefined, 'the page of an address exists');
     return page;
   }
 }
@@ -177,12 +177,12 @@ export class IntegerList {
   }
 
   at(position: number): number {
-    assert(position >= 0 && position < this.#length, 'the position is within the list');
+    assertFatal(position >= 0 && position < this.#length, 'the position is within the list');
     return this.#items[position] ?? 0;
   }
 
   set(position: number, item: number): void {
-    assert(position >= 0 && position < this.#length, 'the position is within the list');
+    assertFatal(position >= 0 && position < this.#length, 'the position is within the list');
     this.#items[position] = item;
   }
 

@@ -116,13 +116,16 @@ export function messageOf(thrown: unknown): string {
 
 /**
  * A broken invariant; never thrown for invalid input or a failing disk. Assertions stay on in
- * production and are never caught: the process logs them and exits, because a lock server that
- * continues from an unexpected state could grant a lock twice.
+ * production: the process logs them and exits, because a lock server that continues from an
+ * unexpected state could grant a lock twice. Only those of a running command or of the doctor are
+ * caught, because their changes can be undone; see `execution/containment.ts`.
  */
-
 export class AssertionError extends Error {
   override readonly name = 'AssertionError';
 }
+
+/** A broken invariant that no rollback repairs. It ends the process wherever it is thrown. */
+export class FatalAssertionError extends AssertionError {}
 
 /**
  * Asserts an invariant.
@@ -132,6 +135,11 @@ export class AssertionError extends Error {
  */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
+}
+
+/** Like `assert`, for the tables of the committed state, which commands and the doctor read. */
+export function assertFatal(condition: boolean, message: string): asserts condition {
+  if (!condition) throw new FatalAssertionError(message);
 }
 
 /** Ends a `switch` over a union. The compiler then reports every kind that has no case. */

@@ -274,6 +274,16 @@ export function findRollbackLimit({ reason }: ErrorReply): RollbackLimit | undef
  */
 export const STOPPED: ErrorReply = { kind: 'error', text: '', isCounted: true };
 
+/** An exception of a command or of the doctor, after which the node continues. */
+export interface Bug {
+  readonly source: 'command' | 'doctor';
+  /** The name of the request's command. */
+  readonly command?: string;
+  readonly thrown: unknown;
+  /** Whether the leader drops its uncommitted state, because a rollback might be incomplete. */
+  readonly dropsState: boolean;
+}
+
 /** The server functions that commands can use. `src/server` implements them. */
 export interface ServerPort {
   /** Applies to every command, script and transaction that this node runs. */
@@ -298,6 +308,11 @@ export interface ServerPort {
   randomSeed(): number;
   log(level: number, message: ByteString): void;
   readonly observer: CommandObserver;
+  /**
+   * Reports a bug that the node survives. Without this function, the exception isn't caught. Only
+   * `startServer` sets it, so that no test or simulation can overlook such a bug.
+   */
+  readonly onBug?: ((bug: Bug) => void) | undefined;
 
   readonly config: {
     /** Returns the names and values of matching settings, sorted by name. */

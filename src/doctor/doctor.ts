@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
 import { isAcquired, packedGrantOf } from '../keyspace/grant.ts';
@@ -37,7 +38,15 @@ import type { RedlockReport } from './wording.ts';
 export interface DoctorHost {
   readonly observer: { doctorEvent(event: DoctorEvent): void };
   readonly guardedLocks?: ((key: ByteString) => boolean) | undefined;
+  /** See `ServerPort.onBug`. */
+  readonly onBug?: ((bug: DoctorBug) => void) | undefined;
   wallMicros(): number;
+}
+
+interface DoctorBug {
+  readonly source: 'doctor';
+  readonly thrown: unknown;
+  readonly dropsState: false;
 }
 
 type ClientWork = { readonly caller: Holder } & (
@@ -54,6 +63,9 @@ const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMi
  * (`lapses.ts`) and who releases the others (`habits.ts`). The leader compares each finished
  * request with them (`examination.ts`). Its conclusions reach all replicas through the log
  * (`note.ts`), and each of them counts the findings (`groups.ts`).
+ *
+ * A bug here must not cost a reply, so the methods that only observe catch their exceptions. Those
+ * that write to the keyspace leave that to `execution/containment.ts`.
  */
 export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
@@ -62,6 +74,8 @@ export class Doctor implements LockWatcher, DoctorState {
   readonly stuck: StuckLocks;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
+  /** Set once a bug has cost the uncommitted state. This doctor then examines no more requests. */
+  isStopped = false;
   #host = NO_HOST;
   /** By `patternIdOf`; only those that have any weight. */
   readonly #habits = new Map<number, Habits>();
@@ -82,8 +96,12 @@ export class Doctor implements LockWatcher, DoctorState {
 
   /** Called if this replica has missed entries, and so perhaps findings. */
   resetSince(): void {
-    this.sinceMs = this.wallMs;
-    this.stuck.times.forgetHeld();
+    try {
+      this.sinceMs = this.wallMs;
+      this.stuck.times.forgetHeld();
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
   }
 
   get wallMs(): number {
@@ -118,9 +136,14 @@ export class Doctor implements LockWatcher, DoctorState {
     client: Client,
     sentence: string,
   ): void {
-    const finding = findingOf({ kind, db, key, client, atMs: this.wallMs, lateMs }, [sentence]);
-    const note = { db, key, client: clientOf(client), isBlocked: false, finding };
-    keyspace.publish(noteChannel, encodeNote(note), 'spublish');
+    let message: ByteString;
+    try {
+      const finding = findingOf({ kind, db, key, client, atMs: this.wallMs, lateMs }, [sentence]);
+      message = encodeNote({ db, key, client: clientOf(client), isBlocked: false, finding });
+    } catch (thrown) {
+      return this.#survive(thrown);
+    }
+    keyspace.publish(noteChannel, message, 'spublish');
   }
 
   publish(keyspace: Keyspace, note: Note): void {
@@ -130,72 +153,103 @@ export class Doctor implements LockWatcher, DoctorState {
 
   /** Applies a committed note. */
   commit(message: ByteString, isOwn: boolean, committed: CommittedState): void {
-    const note = decodeNote(message);
-    if (note === undefined) return;
-    this.#applyToLapses(note);
-    const { db, key, client, finding, isBlocked, handovers, stuck } = note;
-    if (handovers !== undefined) {
-      this.#setHabits(key, withHandovers(this.habitsOf(key), handovers.kind, handovers.count));
+    try {
+      const note = decodeNote(message);
+      if (note === undefined) return;
+      this.#applyToLapses(note);
+      const { db, key, client, finding, isBlocked, handovers, stuck } = note;
+      if (handovers !== undefined) {
+        this.#setHabits(key, withHandovers(this.habitsOf(key), handovers.kind, handovers.count));
+      }
+      if (stuck !== undefined && !isOwn) this.stuck.follow(committed.find(db, key), stuck, finding);
+      if (finding !== undefined && stuck === undefined) this.groups.add(finding);
+      if (!isOwn || (finding === undefined && !isBlocked)) return;
+      const blocked = isBlocked ? { db, key, client } : undefined;
+      this.#host.observer.doctorEvent({ finding, blocked });
+    } catch (thrown) {
+      this.#survive(thrown);
     }
-    if (stuck !== undefined && !isOwn) this.stuck.follow(committed.find(db, key), stuck, finding);
-    if (finding !== undefined && stuck === undefined) this.groups.add(finding);
-    if (!isOwn || (finding === undefined && !isBlocked)) return;
-    const blocked = isBlocked ? { db, key, client } : undefined;
-    this.#host.observer.doctorEvent({ finding, blocked });
   }
 
   leaseGranted(lease: Lease): void {
-    this.stuck.times.granted(lease);
+    try {
+      this.stuck.times.granted(lease);
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
   }
 
   leaseChanged(change: LeaseChange): void {
-    const { lease, next, kind, cause, isShared } = change;
-    this.stuck.leaseChanged(change);
-    if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
-    if (kind === 'expired') return this.leaseExpired(lease, isShared);
-    if (!isAcquired(lease) || isShared || cause?.kind === 'force') return;
-    const { key } = lease;
-    if (next !== undefined) {
-      if (endsEarlier(next, lease)) this.recent.mark(next, 'shortened');
-      if (isCount(lease, next))
-        this.#setHabits(key, withHandovers(this.habitsOf(key), 'clients', 2));
-    } else if (cause !== undefined || this.#habits.size > 0) {
-      const handover = cause && findHandover(findAcquirer(lease), senderOfCause(cause));
-      const habits = this.habitsOf(key);
-      if (handover || habits !== NO_HABITS) this.#setHabits(key, afterRelease(habits, handover));
+    try {
+      const { lease, next, kind, cause, isShared } = change;
+      this.stuck.leaseChanged(change);
+      if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
+      if (kind === 'expired') return this.leaseExpired(lease, isShared);
+      if (!isAcquired(lease) || isShared || cause?.kind === 'force') return;
+      const { key } = lease;
+      if (next !== undefined) {
+        if (endsEarlier(next, lease)) this.recent.mark(next, 'shortened');
+        if (isCount(lease, next))
+          this.#setHabits(key, withHandovers(this.habitsOf(key), 'clients', 2));
+      } else if (cause !== undefined || this.#habits.size > 0) {
+        const handover = cause && findHandover(findAcquirer(lease), senderOfCause(cause));
+        const habits = this.habitsOf(key);
+        if (handover || habits !== NO_HABITS) this.#setHabits(key, afterRelease(habits, handover));
+      }
+    } catch (thrown) {
+      this.#survive(thrown);
     }
   }
 
   /** The leader also calls this before the expiry is committed. */
   leaseExpired(lease: Lease, isShared = false): void {
-    if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
-    const mark = this.recent.findMark(lease);
-    this.#addLapse(lease, {
-      ending: 'expired',
-      endedBy: undefined,
-      // A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`.
-      isLock: isAcquired(lease) && mark !== 'shortened',
-      isShared: isShared || !isExclusive(lease),
-      reported: mark === 'cut' ? 'proven' : undefined,
-      isRetried: mark === 'unaware' || mark === 'no-quorum',
-    });
+    try {
+      if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
+      const mark = this.recent.findMark(lease);
+      this.#addLapse(lease, {
+        ending: 'expired',
+        endedBy: undefined,
+        // A holder that shortens its lease lets it expire on purpose (ShedLock's `lockAtLeastFor`).
+        isLock: isAcquired(lease) && mark !== 'shortened',
+        isShared: isShared || !isExclusive(lease),
+        reported: mark === 'cut' ? 'proven' : undefined,
+        isRetried: mark === 'unaware' || mark === 'no-quorum',
+      });
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
   }
 
   flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void {
-    this.stuck.times.forgetHeld();
-    if (cause === undefined) return;
-    const endedBy = senderOfCause(cause);
-    let left = limits.flushedKeyCountMax;
-    for (const lease of committed.list(db)) {
-      left -= 1;
-      if (left < 0) return;
-      if (!isAcquired(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
-      if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
-      if (!this.lapses.hasRoomFor(lease.key, atMs)) continue;
-      const ended = leaseOf({ ...lease, expiresAtMs: atMs });
-      const rest = { isLock: true, reported: undefined, isRetried: false };
-      this.#addLapse(ended, { ending: 'flushed', endedBy, isShared: !isExclusive(lease), ...rest });
+    try {
+      this.stuck.times.forgetHeld();
+      if (cause === undefined) return;
+      const endedBy = senderOfCause(cause);
+      let left = limits.flushedKeyCountMax;
+      for (const lease of committed.list(db)) {
+        left -= 1;
+        if (left < 0) return;
+        if (!isAcquired(lease) || findAcquirer(lease)?.address === endedBy.address) continue;
+        if (lease.expiresAtMs !== NEVER && lease.expiresAtMs <= atMs) continue;
+        if (!this.lapses.hasRoomFor(lease.key, atMs)) continue;
+        const ended = leaseOf({ ...lease, expiresAtMs: atMs });
+        const rest = { isLock: true, reported: undefined, isRetried: false };
+        this.#addLapse(ended, {
+          ending: 'flushed',
+          endedBy,
+          isShared: !isExclusive(lease),
+          ...rest,
+        });
+      }
+    } catch (thrown) {
+      this.#survive(thrown);
     }
+  }
+
+  #survive(thrown: unknown): void {
+    const { onBug } = this.#host;
+    if (onBug === undefined || thrown instanceof FatalAssertionError) throw thrown;
+    onBug({ source: 'doctor', thrown, dropsState: false });
   }
 
   #addLapse(lease: Lease, fields: Omit<NewLapse, 'lease' | 'owners'>): void {

@@ -77,7 +77,8 @@ export class DryRun implements CommandRunner {
       throw thrown;
     } finally {
       context.leave();
-      keyspace.rollback(savepoint);
+      // Otherwise, `Containment` drops the uncommitted state.
+      if (keyspace.isIntact) keyspace.rollback(savepoint);
       server.timeLimit.begin();
       Object.assign(context, { nodeId, isEphemeral });
       Object.assign(counts, { hitCount, missCount });

@@ -17,6 +17,7 @@ import {
   timeLimitReply,
 } from '../commands/context.ts';
 import { deletedAccount } from '../commands/users/users.ts';
+import type { Savepoint } from '../keyspace/effect-recorder.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
 import {
   array,
@@ -29,6 +30,7 @@ import {
   replyBytes,
 } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
+import { Containment, isBug } from './containment.ts';
 import { DryRun } from './dry-run.ts';
 import { isOvertaken, noteRun, OVERTAKEN } from './lateness.ts';
 import {
@@ -107,10 +109,12 @@ export function reportQueued(
  *
  * Nothing predicts what a command costs. It first runs as a trial. If it takes too long for that,
  * or if there is no room for its reply, it is rolled back and stays queued. A command that exceeds
- * a limit is rolled back and gets an error. So does a late command that has been overtaken.
+ * a limit is rolled back and gets an error. So does a late command that has been overtaken, and
+ * a command that throws (`containment.ts`).
  */
 export class Execution {
   readonly waiting: Waiting;
+  readonly containment: Containment;
   readonly #options: ExecutionOptions;
   readonly #server: ServerPort;
   readonly #meta: PartitionContext;
@@ -129,8 +133,10 @@ export class Execution {
       ({ partition }) => new WatchRegistry(partition, options.nodeId),
     );
     this.#dryRuns = options.partitions.all.map((context) => new DryRun(context));
+    this.containment = new Containment(this.#meta, options.nodeId);
     this.waiting = new Waiting({
       ...options,
+      containment: this.containment,
       enter: (context, request) => this.#enter(context, request, request.work, true),
       runAgain: (context, request) => this.#runAgain(context, request),
     });
@@ -142,7 +148,8 @@ export class Execution {
   }
 
   /**
-   * Runs a queued request. If it is still queued afterwards, it `isSlow` or `needsRoom`.
+   * Runs a queued request. If it is still queued afterwards, it `isSlow` or `needsRoom`, or the
+   * partition has dropped its uncommitted state.
    *
    * @param hasRoom whether its reply may be larger than `limits.smallReplyBytes`
    */
@@ -152,7 +159,11 @@ export class Execution {
     const { keyspace } = context;
     beginTurn();
     this.#isRunning = true;
-    if (context.queue.size > 0) this.waiting.serveFirst(context, request.work);
+    if (context.queue.size > 0) {
+      this.waiting.serveFirst(context, request.work);
+      this.#isRunning = context.partition.ready;
+      if (!this.#isRunning) return;
+    }
     const beganMicros = turn.begin();
     const { effectCount, effectBytes } = keyspace;
     this.#hasRoom = hasRoom;
@@ -188,13 +199,19 @@ export class Execution {
     switch (work.kind) {
       case 'command': {
         if (command === undefined) return unknownHere(work.args);
-        const { effectCount } = context.keyspace;
+        const { keyspace, doctor } = context;
+        const { effectCount } = keyspace;
         this.#enter(context, request, work, false);
         const reply = this.#execute(context, request, command, work.args);
-        if (reply === undefined) return undefined;
-        const ran = { commandName: command.name, args: work.args, reply, effectCount };
-        const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
-        context.doctor.examine(context.keyspace, work, this.#dryRunOf(context), redlock);
+        if (reply === undefined || doctor.isStopped) return reply;
+        const ranCount = keyspace.effectCount;
+        try {
+          const ran = { commandName: command.name, args: work.args, reply, effectCount };
+          const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
+          doctor.examine(keyspace, work, this.#dryRunOf(context), redlock);
+        } catch (thrown) {
+          if (!this.containment.failDoctor(context, thrown, ranCount)) return undefined;
+        }
         return reply;
       }
       case 'transaction': {
@@ -205,8 +222,7 @@ export class Execution {
         return reply;
       }
       case 'end-wait':
-        this.waiting.end(context, work);
-        return OK;
+        return this.waiting.end(context, work) ? OK : undefined;
       case 'watch':
         if (!watches.add({ nodeId, watchId: work.watchId }, work.db, work.keys)) {
           return TOO_MANY_WATCHED;
@@ -236,8 +252,8 @@ export class Execution {
     context.keyspace.forgetEncounters();
     this.#enter(context, request, request.work, true);
     const reply = this.#execute(context, request, request.command, request.work.args);
-    assert(reply !== undefined, 'a parked request needs no trial');
-    this.#withhold(context, request, reply, effectCount);
+    if (reply !== undefined) return this.#withhold(context, request, reply, effectCount);
+    assert(request.isAnswered, 'a parked request needs no trial');
   }
 
   /** @param effectCount the number of effects in this turn before the request ran */
@@ -312,7 +328,10 @@ export class Execution {
     return false;
   }
 
-  /** Runs the command for which the context was entered. Returns undefined if it must run later. */
+  /**
+   * Runs the command for which the context was entered. Returns undefined if it must run later, or
+   * if `Containment` has answered it.
+   */
   #execute(
     context: PartitionContext,
     request: Request,
@@ -323,7 +342,7 @@ export class Execution {
     const savepoint = keyspace.savepoint();
     const wasFull = keyspace.isFull;
     this.#begin(request);
-    let reply: Reply | undefined;
+    let reply: Reply;
     let refusal: ErrorReply | undefined;
     try {
       reply = command.execute(context, args);
@@ -332,11 +351,39 @@ export class Execution {
         refusal = findRefusal(context, request, savepoint.effectCount, wasFull);
       }
     } catch (thrown) {
-      if (!(thrown instanceof TrialOver)) refusal = timeLimitReply(thrown, remedyFor(command));
+      return this.#stop(context, request, command, thrown, savepoint);
     }
     context.leave();
-    const counts = this.#counts(request, refusal ?? reply);
-    if (counts && refusal === undefined) return reply;
+    if (refusal !== undefined) return this.#refuse(context, request, command, refusal, savepoint);
+    if (this.#counts(request, reply)) return reply;
+    keyspace.rollback(savepoint);
+    return undefined;
+  }
+
+  /** Ends a command that has thrown. In `#execute`, this code would keep V8 from inlining. */
+  #stop(
+    context: PartitionContext,
+    request: Request,
+    command: PartitionCommand,
+    thrown: unknown,
+    savepoint: Savepoint,
+  ): Reply | undefined {
+    if (isBug(thrown)) return this.containment.failRequest(context, request, thrown, savepoint);
+    const refusal =
+      thrown instanceof TrialOver ? undefined : timeLimitReply(thrown, remedyFor(command));
+    context.leave();
+    return this.#refuse(context, request, command, refusal, savepoint);
+  }
+
+  /** Rolls a command back. @param refusal undefined if its trial is over */
+  #refuse(
+    { keyspace }: PartitionContext,
+    request: Request,
+    command: PartitionCommand,
+    refusal: ErrorReply | undefined,
+    savepoint: Savepoint,
+  ): Reply | undefined {
+    const counts = this.#counts(request, refusal);
     keyspace.rollback(savepoint);
     if (refusal !== undefined && command.group === 'scripting' && command.runs === 'keys') {
       this.#server.observer.rolledBack(refusal);
@@ -353,27 +400,41 @@ export class Execution {
     request: Request,
     work: TransactionWork,
   ): Reply | undefined {
-    const keyspaces = [context.keyspace, this.#meta.keyspace];
-    const savepoints = keyspaces.map((keyspace) => ({ keyspace, point: keyspace.savepoint() }));
+    const { keyspace } = context;
+    const savepoint = keyspace.savepoint();
+    const metaSavepoint = this.#meta.keyspace.savepoint();
     this.#begin(request);
     let reply: Reply | undefined;
     try {
-      const { effectCount } = context.keyspace;
+      const { effectCount } = savepoint;
       reply = this.#runQueue(context, work, request.nodeId);
       if (reply.kind === 'array' && isOvertaken(context, request, effectCount)) reply = OVERTAKEN;
     } catch (thrown) {
+      if (isBug(thrown) && work.own?.isInterrupted !== true) {
+        return this.containment.failRequest(context, request, thrown, savepoint, metaSavepoint);
+      }
       if (!(thrown instanceof TrialOver)) reply = timeLimitReply(thrown);
     }
     context.leave();
     this.#meta.leave();
     const counted = this.#counts(request, reply) ? reply : undefined;
-    if (counted?.kind === 'array') {
-      context.doctor.examine(context.keyspace, work, this.#dryRunOf(context));
-      return counted;
-    }
-    for (const { keyspace, point } of savepoints) keyspace.rollback(point);
+    if (counted?.kind === 'array') return this.#examine(context, work) ? counted : undefined;
+    keyspace.rollback(savepoint);
+    this.#meta.keyspace.rollback(metaSavepoint);
     if (counted?.kind === 'error') this.#server.observer.rolledBack(counted);
     return counted;
+  }
+
+  /** Shows a transaction to the doctor. Returns false if it has to run again. */
+  #examine(context: PartitionContext, work: TransactionWork): boolean {
+    const { keyspace, doctor } = context;
+    const { effectCount } = keyspace;
+    try {
+      if (!doctor.isStopped) doctor.examine(keyspace, work, this.#dryRunOf(context));
+      return true;
+    } catch (thrown) {
+      return this.containment.failDoctor(context, thrown, effectCount);
+    }
   }
 
   /** Returns the replies of all commands, or the error that rolls the transaction back. */

@@ -6,6 +6,7 @@ import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
+import { type Containment, isBug } from './containment.ts';
 import type { PartitionContext, PartitionMap } from './partition-map.ts';
 import type { Request } from './request.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
@@ -14,6 +15,7 @@ import { commandsOf, NEW_TICKET, type Work } from './work.ts';
 export interface WaitingOptions {
   readonly partitions: PartitionMap;
   readonly turn: Turn;
+  readonly containment: Containment;
   readonly beginTurn: () => void;
   /** Prepares the context for the command of a parked request. */
   readonly enter: (context: PartitionContext, request: WaitingRequest) => void;
@@ -69,13 +71,17 @@ export class Waiting {
   /**
    * Ends the wait of a request. It gets the reply nil, which is withheld like any other reply. If
    * the request has already got a lock, releases the lock, provided that `keys` contains it.
+   *
+   * @returns false if a bug has cost the uncommitted state, so that the work has to run again
    */
-  end(context: PartitionContext, work: Extract<Work, { readonly kind: 'end-wait' }>): void {
+  end(context: PartitionContext, work: Extract<Work, { readonly kind: 'end-wait' }>): boolean {
     const { keyspace, partition, queue } = context;
     const { requestId, db, keys } = work;
     const request = queue.take(requestId);
     if (request?.state === 'parked') {
-      request.withhold(this.#timeoutReplyOf(context, request));
+      const reply = this.#timeoutReplyOf(context, request);
+      if (reply === undefined) return false;
+      request.withhold(reply);
       request.isEarly = false;
       partition.withhold(request);
     }
@@ -86,6 +92,7 @@ export class Waiting {
       const owner = lease && findOwnerOfRequest(lease, requestId);
       if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
     }
+    return true;
   }
 
   /**
@@ -119,13 +126,16 @@ export class Waiting {
     for (const { queue } of this.#options.partitions.all) queue.loseIfDeposed();
   }
 
-  #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply {
+  /** Returns undefined if `Containment` has answered the request. */
+  #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply | undefined {
+    const savepoint = context.keyspace.savepoint();
     this.#options.enter(context, request);
     context.server.timeLimit.begin();
     try {
       return request.command.wait?.endReply?.(context, request.work.args) ?? request.reply;
     } catch (thrown) {
-      return timeLimitReply(thrown);
+      if (!isBug(thrown)) return timeLimitReply(thrown);
+      return this.#options.containment.failRequest(context, request, thrown, savepoint);
     } finally {
       context.leave();
     }
@@ -168,6 +178,8 @@ export class Waiting {
       // A client of this node may have left, while its `end-wait` is still queued.
       if (next.state !== 'parked') continue;
       runAgain(context, next);
+      // A bug may have cost the uncommitted state, and with it the queue.
+      if (!partition.ready) return true;
       const { nowMs, history } = context.keyspace;
       history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }

@@ -107,6 +107,8 @@ export type TransactionWork = Extract<Work, { readonly kind: 'transaction' }>;
 export interface OwnCommands {
   /** The size of their replies so far. */
   readonly replyBytes: number;
+  /** Whether one of them has thrown. No rollback undoes its changes of the node. */
+  readonly isInterrupted: boolean;
   /**
    * Runs those that precede the command at this index of `queue`, unless they have run before.
    *

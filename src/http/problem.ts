@@ -52,6 +52,7 @@ const statuses: Readonly<Record<string, ContentfulStatusCode>> = {
   WRONGTYPE: 409,
   // Not 503, which proxies and HTTP libraries repeat.
   LATE: 409,
+  INTERNAL: 500,
   CLUSTERDOWN: 503,
   TRYAGAIN: 503,
   // The command may have taken effect.

@@ -269,6 +269,14 @@ export abstract class EffectRecorder {
     return this.overlay.followsUncommitted(position);
   }
 
+  /**
+   * False if an exception has interrupted a write or a rollback, so that only `drop` is safe. A
+   * write appends its effect first and its undo last, and a rollback removes the undo first.
+   */
+  get isIntact(): boolean {
+    return this.#effects.length === this.overlay.undoCount;
+  }
+
   /** Undoes all changes since the savepoint. */
   rollback(savepoint: Savepoint): void {
     assert(savepoint.effectCount <= this.#effects.length, 'a savepoint is from the current turn');

@@ -1,5 +1,5 @@
 import { IntegerList } from '../base/byte-slots.ts';
-import { assert } from '../base/errors.ts';
+import { assertFatal } from '../base/errors.ts';
 import { type LeaseRows, NO_ROW, UNSCHEDULED } from './lease-rows.ts';
 
 /**
@@ -34,7 +34,7 @@ export class ExpiryQueue {
 
   /** Adds a row. Its expiry must not change until it is removed. */
   add(row: number): void {
-    assert(!this.has(row), 'a row is in the queue at most once');
+    assertFatal(!this.has(row), 'a row is in the queue at most once');
     const rows = this.#rows;
     const timeMs = rows.serverExpiresAtMs(row);
     const before = this.#recent[timeMs & recentMask] ?? NO_ROW;
@@ -52,7 +52,7 @@ export class ExpiryQueue {
   remove(row: number): void {
     const rows = this.#rows;
     const position = rows.expiryPosition(row);
-    assert(position !== UNSCHEDULED, 'the row is in the queue');
+    assertFatal(position !== UNSCHEDULED, 'the row is in the queue');
     const before = position < 0 ? positionAfter(position) : NO_ROW;
     const next = rows.nextToExpire(row);
     const at = rows.serverExpiresAtMs(row) & recentMask;

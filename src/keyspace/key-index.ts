@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { assert } from '../base/errors.ts';
+import { assertFatal } from '../base/errors.ts';
 import { type LeaseRows, NO_ROW } from './lease-rows.ts';
 
 /**
@@ -51,12 +51,12 @@ export class KeyIndex {
 
   remove(row: number, hash: number): void {
     const table = this.#tables[hash & tableMask];
-    assert(table !== undefined, 'the index contains the row');
+    assertFatal(table !== undefined, 'the index contains the row');
     const { slots } = table;
     const mask = slots.length - 2;
     let hole = homeOf(hash, mask);
     while (slots[hole] !== row + 1) {
-      assert(slots[hole] !== 0, 'the index contains the row');
+      assertFatal(slots[hole] !== 0, 'the index contains the row');
       hole = (hole + 2) & mask;
     }
     // Move later rows into the hole where possible, so that no lookup stops there too early.
@@ -119,7 +119,7 @@ function homeOf(hash: number, mask: number): number {
 function resize(table: Table, factor: number): void {
   const { slots: old } = table;
   const slots = new Int32Array(old.length * factor);
-  assert(slots.length <= lengthMax, 'the hash has enough bits for the table');
+  assertFatal(slots.length <= lengthMax, 'the hash has enough bits for the table');
   for (let at = 0; at < old.length; at += 2) {
     const slot = old[at] ?? 0;
     if (slot !== 0) insert(slots, slot, old[at + 1] ?? 0);

@@ -1,6 +1,6 @@
 import { ByteSlots, IntegerList, offsetOf } from '../base/byte-slots.ts';
 import { type ByteString, writeByteString } from '../base/byte-string.ts';
-import { assert } from '../base/errors.ts';
+import { assertFatal } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { type PendingDigest, StateHash } from './digest.ts';
 import { packedGrantOf } from './grant.ts';
@@ -273,7 +273,7 @@ export class LeaseRows {
   /** Drops the object of a short lease. A lease that has only been read is packed already. */
   #drop(chunk: Chunk, at: number): void {
     const lease = chunk.objects[at];
-    assert(lease !== undefined, 'the row has an object');
+    assertFatal(lease !== undefined, 'the row has an object');
     if (chunk.addresses[at] === NO_SLOT) this.#pack(chunk, at, lease);
     chunk.objects[at] = undefined;
     chunk.states[at] = SETTLED;
@@ -334,7 +334,7 @@ export class LeaseRows {
 
   #addChunk(): Chunk {
     const number = this.#freeNumbers.pop() ?? this.#chunks.length;
-    assert(number < chunkCountMax, 'row numbers fit in 31 bits');
+    assertFatal(number < chunkCountMax, 'row numbers fit in 31 bits');
     const chunk = newChunk(number);
     this.#chunks[number] = chunk;
     return chunk;
@@ -355,7 +355,7 @@ export class LeaseRows {
 
   #chunkOf(row: number): Chunk {
     const chunk = this.#chunks[row >>> rowBits];
-    assert(chunk !== undefined, 'the row is in use');
+    assertFatal(chunk !== undefined, 'the row is in use');
     return chunk;
   }
 }
@@ -499,7 +499,7 @@ export class LeaseList {
 
   remove(row: number): void {
     const position = this.#rows.listPosition(row);
-    assert(this.#list.at(position) === row, 'a row stores its position in the list');
+    assertFatal(this.#list.at(position) === row, 'a row stores its position in the list');
     this.#rows.setListPosition(row, -1);
     const last = this.#list.pop();
     if (last === row) return;

@@ -69,6 +69,8 @@ const NOTHING_TO_UNDO: Undo = { kind: 'none' };
  * A leader's uncommitted effects: the last one on each key, layered on top of the committed state.
  * `removeCommitted` removes an effect when it is applied to the committed state, unless a later
  * effect has replaced it.
+ *
+ * Each change records its undo last, so that `undoCount` reveals a change that was interrupted.
  */
 export class Overlay {
   readonly #committed: CommittedState;
@@ -92,6 +94,10 @@ export class Overlay {
 
   get scriptBytes(): number {
     return this.#scriptBytes;
+  }
+
+  get undoCount(): number {
+    return this.#undos.length;
   }
 
   /** @param useSeconds see `Database.find`; uncommitted changes already count as a use */
@@ -182,12 +188,12 @@ export class Overlay {
     const after = leaseAfter(effect) === undefined ? 0 : 1;
     const { last, size } = database;
     const previous = last.set(key, effect);
+    database.size = size + after - (before === undefined ? 0 : 1);
     // No rollback ends at an edit after the last savepoint. Keeping each version of a collection
     // would make a script that changes thousands of elements spend its time collecting garbage.
     const isNeeded = previous?.savepointCount !== this.#savepointCount;
     if (isNeeded) this.#undos.push({ kind: 'key', previous, before, size });
     else this.#undos.push({ kind: 'key', previous: undefined, before: undefined, size });
-    database.size = size + after - (before === undefined ? 0 : 1);
   }
 
   /** Replaces the last effect of the turn with another one for its key. It keeps the undo. */
@@ -217,22 +223,24 @@ export class Overlay {
 
   flush(db: number): void {
     const database = this.#database(db);
-    this.#undos.push({ kind: 'flush', last: database.last, size: database.size });
+    const { last, size } = database;
     database.last = new KeyTable(this.#committed.hashOf);
     database.flushCount += 1;
     database.size = 0;
+    this.#undos.push({ kind: 'flush', last, size });
   }
 
   addScript(sha1: ByteString, source: ByteString): void {
-    this.#undos.push({ kind: 'script' });
     this.#scripts.set(sha1, source);
     this.#scriptBytes += bytesOfScript(source);
+    this.#undos.push({ kind: 'script' });
   }
 
   flushScripts(): void {
-    this.#undos.push({ kind: 'scripts', scripts: this.#scripts });
+    const scripts = this.#scripts;
     this.#scripts = new Map();
     this.#scriptBytes = 0;
+    this.#undos.push({ kind: 'scripts', scripts });
   }
 
   /** Records an effect that changes nothing here. Every effect of the turn needs an undo. */

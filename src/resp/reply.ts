@@ -63,6 +63,7 @@ export const refusalReasons = [
   'unsupported',
   'unavailable',
   'uncertain',
+  'internal',
 ] as const;
 
 export type RefusalReason = (typeof refusalReasons)[number];

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
+import type { Containment } from '../execution/containment.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 
 /** Runs a command of the node itself on the leader of a partition. */
@@ -12,12 +13,14 @@ type Ask = (context: PartitionContext, args: readonly ByteString[]) => void;
  */
 export class DoctorRounds {
   readonly #partitions: readonly PartitionContext[];
+  readonly #containment: Containment;
   readonly #ask: Ask;
   /** Unix times, by address. */
   readonly #closings = new RecentMap<string, number>(limits.closedConnectionCountMax);
   #dueMs = 0;
 
-  constructor(partitions: readonly PartitionContext[], ask: Ask) {
+  constructor(partitions: readonly PartitionContext[], containment: Containment, ask: Ask) {
+    this.#containment = containment;
     this.#partitions = partitions;
     this.#ask = ask;
   }
@@ -32,13 +35,24 @@ export class DoctorRounds {
     this.#dueMs = nowMs + limits.stuckRoundMs;
     let open: ReadonlySet<string> | undefined;
     for (const context of this.#partitions) {
-      const { doctor, keyspace, partition, server } = context;
-      const closings = doctor.stuck.review(keyspace, partition.ready).flatMap((address) => {
+      const { server } = context;
+      const closings = this.#review(context).flatMap((address) => {
         open ??= new Set(Array.from(server.sessions.all(), ({ peerAddress }) => peerAddress));
         const atMs = open.has(address) ? 0 : this.#closings.find(address);
         return atMs === undefined ? [] : [address, String(atMs)];
       });
       if (closings.length > 0) this.#ask(context, ['KDOCTOR', ...closings]);
+    }
+  }
+
+  #review(context: PartitionContext): readonly string[] {
+    const { doctor, keyspace, partition } = context;
+    const { effectCount } = keyspace;
+    try {
+      return doctor.stuck.review(keyspace, partition.ready && !doctor.isStopped);
+    } catch (thrown) {
+      this.#containment.failDoctor(context, thrown, effectCount);
+      return [];
     }
   }
 }

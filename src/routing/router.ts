@@ -116,7 +116,9 @@ export class Router {
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
     this.#rollAnswers = new RollAnswers({ ...options, ...sending, queues: this.#queues });
-    this.#rounds = new DoctorRounds(partitions.data, (context, args) => this.#ask(context, args));
+    this.#rounds = new DoctorRounds(partitions.data, this.#execution.containment, (context, args) =>
+      this.#ask(context, args),
+    );
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({
       turn,

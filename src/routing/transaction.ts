@@ -34,6 +34,7 @@ const WRITTEN = 'its writes were applied';
 export class Transaction implements OwnCommands {
   readonly request: Request;
   replyBytes = 0;
+  isInterrupted = false;
   readonly #options: TransactionOptions;
   /** The session's state when EXEC arrived. */
   readonly #db: number;
@@ -106,6 +107,7 @@ export class Transaction implements OwnCommands {
     const { observer, sessions, timeLimit } = context.server;
     const end = this.#positions[index] ?? queue.length;
     let caller: Caller | undefined;
+    this.isInterrupted = true;
     this.#show();
     for (; this.#ranCount < end && this.replyBytes <= limits.replyBytesMax; this.#ranCount += 1) {
       const queued = queue[this.#ranCount];
@@ -127,6 +129,7 @@ export class Transaction implements OwnCommands {
       this.replyBytes += replyBytes(reply);
       caller = session;
     }
+    this.isInterrupted = false;
     return caller;
   }
 

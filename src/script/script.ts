@@ -74,7 +74,7 @@ interface RunOptions {
  * Runs a script. If the script raises an error, that error is the reply, and the script's effects
  * are kept, as in Redis.
  *
- * @throws TimeLimitExceeded or TrialOver, which the script can't catch
+ * @throws TimeLimitExceeded, TrialOver or the exception of a bug, which the script can't catch
  */
 export function runScript(script: CompiledScript, options: RunOptions): ScriptOutcome {
   const { host, limits, meter, keys, argv } = options;
@@ -152,7 +152,8 @@ function stoppedBy(thrown: unknown): ScriptOutcome {
   if (thrown instanceof ScriptLimitExceeded) {
     return { reply: ownError('script_memory', `ERR ${thrown.message}`), limited: true };
   }
-  if (thrown instanceof RangeError) {
+  // V8 has no code for a stack overflow. Any other `RangeError` is a bug, which must be reported.
+  if (thrown instanceof RangeError && thrown.message.includes('call stack')) {
     // JavaScript's stack overflowed, although `depthMax` should prevent that.
     return {
       reply: ownError('script_memory', 'ERR Script stopped: stack overflow'),

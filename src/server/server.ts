@@ -62,6 +62,7 @@ export class Server implements ServerPort {
   isEphemeral = false;
   uniqueOwners: ServerPort['uniqueOwners'];
   guardedLocks: ServerPort['guardedLocks'];
+  onBug: ServerPort['onBug'];
   /** What INFO and `/metrics` read. */
   readonly infoSources: InfoSources;
   readonly #node: ServerOptions['node'];

@@ -9,6 +9,7 @@ import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
 import type { PartitionListener } from '../partition/partition.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
+import { BugLog } from '../telemetry/bug-log.ts';
 import { sampleMs } from '../telemetry/info.ts';
 import {
   checkPorts,
@@ -94,6 +95,11 @@ async function start(options: Opened): Promise<RunningServer> {
   const { deliveries } = turn;
   const server = new Server({ config, log, certificates, openFiles, deliveries, node, onShutdown });
   const { statistics, sessions } = server;
+  // The project's tests set this variable, because they would overlook a bug that a node survives.
+  if (process.env.EXIT_ON_FENCEPOST_BUG !== '1') {
+    const bugLog = new BugLog(statistics, log, () => performance.now());
+    server.onBug = (bug) => bugLog.write(bug);
+  }
   const auditFile = config.text('audit-file');
   const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
   const parts = { ...options, server, turn };

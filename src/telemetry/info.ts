@@ -368,6 +368,8 @@ export class Statistics {
   readonly refusals = new Map<RefusalReason, number>();
   /** Scripts and transactions that were rolled back, since the start. */
   readonly rollbacks = new Map<RollbackLimit, number>();
+  /** The bugs that this node has survived, since the start. */
+  readonly bugCounts = { command: 0, doctor: 0 };
   /** The doctor's findings in the requests that this node ran, since the start. */
   readonly findings = new Map<Finding['kind'], number>();
   seriousFindingCount = 0;

@@ -344,6 +344,12 @@ export const metrics: Readonly<Record<string, MetricInfo>> = {
     read: ({ statistics }) =>
       rollbackLimits.map((limit) => [limit, statistics.rollbacks.get(limit) ?? 0]),
   },
+  fencepost_internal_errors_total: {
+    type: 'counter',
+    help: 'Bugs in Fencepost that this node has survived: in a command, or in the doctor.',
+    label: 'source',
+    read: ({ statistics }) => Object.entries(statistics.bugCounts),
+  },
   fencepost_event_loop_delay_seconds: {
     type: 'histogram',
     help: 'How late a timer ran that is due every 100 ms: the server was busy or paused meanwhile.',

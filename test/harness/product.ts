@@ -2,6 +2,10 @@ import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
+// A server normally survives a bug in a command. Every server that a program of the tests starts,
+// in whatever way, inherits this variable, and exits instead.
+process.env.EXIT_ON_FENCEPOST_BUG = '1';
+
 /** Finds the root folder of the repository. Also works in compiled programs. */
 export function repositoryFolder(): string {
   let folder = dirname(fileURLToPath(import.meta.url));

@@ -1,5 +1,6 @@
 import { classes } from './classes.ts';
 import { connectionMutants } from './connection-mutants.ts';
+import { containmentMutants } from './containment-mutants.ts';
 import { doctorMutants } from './doctor-mutants.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
@@ -28,6 +29,7 @@ export const mutants: readonly Mutant[] = [
   ...rollbackMutants,
   ...healthMutants,
   ...doctorMutants,
+  ...containmentMutants,
 ];
 
 /** The mutants that represent a class of bugs, in the order of the classes. */

@@ -10,6 +10,7 @@ export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs' | 'clien
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'routing') return openRouting();
+  if (options.catcher === 'failing-writes') return openFailingWrites();
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
@@ -62,6 +63,22 @@ async function openRouting(): Promise<RunSeed> {
       invariant = `assertion: ${messageOf(failure)}`;
     }
     return { invariant, message: invariant ?? '', simulatedMs: 0 };
+  };
+}
+
+/** Each seed selects one trial. */
+async function openFailingWrites(): Promise<RunSeed> {
+  const { runTrial, trials } = await import('../execution/write-trials.ts');
+  return async (seed) => {
+    const trial = trials[seed % trials.length];
+    if (trial === undefined) throw new RangeError('a remainder is within its divisor');
+    try {
+      runTrial(trial);
+      return { invariant: undefined, message: '', simulatedMs: 0 };
+    } catch (failure) {
+      const message = messageOf(failure);
+      return { invariant: message.split('\n')[0], message, simulatedMs: 0 };
+    }
   };
 }
 

@@ -25,7 +25,7 @@ export const connectionMutants: readonly Mutant[] = [
   }),
   mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
     file: 'src/execution/execution.ts',
-    from: 'keyspace.rollback(savepoint);',
-    to: 'if (counts) keyspace.rollback(savepoint);',
+    from: 'const counts = this.#counts(request, refusal);',
+    to: 'const counts = this.#counts(request, refusal); if (!counts) return undefined;',
   }),
 ];

@@ -12,7 +12,8 @@ export interface Edit {
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
  * careless clients or one sick part at a time, or random tests of the Raft core alone, or of
- * routing on nodes whose disks never fail, or the comparison with separate Redis servers.
+ * routing on nodes whose disks never fail, or the comparison with separate Redis servers, or
+ * commands that throw at each of their writes.
  */
 export const catchers = [
   'simulator',
@@ -22,6 +23,7 @@ export const catchers = [
   'core',
   'routing',
   'comparison',
+  'failing-writes',
 ] as const;
 
 export type Catcher = (typeof catchers)[number];

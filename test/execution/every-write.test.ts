@@ -1,0 +1,35 @@
+import { expect, test } from 'vitest';
+import { createCommandTable } from '../../src/commands/command.ts';
+import { allCommands } from '../../src/commands/table.ts';
+import { calls, runTrial, type Trial, trials } from './write-trials.ts';
+
+test('the trials call every command that writes', () => {
+  const table = createCommandTable(allCommands);
+  const called = new Set(calls.map((call) => table.find(call.split(' '))?.name));
+  const writing = allCommands.filter(
+    ({ flags, runs }) => flags.includes('write') || runs === 'channel',
+  );
+  expect(writing.length).toBeGreaterThan(80);
+  expect(writing.map(({ name }) => name).filter((name) => !called.has(name))).toEqual([]);
+});
+
+const name = '$call leaves no trace if it throws at any write, $form $place';
+
+/** The stride is a prime, so that the commit level gets every form in every place. */
+const sample = trials.filter((_, at) => at % 13 === 0);
+
+test.for(sample)(name, expectNoTrace);
+
+test.for(trials.filter((trial) => !sample.includes(trial)))(
+  name,
+  { tags: 'nightly' },
+  expectNoTrace,
+);
+
+function expectNoTrace(trial: Trial): void {
+  const { points, droppedCount } = runTrial(trial);
+  expect(points).toContain('after EffectRecorder.push');
+  // Both remedies have been used: the rollback, and the loss of the uncommitted state.
+  expect(droppedCount).toBeGreaterThan(0);
+  expect(droppedCount).toBeLessThan(points.length);
+}
