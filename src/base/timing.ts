@@ -46,4 +46,6 @@ export const timing = {
   steadyMsMax: 600_000,
   /** Longer than it takes until a node has restarted and leads again. */
   leaderReturnMs: 10_000,
+  /** Interval at which a node creates the file `original` again (`recovery/folder-mark.ts`). */
+  markRenewalMs: 5_000,
 } as const;

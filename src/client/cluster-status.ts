@@ -10,6 +10,8 @@ export interface ClusterStatus {
   readonly partitions: readonly StatusFields[];
   /** The settings that must be the same on all nodes but aren't, with the nodes' values. */
   readonly differingSettings: readonly { readonly name: string; readonly values: string }[];
+  /** Why `--tokens-above now` gives no protection on the node that replied. */
+  readonly tokenWarning?: string;
 }
 
 /** The fields of a node or partition by name, including its `id`. */
@@ -27,6 +29,7 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
       name,
       values: String(values),
     })),
+    ...(status.has('token-warning') && { tokenWarning: String(status.get('token-warning')) }),
   };
 }
 

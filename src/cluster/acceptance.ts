@@ -20,8 +20,8 @@ import { findMemberIn, type Member, membersOf } from './member-record.ts';
  *
  * Copied folders (`recovery/fork.ts`) don't vouch for each other. If they elected a leader while a
  * node with later entries is down, they would forget its locks. So a copy campaigns only after a
- * voter that is no copy has answered, or all voters have. It also reports its leap, because its
- * vote may elect a node that lacks some grants.
+ * voter that is no copy has answered, or all voters have. It also reports its leap until that is
+ * committed, because its vote may elect a node that lacks some grants.
  */
 
 /** The end of a replica's log. */
@@ -30,15 +30,17 @@ export interface LogEnd {
   readonly lastIndex: number;
   /** Whether the replica is a voter, by its own configuration. */
   readonly isVoter: boolean;
-  /** 0, unless the replica is a copy that awaits acceptance. Then new tokens must be above this. */
+  /** 0, unless the replica may be a copy whose leap is pending. New tokens must be above this. */
   readonly copyToken: number;
 }
 
-/** A data folder that is a copy, at the addresses of its original. */
-export interface FolderCopy {
+/** A leap that this node has stored, and that some partition has yet to commit. */
+export interface PendingLeap {
   readonly lostToken: Token;
-  /** Records that the folder is the original from now on. */
-  readonly accept: () => void;
+  /** Whether the data folder is a copy, at the addresses of its original. */
+  readonly awaitsAcceptance: boolean;
+  /** Records that the folder is the original from now on. Never rejects. */
+  readonly onCommitted: () => Promise<void>;
 }
 
 /**
@@ -58,7 +60,7 @@ export interface AcceptanceOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** The nodes in `--peers`. Some of them may have joined after this data was written. */
   readonly listedNodeIds?: readonly number[] | undefined;
-  readonly copy?: FolderCopy | undefined;
+  readonly leap?: PendingLeap | undefined;
   readonly log: Log;
   /** Called after a partition has begun its election. */
   readonly onProgress: () => void;
@@ -77,7 +79,7 @@ export class Acceptance {
   readonly #learners: readonly number[];
   readonly #answers = new Map<number, Answer>();
   #held: readonly Partition[];
-  #copy: FolderCopy | undefined;
+  #leap: PendingLeap | undefined;
   #heldCopies: readonly Partition[];
   #tickCount = 0;
 
@@ -92,14 +94,15 @@ export class Acceptance {
     this.#others = othersAs('voter');
     this.#learners = othersAs('learner');
     this.#held = this.#others.length + this.#learners.length === 0 ? [] : alone;
-    this.#copy = options.copy;
-    this.#heldCopies = partitions.filter((each) => options.copy && !alone.includes(each));
+    this.#leap = options.leap;
+    const isCopy = options.leap?.awaitsAcceptance === true;
+    this.#heldCopies = partitions.filter((each) => isCopy && !alone.includes(each));
     for (const { raft } of [...this.#held, ...this.#heldCopies]) raft.holdElections(true);
   }
 
   /** The answer of this node to its peers. */
   get logEnds(): readonly LogEnd[] {
-    const copyToken = this.#copy?.lostToken ?? 0;
+    const copyToken = this.#leap?.lostToken ?? 0;
     return this.#options.partitions.map(({ raft }) => {
       const { lastTerm, lastIndex, configuration, self } = raft;
       return { lastTerm, lastIndex, isVoter: configuration.voters.includes(self), copyToken };
@@ -121,18 +124,18 @@ export class Acceptance {
   receive(nodeId: number, answer: Answer): void {
     if (this.#isWaiting) this.#answers.set(nodeId, answer);
     if (typeof answer === 'string') return;
-    for (const partition of this.#options.partitions) {
-      partition.raiseLostToken(tokenOf(answer[partition.id]?.copyToken ?? 0));
+    const { partitions, log } = this.#options;
+    const tokensAbove = tokenOf(answer[0]?.copyToken ?? 0);
+    if (!this.#hasCommitted(tokensAbove) && this.#leap === undefined) {
+      const what = `node ${nodeId} may have started from a copy, so new tokens leap`;
+      log(`${what}; see docs/operate/backup.md`, { peer: nodeId, tokensAbove }, 'warn');
     }
+    for (const partition of partitions) partition.raiseLostToken(tokensAbove);
   }
 
   /** Called every tick, during a turn. */
   tick(): void {
-    if (!this.#isWaiting) {
-      this.#copy?.accept();
-      this.#copy = undefined;
-      return;
-    }
+    if (!this.#isWaiting) return this.#maybeEndLeap();
     this.#tickCount += 1;
     this.#decide();
     this.#decideCopies();
@@ -146,6 +149,17 @@ export class Acceptance {
     const advice =
       'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
     this.#options.log(`${what}; ${advice}`, { waitingFor: silent.join() }, 'warn');
+  }
+
+  #maybeEndLeap(): void {
+    if (this.#leap === undefined || !this.#hasCommitted(this.#leap.lostToken)) return;
+    // Nothing waits for the mark: without it, the next start only leaps once more.
+    void this.#leap.onCommitted();
+    this.#leap = undefined;
+  }
+
+  #hasCommitted(token: Token): boolean {
+    return this.#options.partitions.every(({ keyspace }) => keyspace.committed.lastToken >= token);
   }
 
   #decide(): void {

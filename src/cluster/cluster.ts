@@ -6,7 +6,7 @@ import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { LinkDirection, TransportOptions } from '../transport/types.ts';
-import { Acceptance, type AcceptanceOptions, type FolderCopy } from './acceptance.ts';
+import { Acceptance, type AcceptanceOptions, type PendingLeap } from './acceptance.ts';
 import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
@@ -461,7 +461,7 @@ export interface ClusterStart {
   readonly isMoving?: boolean;
   /** See `AcceptanceOptions`. */
   readonly listedNodeIds?: readonly number[];
-  readonly copy?: FolderCopy | undefined;
+  readonly leap?: PendingLeap | undefined;
   readonly listen: TransportOptions['listen'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];

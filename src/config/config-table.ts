@@ -221,13 +221,16 @@ const configurable = [
   {
     name: 'tokens-above',
     flag: 'tokens-above',
-    placeholder: 'token',
+    placeholder: 'token|now',
     kind: 'integer',
+    word: 'now',
     min: 0,
     max: 2 ** 52,
     initial: '0',
     changes: 'start',
-    summary: 'For a new single node after losing all data: start tokens above this one',
+    summary:
+      '`now`: keep tokens above the clock, so that no loss of data repeats one; they then have ' +
+      'up to 14 digits. A number: start the tokens of a new single node above it',
   },
   {
     name: 'announce',
@@ -617,7 +620,13 @@ interface SettingInfo {
 export type Setting = SettingInfo &
   (
     | { readonly kind: 'text'; readonly pattern?: RegExp; readonly requirement?: string }
-    | { readonly kind: 'integer'; readonly min: number; readonly max: number }
+    /** Accepts `word` too, for which `Config.number` returns 0. */
+    | {
+        readonly kind: 'integer';
+        readonly min: number;
+        readonly max: number;
+        readonly word?: string;
+      }
     /** A size in bytes. Accepts units such as `64kb`, as Redis does. */
     | { readonly kind: 'bytes'; readonly min: number; readonly max: number }
     | { readonly kind: 'yes-no' }
@@ -645,8 +654,11 @@ export function checkSetting(setting: Setting, given: string): Checked {
       return isValid ? valid(given) : invalid(setting.requirement ?? 'argument is not valid');
     }
     case 'integer': {
+      const { word } = setting;
+      if (word !== undefined && given.toLowerCase() === word) return valid(word);
       if (!/^-?[0-9]{1,15}$/.test(given)) {
-        return invalid("argument couldn't be parsed into an integer");
+        const other = word === undefined ? '' : `, and isn't '${word}'`;
+        return invalid(`argument couldn't be parsed into an integer${other}`);
       }
       return checkRange(setting, Number(given));
     }

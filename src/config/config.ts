@@ -52,12 +52,12 @@ export class Config implements ConfigPort {
     for (const { name, initial } of settings) this.#texts.set(name, given.get(name) ?? initial);
   }
 
-  text(name: TextName): string {
+  text(name: TextName | 'tokens-above'): string {
     return this.#get(name);
   }
 
   number(name: NumberName): number {
-    return Number(this.#get(name));
+    return Number(this.#get(name)) || 0;
   }
 
   yes(name: YesNoName): boolean {

@@ -183,6 +183,10 @@ const cluster = createRoute({
           differingSettings: z
             .array(z.object({ name: z.string(), values: z.string() }))
             .openapi({ description: "Settings that must be the same on all nodes, but aren't" }),
+          tokenWarning: z
+            .string()
+            .optional()
+            .openapi({ description: 'Why `--tokens-above now` gives no protection on this node' }),
         }),
       ),
     },
@@ -264,6 +268,7 @@ export function addClusterRoutes(app: App): void {
         node: Number(status.node),
         state: status.state,
         differingSettings: [...status.differingSettings],
+        ...(status.tokenWarning !== undefined && { tokenWarning: status.tokenWarning }),
         nodes: status.nodes.map(({ id, peer = '', client = '', state = '', role = '', leads }) => ({
           id: Number(id),
           peerAddress: peer,

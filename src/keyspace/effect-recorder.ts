@@ -14,7 +14,7 @@ import {
 } from './effect.ts';
 import { includesFirstExpiry } from './first-expiry.ts';
 import { KeyCounts } from './key-counts.ts';
-import { type KeyspaceCaller, type Lease, NEVER, type Token } from './lease.ts';
+import { type KeyspaceCaller, type Lease, NEVER, type Token, tokenOf } from './lease.ts';
 import { LockHistory } from './lock-history.ts';
 import type { Encounter, LockWatcher } from './lock-watcher.ts';
 import { Overlay } from './overlay.ts';
@@ -103,6 +103,8 @@ export abstract class EffectRecorder {
   /** The last effect of the current request that has filled a free key, until a savepoint. */
   #creation: Effect | undefined;
   #lastToken: Token;
+  /** `#lastToken` before the effects of this turn. */
+  #sealedToken: Token;
   #caller: KeyspaceCaller | undefined;
   #requestId: ByteString = '';
 
@@ -112,6 +114,7 @@ export abstract class EffectRecorder {
     this.history = options.history ?? new LockHistory();
     this.overlay = new Overlay(committed);
     this.#lastToken = committed.lastToken;
+    this.#sealedToken = committed.lastToken;
     this.#reportedUntilMs = options.reportedUntilMs ?? 0;
   }
 
@@ -301,6 +304,7 @@ export abstract class EffectRecorder {
   seal(index: number): void {
     this.#pending.push({ index, effects: this.#effects, effectBytes: this.#effectBytes });
     this.#pendingBytes += this.#effectBytes;
+    this.#sealedToken = this.#lastToken;
     this.#effects = [];
     this.#effectBytes = 0;
     this.#recordedAuthor = undefined;
@@ -356,6 +360,7 @@ export abstract class EffectRecorder {
     this.#effectBytes = 0;
     this.#recordedAuthor = undefined;
     this.#lastToken = this.committed.lastToken;
+    this.#sealedToken = this.#lastToken;
     this.watches.touchAll();
   }
 
@@ -417,6 +422,19 @@ export abstract class EffectRecorder {
     this.#grownBytes += textBytes + effectOverheadBytes;
   }
 
+  /** Only `seal` or `drop` may follow, because the undo records no longer match the effects. */
+  protected fillTokenGaps(): void {
+    const effects: Effect[] = [];
+    let last = this.#sealedToken;
+    for (const effect of this.#effects) {
+      const token = mintedTokenOf(effect);
+      if (token > last + 1) effects.push({ kind: 'raise-token', token: tokenOf(token - 1) });
+      effects.push(effect);
+      last = effect.kind === 'raise-token' ? effect.token : token || last;
+    }
+    this.#effects = effects;
+  }
+
   /** Removes the effects that explain a change which isn't recorded after all. */
   #dropCause(): void {
     const effects = this.#effects;
@@ -471,3 +489,9 @@ function isAuthor(effect: Effect): effect is Extract<Effect, { kind: 'author' }>
 
 /** Estimated size of an effect in the log, excluding its strings. */
 const effectOverheadBytes = 24;
+
+/** Returns 0 unless the effect grants a new token. */
+function mintedTokenOf(effect: Effect): Token {
+  if (effect.kind === 'put' && effect.minted) return effect.lease.token;
+  return effect.kind === 'edit' && effect.minted ? effect.token : tokenOf(0);
+}

@@ -53,7 +53,10 @@ import {
 import type { ScanRequest, ScanStep } from './overlay.ts';
 import { isInternalRecord, reserveUseOf } from './reserve.ts';
 
-export type KeyspaceOptions = ExpiryOptions & RecorderOptions;
+export interface KeyspaceOptions extends ExpiryOptions, RecorderOptions {
+  /** Returns the token that the next grant must exceed (`--tokens-above now`). */
+  readonly tokenFloor?: (() => number) | undefined;
+}
 
 /**
  * The keyspace as a leader's commands see it: uncommitted changes (`overlay`) on top of the
@@ -161,7 +164,7 @@ export class Keyspace extends EffectRecorder {
       key,
       type: 'string',
       value,
-      token: before?.token ?? tokenOf(this.lastToken + 1),
+      token: before?.token ?? this.#nextToken(),
       expiresAtMs: dueMs,
       serverExpiresAtMs: dueMs,
       grant: '',
@@ -286,7 +289,7 @@ export class Keyspace extends EffectRecorder {
     // The additions of the script or transaction that got the token are one acquisition.
     const isJoined = draft.addsOwner && source !== undefined && source.token <= this.savedToken;
     const minted = source === undefined || draft.removesOwner || isJoined;
-    const token = minted ? tokenOf(this.lastToken + 1) : source.token;
+    const token = minted ? this.#nextToken() : source.token;
     const expiry = this.#expiry.keep(source, this.#nowMs, draft.isCounter);
     const kept = source?.grant ?? this.#newGrant(this.#idAfterMiss(key));
     const counts = draft.isCounter && expiry.expiresAtMs === NEVER && !isAcquired({ grant: kept });
@@ -345,7 +348,7 @@ export class Keyspace extends EffectRecorder {
   ): Token {
     const source = this.find(db, key);
     const isReader = source !== undefined && mode === 'shared';
-    const token = isReader ? source.token : tokenOf(this.lastToken + 1);
+    const token = isReader ? source.token : this.#nextToken();
     const holders = source === undefined ? new Draft('holders') : collectionOf(source).draft();
     setHold(holders, owner, {
       token,
@@ -395,7 +398,7 @@ export class Keyspace extends EffectRecorder {
     if (replaced !== undefined) this.#noteActor(replaced);
     const id = holdsCounter(source) ? counterId : isInteger(source.value) ? numberId : '';
     const grant = markImpliedExpiry(this.#newGrant(id), hasImpliedExpiry(source));
-    const lease = leaseOf({ ...source, key, token: tokenOf(this.lastToken + 1), grant });
+    const lease = leaseOf({ ...source, key, token: this.#nextToken(), grant });
     this.addUpdate(effectsOfLease({ lease, source, minted: true, isExtension: false }), replaced);
     if (source.elements !== undefined) this.delete(db, source.key);
   }
@@ -426,6 +429,15 @@ export class Keyspace extends EffectRecorder {
     assert(token > this.lastToken, 'tokens never decrease');
     this.addWithoutChange({ kind: 'raise-token', token }, 0);
     this.lastToken = token;
+  }
+
+  /**
+   * Completes the effects of the turn, just before they are encoded and sealed. Replicas assert
+   * that each token is the next one, so a grant that skips to the floor needs a `raise-token`.
+   * Adding that earlier would show it to masks and observers, which count a command's effects.
+   */
+  recordSkippedTokens(): void {
+    if (this.#options.tokenFloor !== undefined) this.fillTokenGaps();
   }
 
   /** Raises `CommittedState.tokenCeiling`. */
@@ -588,10 +600,16 @@ export class Keyspace extends EffectRecorder {
     replaced: Lease | undefined,
     grant: PackedGrant,
   ): Lease {
-    const token = tokenOf(this.lastToken + 1);
+    const token = this.#nextToken();
     const lease = leaseOf({ db, key, type, value, token, expiresAtMs, serverExpiresAtMs, grant });
     this.add({ kind: 'put', lease, minted: true }, replaced);
     return lease;
+  }
+
+  #nextToken(): Token {
+    const { tokenFloor } = this.#options;
+    const last = tokenFloor === undefined ? this.lastToken : Math.max(this.lastToken, tokenFloor());
+    return tokenOf(last + 1);
   }
 
   #putHolders(source: Lease, holders: Draft, isExtension: boolean): void {

@@ -8,10 +8,11 @@ import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
-import { tokenOf } from '../keyspace/lease.ts';
 import type { Partition, PartitionListener } from '../partition/partition.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
+import { findClockWarning, tokenFloorAt } from '../recovery/clock-tokens.ts';
+import { FolderMark } from '../recovery/folder-mark.ts';
 import { leapIfForked } from '../recovery/fork.ts';
 import {
   isDamage,
@@ -21,7 +22,6 @@ import {
   recoverPartitions,
   reopenDamaged,
 } from '../recovery/open-data.ts';
-import { tokenLeap } from '../recovery/restored-tokens.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
@@ -49,6 +49,8 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** See `KeyspaceOptions`. */
   readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
   readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
+  /** Whether every new token is above the wall clock (`--tokens-above now`). */
+  readonly tokensFollowClock?: boolean;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings;
@@ -67,6 +69,7 @@ export interface NodeHost {
 /** An open data folder, and the partitions that were loaded from it. */
 export interface LoadedData extends OpenData {
   readonly partitions: readonly Partition[];
+  readonly mark: FolderMark;
 }
 
 /**
@@ -123,7 +126,7 @@ export class Node {
       this.#waiting = undefined;
       await node.begin();
     } catch (failure) {
-      await (this.#running?.stop() ?? data.store.close());
+      await (this.#running?.stop() ?? data.mark.close().then(() => data.store.close()));
       throw failure;
     }
     const node = this.#running;
@@ -145,7 +148,7 @@ export class Node {
 /** Closes the store if loading fails. */
 async function load(
   data: OpenData,
-  { clock, leaseGuardPercent, ttlMsMax, dataFolder: folder, log }: NodeOptions,
+  { clock, leaseGuardPercent, ttlMsMax, tokensFollowClock, dataFolder: folder, log }: NodeOptions,
   listener: PartitionListener | undefined,
 ): Promise<LoadedData> {
   const { store, partitionCount, founders } = data;
@@ -153,23 +156,24 @@ async function load(
     partitionCount,
     leaseGuardPercent,
     ttlMsMax,
+    // Not the loop's clock, which notices only at the next tick that a virtual machine has resumed.
+    tokenFloor: tokensFollowClock === true ? () => tokenFloorAt(Date.now()) : undefined,
     electionTimeoutTicks: timing.electionTimeoutTicks,
     heartbeatTicks: timing.heartbeatTicks,
     monotonicMs: clock.monotonicMs,
     graceMs: 2 * timing.electionTimeoutTicks * timing.tickMs,
     listener,
   };
+  const mark = new FolderMark(folder, log);
   try {
     const isMoving = data.cluster?.isMoving === true;
-    const copy = await leapIfForked(store, { folder, isMoving, log });
+    const leap = await leapIfForked(store, { folder, mark, isMoving, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
-    if (isMoving || copy !== undefined) {
-      const lostToken = tokenOf(store.identity.lossCount * tokenLeap);
-      for (const partition of partitions) partition.raiseLostToken(lostToken);
-    }
-    return { ...data, cluster: data.cluster && { ...data.cluster, copy }, partitions };
+    if (leap !== undefined) for (const each of partitions) each.raiseLostToken(leap.lostToken);
+    return { ...data, cluster: data.cluster && { ...data.cluster, leap }, partitions, mark };
   } catch (failure) {
+    await mark.close();
     await store.close();
     throw failure;
   }
@@ -196,6 +200,7 @@ export class RunningNode {
   readonly turn: Turn;
   readonly backups: Backups;
   readonly #store: Store;
+  readonly #mark: FolderMark;
   readonly #clock: LoopClock;
   readonly #options: NodeOptions;
   readonly #engine: Engine;
@@ -206,13 +211,16 @@ export class RunningNode {
   readonly #loop: TurnLoop;
   #loggedDiskStall = false;
   #loggedSlowWrite = false;
+  #loggedClockWarning = false;
+  #nextClockCheckMs = 0;
   #failed = false;
   #onIdle: (() => void) | undefined;
 
-  constructor(options: NodeOptions & NodeHost, { store, partitions, cluster }: LoadedData) {
+  constructor(options: NodeOptions & NodeHost, { store, partitions, cluster, mark }: LoadedData) {
     const { clock, loop, memoryBytesMax } = options;
     this.#options = options;
     this.#store = store;
+    this.#mark = mark;
     this.#clock = clock;
     this.partitions = partitions;
     this.#loop = loop;
@@ -283,6 +291,13 @@ export class RunningNode {
     return this.#cluster?.administer;
   }
 
+  /** Why `--tokens-above now` gives no protection; undefined if it does, or isn't set. */
+  get clockWarning(): string | undefined {
+    if (this.#options.tokensFollowClock !== true) return undefined;
+    const tokens = this.partitions.map(({ keyspace }) => keyspace.committed.lastToken);
+    return findClockWarning(Math.max(...tokens), this.#clock.wallMs);
+  }
+
   status(): NodeStatus {
     const { segmentCount, turnsInFlight } = this.#store;
     const bytesSinceCheckpoint = this.partitions.reduce(
@@ -339,6 +354,7 @@ export class RunningNode {
     // A backup may wait for a checkpoint.
     await Promise.all([this.backups.close(), this.#checkpointer.stop()]);
     this.#engine.stop();
+    await this.#mark.close();
     await this.#store.close();
   }
 
@@ -373,6 +389,7 @@ export class RunningNode {
     if (this.#failed) return;
     this.#logSlowWrite();
     this.#logDiskStall();
+    if (this.#options.tokensFollowClock === true) this.#logClockWarning();
     this.#memory.update();
   }
 
@@ -397,6 +414,18 @@ export class RunningNode {
         : 'other nodes take over if this one leads';
     const what = `the disk has not completed a write for ${timing.diskStallMs} ms, so ${reaction}`;
     log(`${what}; check the disk for errors and for other load`, { dataFolder }, 'warn');
+  }
+
+  /** Logs each change, but at most one a minute: a slow clock lags only just after each grant. */
+  #logClockWarning(): void {
+    const { monotonicMs } = this.#clock;
+    if (monotonicMs < this.#nextClockCheckMs) return;
+    const warning = this.clockWarning;
+    const hasChanged = (warning !== undefined) !== this.#loggedClockWarning;
+    this.#loggedClockWarning = warning !== undefined;
+    this.#nextClockCheckMs = monotonicMs + (hasChanged && warning !== undefined ? 60_000 : 0);
+    const recovered = "tokens follow this node's clock again, so --tokens-above now protects them";
+    if (hasChanged) this.#options.log(warning ?? recovered, {}, 'warn');
   }
 
   #handleProgress(): void {

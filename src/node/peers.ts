@@ -101,7 +101,7 @@ export class ClusterParts {
       peers: start.peers,
       isMoving: start.isMoving,
       listedNodeIds: start.listedNodeIds,
-      copy: start.copy,
+      leap: start.leap,
       clientAddress: start.clientAddress,
       clientTlsPort: start.clientTlsPort,
       monotonicMs,

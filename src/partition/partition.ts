@@ -370,6 +370,7 @@ export class Partition {
       const mayPropose = disk === 'free' || (disk === 'late' && this.#mayOvertakeDisk());
       if (!mayPropose) return this.#held.keepOpen(this.#waitClock.nowMs);
       if (this.#held.isTurnEarly) this.#maybeRaiseTokenCeiling();
+      this.#keyspace.recordSkippedTokens();
       const payload = encodeEffects(this.#keyspace.effects, this.receipts.encode());
       const index = this.#propose('effects', payload, isEarly);
       if (index === undefined) return this.#dropTurn();
@@ -388,10 +389,14 @@ export class Partition {
     this.#held.seal({ index: this.raft.lastIndex, readId, sinceMs, isEarly });
   }
 
-  /** Makes tokens start above `token` when this replica is next elected. Its term leaps too. */
+  /**
+   * Makes tokens start above `token`: at once if this replica leads, and otherwise when it is next
+   * elected. The term of its next election leaps too. Must be called during a turn.
+   */
   raiseLostToken(token: Token): void {
     if (token > this.#lostToken) this.#lostToken = token;
     this.raft.leapTerm(termAfterFork(token));
+    if (this.#ready && this.#keyspace.lastToken < token) this.#keyspace.raiseToken(token);
   }
 
   /** Applies committed entries and releases the outcomes that were waiting for them. */

@@ -1,29 +1,35 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { Log } from '../base/log.ts';
-import type { FolderCopy } from '../cluster/acceptance.ts';
+import type { PendingLeap } from '../cluster/acceptance.ts';
 import { beginRestore } from '../keyspace/checkpoint.ts';
 import { CommittedState } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import { tokenOf } from '../keyspace/lease.ts';
 import { folders } from '../store/recover.ts';
 import type { Store } from '../store/store.ts';
-import type { RecoveredPartition } from '../store/types.ts';
+import type { Identity, RecoveredPartition } from '../store/types.ts';
 import { decodeCheckpointMeta } from './checkpointer.ts';
-import { tokenAfterFork, tokenLeap } from './restored-tokens.ts';
+import type { FolderMark } from './folder-mark.ts';
+import { tokenAfterFork } from './restored-tokens.ts';
 
 /*
  * Whatever may have forked history makes tokens leap: a restore, a repair, a move, and a folder
- * that is a copy. Each stores `tokenAfterFork` in the identity file, and the node raises the tokens
- * of a partition to it before it grants anything as its leader. In a cluster, terms leap as well,
- * so that a node with the other history recognizes the fork (`findFork`).
+ * that is a copy (`folder-mark.ts`). In a cluster, terms leap as well, so that a node with the
+ * other history recognizes the fork (`findFork`).
  *
- * A folder recognizes a copy by the file `original`, which contains its own time of creation. A
- * copy of that file has another one. Snapshots of a volume keep it, so they show only as a move.
+ * The evidence of a fork goes only after its consequence is durable:
+ *
+ *   1. The node stores `tokenAfterFork` in its identity file. It raises the tokens of a partition
+ *      to that token before it grants anything as its leader.
+ *   2. Another node may lead. So until the leap is in its log, a cluster node reports the token to
+ *      its peers, also after a restart, and their leaders raise the tokens at once.
+ *   3. A copy is marked as the original after step 1, or in a cluster once the leap is committed.
  */
 
 interface ForkOptions {
   readonly folder: string;
+  readonly mark: FolderMark;
   /** Whether the node starts at new addresses, which looks the same for a copy. */
   readonly isMoving: boolean;
   readonly log: Log;
@@ -32,87 +38,76 @@ interface ForkOptions {
 /**
  * Called at each start, before the partitions are loaded.
  *
- * @returns the copy, if other nodes have to accept it. It remains a copy until then.
+ * @returns the leap that a cluster node has to report to its peers
  */
 export async function leapIfForked(
   store: Store,
   options: ForkOptions,
-): Promise<FolderCopy | undefined> {
-  const { folder, isMoving, log } = options;
-  if (isMoving || isCopy(folder)) {
-    const lastToken = Math.max(0, ...[...store.recovered.values()].map(lastTokenOf));
-    const lossCount = lossCountAfterFork(folder, lastToken);
-    await store.raiseLossCount(lossCount);
-    const what = isMoving ? 'a node at a new address may be a copy' : 'the data folder is a copy';
-    const risk = 'If its original has run since, the locks that it granted are unknown here';
-    const tokensAbove = store.identity.lossCount * tokenLeap;
-    log(
-      `${what}, so new tokens leap. ${risk}; see docs/operate/backup.md`,
-      { tokensAbove },
-      'warn',
-    );
-    if (!isMoving && store.identity.peers.size > 1) {
-      return { lostToken: tokenOf(tokensAbove), accept: () => markOriginal(folder) };
-    }
+): Promise<PendingLeap | undefined> {
+  const { folder, mark, isMoving, log } = options;
+  const origin = await mark.origin();
+  const isCopy = origin !== 'original';
+  if (isMoving || isCopy) {
+    const tokensAbove = await leap(store, folder);
+    log(`${warningOf(origin, isMoving)}; see docs/operate/backup.md`, { tokensAbove }, 'warn');
   }
-  markOriginal(folder);
-  return undefined;
+  const { lostToken, peers } = store.identity;
+  const isInLog = (partition: RecoveredPartition): boolean =>
+    lastTokenOf(partition, lostToken) >= lostToken;
+  const isPending = peers.size > 1 && (isCopy || ![...store.recovered.values()].every(isInLog));
+  if (!isCopy || !isPending) await mark.markOriginal();
+  if (!isPending) return undefined;
+  return {
+    lostToken: tokenOf(lostToken),
+    // All nodes of a move may be copies, and a majority of them suffices.
+    awaitsAcceptance: isCopy && !isMoving,
+    onCommitted: () => mark.markOriginal(),
+  };
 }
 
-/** Returns `Identity.lossCount` for a folder whose history may have forked after this token. */
-export function lossCountAfterFork(
+/**
+ * Returns the Unix time at which a data folder was last written. The identity file of 0.4.0 lacks
+ * that time. The times of files stand in, although some tools change them when they copy.
+ */
+export function writtenAtMs(
   folder: string,
-  lastToken: number,
-  savedAtMs = writtenAtMs(folder),
+  identity: Pick<Identity, 'writtenAtMs'> | undefined,
 ): number {
-  const saved = { lastToken, tokensAbove: 0, savedAtMs, nowMs: Date.now() };
-  return tokenAfterFork(saved) / tokenLeap;
-}
-
-/** Returns the Unix time at which the log of a data folder was last written. */
-export function writtenAtMs(folder: string): number {
+  if (identity !== undefined && identity.writtenAtMs > 0) return identity.writtenAtMs;
   const log = folders.log(folder);
   const times = fs.readdirSync(log).map((name) => fs.statSync(path.join(log, name)).mtimeMs);
   return Math.floor(Math.max(fs.statSync(log).mtimeMs, ...times));
 }
 
-/** Creates the file again, so that an older copy shows even if it is written over this one. */
-export function markOriginal(folder: string): void {
-  const file = path.join(folder, markName);
-  const draft = `${file}.new`;
-  try {
-    fs.rmSync(draft, { force: true });
-    fs.writeFileSync(draft, '');
-    fs.writeFileSync(draft, birthOf(draft), { flush: true });
-    fs.renameSync(draft, file);
-    // Without times of creation, Node reports the last change, so `chown` would make a copy. The
-    // folder shows that even if the file was created and renamed within one tick of the clock.
-    const { birthtimeNs, ctimeNs } = fs.statSync(folder, { bigint: true });
-    if (isCopy(folder) || birthtimeNs === ctimeNs) fs.rmSync(file);
-  } catch {
-    // A full disk mustn't prevent the start. The old file, if any, is still there.
-  }
+function warningOf(origin: 'original' | 'copy' | 'repaired', isMoving: boolean): string {
+  if (origin === 'repaired') return 'the data folder was repaired, so new tokens leap';
+  const what = isMoving ? 'a node at a new address may be a copy' : 'the data folder is a copy';
+  const risk = 'If its original has run since, the locks that it granted are unknown here';
+  return `${what}, so new tokens leap. ${risk}`;
 }
 
-const markName = 'original';
-
-function isCopy(folder: string): boolean {
-  const file = path.join(folder, markName);
-  const stored = fs.existsSync(file) ? fs.readFileSync(file, 'latin1') : '';
-  return stored !== '' && stored !== birthOf(file);
+/** Stores a leap above all tokens in the folder. Returns the token above which new ones start. */
+async function leap(store: Store, folder: string): Promise<number> {
+  const lastToken = Math.max(0, ...[...store.recovered.values()].map((it) => lastTokenOf(it)));
+  const { identity } = store;
+  const savedAtMs = writtenAtMs(folder, identity);
+  const saved = { lastToken, tokensAbove: identity.lostToken, savedAtMs, nowMs: Date.now() };
+  await store.raiseLostToken(tokenAfterFork(saved));
+  return store.identity.lostToken;
 }
 
-function birthOf(file: string): string {
-  return `${fs.statSync(file, { bigint: true }).birthtimeNs}`;
-}
-
-/** Includes the entries that may never have been committed. */
-function lastTokenOf({ checkpoint, entries }: RecoveredPartition): number {
+/**
+ * Includes the entries that may never have been committed.
+ *
+ * @param enough ends the search at the first token that is at least as large
+ */
+function lastTokenOf({ checkpoint, entries }: RecoveredPartition, enough = Infinity): number {
   const committed = new CommittedState(1);
   const meta = checkpoint && decodeCheckpointMeta(checkpoint.meta).keyspace;
   if (meta !== undefined) beginRestore(committed, meta);
   let last: number = Math.max(committed.lastToken, committed.tokenCeiling);
   for (const { kind, payload } of entries) {
+    if (last >= enough) break;
     for (const effect of kind === 'effects' ? decodeEffects(payload) : []) {
       if ('token' in effect) last = Math.max(last, effect.token);
       else if ('lease' in effect) last = Math.max(last, effect.lease.token);

@@ -47,7 +47,7 @@ import { type Disk, nodeDisk } from '../store/platform.ts';
 import { Store } from '../store/store.ts';
 import type { Identity, RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
-import { tokenLeap } from './restored-tokens.ts';
+import { firstTokenAbove } from './restored-tokens.ts';
 import { checkRollbackMark, markRollback } from './rollback-mark.ts';
 
 /** The settings that a node needs to open or create its data folder. */
@@ -177,7 +177,7 @@ async function openNew(options: OpenOptions, open: Open): Promise<Opening> {
     const create = {
       clusterId: options.machine?.randomId() ?? randomBytes(16).toString('hex'),
       nodeId: 1,
-      lossCount: lossCountFor(tokensAbove),
+      lostToken: firstTokenAbove(tokensAbove),
     };
     const store = await open(create);
     const count = Math.max(1, partitionCount);
@@ -195,11 +195,11 @@ async function openNew(options: OpenOptions, open: Open): Promise<Opening> {
   });
 }
 
-/** Rejects `--tokens-above` on a cluster node. */
+/** Rejects a number for `--tokens-above` on a cluster node. */
 function checkTokensAbove(tokensAbove: number): void {
   if (tokensAbove === 0) return;
-  const what = '--tokens-above is for a single node; for a cluster, use "fencepost cluster init"';
-  throw new FencepostError('BAD_OPTION', what);
+  const advice = 'for a cluster, use "fencepost cluster init", or --tokens-above now';
+  throw new FencepostError('BAD_OPTION', `--tokens-above is for a single node; ${advice}`);
 }
 
 /** Moves the files of a damaged folder aside and rejoins the cluster with a new incarnation. */
@@ -294,7 +294,7 @@ async function createMember(
       nodeId,
       peers: founding.peers,
       peerAddress: textOf(listen),
-      lossCount: lossCountFor(founding.tokensAbove),
+      lostToken: firstTokenAbove(founding.tokensAbove),
     });
     return await beginAsFounder(options, founding, store);
   }
@@ -541,7 +541,7 @@ export async function recoverPartitions(
       appliedIndex: snapshot.index,
       appliedTerm: snapshot.term,
       appliedTimeMs: snapshot.timeMs,
-      lostToken: tokenOf(store.identity.lossCount * tokenLeap),
+      lostToken: tokenOf(store.identity.lostToken),
     });
     partitions.push(partition);
   }
@@ -589,9 +589,4 @@ export async function recoverCommitted(
   for await (const rows of recovered.state()) for (const row of rows) restoreRow(committed, row);
   if (meta !== undefined) endRestore(committed, meta);
   return committed;
-}
-
-/** Returns the number of token leaps after which all new tokens are above `token`. */
-export function lossCountFor(token: number): number {
-  return Math.ceil(token / tokenLeap);
 }

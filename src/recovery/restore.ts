@@ -35,9 +35,10 @@ import { Store } from '../store/store.ts';
 import type { RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
-import { markOriginal, writtenAtMs } from './fork.ts';
+import { FolderMark } from './folder-mark.ts';
+import { writtenAtMs } from './fork.ts';
 import { recoverCommitted } from './open-data.ts';
-import { firstRestoredToken, tokenLeap } from './restored-tokens.ts';
+import { firstRestoredToken } from './restored-tokens.ts';
 import { readRows } from './snapshot-transfer.ts';
 
 /** The data of a cluster, as of one log index for each partition. */
@@ -149,7 +150,8 @@ async function readDataFolder(folder: string): Promise<Backup> {
       partitions.push(await loadPartition(recovered));
     }
     const clusterId = publicClusterId(store.identity.clusterId);
-    return { clusterId, createdAtMs: undefined, savedAtMs: writtenAtMs(folder), partitions };
+    const savedAtMs = writtenAtMs(folder, store.identity);
+    return { clusterId, createdAtMs: undefined, savedAtMs, partitions };
   } finally {
     await store.close();
   }
@@ -202,17 +204,18 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
   const lastToken = Math.max(...backup.partitions.map(({ committed }) => committed.lastToken));
   const { savedAtMs } = backup;
   const firstToken = firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs: Date.now() });
-  const lossCount = firstToken / tokenLeap;
   fs.rmSync(draft, { recursive: true, force: true });
   makeFolders(nodeDisk, draft);
   const clusterId = randomBytes(16).toString('hex');
   const peerAddress = peers.get(nodeId) ?? '';
-  const create = { clusterId, nodeId, lossCount, peers, peerAddress };
+  const create = { clusterId, nodeId, lostToken: firstToken, peers, peerAddress };
   const count = options.partitionCount || backup.partitions.length - 1;
   await withStore({ folder: draft, create, ballastBytes: 0 }, (store) =>
     writePartitions(store, backup, { count, firstToken }),
   );
-  markOriginal(draft);
+  const mark = new FolderMark(draft, () => undefined);
+  await mark.markOriginal();
+  await mark.close();
   moveUp(draft, folder);
   return firstToken;
 }

@@ -1,24 +1,17 @@
 import { FencepostError } from '../base/errors.ts';
+import { clockMsMax, clockTokenAt, epochMs, tokensPerMs } from './clock-tokens.ts';
 
 /*
  * Where tokens start after a fork (`fork.ts`). Nothing records an earlier use of the same copy, so
- * the start follows the wall clock, at a rate that no partition sustains. Tokens then have at most
- * 14 digits until 2038, which Lua prints exactly, and stay below 2^53 for a thousand years.
+ * the start follows the wall clock (`clock-tokens.ts`).
  */
 
 /** More tokens than a partition ever grants (design/locks.md). */
 export const tokenLeap = 2 ** 40;
 
-const tokensPerMs = 250;
-
-const epochMs = Date.UTC(2026, 0, 1);
-
-/** Leaves room for later tokens and leaps below 2^53. */
-const firstTokenMax = 2 ** 52 + 2 ** 51;
-
 interface SavedTokens {
   readonly lastToken: number;
-  /** The highest token that the operator knows of; 0 if none. */
+  /** A token that the result must reach: the operator's, or that of an earlier leap; or 0. */
   readonly tokensAbove: number;
   /** Unix times. */
   readonly savedAtMs: number;
@@ -30,8 +23,21 @@ interface SavedTokens {
  * ahead of the clock, all backups give the same result, so they can be restored in any order.
  */
 export function tokenAfterFork(saved: SavedTokens): number {
-  const first = tokenByClock(saved);
-  return first <= firstTokenMax ? first : Math.max(saved.lastToken + tokenLeap, saved.tokensAbove);
+  const { lastToken, tokensAbove, nowMs } = saved;
+  if (nowMs > clockMsMax) return Math.max(lastToken + tokenLeap, tokensAbove);
+  // Data that was saved while a clock showed 1970 isn't decades old.
+  const isDated = saved.savedAtMs >= epochMs || nowMs < epochMs;
+  const savedAtMs = isDated ? Math.min(saved.savedAtMs, nowMs) : nowMs;
+  const atCopy = Math.max(clockTokenAt(savedAtMs), tokensAbove);
+  const sinceCopy = (nowMs - savedAtMs) * tokensPerMs;
+  // A leap covers later grants, whatever the clocks say. But tokens that follow the clock must not
+  // overtake it, or an older copy would repeat them.
+  const followsClock =
+    lastToken >= tokenLeap && lastToken <= clockTokenAt(savedAtMs + clockSkewMsMax);
+  if (!followsClock) return Math.ceil(Math.max(atCopy, lastToken + tokenLeap) + sinceCopy);
+  const byClock = Math.ceil(atCopy + sinceCopy);
+  // This clock may be behind the one that the last tokens came from.
+  return lastToken <= byClock ? byClock : lastToken + clockSkewMsMax * tokensPerMs;
 }
 
 /**
@@ -41,24 +47,19 @@ export function tokenAfterFork(saved: SavedTokens): number {
  */
 export function firstRestoredToken(saved: SavedTokens): number {
   const { tokensAbove, savedAtMs, nowMs } = saved;
-  const first = tokenByClock(saved);
-  const isBeforeBackup = nowMs < savedAtMs - clockSkewMsMax && tokensAbove === 0;
-  if (first <= firstTokenMax && !isBeforeBackup) return first;
+  const isPlausible = nowMs >= savedAtMs - clockSkewMsMax && nowMs <= clockMsMax;
+  if (isPlausible || tokensAbove > 0) return tokenAfterFork(saved);
   const [now, then] = [nowMs, savedAtMs].map((ms) => new Date(ms).toISOString());
   throw new FencepostError(
     'BAD_OPTION',
     `this machine's clock shows ${now}, but the data was saved at ${then}. New tokens depend on ` +
-      `the clock, so correct it${isBeforeBackup ? ', or pass --tokens-above' : ''}`,
+      'the clock, so correct it, or pass --tokens-above with the largest token that was used',
   );
 }
 
-function tokenByClock({ lastToken, tokensAbove, savedAtMs, nowMs }: SavedTokens): number {
-  const clockToken = (Math.min(savedAtMs, nowMs) - epochMs) * tokensPerMs;
-  // A leap covers later grants, whatever the clocks say. But tokens that follow the clock must not
-  // overtake it, or an older copy would repeat them.
-  const followsClock = lastToken >= tokenLeap && lastToken <= clockToken;
-  const atCopy = Math.max(followsClock ? 0 : lastToken + tokenLeap, tokensAbove, clockToken);
-  return Math.ceil(atCopy + Math.max(0, nowMs - savedAtMs) * tokensPerMs);
+/** Returns the token above which a new server starts after `--tokens-above token`. */
+export function firstTokenAbove(token: number): number {
+  return Math.ceil(token / tokenLeap) * tokenLeap;
 }
 
 const clockSkewMsMax = 60_000;

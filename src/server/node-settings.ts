@@ -19,6 +19,7 @@ type NodeSettings = Pick<
   | 'memoryBytesMax'
   | 'fsyncMode'
   | 'tokensAbove'
+  | 'tokensFollowClock'
 >;
 
 /** Returns the options of a node that follow from the settings. Functions see CONFIG SET. */
@@ -31,6 +32,7 @@ export function nodeSettingsOf(config: Config): NodeSettings {
     memoryBytesMax: memoryLimitOf(config),
     fsyncMode: fsyncModeOf(config),
     tokensAbove: config.number('tokens-above'),
+    tokensFollowClock: config.text('tokens-above') === 'now',
   };
 }
 
@@ -56,10 +58,11 @@ export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
   };
 }
 
-/** Ignores the order of patterns, and the spelling of a percentage. */
+/** Ignores the order of patterns, the spelling of a percentage, and the token of a first start. */
 function comparableText(config: Config, name: (typeof sharedSettingNames)[number]): string {
   if (name === 'max-ttl' || name === 'command-time-limit') return String(config.number(name));
   const text = config.text(name);
+  if (name === 'tokens-above') return text === 'now' ? text : '0';
   if (name === 'lease-guard') return String(leaseGuardOf(text));
   return [...new Set(splitPatterns(text))].sort().join(' ');
 }

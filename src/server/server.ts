@@ -43,7 +43,7 @@ interface ServerOptions {
 }
 
 export type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
-  Partial<Pick<RunningNode, 'backups'>>;
+  Partial<Pick<RunningNode, 'backups' | 'clockWarning'>>;
 
 /** The process-wide state and services that commands use, in every state of the node. */
 export class Server implements ServerPort {
@@ -157,7 +157,8 @@ export class Server implements ServerPort {
     const { waiting, running } = this.#node;
     const { administer, backups } = running ?? {};
     if (waiting !== undefined) done(administerWaiting(waiting, request));
-    else if (request.kind === 'status') done(statusReply(this.cluster, request));
+    else if (request.kind === 'status')
+      done(statusReply(this.cluster, request, running?.clockWarning));
     else if (request.kind === 'backup' && backups !== undefined)
       void backups.handle(request, this.sessions).then(done);
     else if (administer === undefined) done(NOT_IN_CLUSTER);

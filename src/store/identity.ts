@@ -29,8 +29,11 @@ const headBytes = 20;
 
 const magic = Buffer.from('FENCEID1', 'latin1');
 
-/** The fraction of `lossCount` ends a slot, where older builds ignore it. */
-const fractionScale = 2 ** 40;
+/**
+ * A slot stores `lostToken` in two parts. The multiples of this unit have been there since the
+ * first release. The remainder and `writtenAtMs` end a slot, where older builds ignore them.
+ */
+const lostTokenUnit = 2 ** 40;
 
 export interface PartitionFloor {
   /** The last index of the partition's log at the floor. */
@@ -43,11 +46,9 @@ export interface IdentityRecord {
   readonly clusterId: string;
   readonly nodeId: number;
   readonly incarnation: number;
-  /**
-   * Tokens start above this multiple of 2^40, because acknowledged entries may have been lost
-   * (`recovery/fork.ts`). It may have a fraction.
-   */
-  readonly lossCount: number;
+  /** See `Identity`. */
+  readonly lostToken: number;
+  readonly writtenAtMs: number;
   /** The first segment of the log. */
   readonly firstSegment: number;
   /** The log was durable up to here. Segment 0 means that there is no log yet. */
@@ -58,6 +59,9 @@ export interface IdentityRecord {
   /** The address at which peers reach this node; empty for a single node. */
   readonly peerAddress: string;
 }
+
+/** A token above which new ones start, and the time at which it was chosen. */
+export type Leap = Pick<IdentityRecord, 'lostToken' | 'writtenAtMs'>;
 
 export interface ReadIdentity {
   readonly record: IdentityRecord;
@@ -84,9 +88,9 @@ export function readIdentity(disk: Disk, path: string): ReadIdentity | undefined
 
 /** Returns the part of the record that the node uses. */
 export function identityOf(record: IdentityRecord): Identity {
-  const { clusterId, nodeId, incarnation, lossCount, peers, peerAddress } = record;
+  const { clusterId, nodeId, incarnation, lostToken, writtenAtMs, peers, peerAddress } = record;
   const floors = [...record.partitions].map(([id, floor]) => [id, floor.index] as const);
-  const node = { clusterId, nodeId, incarnation, lossCount, peers, peerAddress };
+  const node = { clusterId, nodeId, incarnation, lostToken, writtenAtMs, peers, peerAddress };
   return { ...node, floors: new Map(floors) };
 }
 
@@ -101,7 +105,7 @@ export function encodeIdentity(record: IdentityRecord, generation: number): Buff
   writer.bytes(Buffer.from(record.clusterId, 'hex'));
   writer.varint(record.nodeId);
   writer.varint(record.incarnation);
-  writer.varint(Math.floor(record.lossCount));
+  writer.varint(Math.floor(record.lostToken / lostTokenUnit));
   writer.varint(record.firstSegment);
   writer.varint(record.floor.segment);
   writer.varint(record.floor.offset);
@@ -118,7 +122,9 @@ export function encodeIdentity(record: IdentityRecord, generation: number): Buff
     writer.varint(nodeId);
     writeText(writer, address);
   }
-  if (record.lossCount % 1 > 0) writer.varint((record.lossCount % 1) * fractionScale);
+  const remainder = record.lostToken % lostTokenUnit;
+  if (remainder > 0 || record.writtenAtMs > 0) writer.varint(remainder);
+  if (record.writtenAtMs > 0) writer.varint(record.writtenAtMs);
   const bytes = writer.take();
   assert(
     bytes.length <= slotBytes,
@@ -140,7 +146,7 @@ function readSlot(file: Buffer, start: number, path: string): ReadIdentity | und
   const clusterId = reader.bytes(16).toString('hex');
   const nodeId = reader.varint();
   const incarnation = reader.varint();
-  const wholeLossCount = reader.varint();
+  const unitCount = reader.varint();
   const firstSegment = reader.varint();
   const segment = reader.varint();
   const offset = reader.varint();
@@ -153,8 +159,9 @@ function readSlot(file: Buffer, start: number, path: string): ReadIdentity | und
     partitions.set(partition, { index, checkpoint: indexOf(reader.varint()) });
   }
   const addresses = readPeers(reader);
-  const lossCount = wholeLossCount + (reader.done ? 0 : reader.varint() / fractionScale);
-  const node = { clusterId, nodeId, incarnation, lossCount };
+  const lostToken = unitCount * lostTokenUnit + (reader.done ? 0 : reader.varint());
+  const writtenAtMs = reader.done ? 0 : reader.varint();
+  const node = { clusterId, nodeId, incarnation, lostToken, writtenAtMs };
   const record = { ...node, firstSegment, floor, partitions, ...addresses };
   return { record, generation };
 }
@@ -183,7 +190,8 @@ export function newIdentity(create: CreateIdentity): IdentityRecord {
     incarnation: 1,
     peers: new Map(),
     peerAddress: '',
-    lossCount: 0,
+    lostToken: 0,
+    writtenAtMs: 0,
     ...create,
     firstSegment: 1,
     floor: emptyLog,

@@ -93,6 +93,8 @@ export type OpenState = (folder: string) => Promise<StateBackend>;
 export interface StoreTimers {
   /** Returns the monotonic time in milliseconds, with fractions. */
   nowMs(): number;
+  /** Returns the Unix time. Without it, the identity file records no time. */
+  wallMs?(): number;
   /** Starts a timer that doesn't keep the process alive. Returns a function that cancels it. */
   after(ms: number, act: () => void): () => void;
 }
@@ -244,6 +246,7 @@ export function diskError(error: unknown, what: string): FencepostError {
 
 export const nodeTimers: StoreTimers = {
   nowMs: () => performance.now(),
+  wallMs: () => Date.now(),
   after: (ms, act) => {
     const timer = setTimeout(act, ms);
     timer.unref();

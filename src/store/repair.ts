@@ -6,6 +6,7 @@ import {
   createIdentity,
   type IdentityRecord,
   identityOf,
+  type Leap,
   newIdentity,
   type PartitionFloor,
   readIdentity,
@@ -172,14 +173,13 @@ async function checkRows(state: State, examination: Examination): Promise<Damage
  * Cuts the log as planned. Stores the new incarnation before it removes anything, so that the
  * repair can be repeated after a crash.
  *
- * @param lossCount where tokens continue; by default, one leap further
  * @returns the folder that contains the removed data
  */
-export function cutLog(plan: RepairPlan, lossCount?: number): string {
+export function cutLog(plan: RepairPlan, leap: Leap): string {
   assert(plan.possible, 'the log is cut only if the state is intact');
   assert(plan.member === undefined, 'the log of a cluster node is never cut');
   const { disk, folder } = plan;
-  const identity = { ...nextIdentity(plan), ...(lossCount !== undefined && { lossCount }) };
+  const identity = { ...nextIdentity(plan), ...leap };
   const file = folders.identity(folder);
   if (plan.examination.identity !== undefined) createIdentity(disk, file, identity);
   const side = moveCutAside(plan, unusedCutFolder(plan, identity));
@@ -201,7 +201,7 @@ function nextIdentity(plan: RepairPlan): IdentityRecord {
     // The only node of a cluster keeps its incarnation, which its stored membership refers to. No
     // other node relies on its votes.
     const incarnation = record.incarnation + (record.peers.size === 0 ? 1 : 0);
-    return { ...record, incarnation, lossCount: record.lossCount + 1 };
+    return { ...record, incarnation };
   }
   const headers = readHeaders(plan);
   return {
@@ -210,7 +210,6 @@ function nextIdentity(plan: RepairPlan): IdentityRecord {
       nodeId: headers.at(-1)?.nodeId ?? 1,
       incarnation: Math.max(1, ...headers.map((header) => header.incarnation)) + 1,
     }),
-    lossCount: 1,
     firstSegment: plan.cutAt.segment,
     floor: plan.kept.end,
   };

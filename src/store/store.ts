@@ -10,7 +10,13 @@ import {
   identityOf,
   readIdentity,
 } from './identity.ts';
-import { type Append, type LoggedAppend, RecordEncoder, segmentFileName } from './log-format.ts';
+import {
+  type Append,
+  type LogEnd,
+  type LoggedAppend,
+  RecordEncoder,
+  segmentFileName,
+} from './log-format.ts';
 import { listSegments, SegmentList } from './log-scan.ts';
 import { type DiskCounts, LogWriter, type WriteOptions } from './log-writer.ts';
 import {
@@ -74,6 +80,8 @@ export class Store {
   /** Called if the store fails, to reject the promises that wait for an append. */
   readonly #waiting = new Set<(failure: FencepostError) => void>();
   #identity: Identity;
+  /** The end of the log at `Identity.writtenAtMs`. A start that writes nothing keeps that time. */
+  #timedFloor: LogEnd;
   #ballast: Promise<void> = Promise.resolve();
   #failure: FencepostError | undefined;
   #closed: Promise<void> | undefined;
@@ -150,6 +158,7 @@ export class Store {
     this.#options = options;
     this.#state = recovery.state;
     this.#record = record;
+    this.#timedFloor = end;
     this.#tails = tailsOf(recovery);
     this.#segments = new SegmentList(segments);
     const segmentBytes = options.segmentBytes ?? limits.segmentBytes;
@@ -265,12 +274,14 @@ export class Store {
     return saved;
   }
 
-  /** Makes tokens start above `lossCount` times 2^40, unless they already do. */
-  raiseLossCount(lossCount: number): Promise<void> {
-    this.#identity = {
-      ...this.#identity,
-      lossCount: Math.max(this.#identity.lossCount, lossCount),
-    };
+  /**
+   * Makes tokens start above `token`, unless they already do. Resolves once that is durable.
+   *
+   * @throws FencepostError DISK_FULL, DISK_FAILED
+   */
+  raiseLostToken(token: number): Promise<void> {
+    this.#identity = { ...this.#identity, lostToken: Math.max(this.#identity.lostToken, token) };
+    this.#noteTime();
     return this.setPeers(this.#identity.peers);
   }
 
@@ -393,9 +404,14 @@ export class Store {
     });
     const floor = this.#writer.durable;
     const firstSegment = this.#segments.first;
-    const { peers, peerAddress } = this.#identity;
-    const reached = { firstSegment, floor, partitions: new Map(partitions) };
-    return { ...this.#record, ...reached, peers, peerAddress };
+    if (floor !== this.#timedFloor) this.#noteTime();
+    const { floors: _, ...identity } = this.#identity;
+    return { ...identity, firstSegment, floor, partitions: new Map(partitions) };
+  }
+
+  #noteTime(): void {
+    this.#timedFloor = this.#writer.durable;
+    this.#identity = { ...this.#identity, writtenAtMs: this.#options.timers.wallMs?.() ?? 0 };
   }
 
   #rolled(sequence: number): void {

@@ -89,11 +89,10 @@ export interface Identity {
   readonly nodeId: number;
   /** Incremented whenever the node may have lost acknowledged data. */
   readonly incarnation: number;
-  /**
-   * How many times acknowledged entries may have been lost. Each time, tokens must skip ahead
-   * (design/locks.md).
-   */
-  readonly lossCount: number;
+  /** Tokens start above this one, because acknowledged grants may be lost (`recovery/fork.ts`). */
+  readonly lostToken: number;
+  /** The Unix time at which the log or `lostToken` last changed, to a second; 0 if unknown. */
+  readonly writtenAtMs: number;
   /** The last index of each partition's log when the identity file was last written. */
   readonly floors: ReadonlyMap<number, Index>;
   /** Last known addresses of the cluster's nodes by node id; empty for a single node. */
@@ -123,7 +122,7 @@ export interface CreateIdentity {
   /** 1 by default. */
   readonly incarnation?: number;
   /** 0 by default; see `Identity`. */
-  readonly lossCount?: number;
+  readonly lostToken?: number;
   readonly peers?: ReadonlyMap<number, string>;
   readonly peerAddress?: string;
 }

@@ -23,7 +23,7 @@ function entryOf(nodeId: number, role: string) {
   return { kind: 'effects', payload: encodeEffects([{ kind: 'put', lease, minted: true }]) };
 }
 
-interface Start extends Pick<AcceptanceOptions, 'copy' | 'listedNodeIds'> {
+interface Start extends Pick<AcceptanceOptions, 'leap' | 'listedNodeIds'> {
   readonly voters?: readonly number[];
   readonly votedFor?: number;
 }
@@ -35,11 +35,13 @@ function start(
 ) {
   const isHeld = [false, false];
   const lostTokens = [0, 0];
+  const committed = new CommittedState(1);
+  const logged: string[] = [];
   const partitions = [0, 1].map((id) => ({
     id,
     appliedIndex: 0,
     raiseLostToken: (token: number) => lostTokens.splice(id, 1, token),
-    keyspace: { committed: new CommittedState(1) },
+    keyspace: { committed },
     raft: {
       ...{ self: replicaOf(1, 1), term: 5, lastTerm: 5, lastIndex: 10, leader: NO_REPLICA },
       votedFor: replicaOf(votedFor, 1),
@@ -52,7 +54,13 @@ function start(
   })) as unknown as Partition[];
   const rejections: string[] = [];
   const acceptance = new Acceptance({
-    ...{ nodeId: 1, partitions, peers, log: () => undefined, onProgress: () => undefined },
+    ...{
+      nodeId: 1,
+      partitions,
+      peers,
+      log: (line) => logged.push(line),
+      onProgress: () => undefined,
+    },
     ...rest,
     onRejected: ({ code }) => rejections.push(code),
   });
@@ -61,7 +69,9 @@ function start(
     return isHeld;
   };
   const report = (nodeId: number, end: LogEnd) => acceptance.receive(nodeId, [end, end]);
-  return { acceptance, heldAfter, report, rejections, lostTokens };
+  const commit = (token: number) =>
+    committed.apply({ kind: 'raise-token', token: tokenOf(token) }, 0);
+  return { acceptance, heldAfter, report, commit, rejections, lostTokens, logged };
 }
 
 test('an only voter waits for the other nodes, however long they are silent', () => {
@@ -142,19 +152,33 @@ test.each([
   ['a copy on each node', [copied, copied], false],
   ['a voter that is ahead', [copied, { ...original, lastIndex: 11 }], true],
 ])('%s decides whether a copy waits', (_, ends, isHeld) => {
-  const accept = vi.fn();
-  const copy = { lostToken: tokenOf(9), accept };
-  const { acceptance, heldAfter, report } = start([], { voters: [1, 2, 3], copy });
+  const leap = { lostToken: tokenOf(9), awaitsAcceptance: true, onCommitted: vi.fn() };
+  const { heldAfter, report } = start([], { voters: [1, 2, 3], leap });
   for (const [at, end] of ends.entries()) report(at + 2, end as LogEnd);
   expect(heldAfter(100)).toEqual([isHeld, isHeld]);
-  expect(accept).toHaveBeenCalledTimes(isHeld ? 0 : 1);
-  expect(acceptance.logEnds[1]?.copyToken).toBe(isHeld ? 9 : 0);
 });
 
-test('an original leaps with a copy, whose vote may elect it', () => {
-  const { report, lostTokens } = start([], { voters: [1, 2, 3] });
+test.each([true, false])('a leap is reported until it is committed (copy: %s)', (isCopy) => {
+  const leap = { lostToken: tokenOf(9), awaitsAcceptance: isCopy, onCommitted: vi.fn() };
+  const { acceptance, heldAfter, report, commit } = start([], { voters: [1, 2, 3], leap });
+  expect(heldAfter(1)).toEqual([isCopy, isCopy]);
+  report(2, original as LogEnd);
+  commit(8);
+  heldAfter(100);
+  expect([acceptance.logEnds[1]?.copyToken, leap.onCommitted.mock.calls.length]).toEqual([9, 0]);
+  commit(9);
+  heldAfter(100);
+  expect([acceptance.logEnds[1]?.copyToken, leap.onCommitted.mock.calls.length]).toEqual([0, 1]);
+});
+
+test('an original leaps with a copy, whose vote may elect it, and logs that', () => {
+  const { report, commit, lostTokens, logged } = start([], { voters: [1, 2, 3] });
+  report(3, { ...sameEnd, copyToken: 0 });
   report(2, { ...sameEnd, copyToken: 7 });
   expect(lostTokens).toEqual([7, 7]);
+  commit(7);
+  report(2, { ...sameEnd, copyToken: 7 });
+  expect(logged).toEqual([expect.stringMatching(/^node 2 may have started from a copy.*leap/)]);
 });
 
 test.each([

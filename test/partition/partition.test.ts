@@ -25,6 +25,7 @@ class Bench {
     monotonicMs = 0,
     lostToken = 0,
     checkpoint = { index: indexOf(0), term: termOf(0), timeMs: 0 },
+    tokenFloor: (() => number) | undefined = undefined,
   ) {
     this.disk = [...recovered];
     const raft = new Raft({
@@ -40,7 +41,7 @@ class Bench {
     this.partition = new Partition({
       id: 1,
       raft,
-      keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 }),
+      keyspace: new Keyspace(new CommittedState(16), { leaseGuardPercent: 0, tokenFloor }),
       appliedIndex: checkpoint.index,
       appliedTerm: checkpoint.term,
       appliedTimeMs: checkpoint.timeMs,
@@ -138,6 +139,53 @@ test('a time entry that reaches the disk late in a turn does not set the clock b
   bench.settle();
   partition.setTime(5_005);
   expect(partition.keyspace.nowMs).toBe(before + 1);
+});
+
+describe('with a token floor', () => {
+  const start = () => {
+    const clock = { floor: 1_000 };
+    return { clock, bench: new Bench([], 0, 0, undefined, () => clock.floor).lead() };
+  };
+
+  test('each grant is above the floor of its moment, and a replay has the same tokens', () => {
+    const { clock, bench } = start();
+    const tokens: number[] = [];
+    bench.turn(1, (keyspace) => {
+      for (const floor of [1_000, 1_000, 2_000, 5, 3_000]) {
+        clock.floor = floor;
+        tokens.push(keyspace.put(0, `k${tokens.length}`, 'me', 1_000).token);
+      }
+    });
+    clock.floor = 4_000;
+    bench.turn(1, (keyspace) => tokens.push(keyspace.join(0, 'k5', 'me', 1_000, 'shared')));
+    bench.settle();
+    expect(tokens).toEqual([1_001, 1_002, 2_001, 2_002, 3_001, 4_001]);
+    const { keyspace } = new Bench(bench.disk).lead().partition;
+    expect(tokens.map((_, at) => keyspace.find(0, `k${at}`)?.token)).toEqual(tokens);
+  });
+
+  test('nothing is written unless a token is granted', () => {
+    const { bench } = start();
+    const entryCount = bench.disk.length;
+    bench.turn(1, (keyspace) => {
+      const savepoint = keyspace.savepoint();
+      keyspace.put(0, 'k', 'me', 1_000);
+      keyspace.rollback(savepoint);
+    });
+    bench.settle();
+    expect([bench.disk.length, bench.partition.keyspace.lastToken]).toEqual([entryCount, 0]);
+  });
+
+  test('a leap in the same turn as a grant keeps the order of tokens', () => {
+    const { bench } = start();
+    bench.turn(1, (keyspace) => {
+      keyspace.put(0, 'a', 'me', 1_000);
+      bench.partition.raiseLostToken(tokenOf(5_000));
+      keyspace.put(0, 'b', 'me', 1_000);
+    });
+    bench.settle();
+    expect(bench.partition.keyspace.committed.find(0, 'b')?.token).toBe(5_001);
+  });
 });
 
 describe('early outcomes', () => {

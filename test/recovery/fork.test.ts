@@ -1,56 +1,170 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, test, vi } from 'vitest';
+import { timing } from '../../src/base/timing.ts';
+import { FolderMark, markRepaired } from '../../src/recovery/folder-mark.ts';
 import { leapIfForked } from '../../src/recovery/fork.ts';
+import { createPartitions } from '../../src/recovery/open-data.ts';
+import { Store } from '../../src/store/store.ts';
 import { openStore } from '../store/sample-log.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
 
 const peers = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${id}`]));
 
-afterEach(() => vi.restoreAllMocks());
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.useRealTimers();
+});
 
-async function start(folder: string) {
-  const create = { clusterId: 'ab'.repeat(16), nodeId: 1, peers };
+/** Takes the first steps of a start, and ends before any entry is written. */
+async function start(
+  folder: string,
+  { isSingle = false, isMoving = false, commits = false, lostToken = 0 } = {},
+) {
+  const create = { clusterId: 'ab'.repeat(16), nodeId: 1, lostToken, ...(!isSingle && { peers }) };
   const store = await openStore({ folder, create });
-  const copy = await leapIfForked(store, { folder, isMoving: false, log: () => undefined });
+  await createPartitions(store, 1, [1]);
+  const logged: string[] = [];
+  const log = (line: string) => logged.push(line);
+  const mark = new FolderMark(folder, log);
+  const leap = await leapIfForked(store, { folder, mark, isMoving, log });
+  const stored = Store.findIdentity(folder)?.lostToken ?? 0;
+  if (commits) await leap?.onCommitted();
+  await mark.close();
   await store.close();
+  return { leap, stored, logged };
+}
+
+function copyOf(folder: string): string {
+  const copy = temporaryFolder();
+  fs.cpSync(folder, copy, { recursive: true });
   return copy;
 }
 
-/** Replaces the time of creation that the file system reports. */
-function reportBirth(birthOf: (stats: fs.BigIntStats) => bigint): void {
-  const { statSync } = fs;
-  vi.spyOn(fs, 'statSync').mockImplementation((file, options) => {
-    const stats = statSync(file, options);
-    if (options?.bigint !== true || stats === undefined) return stats;
-    return Object.assign(stats, { birthtimeNs: birthOf(stats as fs.BigIntStats) });
-  });
+const markOf = (folder: string): string => fs.readFileSync(path.join(folder, 'original'), 'latin1');
+
+/** The times of files advance only with the ticks of the kernel's clock. */
+async function untilFileTimesAdvance(): Promise<void> {
+  const probe = temporaryFolder();
+  const touch = (): number => {
+    fs.writeFileSync(probe, 'x');
+    return fs.statSync(probe).mtimeMs;
+  };
+  for (const first = touch(); touch() === first; );
 }
 
-test('a renamed folder is the original, and a copy remains one until it is accepted', async () => {
+test('a renamed folder is the original', async () => {
   const parent = temporaryFolder();
-  const at = (name: string): string => path.join(parent, name);
-  const [first, renamed, copy] = [at('first'), at('renamed'), at('copy')];
+  const [first, renamed] = [path.join(parent, 'first'), path.join(parent, 'renamed')];
   await start(first);
   fs.renameSync(first, renamed);
-  expect(await start(renamed)).toBeUndefined();
-  fs.cpSync(renamed, copy, { recursive: true });
-  expect((await start(copy))?.lostToken).toBeGreaterThan(2 ** 40);
-  (await start(copy))?.accept();
-  expect(await start(copy)).toBeUndefined();
+  expect(await start(renamed)).toEqual({ leap: undefined, stored: 0, logged: [] });
+});
+
+test("a single node's copy has stored its leap before it becomes the original", async () => {
+  const folder = temporaryFolder();
+  await start(folder, { isSingle: true });
+  await untilFileTimesAdvance();
+  const copy = copyOf(folder);
+  const first = await start(copy);
+  expect(first.stored).toBeGreaterThan(2 ** 40);
+  expect(first.logged).toEqual([expect.stringContaining('is a copy')]);
+  expect(await start(copy)).toEqual({ leap: undefined, stored: first.stored, logged: [] });
+});
+
+test("a cluster node's copy remains one until its leap is committed", async () => {
+  const folder = temporaryFolder();
+  await start(folder);
+  await untilFileTimesAdvance();
+  const copy = copyOf(folder);
+  expect((await start(copy, { isMoving: true })).leap?.awaitsAcceptance).toBe(false);
+  expect((await start(copy)).leap?.awaitsAcceptance).toBe(true);
+  expect((await start(copy, { commits: true })).leap?.lostToken).toBeGreaterThan(2 ** 40);
+  expect((await start(copy)).logged).toEqual([]);
+});
+
+test('a node reports the leap of an abandoned move, and waits for no other node', async () => {
+  const folder = temporaryFolder();
+  await start(folder);
+  const { stored } = await start(folder, { isMoving: true });
+  expect((await start(folder)).leap).toMatchObject({ lostToken: stored, awaitsAcceptance: false });
+});
+
+test('a repaired folder leaps at its next start', async () => {
+  const folder = temporaryFolder();
+  await start(folder, { isSingle: true });
+  markRepaired(folder);
+  const { stored, logged } = await start(folder);
+  expect(stored).toBeGreaterThan(2 ** 40);
+  expect(logged).toEqual([expect.stringContaining('was repaired')]);
+  expect((await start(folder)).logged).toEqual([]);
+});
+
+test('leaps ahead of the clock grow with time, whatever the file times and restarts', async () => {
+  vi.useFakeTimers({ toFake: ['Date'] });
+  const folder = temporaryFolder();
+  await start(folder, { lostToken: 1e14 });
+  await untilFileTimesAdvance();
+  const [first, second] = [copyOf(folder), copyOf(folder)];
+  for (const name of ['.', ...fs.readdirSync(path.join(first, 'log'))]) {
+    fs.utimesSync(path.join(first, 'log', name), 0, 0);
+  }
+  vi.advanceTimersByTime(1_000);
+  expect((await start(first)).stored).toBe(1e14 + 250_000);
+  vi.advanceTimersByTime(1_000);
+  expect((await start(first)).stored).toBe(1e14 + 500_000);
+  vi.advanceTimersByTime(1_000);
+  expect((await start(second)).stored).toBe(1e14 + 750_000);
+});
+
+test('the mark changes while the node runs, and when it stops', async () => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  const folder = temporaryFolder();
+  fs.mkdirSync(folder);
+  await untilFileTimesAdvance();
+  const mark = new FolderMark(folder, () => undefined);
+  await mark.markOriginal();
+  const marks = [markOf(folder)];
+  for (let round = 0; round < 2; round += 1) {
+    await untilFileTimesAdvance();
+    vi.advanceTimersByTime(timing.markRenewalMs);
+    while (vi.getTimerCount() === 0) await new Promise(setImmediate);
+    marks.push(markOf(folder));
+  }
+  await untilFileTimesAdvance();
+  await mark.close();
+  expect(new Set([...marks, markOf(folder)]).size).toBe(4);
+  expect([await mark.origin(), vi.getTimerCount()]).toEqual(['original', 0]);
+});
+
+test('a copy that is put in place before the node stops remains a copy', async () => {
+  const folder = temporaryFolder();
+  fs.mkdirSync(folder);
+  await untilFileTimesAdvance();
+  const mark = new FolderMark(folder, () => undefined);
+  await mark.markOriginal();
+  await untilFileTimesAdvance();
+  const copy = copyOf(folder);
+  fs.renameSync(path.join(copy, 'original'), path.join(folder, 'original'));
+  await mark.close();
+  expect(await mark.origin()).toBe('copy');
 });
 
 test.each([
   ['0', () => 0n],
   ['the time of the last change', ({ ctimeNs }: fs.BigIntStats) => ctimeNs],
-])('if the time of creation is %s, a change of permissions makes no copy', async (_, birthOf) => {
-  reportBirth(birthOf);
-  // Without a sync, the mark is created and renamed within one tick of the kernel's clock.
-  const { writeFileSync } = fs;
-  vi.spyOn(fs, 'writeFileSync').mockImplementation((file, data) => writeFileSync(file, data));
+])('if the time of creation is %s, the log says that copies go unnoticed', async (_, birthOf) => {
+  const { stat } = fs.promises;
+  vi.spyOn(fs.promises, 'stat').mockImplementation(async (file) => {
+    const stats = await stat(file, { bigint: true });
+    return Object.assign(stats, { birthtimeNs: birthOf(stats) });
+  });
   const folder = temporaryFolder();
   await start(folder);
-  await (await openStore({ folder })).close();
   for (const name of fs.readdirSync(folder)) fs.chmodSync(path.join(folder, name), 0o700);
-  expect(await start(folder)).toBeUndefined();
+  expect(await start(folder)).toEqual({
+    leap: undefined,
+    stored: 0,
+    logged: [expect.stringContaining("can't recognize a copy")],
+  });
 });

@@ -9,7 +9,7 @@ const saved = { lastToken: 1_000, tokensAbove: 0, savedAtMs };
 
 test('a later restore starts above all tokens that an earlier one can have granted', () => {
   const token = fc.integer({ min: 0, max: 2 ** 52 });
-  const ms = fc.integer({ min: 0, max: 3_650 * dayMs });
+  const ms = fc.integer({ min: 0, max: 2_000 * dayMs });
   fc.assert(
     fc.property(token, token, ms, ms, (lastToken, tokensAbove, ageMs, laterMs) => {
       const at = (nowMs: number) =>
@@ -47,4 +47,31 @@ test('an older backup can follow one that was taken soon after a restore', () =>
 
 test.each([0, Date.UTC(9_000, 0, 1)])('a node that starts at the time %i still leaps', (nowMs) => {
   expect(tokenAfterFork({ ...saved, nowMs })).toBe(saved.lastToken + 2 ** 40);
+});
+
+const clockToken = (ms: number): number => (ms - Date.UTC(2026, 0, 1)) * 250;
+
+test.each([
+  ['the clock shows 2099', { nowMs: Date.UTC(2099, 0, 1) }],
+  ['the data was saved in 1970', { savedAtMs: 0, nowMs: savedAtMs }],
+])('a leap has at most 14 digits if %s', (_, times) => {
+  for (const lastToken of [1_000, clockToken(savedAtMs - dayMs)]) {
+    const token = tokenAfterFork({ ...saved, lastToken, ...times });
+    expect(token).toBeGreaterThan(lastToken);
+    expect(token).toBeLessThan(1e14);
+  }
+});
+
+test('with a clock after 2038, a restore needs a token from its operator', () => {
+  const nowMs = Date.UTC(2040, 0, 1);
+  expect(() => firstRestoredToken({ ...saved, nowMs })).toThrow(/or pass --tokens-above/);
+  expect(firstRestoredToken({ ...saved, nowMs, tokensAbove: 2e14 })).toBe(2e14);
+});
+
+test('tokens that were a little ahead of the clock when they were saved stay on the clock', () => {
+  const lastToken = clockToken(savedAtMs + 2_000);
+  const after = (ms: number) => tokenAfterFork({ ...saved, lastToken, nowMs: savedAtMs + ms });
+  expect(after(3_000)).toBe(clockToken(savedAtMs + 3_000));
+  // The clock hasn't caught up, so it covers none of the grants after the copy.
+  expect(after(1_000)).toBeGreaterThan(lastToken + 10_000_000);
 });

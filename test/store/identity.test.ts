@@ -95,7 +95,7 @@ describe('a damaged folder that is set aside', () => {
     expect(fs.readdirSync(aside.folder).sort()).toEqual(['identity', 'log', 'state']);
     expect(fs.readFileSync(path.join(folder, 'secret'), 'latin1')).toBe('of somebody else');
     const store = await openStore({ folder, create: { ...create, incarnation: 5 } });
-    expect(store.identity).toMatchObject({ ...create, incarnation: 5, lossCount: 0 });
+    expect(store.identity).toMatchObject({ ...create, incarnation: 5, lostToken: 0 });
     expect(store.recovered.size).toBe(0);
     await appended(store, append({ first: 1, last: 1 }));
     await store.close();

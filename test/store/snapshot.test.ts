@@ -377,7 +377,7 @@ describe('a checkpoint ahead of the log', () => {
     const state = await State.open(path.join(folder, 'state'));
     const plan = await planRepair({ disk: nodeDisk, folder }, state);
     expect(plan.losses).toMatchObject([{ keptIndex: 20, checkpoint: 20, knownIndex: 23 }]);
-    cutLog(plan);
+    cutLog(plan, { lostToken: 2 ** 40, writtenAtMs: 0 });
     await state.close();
     const repaired = await openStore({ folder });
     expect(summarize(repaired.recovered.get(0))).toMatchObject({ checkpoint: 20, entries: [] });

@@ -38,7 +38,7 @@ describe('a data folder', () => {
     await first.close();
     const second = await openStore({ folder });
     expect(first.identity.clusterId).toMatch(/^[0-9a-f]{32}$/);
-    expect(first.identity).toMatchObject({ nodeId: 1, incarnation: 1, lossCount: 0 });
+    expect(first.identity).toMatchObject({ nodeId: 1, incarnation: 1, lostToken: 0 });
     expect(second.identity).toEqual(first.identity);
     await second.close();
   });

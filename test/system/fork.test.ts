@@ -101,7 +101,8 @@ test('a later node refuses a leader that moved copies have elected', nightly, as
   expect(token).toBeGreaterThan(2 ** 40);
   group.launch(3);
   await expectRefusal(group, 3, 'lacks entries that this node has committed');
-  expect(await lock(group, 2, 'next')).toBe(token + 1);
+  // Node 3 has reported the leap of its own move.
+  expect(await lock(group, 2, 'next')).toBeGreaterThan(token);
   for (const id of [1, 2]) expect(group.server(id).output).not.toContain('rolled back');
 });
 

@@ -1,3 +1,4 @@
+import { FencepostError } from '../../base/errors.ts';
 import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
 import { hasOnePartition } from '../../commands/server/cluster-view.ts';
 import { exitCodes } from '../exit-codes.ts';
@@ -19,7 +20,7 @@ export async function showCluster(options: CallOptions): Promise<number> {
   // Scripts read these tables by their columns, so only a terminal gets the shorter form.
   const isShort = hasOnePartition(partitions) && options.output.isTTY === true;
   const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
-  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${settingLines(status)}`);
+  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${warningLines(status)}`);
   if (state === 'ok') return exitCodes.done;
   return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
 }
@@ -38,6 +39,10 @@ export async function initCluster(
   tokensAbove: string | undefined,
   options: CallOptions,
 ): Promise<number> {
+  if (tokensAbove?.toLowerCase() === 'now') {
+    const advice = 'start every node with it, and run "cluster init" without it';
+    throw new FencepostError('BAD_OPTION', `--tokens-above now is a setting of "serve": ${advice}`);
+  }
   const request = [
     'FENCEPOST',
     'INIT',
@@ -160,9 +165,10 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
-function settingLines({ differingSettings }: ClusterStatus): string {
-  const lines = differingSettings.map(
-    ({ name, values }) => `warning: ${name} differs: ${values}\n`,
-  );
+function warningLines({ differingSettings, tokenWarning }: ClusterStatus): string {
+  const lines = [
+    ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
+    ...(tokenWarning === undefined ? [] : [tokenWarning]),
+  ].map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

@@ -2,9 +2,10 @@ import fs from 'node:fs';
 import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { FencepostError, restartAdvice } from '../../base/errors.ts';
-import { lossCountAfterFork, writtenAtMs } from '../../recovery/fork.ts';
-import { tokenLeap } from '../../recovery/restored-tokens.ts';
-import { createIdentity } from '../../store/identity.ts';
+import { markRepaired } from '../../recovery/folder-mark.ts';
+import { writtenAtMs } from '../../recovery/fork.ts';
+import { tokenAfterFork } from '../../recovery/restored-tokens.ts';
+import { createIdentity, type Leap } from '../../store/identity.ts';
 import { nodeDisk } from '../../store/platform.ts';
 import { folders } from '../../store/recover.ts';
 import { cutLog, type PartitionLoss, planRepair, type RepairPlan } from '../../store/repair.ts';
@@ -91,12 +92,12 @@ async function repairLocked(
   }
   showPlan(plan, say);
   if (!(await confirm(options, say))) return 1;
-  const lossCount = lossCountOf(plan);
-  const cutFolder = cutLog(plan, lossCount);
+  const leap = beginLeap(plan);
+  const cutFolder = cutLog(plan, leap);
   const { damages } = await planRepair({ disk: nodeDisk, folder }, state);
   for (const damage of damages) say(`Still damaged: ${damage.message}`);
   if (damages.length > 0) return 1;
-  say(`Done. The removed part of the log is in ${cutFolder}. ${leapSentence(lossCount)}`);
+  say(`Done. The removed part of the log is in ${cutFolder}. ${leapSentence(leap)}`);
   return 0;
 }
 
@@ -113,28 +114,29 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
     say("If the other nodes are lost too, create a new cluster with 'fencepost restore FOLDER'.");
     return 1;
   }
-  const lossCount = lossCountOf(plan);
-  createIdentity(nodeDisk, folders.identity(folder), { ...identity.record, lossCount });
-  say(`Done. ${leapSentence(lossCount)}`);
+  const leap = beginLeap(plan);
+  createIdentity(nodeDisk, folders.identity(folder), { ...identity.record, ...leap });
+  say(`Done. ${leapSentence(leap)}`);
   say('KFENCE accepts old tokens that it had only begun to reject after the copy was made.');
   say("To avoid that, use 'fencepost restore FOLDER' instead.");
   return 0;
 }
 
-/** The times of files come from a clock that advances only with the kernel's ticks. */
-const fileTimeLagMsMax = 20;
-
-/** The log may be unreadable, but its tokens are less than a leap above the last one. */
-function lossCountOf({ folder, examination }: RepairPlan): number {
-  const lastToken = (examination.identity?.record.lossCount ?? 0) * tokenLeap;
-  // An earlier leap may be younger than the log, and must not seem to be ahead of the clock.
-  const file = fs.statSync(folders.identity(folder), { throwIfNoEntry: false });
-  const leapedAtMs = Math.ceil(file?.mtimeMs ?? 0) + fileTimeLagMsMax;
-  return lossCountAfterFork(folder, lastToken, Math.max(writtenAtMs(folder), leapedAtMs));
+/**
+ * Returns the leap to store. The log may be unreadable, but its tokens are normally less than a
+ * leap above the last one, or follow the clock. If a wrong clock has pushed them further, the next
+ * start sees that in the part of the log that remains.
+ */
+function beginLeap({ folder, examination }: RepairPlan): Leap {
+  const record = examination.identity?.record;
+  const times = { savedAtMs: writtenAtMs(folder, record), nowMs: Date.now() };
+  const lostToken = tokenAfterFork({ lastToken: record?.lostToken ?? 0, tokensAbove: 0, ...times });
+  markRepaired(folder);
+  return { lostToken, writtenAtMs: times.nowMs };
 }
 
-function leapSentence(lossCount: number): string {
-  return `New fencing tokens start above ${lossCount * tokenLeap}.`;
+function leapSentence({ lostToken }: Leap): string {
+  return `New fencing tokens start above ${lostToken}.`;
 }
 
 function showPlan(plan: RepairPlan, say: (line: string) => void): void {

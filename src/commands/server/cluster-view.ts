@@ -37,6 +37,7 @@ export const sharedSettingNames = [
   'guard-locks',
   'lease-guard',
   'max-ttl',
+  'tokens-above',
   'unique-owners',
 ] as const;
 

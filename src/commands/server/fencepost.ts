@@ -213,8 +213,13 @@ function isAddress(text: ByteString): boolean {
  * these lines, so add new fields only at the end.
  *
  * @param client the addresses in the reply are those for clients like this one
+ * @param tokenWarning why tokens aren't protected, although the settings ask for it
  */
-export function statusReply(view: ClusterView, client: { readonly usesTls: boolean }): Reply {
+export function statusReply(
+  view: ClusterView,
+  client: { readonly usesTls: boolean },
+  tokenWarning?: string,
+): Reply {
   const groups = view.groups();
   const members = view.nodes();
   const nodes = members.map(
@@ -234,6 +239,7 @@ export function statusReply(view: ClusterView, client: { readonly usesTls: boole
     nodes: map(Object.fromEntries(nodes)),
     partitions: map(Object.fromEntries(partitions)),
     ...(settings.length > 0 && { 'differing-settings': map(Object.fromEntries(settings)) }),
+    ...(tokenWarning !== undefined && { 'token-warning': bulk(tokenWarning) }),
   });
 }
 

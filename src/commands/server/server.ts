@@ -220,9 +220,9 @@ const configSet: Command = {
   },
 };
 
-/** CONFIG SET accepts the present value of `lease-guard`, which changes nothing. */
+/** CONFIG SET accepts the present value of the others, which changes nothing. */
 const liveSharedNames: readonly string[] = sharedSettingNames.filter(
-  (name) => name !== 'lease-guard',
+  (name) => name !== 'lease-guard' && name !== 'tokens-above',
 );
 
 /** Only the leaders' values of a shared setting count, so a change goes to all nodes. */

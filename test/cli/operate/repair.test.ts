@@ -167,7 +167,7 @@ describe('fencepost repair', () => {
     expect(kept.join('')).toContain('payload 9');
     const store = await openStore({ folder });
     expect(store.identity).toMatchObject({ incarnation: 2 });
-    expect(store.identity.lossCount).toBeGreaterThanOrEqual(1);
+    expect(store.identity.lostToken).toBeGreaterThan(2 ** 40);
     const recovered = store.recovered.get(0);
     expect(recovered?.entries.map(({ index }) => index)).toEqual([4, 5]);
     expect(await rowsOf(recovered)).toEqual(['k=v']);
@@ -228,7 +228,7 @@ describe('fencepost repair', () => {
     expect(code).toBe(0);
     const store = await openStore({ folder });
     expect(store.identity).toMatchObject({ ...create, incarnation: 2 });
-    expect(store.identity.lossCount).toBeGreaterThanOrEqual(1);
+    expect(store.identity.lostToken).toBeGreaterThan(2 ** 40);
     expect(store.recovered.get(0)?.entries).toHaveLength(3);
     await store.close();
   });
@@ -277,7 +277,7 @@ describe('fencepost repair', () => {
       expect(text).toContain(`cut-${cuts + 1}`);
       const store = await openStore({ folder });
       expect(store.identity).toMatchObject({ nodeId: 1, incarnation: 1, peers });
-      expect(store.identity.lossCount).toBeGreaterThanOrEqual(cuts);
+      expect(store.identity.lostToken).toBeGreaterThan(cuts * 2 ** 40);
       await store.close();
     }
   });

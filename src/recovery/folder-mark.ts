@@ -1,0 +1,129 @@
+import fs from 'node:fs';
+import path from 'node:path';
+import type { Log } from '../base/log.ts';
+import { timing } from '../base/timing.ts';
+import { nodeDisk } from '../store/platform.ts';
+import { replaceFileOn } from '../store/replace-file.ts';
+
+/**
+ * The file `original`, by which a data folder recognizes that it is a copy. The file contains its
+ * own time of creation, and a copy of the file has another one. Snapshots of a volume keep that
+ * time, so they go unnoticed.
+ *
+ * A running node creates the file again every few seconds. Otherwise the file would be the same in
+ * the folder and in last night's copy, and a tool that restores only changed files, as rsync does,
+ * would leave it alone.
+ */
+export class FolderMark {
+  readonly #folder: string;
+  readonly #file: string;
+  readonly #log: Log;
+  /** The content of the file as this process last saw it; undefined while it doesn't renew it. */
+  #content: string | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  /** The last write. Writes run one after the other. */
+  #written: Promise<void> = Promise.resolve();
+  #isClosed = false;
+
+  constructor(folder: string, log: Log) {
+    this.#folder = folder;
+    this.#file = path.join(folder, markName);
+    this.#log = log;
+  }
+
+  /** A folder without the file counts as the original. */
+  async origin(): Promise<'original' | 'copy' | 'repaired'> {
+    const content = await this.#read();
+    if (content === repairedContent) return 'repaired';
+    return content === '' || content === (await birthOf(this.#file)) ? 'original' : 'copy';
+  }
+
+  /** Records that the folder is the original, and renews the mark until `close`. */
+  markOriginal(): Promise<void> {
+    return this.#inTurn(async () => {
+      this.#content = await this.#read();
+      await this.#write();
+    });
+  }
+
+  /** Renews the mark a last time. A copy that was never marked remains a copy. */
+  async close(): Promise<void> {
+    const renewed = this.#inTurn(() => this.#renew());
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    await renewed;
+  }
+
+  #inTurn(write: () => Promise<void>): Promise<void> {
+    if (this.#isClosed) return this.#written;
+    this.#written = this.#written
+      .then(write)
+      // A full disk mustn't prevent the start. The old file, if any, is still there.
+      .catch(() => undefined)
+      .then(() => this.#renewLater());
+    return this.#written;
+  }
+
+  #renewLater(): void {
+    clearTimeout(this.#timer);
+    if (this.#isClosed || this.#content === undefined) return;
+    const renew = (): Promise<void> => this.#inTurn(() => this.#renew());
+    this.#timer = setTimeout(renew, timing.markRenewalMs).unref();
+  }
+
+  /** An operator may put a copy in place before stopping the node. Its mark must stay. */
+  async #renew(): Promise<void> {
+    if (this.#content === undefined) return;
+    const isOwn = (await this.#read()) === this.#content && (await this.origin()) === 'original';
+    if (isOwn) await this.#write();
+    else this.#content = undefined;
+  }
+
+  async #write(): Promise<void> {
+    const draft = `${this.#file}.new`;
+    await fs.promises.rm(draft, { force: true });
+    await fs.promises.writeFile(draft, '');
+    const birth = await birthOf(draft);
+    await fs.promises.writeFile(draft, birth, { flush: true });
+    await fs.promises.rename(draft, this.#file);
+    this.#content = birth;
+    if (await this.#hasBirthTimes(birth)) return;
+    this.#content = undefined;
+    await fs.promises.rm(this.#file);
+    const what = "this file system stores no times of creation, so the node can't recognize";
+    const advice = 'use --tokens-above now; see docs/operate/backup.md';
+    const message = `${what} a copy of its data folder. To keep tokens from repeating, ${advice}`;
+    this.#log(message, { dataFolder: this.#folder }, 'warn');
+  }
+
+  /**
+   * Without times of creation, Node reports 0 or the last change, so `chown` would make a copy. The
+   * folder shows that even if the file was created and renamed within one tick of the clock.
+   */
+  async #hasBirthTimes(birth: string): Promise<boolean> {
+    const { birthtimeNs, ctimeNs } = await fs.promises.stat(this.#folder, { bigint: true });
+    return birth !== '0' && birth === (await birthOf(this.#file)) && birthtimeNs !== ctimeNs;
+  }
+
+  async #read(): Promise<string> {
+    try {
+      return await fs.promises.readFile(this.#file, 'latin1');
+    } catch (failure) {
+      if (failure instanceof Error && 'code' in failure && failure.code === 'ENOENT') return '';
+      throw failure;
+    }
+  }
+}
+
+/** Makes the next start treat the folder like a copy. */
+export function markRepaired(folder: string): void {
+  replaceFileOn(nodeDisk, { file: path.join(folder, markName) }, Buffer.from(repairedContent));
+}
+
+const markName = 'original';
+
+const repairedContent = 'repaired';
+
+async function birthOf(file: string): Promise<string> {
+  return `${(await fs.promises.stat(file, { bigint: true })).birthtimeNs}`;
+}

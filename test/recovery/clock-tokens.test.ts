@@ -1,0 +1,30 @@
+import { expect, test } from 'vitest';
+import { findClockWarning, tokenFloorAt } from '../../src/recovery/clock-tokens.ts';
+
+const nowMs = Date.UTC(2027, 0, 1);
+
+test('the floor grows by 250,000 per second since 2026', () => {
+  expect(tokenFloorAt(nowMs)).toBe(365 * 86_400 * 250_000);
+});
+
+test('the last floor leaves room for 2^40 grants with 14 digits', () => {
+  const floor = tokenFloorAt(Date.UTC(2038, 6, 1));
+  expect(floor).toBeGreaterThan(9e13);
+  expect(floor + 2 ** 40).toBeLessThan(1e14);
+});
+
+test.each([0, Date.UTC(2025, 11, 31), Date.UTC(2038, 6, 2), Date.UTC(9_000, 0, 1)])(
+  'a clock that shows %i gives no floor, and a warning',
+  (wallMs) => {
+    expect(tokenFloorAt(wallMs)).toBe(0);
+    expect(findClockWarning(1, wallMs)).toMatch(/clock shows .* can't be right/);
+  },
+);
+
+test('tokens that are ahead of the clock give a warning, which says until when', () => {
+  expect(findClockWarning(tokenFloorAt(nowMs + 5_000), nowMs)).toBeUndefined();
+  expect(findClockWarning(tokenFloorAt(nowMs + 6_000), nowMs)).toContain(
+    "tokens are ahead of this node's clock until it shows 2027-01-01 00:00:06 UTC",
+  );
+  expect(findClockWarning(Number.MAX_SAFE_INTEGER, nowMs)).toContain('until it shows 3167-');
+});
