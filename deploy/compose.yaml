@@ -13,6 +13,8 @@ x-node: &node
     FENCEPOST_PEERS: 1=node1:17379,2=node2:17379,3=node3:17379
     FENCEPOST_REQUIREPASS_FILE: /run/secrets/password
     FENCEPOST_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
+    # Tokens follow the clock, so they grow even if all volumes are lost. They need a 64-bit column.
+    FENCEPOST_TOKENS_ABOVE: now
 
 services:
   node1:

@@ -105,6 +105,9 @@ spec:
             - { name: FENCEPOST_PEER_HOST, value: '::' }
             - { name: FENCEPOST_REQUIREPASS_FILE, value: /etc/fencepost/password }
             - { name: FENCEPOST_CLUSTER_SECRET_FILE, value: /etc/fencepost/cluster-secret }
+            # Tokens follow the clock, so they grow even if all volumes are lost. They need a
+            # 64-bit column.
+            - { name: FENCEPOST_TOKENS_ABOVE, value: now }
           ports:
             - { name: redis, containerPort: 7379 }
             - { name: http, containerPort: 8379 }
