@@ -34,6 +34,8 @@ export interface CostOptions {
   readonly builds: readonly [old: string, new: string];
   /** Whether the clients of the new build use TLS. */
   readonly usesTls: boolean;
+  /** Whether the new build runs with `--tokens-above now`. */
+  readonly hasClockTokens: boolean;
   /** Whether each build runs as a cluster of three, with the clients on the followers. */
   readonly isForwarded: boolean;
   readonly rounds: number;
@@ -74,7 +76,7 @@ const resampleCount = 5_000;
  * compiler and the allocator make different decisions, and that difference lasts until they exit.
  */
 export async function measureCpuCost(
-  { builds, usesTls, isForwarded, rounds, seconds, folder }: CostOptions,
+  { builds, usesTls, hasClockTokens, isForwarded, rounds, seconds, folder }: CostOptions,
   client: LoadClient,
   progress: (line: string) => void,
 ): Promise<readonly CostResult[]> {
@@ -88,8 +90,9 @@ export async function measureCpuCost(
     const servers = await Promise.all(
       builds.map((build, at) => {
         const dataFolder = join(folder, `${round}-${at}`);
-        if (isForwarded) return startCluster(build, dataFolder);
-        return startSingle(build, dataFolder, at === 1 ? authority : undefined);
+        const args = at === 1 && hasClockTokens ? ['--tokens-above', 'now'] : [];
+        if (isForwarded) return startCluster(build, dataFolder, args);
+        return startSingle(build, dataFolder, args, at === 1 ? authority : undefined);
       }),
     );
     try {
@@ -126,19 +129,25 @@ export async function measureCpuCost(
 async function startSingle(
   build: string,
   folder: string,
+  settings: readonly string[],
   authority: TestAuthority | undefined,
 ): Promise<Servers> {
   const tls = authority && (await tlsTarget(authority));
-  const server = await startTarget({ kind: 'fencepost', folder, build, args: tls?.args ?? [] });
+  const args = [...settings, ...(tls?.args ?? [])];
+  const server = await startTarget({ kind: 'fencepost', folder, build, args });
   await loadScripts(server);
   const stop = async (): Promise<void> => void (await server.end('SIGTERM'));
   return { members: [server], ports: [tls?.port ?? server.port], usesTls: tls !== undefined, stop };
 }
 
 /** Starts three nodes, of which the first one leads. */
-async function startCluster(build: string, folder: string): Promise<Servers> {
+async function startCluster(
+  build: string,
+  folder: string,
+  args: readonly string[],
+): Promise<Servers> {
   await mkdir(folder, { recursive: true });
-  const group = await NodeGroup.choose({ partitionCount: 1, folder, build });
+  const group = await NodeGroup.choose({ partitionCount: 1, folder, build, args });
   const metricsPort = await findFreePort();
   const leader = group.start(1, [...group.foundingFlags(1), '--http-port', `${metricsPort}`]);
   await Promise.all([leader, group.start(2), group.start(3), group.init(1)]);

@@ -40,6 +40,7 @@ export interface BenchOptions {
   readonly compared: readonly [old: string, new: string] | undefined;
   /** Whether the clients of the second checkout use TLS. */
   readonly usesTls: boolean;
+  readonly hasClockTokens: boolean;
   /** Whether the comparison uses clusters of three, with the clients on the followers. */
   readonly isForwarded: boolean;
 }
@@ -75,6 +76,7 @@ export const usage = `npm run bench -- [options]
   --forwarded          with --compare: CPU time and log bytes of three nodes, with the
                        clients on the followers (8 rounds of 1.5 s)
   --tls                compare the CPU time per pair with and without TLS
+  --clock-tokens       compare it with and without --tokens-above now; also with --forwarded
   --quick              a short run to check that everything works; ignore its numbers
 `;
 
@@ -102,13 +104,16 @@ const flags = {
   idle: { type: 'string' },
   compare: { type: 'string' },
   tls: { type: 'boolean', default: false },
+  'clock-tokens': { type: 'boolean', default: false },
   quick: { type: 'boolean', default: false },
 } as const;
 
 /** @throws Error if an option is invalid */
 export function parseOptions(args: readonly string[]): BenchOptions {
   const { values } = parseArgs({ args: [...args], options: flags });
-  if (values.forwarded && (values.compare === undefined || values.tls)) {
+  const hasClockTokens = values['clock-tokens'];
+  const compare = values.compare ?? (values.tls || hasClockTokens ? repositoryFolder() : undefined);
+  if (values.forwarded && (compare === undefined || values.tls)) {
     throw new Error('--forwarded needs --compare, and excludes --tls');
   }
   if (values.docs && (values.rows ?? values.compare) !== undefined) {
@@ -116,7 +121,6 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   }
   const fallback = values.quick ? quick : values.forwarded ? forwarded : full;
   const kills = numberOf('kills', values.kills, fallback.kills, 0);
-  const compare = values.compare ?? (values.tls ? repositoryFolder() : undefined);
   const parts = values.rows === undefined ? partsOf(values) : 'targets';
   const rounds = parts === 'targets' ? fallback.rounds : roundsOf(fallback, compare);
   return {
@@ -137,6 +141,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     idleSeconds: numberOf('idle', values.idle, fallback.idleSeconds, 0),
     compared: compare === undefined ? undefined : checkoutsOf(compare),
     usesTls: values.tls,
+    hasClockTokens,
     isForwarded: values.forwarded,
   };
 }
