@@ -133,6 +133,29 @@ test('links to missing files or headings are detected', () => {
   expect(brokenLinks(new Map([['a.md', text]]))).toEqual(['a.md: lost.md', 'a.md: #lost']);
 });
 
+/** Returns the pages and headings that a message or a comment names, but that don't exist. */
+function brokenMentions(text: string): readonly string[] {
+  const links = text.match(/\bdocs\/[\w/-]+\.md(#[\w-]+)?/g) ?? [];
+  const asPage = links.map((link) => `[page](${link})`).join('\n');
+  return brokenLinks(new Map([...pages, ['mention', asPage]])).filter((it) =>
+    it.startsWith('mention'),
+  );
+}
+
+test('every page that a message, an alert or a deployment file names exists', () => {
+  const files = ['src', 'deploy', 'dashboard'].flatMap(pathsIn).filter((it) => !it.endsWith('/'));
+  const text = files.map((path) => readFileSync(`${root}/${path}`, 'utf8')).join('\n');
+  expect(text).toContain('see docs/operate/');
+  expect(brokenMentions(text)).toEqual([]);
+});
+
+test('a message that names a missing page or heading is detected', () => {
+  expect(brokenMentions('see docs/start.md, docs/lost.md or docs/start.md#lost.')).toEqual([
+    'mention: docs/lost.md',
+    'mention: docs/start.md#lost',
+  ]);
+});
+
 test('every path in backticks exists', () => {
   expect(missingPaths(pages)).toEqual([]);
 });
