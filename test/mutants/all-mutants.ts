@@ -13,6 +13,7 @@ import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
 import { rollbackMutants } from './rollback-mutants.ts';
+import { tokenMutants } from './token-mutants.ts';
 import { voteMutants } from './vote-mutants.ts';
 
 export const mutants: readonly Mutant[] = [
@@ -20,6 +21,7 @@ export const mutants: readonly Mutant[] = [
   ...logMutants,
   ...membershipMutants,
   ...leaseMutants,
+  ...tokenMutants,
   ...nodeMutants,
   ...forwardingMutants,
   ...connectionMutants,

@@ -24,6 +24,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     isRedlock: catcher === 'redlock',
     isCareless: catcher === 'careless',
     isPartial: catcher === 'partial',
+    hasClockTokens: catcher === 'clock-tokens',
   };
   return async (seed) => {
     const profile = drawProfile(new Prng(seed), options);

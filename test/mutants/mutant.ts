@@ -11,15 +11,16 @@ export interface Edit {
 
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
- * careless clients or one sick part at a time, or random tests of the Raft core alone, or of
- * routing on nodes whose disks never fail, or the comparison with separate Redis servers, or
- * commands that throw at each of their writes.
+ * careless clients, one sick part at a time or `--tokens-above now`, or random tests of the Raft
+ * core alone, or of routing on nodes whose disks never fail, or the comparison with separate Redis
+ * servers, or commands that throw at each of their writes.
  */
 export const catchers = [
   'simulator',
   'redlock',
   'careless',
   'partial',
+  'clock-tokens',
   'core',
   'routing',
   'comparison',

@@ -1,6 +1,7 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import type { Entrance } from '../../src/cluster/bootstrap.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
+import { tokenFloorAt } from '../../src/recovery/clock-tokens.ts';
 import {
   isDamage,
   type Machine,
@@ -20,6 +21,7 @@ interface SimOpenOptions extends Pick<OpenOptions, 'log'> {
   /** The addresses of the cluster's founders, by node id. */
   readonly founders: ReadonlyMap<number, string>;
   readonly machine: Machine;
+  readonly wallMs: () => number;
   readonly listener: PartitionListener;
   readonly onFailure: (failure: FencepostError) => void;
   /** Called when damaged data was set aside, before the node rejoins as a new replica. */
@@ -68,11 +70,12 @@ function flagsOf(
 
 async function load(
   data: OpenData,
-  { profile, machine, listener }: SimOpenOptions,
+  { profile, machine, listener, wallMs }: SimOpenOptions,
 ): Promise<OpenedData> {
   const options = {
     partitionCount: data.partitionCount,
     leaseGuardPercent: profile.leaseGuardPercent,
+    tokenFloor: profile.hasClockTokens ? () => tokenFloorAt(wallMs()) : undefined,
     electionTimeoutTicks: simTiming.electionTimeoutTicks,
     heartbeatTicks: simTiming.heartbeatTicks,
     monotonicMs: machine.timers.nowMs(),

@@ -66,7 +66,8 @@ export interface GroupCounts {
   cuts: number;
 }
 
-const termsPerIndex = 2 ** 20;
+/** Terms leap with lost tokens, up to 2^30. */
+const termsPerIndex = 2 ** 31;
 
 /**
  * Checks all replicas of one group together: the properties in Figure 3.2 of the thesis, that

@@ -10,6 +10,7 @@ import { lateTag } from './late-write.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import { isProgramKey } from './programs.ts';
 import type { Scheduler } from './scheduler.ts';
+import type { TokenChecker } from './token-checker.ts';
 import { check } from './violation.ts';
 
 /** The state of a key from one commit to the next. */
@@ -73,6 +74,7 @@ export class LeaseBook {
   readonly #scheduler: Scheduler;
   /** The rate of the fastest clock, relative to real time. */
   readonly #rateMax: number;
+  readonly #tokens: TokenChecker | undefined;
   readonly #groups = new Map<number, GroupBook>();
   readonly #keys = new Map<string, Version[]>();
   #order = 0;
@@ -83,7 +85,9 @@ export class LeaseBook {
   releaseCount = 0;
   extensionCount = 0;
 
-  constructor(scheduler: Scheduler, rateMax: number) {
+  /** @param tokens explains the gaps between tokens in a run with `--tokens-above now` */
+  constructor(scheduler: Scheduler, rateMax: number, tokens?: TokenChecker) {
+    this.#tokens = tokens;
     this.#scheduler = scheduler;
     this.#rateMax = rateMax;
   }
@@ -175,12 +179,7 @@ export class LeaseBook {
         }
         return;
       case 'raise-token':
-        // A new leader skips the tokens that lost ephemeral grants may have used.
-        check(effect.token === group.tokenCeiling, 'tokens increase by one', () => {
-          return `raised from ${group.lastToken} to ${effect.token} at ${made.index}`;
-        });
-        group.lastToken = effect.token;
-        return;
+        return this.#raise(group, effect.token, made);
       case 'token-ceiling':
         group.tokenCeiling = effect.token;
         return;
@@ -195,6 +194,17 @@ export class LeaseBook {
       default:
         assertNever(effect);
     }
+  }
+
+  #raise(group: GroupBook, token: number, made: Omit<Version, 'lease'>): void {
+    const describe = (): string => `raised from ${group.lastToken} to ${token} at ${made.index}`;
+    check(token > group.lastToken, 'tokens never decrease', describe);
+    // A new leader skips the tokens that lost ephemeral grants may have used.
+    const isCeiling = token === group.tokenCeiling;
+    const office = { partition: this.#partition, term: made.term };
+    const isExplained = isCeiling || this.#tokens?.explainsGap(office, token);
+    check(isExplained === true, 'tokens increase by one', describe);
+    group.lastToken = token;
   }
 
   #grant(group: GroupBook, lease: Lease, made: Omit<Version, 'lease'>): void {

@@ -1,7 +1,7 @@
 import { runProgram } from '../harness/program.ts';
 import { Cover } from './cover.ts';
 import { measureLatency } from './latency.ts';
-import { parseOptions, type SimOptions, usage } from './options.ts';
+import { parseOptions, profileOptionsOf, type SimOptions, usage } from './options.ts';
 import { runSeeds, type Schedule } from './pool.ts';
 import { describeRun, reportFailure, Totals } from './report.ts';
 import type { RunResult } from './run.ts';
@@ -59,12 +59,7 @@ async function run(options: SimOptions): Promise<boolean> {
 
 /** Runs the seeds that `Cover` chooses, and returns the features that none of them showed. */
 async function runCover(options: SimOptions, done: Schedule['done']): Promise<readonly string[]> {
-  const cover = new Cover(options.seed, {
-    nodeCount: options.nodes,
-    isRedlock: options.redlock,
-    isCareless: options.careless,
-    isPartial: options.partial,
-  });
+  const cover = new Cover(options.seed, profileOptionsOf(options));
   let isStopped = false;
   while (!isStopped) {
     const seeds = [...cover.planRound()];

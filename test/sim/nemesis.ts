@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
+import { tokenOf } from '../../src/keyspace/lease.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import type { Network } from './network.ts';
 import type { ChangeKind, Operator } from './operator.ts';
@@ -8,6 +9,7 @@ import type { Roster } from './roster.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimNode } from './sim-node.ts';
 import { addressOf } from './sim-transport.ts';
+import type { TokenChecker } from './token-checker.ts';
 
 export interface NemesisOptions {
   readonly prng: Prng;
@@ -16,6 +18,7 @@ export interface NemesisOptions {
   readonly network: Network<readonly RaftPacket[]>;
   readonly roster: Roster;
   readonly operator: Operator;
+  readonly tokens: TokenChecker;
   readonly trace: (line: string) => void;
   /** Called when the process of a node has crashed. */
   readonly died: (nodeId: number) => void;
@@ -28,6 +31,9 @@ const stallMs = { least: 200, most: 3_000 };
 const slowMicrosMost = [400_000, 400_000, 3_000_000];
 const dialMicrosMost = 5_000_000;
 const wallJumpMsMost = 10_000_000;
+const absurdWallTimesMs = [Date.UTC(1970, 0, 2), Date.UTC(2099, 0, 1)];
+/** As many tokens as the clock passes in 40 seconds. */
+const lostTokenCountMost = 10_000_000;
 const wishTicks = 40;
 const wishRepeats = 8;
 /** Faults start after this time, when all groups exist. */
@@ -37,6 +43,8 @@ const calmMicros = 3_000_000;
 export class Nemesis {
   readonly counts = new Map<FaultKind, number>();
   readonly #options: NemesisOptions;
+  /** The nodes whose wall clocks show 1970 or 2099. */
+  readonly #absurdClocks = new Set<number>();
   #stopped = false;
 
   constructor(options: NemesisOptions) {
@@ -139,6 +147,10 @@ export class Nemesis {
         return this.#drift(this.#pickNode());
       case 'wall-jump':
         return this.#jump(this.#pickNode());
+      case 'absurd-clock':
+        return this.#jumpAbsurdly(this.#pickNode());
+      case 'lost-token':
+        return this.#loseTokens();
       case 'isolate':
       case 'halves':
       case 'one-way':
@@ -228,6 +240,41 @@ export class Nemesis {
     const ms = prng.between(-wallJumpMsMost, wallJumpMsMost);
     this.#tell(`the wall clock of node ${node.nodeId} jumps by ${ms} ms`);
     node.clock.wallOffsetMs += ms;
+  }
+
+  /** Sets a wall clock to 1970 or 2099 for a while. */
+  #jumpAbsurdly({ nodeId, clock }: SimNode): void {
+    const { prng, scheduler } = this.#options;
+    if (this.#absurdClocks.has(nodeId)) return;
+    const wallMs = prng.pick(absurdWallTimesMs);
+    const jumpMs = wallMs - clock.wallMs;
+    const ms = prng.between(outageMs.least, outageMs.most);
+    this.#tell(`the wall clock of node ${nodeId} shows ${new Date(wallMs).toJSON()} for ${ms} ms`);
+    this.#absurdClocks.add(nodeId);
+    clock.wallOffsetMs += jumpMs;
+    scheduler.after(ms * 1_000, () => {
+      this.#absurdClocks.delete(nodeId);
+      clock.wallOffsetMs -= jumpMs;
+    });
+  }
+
+  /** Tells the leaders on one node of a leap, as a follower does whose folder is a copy. */
+  #loseTokens(): void {
+    const { prng, tokens } = this.#options;
+    const { nodeId, process } = this.#pickNode();
+    const count = prng.between(1, lostTokenCountMost);
+    // A paused process would get this input in one event with earlier requests.
+    if (process === undefined || process.paused) return;
+    process.inTurn(() => {
+      for (const partition of process.partitions ?? []) {
+        const { id, raft, keyspace } = partition;
+        if (!raft.isLeader) continue;
+        const token = tokenOf(keyspace.lastToken + count);
+        this.#tell(`node ${nodeId} learns that partition ${id} has lost the tokens up to ${token}`);
+        tokens.lost({ partition: id, term: raft.term }, token);
+        partition.raiseLostToken(token);
+      }
+    });
   }
 
   #partition(kind: 'isolate' | 'halves' | 'one-way' | 'ring'): void {

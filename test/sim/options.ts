@@ -1,4 +1,5 @@
 import { parseArgs } from 'node:util';
+import type { ProfileOptions } from './profile.ts';
 
 export interface SimOptions {
   /** The first seed to run. */
@@ -13,6 +14,8 @@ export interface SimOptions {
   readonly careless: boolean;
   /** See `ProfileOptions.isPartial`. */
   readonly partial: boolean;
+  /** See `ProfileOptions.hasClockTokens`. */
+  readonly clockTokens: boolean;
   /** Whether `Cover` chooses the seeds, from `seed` upwards. */
   readonly cover: boolean;
   /** The number of threads that run seeds. */
@@ -33,6 +36,7 @@ export const usage = `usage: npm run sim -- [options]
   --redlock     almost all requests come from Redlock clients
   --careless    almost all requests come from careless lock clients, and correct look-alikes
   --partial     one disk or link at a time is sick, and no holder may lose its lock
+  --clock-tokens every seed has --tokens-above now, not only a third of those above a million
   --cover       run a few short seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
@@ -58,6 +62,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       redlock: { type: 'boolean', default: false },
       careless: { type: 'boolean', default: false },
       partial: { type: 'boolean', default: false },
+      'clock-tokens': { type: 'boolean', default: false },
       cover: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
@@ -85,12 +90,23 @@ export function parseOptions(args: readonly string[]): SimOptions {
     redlock: values.redlock,
     careless: values.careless,
     partial: values.partial,
+    clockTokens: values['clock-tokens'],
     cover: values.cover,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
     verbose: values.verbose,
     trace: values.trace,
     roundTripsMs,
+  };
+}
+
+export function profileOptionsOf(options: SimOptions): ProfileOptions {
+  return {
+    nodeCount: options.nodes,
+    isRedlock: options.redlock,
+    isCareless: options.careless,
+    isPartial: options.partial,
+    hasClockTokens: options.clockTokens,
   };
 }
 

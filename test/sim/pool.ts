@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import type { SimOptions } from './options.ts';
+import { profileOptionsOf, type SimOptions } from './options.ts';
 import { type RunResult, runSeed } from './run.ts';
 import type { WorkerRequest } from './worker.ts';
 
@@ -21,14 +21,7 @@ export async function runSeeds(options: SimOptions, schedule: Schedule): Promise
   }
   const trace = options.trace ? console.log : undefined;
   for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
-    const result = await runSeed({
-      seed,
-      nodeCount: options.nodes,
-      isRedlock: options.redlock,
-      isCareless: options.careless,
-      isPartial: options.partial,
-      trace,
-    });
+    const result = await runSeed({ seed, ...profileOptionsOf(options), trace });
     if (!schedule.done(result)) return;
   }
 }
@@ -37,13 +30,7 @@ async function runLane(options: SimOptions, schedule: Schedule): Promise<void> {
   const worker = new Worker(new URL('./worker.js', import.meta.url));
   try {
     for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
-      const request: WorkerRequest = {
-        seed,
-        nodeCount: options.nodes,
-        isRedlock: options.redlock,
-        isCareless: options.careless,
-        isPartial: options.partial,
-      };
+      const request: WorkerRequest = { seed, ...profileOptionsOf(options) };
       worker.postMessage(request);
       // The cast is safe: the worker replies with the result of a run.
       const [result] = (await once(worker, 'message')) as [RunResult];

@@ -28,7 +28,12 @@ export const faultKinds = [
 /** Membership changes that operators make while faults are injected. */
 const changeKinds = ['add', 'remove', 'replace'] as const;
 
-export type FaultKind = (typeof faultKinds)[number] | (typeof changeKinds)[number] | 'rollback';
+/** The faults of every run with `--tokens-above now`. */
+const clockFaultKinds = ['wall-jump', 'absurd-clock', 'lost-token'] as const;
+
+export type FaultKind =
+  | (typeof faultKinds | typeof changeKinds | typeof clockFaultKinds)[number]
+  | 'rollback';
 
 /** The parameters of one run, drawn from its seed. */
 export interface Profile {
@@ -38,6 +43,8 @@ export interface Profile {
   readonly faults: readonly FaultKind[];
   /** Whether `SickParts` injects its faults. */
   readonly hasSickParts?: boolean;
+  /** Whether the nodes have `--tokens-above now`. */
+  readonly hasClockTokens?: boolean;
   /** Whether an `OverloadClient` may run. */
   readonly hasOverload?: boolean;
   /** The average time between two faults. */
@@ -142,6 +149,8 @@ export interface ProfileOptions {
   readonly isCareless?: boolean;
   /** Whether the only faults are those of `SickParts`. */
   readonly isPartial?: boolean;
+  /** Whether the nodes have `--tokens-above now`, whatever the seed. */
+  readonly hasClockTokens?: boolean;
 }
 
 /** Limits of a connection that the short pipelines and replies of simulated clients reach. */
@@ -150,7 +159,22 @@ const smallBuffers = { outputPauseBytes: 2_048, readAheadBytesMax: 64, heldReply
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;
 
+/** Lower seeds keep their runs, because tests and the tables of mutants name them. */
+const firstClockSeed = 1_000_000;
+
+/** Returns whether a seed runs with `--tokens-above now` even without `--clock-tokens`. */
+export function isClockSeed(seed: number): boolean {
+  return seed >= firstClockSeed && seed % 3 === 0;
+}
+
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
+  const drawn = drawWithoutClock(prng, options);
+  if (!options.hasClockTokens) return drawn;
+  const faults = drawn.hasSickParts ? [] : [...new Set([...drawn.faults, ...clockFaultKinds])];
+  return { ...drawn, faults, hasClockTokens: true };
+}
+
+function drawWithoutClock(prng: Prng, options: ProfileOptions): Profile {
   const nodeCount =
     options.nodeCount ?? prng.pick([options.isRedlock || options.isPartial ? 5 : 1, 3, 3, 3, 5]);
   const faults: FaultKind[] = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));

@@ -1,4 +1,4 @@
-import type { SimOptions } from './options.ts';
+import { profileOptionsOf, type SimOptions } from './options.ts';
 import { type RunCounts, type RunResult, runSeed } from './run.ts';
 
 /** The maximum number of trace lines in a failure report. */
@@ -29,14 +29,7 @@ export async function reportFailure(
       lines.push(line);
       if (lines.length > 2 * tracedLines) lines.splice(0, tracedLines);
     };
-    const again = await runSeed({
-      seed,
-      nodeCount: options.nodes,
-      isRedlock: options.redlock,
-      isCareless: options.careless,
-      isPartial: options.partial,
-      trace,
-    });
+    const again = await runSeed({ seed, ...profileOptionsOf(options), trace });
     if (again.hash !== hash)
       lines.push(`the repeated run has another hash: ${again.hash}, not ${hash}`);
   }
@@ -46,7 +39,8 @@ export async function reportFailure(
   const kind = (['redlock', 'careless', 'partial'] as const)
     .map((name) => (options[name] ? ` --${name}` : ''))
     .join('');
-  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind} --trace`);
+  const clock = options.clockTokens ? ' --clock-tokens' : '';
+  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind}${clock} --trace`);
 }
 
 /** Adds up the results of all seeds. */

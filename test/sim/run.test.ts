@@ -4,7 +4,7 @@ import { Transport } from '../../src/transport/transport.ts';
 import type { TransportOptions } from '../../src/transport/types.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
-import { drawProfile } from './profile.ts';
+import { drawProfile, isClockSeed } from './profile.ts';
 import { gapsOf, type RunCounts, runSeed } from './run.ts';
 import { hostOf } from './sim-transport.ts';
 
@@ -70,6 +70,21 @@ test('careless clients cause findings, and a seed with scripts repeats within on
   expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
 });
 
+test('tokens follow clocks that jump, also to 1970 and 2099', async () => {
+  const options = { seed, nodeCount: 1, hasClockTokens: true, trace: undefined };
+  const faults = ['wall-jump', 'absurd-clock', 'lost-token', 'crash'] as const;
+  const pace = { safetyMs: 20_000, faultEveryMs: 1_000, thinkMs: 2_000 };
+  const profile = { ...drawProfile(new Prng(seed), options), ...pace, faults };
+  const { violation, counts } = await runSeed({ ...options, profile });
+  expect(violation).toBeUndefined();
+  expect(counts.clockTokens).toBeGreaterThan(0);
+  expect(counts.clockTokens + counts.absurdClockTokens).toBeLessThanOrEqual(counts.grants);
+});
+
+test('only high seeds have clock tokens by themselves, so that named seeds keep their runs', () => {
+  expect([3, 999_999, 1_000_001, 1_000_002].map(isClockSeed)).toEqual([false, false, false, true]);
+});
+
 test('the simulator starts with a random seed, unless one is given', () => {
   const seeds = Array.from({ length: 10 }, () => parseOptions(['--seconds', '1']).seed);
   expect(new Set(seeds).size).toBeGreaterThan(1);
@@ -119,6 +134,8 @@ describe('gapsOf', () => {
     unguarded: 0,
     lateApplied: 0,
     lateDropped: 0,
+    clockTokens: 0,
+    absurdClockTokens: 0,
   };
 
   test('returns nothing if all kinds of events occurred', () => {

@@ -63,6 +63,9 @@ export interface RunCounts {
   /** Late writes that applied, and those that got `LATE`; see `LateChecker`. */
   readonly lateApplied: number;
   readonly lateDropped: number;
+  /** Tokens that a leader granted with a plausible and an absurd clock; see `TokenChecker`. */
+  readonly clockTokens: number;
+  readonly absurdClockTokens: number;
 }
 
 /** The violated invariant and the details. */
@@ -187,6 +190,8 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     unguarded: world.guard.unguardedCount,
     lateApplied: world.late.appliedCount,
     lateDropped: world.late.droppedCount,
+    clockTokens: world.tokens.flooredCount,
+    absurdClockTokens: world.tokens.unflooredCount,
   };
   const gaps = gapsOf(counts, groups.length);
   return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, gaps };

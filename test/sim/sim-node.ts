@@ -55,6 +55,9 @@ export function foundersOf({ nodeCount }: Profile): ReadonlyMap<number, string> 
   return new Map(ids.map((id) => [id, addressOf(id)]));
 }
 
+/** Tokens follow only a clock between 2026 and 2038. */
+const plausibleWallMs = Date.UTC(2030, 0, 1);
+
 export type NodeState = 'down' | 'opening' | 'up';
 
 /** One machine: its clocks, its disk, and its process, if one is running. */
@@ -78,6 +81,7 @@ export class SimNode {
     this.#options = options;
     this.#prng = new Prng(seed * 64 + nodeId);
     this.clock = new SimClock(scheduler, this.#prng.below(1_000) / 1_000);
+    if (profile.hasClockTokens) this.clock.wallOffsetMs = plausibleWallMs;
     this.disk = new SimDisk(new Prng(seed * 64 + 16 + nodeId), profile.disk);
     this.state = new SimState(new Prng(seed * 64 + 32 + nodeId), this.disk);
     this.#founders = foundersOf(profile);
@@ -220,6 +224,7 @@ export class SimNode {
       nodeId,
       profile,
       founders: this.#founders,
+      wallMs: () => this.clock.wallMs,
       machine: {
         disk: this.disk.attach(process),
         openState: () => Promise.resolve(this.state.attach(process)),

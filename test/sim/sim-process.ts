@@ -248,9 +248,16 @@ export class SimProcess implements DiskUser {
 
   /** Handles a membership change requested by an operator. */
   administer(change: (cluster: ClusterParts['cluster']) => void): void {
+    this.inTurn(() => {
+      if (this.#cluster !== undefined) change(this.#cluster.cluster);
+    });
+  }
+
+  /** Processes an external input during a turn. */
+  inTurn(input: () => void): void {
     this.deliver(() => {
       this.#loop.begin();
-      if (this.#cluster !== undefined) change(this.#cluster.cluster);
+      input();
     });
   }
 

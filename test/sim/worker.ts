@@ -1,13 +1,10 @@
 import { parentPort } from 'node:worker_threads';
+import type { ProfileOptions } from './profile.ts';
 import { runSeed } from './run.ts';
 
 /** Asks a worker to run one seed. */
-export interface WorkerRequest {
+export interface WorkerRequest extends ProfileOptions {
   readonly seed: number;
-  readonly nodeCount: number | undefined;
-  readonly isRedlock: boolean;
-  readonly isCareless: boolean;
-  readonly isPartial: boolean;
 }
 
 parentPort?.on('message', (request: WorkerRequest) => {

@@ -20,7 +20,7 @@ import { Nemesis } from './nemesis.ts';
 import { Network, type NetworkPort } from './network.ts';
 import { Operator } from './operator.ts';
 import { PipelineChecker } from './pipeline-checker.ts';
-import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
+import { drawProfile, isClockSeed, type Profile, type ProfileOptions } from './profile.ts';
 import { QueueChecker } from './queue-checker.ts';
 import { inFlightMax } from './redlock-client.ts';
 import { ReplyChecker } from './reply-checker.ts';
@@ -37,6 +37,7 @@ import {
 import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
 import { type SentRequest, SimSocket } from './sim-socket.ts';
 import { StateTrace } from './state-trace.ts';
+import { TokenChecker } from './token-checker.ts';
 import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
 import { TrustBook } from './trust-book.ts';
@@ -92,6 +93,7 @@ export class World {
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
   readonly pipelines = new PipelineChecker();
+  readonly tokens = new TokenChecker();
   readonly votes: VoteChecker;
   readonly guard: GuardChecker;
   readonly findings: FindingChecker;
@@ -131,12 +133,17 @@ export class World {
     const { seed } = options;
     this.#seed = seed;
     const prng = new Prng(seed);
-    this.profile = options.profile ?? drawProfile(prng, options);
-    const { profile, scheduler } = this;
+    const hasClockTokens = options.hasClockTokens === true || isClockSeed(seed);
+    this.profile = options.profile ?? drawProfile(prng, { ...options, hasClockTokens });
+    const { profile, scheduler, tokens } = this;
     Object.assign(limits, profile.knobs);
     this.#trace =
       options.trace === undefined ? undefined : new StateTrace(scheduler, options.trace);
-    this.book = new LeaseBook(scheduler, 1 + profile.drift);
+    this.book = new LeaseBook(
+      scheduler,
+      1 + profile.drift,
+      profile.hasClockTokens ? tokens : undefined,
+    );
     this.replies = new ReplyChecker(this.book);
     this.#trust = new TrustBook(scheduler);
     this.transactions = new TransactionChecker(this.book);
@@ -188,17 +195,8 @@ export class World {
         for (const { members } of this.groups) members.invited(nodeId);
       },
     });
-    const { operator } = this;
-    this.nemesis = new Nemesis({
-      prng: nemesisPrng,
-      profile,
-      scheduler,
-      network,
-      roster,
-      operator,
-      trace,
-      died,
-    });
+    const parts = { profile, scheduler, network, roster, operator: this.operator, tokens };
+    this.nemesis = new Nemesis({ ...parts, prng: nemesisPrng, trace, died });
     if (profile.hasSickParts) this.sickParts = new SickParts(this, nemesisPrng, trace);
   }
 
@@ -219,6 +217,7 @@ export class World {
 
   /** Checks the replicas that the last event may have changed. */
   observe(): void {
+    this.#observeTokens();
     if (this.#touched.size === 0) return;
     const { redlockClientCount, batchClientCount, nodeCount } = this.profile;
     const countMax =
@@ -290,6 +289,7 @@ export class World {
         this.#trace?.committed(partition, entry, effects);
         this.#checkDoctor(partition, entry, effects);
         this.late.committed(effects, this.groups[partition]?.appendedAtMicros(entry) ?? 0);
+        this.tokens.committed({ partition, term: entry.term }, effects);
       };
       return new GroupChecker({ partition, founders, book, onCommitted });
     });
@@ -582,6 +582,7 @@ export class World {
       },
       // Check the commits and replies of the event that ends the process.
       ending: (nodeId) => {
+        this.#observeTokens();
         for (const partition of this.#node(nodeId).process?.partitions ?? []) {
           group(partition.id)?.observe(nodeId, partition);
         }
@@ -591,6 +592,17 @@ export class World {
         this.#trace?.tell(`node ${nodeId}: ${message} ${JSON.stringify(details)}`);
       },
     };
+  }
+
+  #observeTokens(): void {
+    if (!this.profile.hasClockTokens) return;
+    for (const { process, clock } of this.nodes) {
+      for (const { id: partition, raft, keyspace } of process?.partitions ?? []) {
+        if (!raft.isLeader) continue;
+        const { lastToken } = keyspace;
+        this.tokens.observe({ partition, term: raft.term }, { lastToken, wallMs: clock.wallMs });
+      }
+    }
   }
 
   /** Restarts a process some time after it has exited on its own. */
