@@ -1,13 +1,25 @@
 import { expect, test } from 'vitest';
-import { checkGrants, type Grant, type Loss } from './checker.ts';
+import { documentedFloorAt } from '../harness/token-floor.ts';
+import { type Actions, checkGrants, type Grant, type Loss, type WrongClock } from './checker.ts';
 import { lossesIn, type Origin } from './model.ts';
 
 const grant = (key: string, token: number, sentMs: number): Grant => {
   return { key, token, node: 'a1', sentMs, doneMs: sentMs + 5 };
 };
 
+const startWallMs = Date.UTC(2027, 0, 1);
+
+const kindsAfter = (grants: readonly Grant[], actions: Partial<Actions>) => {
+  const none = { hasClockTokens: false, startWallMs, losses: [], wrongClocks: [], leapTimesMs: [] };
+  return checkGrants(grants, { ...none, ...actions }).violations.map(({ kind }) => kind);
+};
+
 const kindsOf = (grants: readonly Grant[], ...losses: readonly Loss[]) =>
-  checkGrants(grants, losses).violations.map(({ kind }) => kind);
+  kindsAfter(grants, { losses });
+
+const clock = (offsetMs: number, fromMs: number, untilMs: number): WrongClock => {
+  return { offsetMs, isAbsurd: Math.abs(offsetMs) > 1e12, fromMs, untilMs };
+};
 
 test('the checker reports a second holder, and a token that repeats or shrinks', () => {
   expect(kindsOf([grant('a', 1, 0), grant('b', 2, 10)])).toEqual([]);
@@ -36,6 +48,60 @@ test('a loss excuses only the grants that it contains, and only after it', () =>
   for (const [firstMs, secondMs] of times) {
     const grants = [grant('a', 1, firstMs), grant('a', 2, secondMs)];
     expect(kindsOf(grants, loss)).toEqual(['two holders']);
+  }
+});
+
+test('with clock tokens, no loss excuses a token, but two copies at the same time do', () => {
+  const grants = [grant('a', 9, 20), grant('a', 2, 40)];
+  const kindsWith = (kind: Loss['kind'], untilMs: number) =>
+    kindsAfter(grants, { hasClockTokens: true, losses: [{ kind, fromMs: 10, untilMs }] });
+  for (const kind of ['given up', 'unnoticeable', 'early vote', 'two copies'] as const) {
+    expect(kindsWith(kind, 30)).toEqual(['token']);
+  }
+  expect(kindsWith('two copies', 50)).toEqual([]);
+});
+
+test('with clock tokens, a clock excuses a token only if it went back across a loss', () => {
+  const grants = [grant('a', 9, 20), grant('b', 2, 40)];
+  const loss: Loss = { kind: 'unnoticeable', fromMs: 10, untilMs: 30 };
+  const kindsWith = (wrong: WrongClock, losses = [loss]) =>
+    kindsAfter(grants, { hasClockTokens: true, losses, wrongClocks: [wrong] });
+  for (const wrong of [clock(1e6, 0, 5), clock(-1e6, 35, 50), clock(2e12, 35, 50)]) {
+    expect(kindsWith(wrong)).toEqual([]);
+    expect(kindsWith(wrong, [])).toEqual(['token']);
+  }
+  for (const wrong of [clock(1e6, 35, 50), clock(-1e6, 0, 35), clock(2e12, 0, 35)]) {
+    expect(kindsWith(wrong)).toEqual(['token']);
+  }
+});
+
+test('without clock tokens, a wrong clock excuses a token only after an earlier leap', () => {
+  const losses: Loss[] = [{ kind: 'given up', fromMs: 10, untilMs: 30 }];
+  const kindsFrom = (token: number, wrong: WrongClock) =>
+    kindsAfter([grant('a', token, 20), grant('b', 2, 40)], { losses, wrongClocks: [wrong] });
+  expect(kindsFrom(9, clock(-1e6, 0, 50))).toEqual(['token']);
+  expect(kindsFrom(2 ** 41, clock(-1e6, 0, 50))).toEqual([]);
+  expect(kindsFrom(2 ** 41, clock(-1e6, 60, 70))).toEqual(['token']);
+});
+
+test('with clock tokens, the checker reports a token that no plausible clock has reached', () => {
+  const grants = [grant('a', documentedFloorAt(startWallMs + 60_000), 20)];
+  const kindsWith = (...wrongClocks: readonly WrongClock[]) =>
+    kindsAfter(grants, { hasClockTokens: true, wrongClocks });
+  expect(kindsWith()).toEqual(['token ahead of the clock']);
+  expect(kindsWith(clock(2e12, 0, 50))).toEqual(['token ahead of the clock']);
+  expect(kindsWith(clock(60_000, 0, 5))).toEqual([]);
+});
+
+test('a leap after a wrong clock may put tokens ahead, but never to 15 digits', () => {
+  const losses: Loss[] = [{ kind: 'unnoticeable', fromMs: 10, untilMs: 30 }];
+  const actions = { hasClockTokens: true, losses, wrongClocks: [clock(-1e6, 5, 8)] };
+  const kindsFrom = (token: number, leapMs: number) =>
+    kindsAfter([grant('a', token, 20), grant('b', 2, 40)], { ...actions, leapTimesMs: [leapMs] });
+  expect(kindsFrom(10 ** 13, 6)).toEqual([]);
+  expect(kindsFrom(10 ** 14, 6)).toEqual(['token ahead of the clock']);
+  for (const leapMs of [4, 30]) {
+    expect(kindsFrom(10 ** 13, leapMs)).toEqual(['token', 'token ahead of the clock']);
   }
 });
 

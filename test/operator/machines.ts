@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import fs from 'node:fs';
 import { join } from 'node:path';
+import type { Prng } from '../../src/base/prng.ts';
 import { Store } from '../../src/store/store.ts';
 import { askOnce } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
@@ -9,8 +10,10 @@ import { commandIn } from '../harness/product.ts';
 import { askRaftInfo } from '../harness/raft-info.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { ServerProcess } from '../harness/server-process.ts';
-import type { Loss, Violation } from './checker.ts';
+import type { Actions, Loss, Violation, WrongClock } from './checker.ts';
+import type { FaultCounts, ForkKind } from './faults.ts';
 import { lossesIn, type Origin } from './model.ts';
+import type { Interruption, ProcessFaults } from './preload.ts';
 
 /** A site is a set of machines with their own addresses. A move leads to the next one. */
 export const siteCount = 3;
@@ -27,6 +30,16 @@ export interface Machine {
   origin?: Origin | undefined;
   /** Whether its last process has exited with 64. */
   isRefused?: boolean;
+  /** What has happened to its folder since the last start that wasn't interrupted. */
+  fork?: ForkKind | undefined;
+  /** Whether its folder has been forked since the cluster was last healthy. */
+  mayLeap?: boolean;
+  /** Whether its process will get a signal during its start. */
+  isDoomed?: boolean;
+  /** When its process was launched, and whether it has been part of a healthy cluster since. */
+  run?: { readonly sinceMs: number; wasHealthy: boolean };
+  /** The manual promises that the node has written its file `original` at this time or later. */
+  markedAtMs?: number | undefined;
 }
 
 export interface WorldOptions {
@@ -34,18 +47,35 @@ export interface WorldOptions {
   readonly folder: string;
   readonly firstPort: number;
   readonly trace: (line: string) => void;
+  /** Whether the servers get `--tokens-above now`. */
+  readonly hasClockTokens: boolean;
+  /** Whether `setClocks` may be called. */
+  readonly hasWrongClocks: boolean;
+  /** Decides which starts are interrupted. */
+  readonly random: Prng;
+  readonly faults: FaultCounts;
 }
 
 const replyMsMax = 2_000;
 const commandMsMax = 15_000;
 /** A follower may not have written its latest entries yet. */
 const writeMsMax = 300;
+/** A running node renews its file `original` every five seconds. A busy machine may be late. */
+export const markAgeMsMax = 6_500;
+/** A start has about this many renames and syncs before its first grant. */
+const startStepCount = 10;
 
 /** The machines, their service manager, and the model's record of what happened to them. */
-export class World {
+export class World implements Actions {
   readonly machines: Machine[] = [];
   readonly losses: Loss[] = [];
+  readonly wrongClocks: WrongClock[] = [];
+  readonly leapTimesMs: number[] = [];
   readonly violations: Violation[] = [];
+  readonly startWallMs = Date.now();
+  readonly hasClockTokens: boolean;
+  readonly hasWrongClocks: boolean;
+  readonly faults: FaultCounts;
   readonly note: (text: string) => void;
   site = 0;
   /** The ids in `--peers`. A single node has only its own, and starts without that flag. */
@@ -59,6 +89,9 @@ export class World {
 
   constructor(options: WorldOptions) {
     this.#options = options;
+    this.hasClockTokens = options.hasClockTokens;
+    this.hasWrongClocks = options.hasWrongClocks;
+    this.faults = options.faults;
     this.note = (text) => options.trace(`${Math.round(this.nowMs)} ms: ${text}`);
     fs.writeFileSync(this.#secretFile, randomBytes(32).toString('hex'), { mode: 0o600 });
     for (let at = 0; at < siteCount * machinesPerSite; at += 1) {
@@ -67,6 +100,7 @@ export class World {
       const folder = join(options.folder, name);
       this.machines.push({ id, name, port: options.firstPort + 2 * at, folder });
     }
+    this.setClocks([], { offsetMs: 0, isAbsurd: false });
   }
 
   get nowMs(): number {
@@ -106,6 +140,22 @@ export class World {
     return origin.kind === 'empty' ? 0 : origin.completeUntilMs;
   }
 
+  /** Makes the wall clocks of these machines wrong, and corrects all others. */
+  setClocks(machines: readonly Machine[], wrong: Pick<WrongClock, 'offsetMs' | 'isAbsurd'>): void {
+    const last = this.wrongClocks.at(-1);
+    if (machines.length > 0) {
+      this.wrongClocks.push({ ...wrong, fromMs: this.nowMs, untilMs: Infinity });
+    }
+    // A node that is still starting may read the new time.
+    this.#noteLeaps(this.nodes);
+    for (const machine of this.machines) {
+      const file = clockFileOf(machine);
+      fs.writeFileSync(`${file}.new`, `${machines.includes(machine) ? wrong.offsetMs : 0}`);
+      fs.renameSync(`${file}.new`, file);
+    }
+    if (last !== undefined) last.untilMs = Math.min(last.untilMs, this.nowMs);
+  }
+
   /** Starts the nodes that aren't running. */
   start(machines: readonly Machine[] = this.nodes): void {
     for (const machine of machines.filter(({ process }) => process === undefined)) {
@@ -122,8 +172,12 @@ export class World {
       machine.process = undefined;
       this.#stopped.add(machine.id);
       const killLater = setTimeout(() => process.signal('SIGKILL'), commandMsMax);
-      await process.end(signal);
+      const { run } = machine;
+      const { nowMs } = this;
+      const { code } = await process.end(signal);
       clearTimeout(killLater);
+      if (run?.wasHealthy !== true) return;
+      machine.markedAtMs = code === 0 ? nowMs : Math.max(run.sinceMs, nowMs - markAgeMsMax);
     });
     await Promise.all(stops);
   }
@@ -132,7 +186,7 @@ export class World {
     await this.stop(machines);
     for (const machine of machines) {
       fs.rmSync(machine.folder, { recursive: true, force: true });
-      machine.origin = { kind: 'empty' };
+      Object.assign(machine, { origin: { kind: 'empty' }, fork: undefined, markedAtMs: undefined });
     }
   }
 
@@ -147,10 +201,13 @@ export class World {
     return to;
   }
 
-  /** Runs `fencepost`, and returns whether it succeeded. */
+  /** Runs `fencepost` on the machine whose folder it names, and returns whether it succeeded. */
   async run(...args: readonly string[]): Promise<boolean> {
     const command = [process.execPath, commandIn(this.#options.build), ...args];
-    const child = new RunningProcess({ command });
+    const machine = this.machines.find(({ folder }) => args.includes(folder));
+    if (machine !== undefined && args[0] !== 'grow') this.leapTimesMs.push(this.nowMs);
+    const env = machine === undefined ? {} : this.#environmentOf(machine, undefined);
+    const child = new RunningProcess({ command, env });
     const killLater = setTimeout(() => child.signal('SIGKILL'), commandMsMax);
     const { code } = await child.ended();
     clearTimeout(killLater);
@@ -173,13 +230,21 @@ export class World {
   async untilStarted(machines: readonly Machine[] = this.nodes): Promise<void> {
     for (const machine of machines) {
       const answers = async () => (await askOnce(machine, ['PING'], replyMsMax)) !== undefined;
-      await this.until(commandMsMax, async () => machine.process === undefined || answers());
+      const isStarted = async () => machine.isDoomed !== true && (await answers());
+      await this.until(commandMsMax, async () => machine.process === undefined || isStarted());
     }
+  }
+
+  /** Waits until a node has a leader. Returns false if the time ran out. */
+  async untilLed(machine: Machine): Promise<boolean> {
+    const isLed = async () => (await askOnce(machine, ['GET', 'probe'], replyMsMax)) === null;
+    return await this.until(commandMsMax, isLed);
   }
 
   /** Checks that all members vote in one cluster and have all its grants, which ends excuses. */
   async confirmHealth(): Promise<boolean> {
     const { nodes, nowMs } = this;
+    if (nodes.some(({ isDoomed }) => isDoomed === true)) return false;
     const clusterIds = new Set(nodes.map(({ folder }) => findClusterId(folder)));
     const [clusterId] = clusterIds;
     if (clusterIds.size > 1 || clusterId === undefined) return false;
@@ -198,7 +263,11 @@ export class World {
       return applied >= commit && leader === before[0]?.leader && term === before[0].term;
     });
     if (!isCurrent) return false;
-    for (const node of nodes) node.origin = undefined;
+    for (const node of nodes) {
+      node.origin = undefined;
+      node.mayLeap = false;
+      if (node.run !== undefined) node.run.wasHealthy = true;
+    }
     this.#stopped.clear();
     this.#healthyAtMs = nowMs;
     this.#clusterId = clusterId;
@@ -223,19 +292,34 @@ export class World {
     }
   }
 
-  /** Like systemd with the manual's unit, restarts a node after exit code 1, but not after 64. */
+  /**
+   * Like systemd with the manual's unit, restarts a node after exit code 1, but not after 64. The
+   * operator repeats a start that a signal has interrupted.
+   */
   #launch(machine: Machine, args: readonly string[]): void {
-    const { name, port, folder: dataFolder } = machine;
-    const { build } = this.#options;
-    const server = new ServerProcess({ build, args }, { port, dataFolder, ownFolder: false });
+    const { name, port, folder: dataFolder, fork } = machine;
+    const interruption = this.#drawInterruption(machine);
+    const options = {
+      build: this.#options.build,
+      args: [...args, ...(this.hasClockTokens ? ['--tokens-above', 'now'] : [])],
+      env: this.#environmentOf(machine, interruption),
+    };
+    const server = new ServerProcess(options, { port, dataFolder, ownFolder: false });
     const rivals = this.#rivalsOf(machine);
-    Object.assign(machine, { process: server, isRefused: false });
+    const run = { sinceMs: this.nowMs, wasHealthy: false };
+    const isDoomed = interruption !== undefined;
+    Object.assign(machine, { process: server, isRefused: false, isDoomed, run });
+    if (!isDoomed) machine.fork = undefined;
+    machine.mayLeap ||= fork !== undefined;
+    this.#noteLeaps([machine]);
     this.note(`${name} starts`);
     server.child.once('close', (code) => {
       const output = server.output.trim();
       this.note(`${name} exits with ${code}\n${output.replace(/^/gm, `    ${name}| `)}`);
       const text = `${name} exited with ${code}: ${output.slice(-600)}`;
-      const isCrash = code === null ? server.hasCrashed : ![0, 1, 64].includes(code);
+      const isInterrupted = this.#countInterruption(output, fork);
+      const isCrash =
+        code === null ? server.hasCrashed && !isInterrupted : ![0, 1, 64].includes(code);
       if (isCrash) this.violations.push({ kind: 'crash', text });
       if (machine.process !== server) return;
       const rivalCount = this.#rivalsOf(machine).filter((it) => rivals.includes(it)).length;
@@ -244,10 +328,42 @@ export class World {
       }
       Object.assign(machine, { process: undefined, isRefused: code === 64 });
       this.#stopped.add(machine.id);
-      if (code !== 1) return;
+      if (code !== 1 && (!isInterrupted || code === 64)) return;
       this.#recordLosses();
       this.#launch(machine, args);
     });
+  }
+
+  #noteLeaps(machines: readonly Machine[]): void {
+    if (machines.some(({ mayLeap }) => mayLeap === true)) this.leapTimesMs.push(this.nowMs);
+  }
+
+  /** Interrupts every other first start after a fork, also a repeated one, and a few others. */
+  #drawInterruption({ fork }: Machine): Interruption | undefined {
+    const { random } = this.#options;
+    if (!random.oneIn(fork === undefined ? 10 : 2)) return undefined;
+    const signal = random.oneIn(3) ? 'SIGINT' : 'SIGKILL';
+    return { signal, stepCount: random.between(1, startStepCount) };
+  }
+
+  /** Returns whether `preload.ts` has reported a signal in this output. */
+  #countInterruption(output: string, fork: ForkKind | undefined): boolean {
+    const [, when, signal] = /interrupted (later|between steps), by (\w+)/.exec(output) ?? [];
+    if (when === 'later') this.faults.add('signal after a start');
+    if (when === 'between steps') {
+      this.faults.add(signal === 'SIGINT' ? 'SIGINT in a start' : 'SIGKILL in a start');
+      if (fork !== undefined) this.faults.add(`signal in the first start of a ${fork}`);
+    }
+    return when !== undefined;
+  }
+
+  #environmentOf(machine: Machine, interruption: Interruption | undefined): Record<string, string> {
+    const clockFile = this.hasWrongClocks ? clockFileOf(machine) : undefined;
+    const faults: ProcessFaults = { clockFile, interruption };
+    return {
+      NODE_OPTIONS: `--import=${new URL('./preload.js', import.meta.url).href}`,
+      CARELESS_FAULTS: JSON.stringify(faults),
+    };
   }
 
   /** Returns the running members whose folders belong to another cluster than this machine's. */
@@ -267,6 +383,10 @@ export function findClusterId(folder: string): string | undefined {
     // Its node is writing the file.
     return undefined;
   }
+}
+
+function clockFileOf({ folder }: Machine): string {
+  return `${folder}.clock`;
 }
 
 function allVote(status: string, members: readonly number[]): boolean {

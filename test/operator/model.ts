@@ -12,6 +12,11 @@ import type { Loss } from './checker.ts';
  *   early vote     One node was rolled back while another was stopped, so it may vote before a
  *                  leader's heartbeat proves the loss. Only grants that some node may have lacked
  *                  are excused.
+ *   two copies     Two copies of a cluster run at the same time, and neither knows the other's
+ *                  grants.
+ *
+ * With `--tokens-above now`, tokens must grow in all of these cases but the last. A wrong clock
+ * excuses a token only together with one of them: see `checker.ts`.
  */
 
 /** The origin of a folder that the operator has replaced, until the cluster is healthy again. */

@@ -1,24 +1,62 @@
 import fs from 'node:fs';
 import { join, resolve } from 'node:path';
+import { applyEdit, compiledPath, type Edit } from '../mutants/mutant.ts';
+import type { Opening } from './steps.ts';
 
 interface Mutant {
-  /** A file in `dist`. */
-  readonly file: string;
-  readonly from: string;
-  readonly to: string;
+  readonly edits: readonly Edit[];
+  /** Whether the bug shows with `--tokens-above now`. By default, the servers run without it. */
+  readonly hasClockTokens?: boolean;
+  /** The slip that reveals the bug soonest. */
+  readonly opening?: Opening;
 }
 
-/** Each mutant removes one part of the rule for forks. */
+const fork = 'src/recovery/fork.ts';
+const store = 'src/store/store.ts';
+const floor = { file: 'src/keyspace/keyspace.ts', from: 'Math.max(this.lastToken, tokenFloor())' };
+
+/** Each mutant removes one part of the rule for forks, or of `--tokens-above now`. */
 export const mutants: Readonly<Record<string, Mutant>> = {
-  'no-acceptance': { file: 'raft/replica.js', from: ' || this.isHeld', to: '' },
-  'no-move-leap': { file: 'recovery/fork.js', from: 'isMoving || isCopy(', to: 'isCopy(' },
-  'no-copy-leap': { file: 'recovery/fork.js', from: 'isMoving || isCopy(folder)', to: 'isMoving' },
-  'exit-1': { file: 'cli/exit-codes.js', from: ", 'NOT_ACCEPTED']", to: ']' },
+  'no-acceptance': { edits: [{ file: 'src/raft/replica.ts', from: ' || this.isHeld', to: '' }] },
+  'no-move-leap': {
+    edits: [{ file: fork, from: 'if (isMoving || isCopy)', to: 'if (isCopy)' }],
+    opening: 'snapshots elsewhere',
+  },
+  'no-copy-leap': {
+    edits: [{ file: fork, from: 'if (isMoving || isCopy)', to: 'if (isMoving)' }],
+    opening: 'copies in place',
+  },
+  'exit-1': { edits: [{ file: 'src/cli/exit-codes.ts', from: ", 'NOT_ACCEPTED']", to: ']' }] },
+  'leap-not-stored': {
+    edits: [
+      {
+        file: store,
+        from: 'raiseLostToken(token) {',
+        to: 'raiseLostToken(token) { this.stored ??= { lostToken: this.#identity.lostToken };',
+      },
+      { file: store, from: '{ ...identity, first', to: '{ ...identity, ...this.stored, first' },
+    ],
+    opening: 'abandoned move',
+  },
+  'mark-not-renewed': {
+    edits: [{ file: 'src/recovery/folder-mark.ts', from: '#renew() {', to: '#renew() { return;' }],
+    opening: 'changed files',
+  },
+  'no-clock-floor': {
+    edits: [{ ...floor, to: 'this.lastToken' }],
+    hasClockTokens: true,
+    opening: 'start over',
+  },
+  'floor-once': {
+    edits: [{ ...floor, to: 'Math.max(this.lastToken, (this.firstFloor ??= tokenFloor()))' }],
+    hasClockTokens: true,
+    opening: 'frozen original',
+  },
 };
 
 /** Fills `folder` with a copy of the build that contains the mutant. */
 export function buildMutant(
-  { file, from, to }: Mutant,
+  { edits }: Mutant,
   { build, folder }: { readonly build: string; readonly folder: string },
 ): void {
   for (const name of ['bin', 'dist', 'package.json']) {
@@ -27,8 +65,12 @@ export function buildMutant(
   for (const name of ['node_modules', 'dashboard']) {
     fs.symlinkSync(resolve(build, name), join(folder, name));
   }
-  const path = join(folder, 'dist', file);
-  const parts = fs.readFileSync(path, 'utf8').split(from);
-  if (parts.length !== 2) throw new Error(`${file} must contain "${from}" exactly once`);
-  fs.writeFileSync(path, parts.join(to));
+  for (const edit of edits) {
+    const path = builtFileOf(edit, folder);
+    fs.writeFileSync(path, applyEdit(fs.readFileSync(path, 'utf8'), edit));
+  }
+}
+
+export function builtFileOf(edit: Edit, build: string): string {
+  return join(build, compiledPath(edit).replace(/^src/, 'dist'));
 }
