@@ -58,6 +58,8 @@ export interface WorldOptions {
 
 const replyMsMax = 2_000;
 const commandMsMax = 15_000;
+/** Includes the repetitions of an interrupted start. */
+const startMsMax = 30_000;
 /** A follower may not have written its latest entries yet. */
 const writeMsMax = 300;
 /** A running node renews its file `original` every five seconds. A busy machine may be late. */
@@ -226,13 +228,21 @@ export class World implements Actions {
     return false;
   }
 
-  /** Waits until the nodes answer, whatever they say, or have given up. */
-  async untilStarted(machines: readonly Machine[] = this.nodes): Promise<void> {
+  /**
+   * Waits until the nodes answer, whatever they say, or have given up.
+   *
+   * @returns whether all of them have answered
+   */
+  async untilStarted(machines: readonly Machine[] = this.nodes): Promise<boolean> {
+    const started = new Set<Machine>();
     for (const machine of machines) {
       const answers = async () => (await askOnce(machine, ['PING'], replyMsMax)) !== undefined;
-      const isStarted = async () => machine.isDoomed !== true && (await answers());
-      await this.until(commandMsMax, async () => machine.process === undefined || isStarted());
+      await this.until(startMsMax, async () => {
+        if (machine.isDoomed !== true && (await answers())) started.add(machine);
+        return machine.process === undefined || started.has(machine);
+      });
     }
+    return started.size === machines.length;
   }
 
   /** Waits until a node has a leader. Returns false if the time ran out. */

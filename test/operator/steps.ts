@@ -308,6 +308,7 @@ export class Operator {
     else await elapse(sameSecondMs);
     const copies = this.#takeCopies();
     world.start();
+    if (copies.length === 0) return;
     await world.untilStarted();
     await world.confirmHealth();
     // After a kill, only the periodic renewal of the file `original` can reveal the copy.
@@ -394,8 +395,7 @@ export class Operator {
       const [away, copy] = [world.machine(home.id), copies[at]];
       away.fork = 'move';
       world.start([away]);
-      await world.untilStarted([away]);
-      const hasStarted = away.process !== undefined;
+      const hasStarted = await world.untilStarted([away]);
       await world.stop([away], this.#random.pick(['SIGKILL', 'SIGTERM']));
       fs.renameSync(away.folder, home.folder);
       home.origin = copy && { ...copy, kind: hasStarted ? 'noticeable' : 'snapshot' };
