@@ -40,7 +40,7 @@ export interface PendingLeap {
   /** Whether the data folder is a copy, at the addresses of its original. */
   readonly awaitsAcceptance: boolean;
   /** Records that the folder is the original from now on. Never rejects. */
-  readonly onCommitted: () => Promise<void>;
+  readonly markOriginal: () => Promise<void>;
 }
 
 /**
@@ -80,6 +80,7 @@ export class Acceptance {
   readonly #answers = new Map<number, Answer>();
   #held: readonly Partition[];
   #leap: PendingLeap | undefined;
+  #isMarked = false;
   #heldCopies: readonly Partition[];
   #tickCount = 0;
 
@@ -151,11 +152,18 @@ export class Acceptance {
     this.#options.log(`${what}; ${advice}`, { waitingFor: silent.join() }, 'warn');
   }
 
+  /**
+   * An accepted copy is the original from now on, even under a leader of 0.4.0, which doesn't leap
+   * at once. Nothing accepts a moving copy, except the commit of its leap.
+   */
   #maybeEndLeap(): void {
-    if (this.#leap === undefined || !this.#hasCommitted(this.#leap.lostToken)) return;
+    const leap = this.#leap;
+    if (leap === undefined) return;
+    if (this.#hasCommitted(leap.lostToken)) this.#leap = undefined;
+    if (this.#isMarked || (this.#leap !== undefined && !leap.awaitsAcceptance)) return;
+    this.#isMarked = true;
     // Nothing waits for the mark: without it, the next start only leaps once more.
-    void this.#leap.onCommitted();
-    this.#leap = undefined;
+    void leap.markOriginal();
   }
 
   #hasCommitted(token: Token): boolean {

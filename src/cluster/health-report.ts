@@ -29,6 +29,8 @@ export interface HealthReport {
   /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
   readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
   readonly interest: Interest;
+  /** Set while `--tokens-above now` gives no protection with the node's clock. 0.4.0 ignores it. */
+  readonly hasClockWarning?: true;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -45,6 +47,7 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
     writeIds(writer, ids);
   }
   writer.u8(interests.indexOf(report.interest));
+  if (report.hasClockWarning) writer.u8(1);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -59,7 +62,15 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   }
   const interest = interests[reader.u8()];
   if (interest === undefined) throw new FencepostError('DATA_FORMAT', 'unknown interest of a node');
-  return { disk, diskPeakMs, reached, laggards, interest };
+  const hasClockWarning = !reader.done && reader.u8() > 0;
+  return {
+    disk,
+    diskPeakMs,
+    reached,
+    laggards,
+    interest,
+    ...(hasClockWarning && { hasClockWarning }),
+  };
 }
 
 function writeIds(writer: ByteWriter, ids: readonly number[]): void {

@@ -19,6 +19,8 @@ export interface HealthOptions {
   /** The monotonic time of the last message from a node; undefined if there was none. */
   readonly lastHeardMs: (nodeId: number) => number | undefined;
   readonly diskTimes: () => DiskTimes;
+  /** See `RunningNode.clockWarning`. */
+  readonly clockWarning?: (() => string | undefined) | undefined;
   readonly log: Log;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
@@ -88,6 +90,10 @@ export class Health {
     const id = replicaOf(nodeId, this.incarnationOf(nodeId));
     if (this.#lagsAnywhere(id)) return disk === 'slow' ? 'stalled-disk' : 'lagging';
     return disk === 'slow' ? 'slow-disk' : 'up';
+  }
+
+  hasClockWarning(nodeId: number): boolean {
+    return this.#findReport(nodeId)?.hasClockWarning === true;
   }
 
   /** Whether both links to the replica's node work, and the node still has this incarnation. */
@@ -198,6 +204,7 @@ export class Health {
       reached,
       laggards,
       interest: this.#interest(),
+      ...(this.#options.clockWarning?.() !== undefined && { hasClockWarning: true }),
     };
     const { nodeId: self, sendControl, monotonicMs } = this.#options;
     const body = encodeControl({ kind: 'health', nodeId: self, report: this.#own });

@@ -230,7 +230,7 @@ const configurable = [
     changes: 'start',
     summary:
       '`now`: keep tokens above the clock, so that no loss of data repeats one; they then have ' +
-      'up to 14 digits. A number: start the tokens of a new single node above it',
+      'up to 14 digits. A number: start the tokens of a new single node, or a restore, above it',
   },
   {
     name: 'announce',

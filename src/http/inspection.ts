@@ -186,7 +186,7 @@ const cluster = createRoute({
           tokenWarning: z
             .string()
             .optional()
-            .openapi({ description: 'Why `--tokens-above now` gives no protection on this node' }),
+            .openapi({ description: 'Why `--tokens-above now` gives no protection at present' }),
         }),
       ),
     },

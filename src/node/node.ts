@@ -167,7 +167,7 @@ async function load(
   const mark = new FolderMark(folder, log);
   try {
     const isMoving = data.cluster?.isMoving === true;
-    const leap = await leapIfForked(store, { folder, mark, isMoving, log });
+    const leap = await leapIfForked(store, { folder, mark, isMoving, tokensFollowClock, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
     if (leap !== undefined) for (const each of partitions) each.raiseLostToken(leap.lostToken);
@@ -245,6 +245,7 @@ export class RunningNode {
         store,
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,
+        clockWarning: () => this.clockWarning,
         horizon: loop.turn.horizon,
         beginTurn: () => loop.begin(),
         requestTurnEnd: () => loop.requestEnd(),

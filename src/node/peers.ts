@@ -49,6 +49,7 @@ interface ClusterPartsOptions {
   readonly store: Store;
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
+  readonly clockWarning?: ClusterDependencies['clockWarning'];
   readonly horizon: Horizon;
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
@@ -107,6 +108,7 @@ export class ClusterParts {
       monotonicMs,
       lastHeardMs: (id) => this.peers.lastHeardMs(id),
       diskTimes: options.diskTimes,
+      clockWarning: options.clockWarning,
       onDelay: (id, delayMs) => options.horizon.noteDelay(id, delayMs),
       sendControl: (id, body) => this.peers.sendControl(id, body),
       catchUpWithMeta: options.catchUpWithMeta,

@@ -214,6 +214,7 @@ function nodesOf(
         state: cluster.health.stateOf(nodeId),
         unreached: cluster.health.unreachedBy(nodeId),
         settings: cluster.settings.of(nodeId),
+        hasClockWarning: cluster.health.hasClockWarning(nodeId),
         role,
         requestedRole: requestedRole === role ? undefined : requestedRole,
       };

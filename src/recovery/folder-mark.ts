@@ -120,6 +120,13 @@ export function markRepaired(folder: string): void {
   replaceFileOn(nodeDisk, { file: path.join(folder, markName) }, Buffer.from(repairedContent));
 }
 
+/** Returns the Unix time at which the node last renewed the mark, also in a copy; 0 if unknown. */
+export function markedAtMs(folder: string): number {
+  const file = path.join(folder, markName);
+  const birthNs = fs.existsSync(file) ? Number(fs.readFileSync(file, 'latin1')) : 0;
+  return Math.floor(birthNs / 1e6) || 0;
+}
+
 const markName = 'original';
 
 const repairedContent = 'repaired';

@@ -24,7 +24,7 @@ import { tokenAfterFork } from './restored-tokens.ts';
  *      to that token before it grants anything as its leader.
  *   2. Another node may lead. So until the leap is in its log, a cluster node reports the token to
  *      its peers, also after a restart, and their leaders raise the tokens at once.
- *   3. A copy is marked as the original after step 1, or in a cluster once the leap is committed.
+ *   3. A copy is marked as the original after step 1, in a cluster once the others accept it.
  */
 
 interface ForkOptions {
@@ -32,6 +32,8 @@ interface ForkOptions {
   readonly mark: FolderMark;
   /** Whether the node starts at new addresses, which looks the same for a copy. */
   readonly isMoving: boolean;
+  /** Whether the node runs with `--tokens-above now`. */
+  readonly tokensFollowClock?: boolean | undefined;
   readonly log: Log;
 }
 
@@ -44,11 +46,11 @@ export async function leapIfForked(
   store: Store,
   options: ForkOptions,
 ): Promise<PendingLeap | undefined> {
-  const { folder, mark, isMoving, log } = options;
+  const { mark, isMoving, log } = options;
   const origin = await mark.origin();
   const isCopy = origin !== 'original';
   if (isMoving || isCopy) {
-    const tokensAbove = await leap(store, folder);
+    const tokensAbove = await leap(store, options);
     log(`${warningOf(origin, isMoving)}; see docs/operate/backup.md`, { tokensAbove }, 'warn');
   }
   const { lostToken, peers } = store.identity;
@@ -61,7 +63,7 @@ export async function leapIfForked(
     lostToken: tokenOf(lostToken),
     // All nodes of a move may be copies, and a majority of them suffices.
     awaitsAcceptance: isCopy && !isMoving,
-    onCommitted: () => mark.markOriginal(),
+    markOriginal: () => mark.markOriginal(),
   };
 }
 
@@ -87,12 +89,12 @@ function warningOf(origin: 'original' | 'copy' | 'repaired', isMoving: boolean):
 }
 
 /** Stores a leap above all tokens in the folder. Returns the token above which new ones start. */
-async function leap(store: Store, folder: string): Promise<number> {
+async function leap(store: Store, { folder, tokensFollowClock }: ForkOptions): Promise<number> {
   const lastToken = Math.max(0, ...[...store.recovered.values()].map((it) => lastTokenOf(it)));
   const { identity } = store;
   const savedAtMs = writtenAtMs(folder, identity);
   const saved = { lastToken, tokensAbove: identity.lostToken, savedAtMs, nowMs: Date.now() };
-  await store.raiseLostToken(tokenAfterFork(saved));
+  await store.raiseLostToken(tokenAfterFork({ ...saved, tokensFollowClock }));
   return store.identity.lostToken;
 }
 

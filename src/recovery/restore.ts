@@ -35,7 +35,7 @@ import { Store } from '../store/store.ts';
 import type { RecoveredPartition, StoreOptions } from '../store/types.ts';
 import { backupHashBytes, backupMagic, decodeHeader } from './backup.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
-import { FolderMark } from './folder-mark.ts';
+import { FolderMark, markedAtMs } from './folder-mark.ts';
 import { writtenAtMs } from './fork.ts';
 import { recoverCommitted } from './open-data.ts';
 import { firstRestoredToken } from './restored-tokens.ts';
@@ -150,7 +150,8 @@ async function readDataFolder(folder: string): Promise<Backup> {
       partitions.push(await loadPartition(recovered));
     }
     const clusterId = publicClusterId(store.identity.clusterId);
-    const savedAtMs = writtenAtMs(folder, store.identity);
+    // If a crash has followed the first write after a long pause, only the mark is up to date.
+    const savedAtMs = Math.max(writtenAtMs(folder, store.identity), markedAtMs(folder));
     return { clusterId, createdAtMs: undefined, savedAtMs, partitions };
   } finally {
     await store.close();
@@ -177,6 +178,8 @@ export interface RestoreOptions {
   readonly partitionCount: number;
   /** The highest token that may have been used, if a repair has followed the backup; or 0. */
   readonly tokensAbove: number;
+  /** Whether the server runs with `--tokens-above now`. */
+  readonly tokensFollowClock?: boolean;
   /** The nodes of the new cluster, and the one that gets this folder; empty for a single node. */
   readonly peers: ReadonlyMap<number, string>;
   readonly nodeId: number;
@@ -194,7 +197,7 @@ export interface RestoreOptions {
  * @throws FencepostError `DATA_FOLDER_UNUSABLE`, `DISK_FULL`, `DISK_FAILED`
  */
 export async function restore(backup: Backup, options: RestoreOptions): Promise<number> {
-  const { folder, tokensAbove, peers, nodeId } = options;
+  const { folder, tokensAbove, tokensFollowClock, peers, nodeId } = options;
   const draft = path.join(folder, draftName);
   const names = fs.existsSync(folder) ? fs.readdirSync(folder) : [];
   if (names.some((name) => name !== draftName && name !== 'lost+found')) {
@@ -202,8 +205,8 @@ export async function restore(backup: Backup, options: RestoreOptions): Promise<
     throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
   }
   const lastToken = Math.max(...backup.partitions.map(({ committed }) => committed.lastToken));
-  const { savedAtMs } = backup;
-  const firstToken = firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs: Date.now() });
+  const times = { savedAtMs: backup.savedAtMs, nowMs: Date.now() };
+  const firstToken = firstRestoredToken({ lastToken, tokensAbove, tokensFollowClock, ...times });
   fs.rmSync(draft, { recursive: true, force: true });
   makeFolders(nodeDisk, draft);
   const clusterId = randomBytes(16).toString('hex');

@@ -16,6 +16,8 @@ interface SavedTokens {
   /** Unix times. */
   readonly savedAtMs: number;
   readonly nowMs: number;
+  /** Whether the server runs with `--tokens-above now`. */
+  readonly tokensFollowClock?: boolean | undefined;
 }
 
 /**
@@ -30,12 +32,18 @@ export function tokenAfterFork(saved: SavedTokens): number {
   const savedAtMs = isDated ? Math.min(saved.savedAtMs, nowMs) : nowMs;
   const atCopy = Math.max(clockTokenAt(savedAtMs), tokensAbove);
   const sinceCopy = (nowMs - savedAtMs) * tokensPerMs;
-  // A leap covers later grants, whatever the clocks say. But tokens that follow the clock must not
-  // overtake it, or an older copy would repeat them.
-  const followsClock =
-    lastToken >= tokenLeap && lastToken <= clockTokenAt(savedAtMs + clockSkewMsMax);
-  if (!followsClock) return Math.ceil(Math.max(atCopy, lastToken + tokenLeap) + sinceCopy);
-  const byClock = Math.ceil(atCopy + sinceCopy);
+  const startingAt = (token: number): number => Math.ceil(Math.max(atCopy, token) + sinceCopy);
+  const byClock = startingAt(0);
+  const isClockSteady = saved.savedAtMs >= epochMs && saved.savedAtMs <= nowMs;
+  // A whole leap would turn the setting's protection off for 51 days. If tokens are ahead, as they
+  // seem to a follower whose clock is slow, the time since the copy covers the later grants.
+  if (saved.tokensFollowClock === true && isClockSteady) {
+    return lastToken <= clockTokenAt(nowMs) ? byClock : startingAt(lastToken);
+  }
+  // A leap covers later grants, whatever the clocks say. But tokens that an earlier leap has put on
+  // the clock must not overtake it, or an older copy would repeat them.
+  const isOnClock = lastToken >= tokenLeap && lastToken <= clockTokenAt(savedAtMs + clockSkewMsMax);
+  if (!isOnClock) return startingAt(lastToken + tokenLeap);
   // This clock may be behind the one that the last tokens came from.
   return lastToken <= byClock ? byClock : lastToken + clockSkewMsMax * tokensPerMs;
 }

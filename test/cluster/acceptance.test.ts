@@ -152,23 +152,25 @@ test.each([
   ['a copy on each node', [copied, copied], false],
   ['a voter that is ahead', [copied, { ...original, lastIndex: 11 }], true],
 ])('%s decides whether a copy waits', (_, ends, isHeld) => {
-  const leap = { lostToken: tokenOf(9), awaitsAcceptance: true, onCommitted: vi.fn() };
+  const leap = { lostToken: tokenOf(9), awaitsAcceptance: true, markOriginal: vi.fn() };
   const { heldAfter, report } = start([], { voters: [1, 2, 3], leap });
   for (const [at, end] of ends.entries()) report(at + 2, end as LogEnd);
   expect(heldAfter(100)).toEqual([isHeld, isHeld]);
+  expect(leap.markOriginal).toHaveBeenCalledTimes(isHeld ? 0 : 1);
 });
 
 test.each([true, false])('a leap is reported until it is committed (copy: %s)', (isCopy) => {
-  const leap = { lostToken: tokenOf(9), awaitsAcceptance: isCopy, onCommitted: vi.fn() };
+  const leap = { lostToken: tokenOf(9), awaitsAcceptance: isCopy, markOriginal: vi.fn() };
   const { acceptance, heldAfter, report, commit } = start([], { voters: [1, 2, 3], leap });
   expect(heldAfter(1)).toEqual([isCopy, isCopy]);
   report(2, original as LogEnd);
   commit(8);
   heldAfter(100);
-  expect([acceptance.logEnds[1]?.copyToken, leap.onCommitted.mock.calls.length]).toEqual([9, 0]);
+  expect(acceptance.logEnds[1]?.copyToken).toBe(9);
+  expect(leap.markOriginal).toHaveBeenCalledTimes(isCopy ? 1 : 0);
   commit(9);
   heldAfter(100);
-  expect([acceptance.logEnds[1]?.copyToken, leap.onCommitted.mock.calls.length]).toEqual([0, 1]);
+  expect([acceptance.logEnds[1]?.copyToken, leap.markOriginal.mock.calls.length]).toEqual([0, 1]);
 });
 
 test('an original leaps with a copy, whose vote may elect it, and logs that', () => {

@@ -2,7 +2,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { afterEach, expect, test, vi } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
-import { FolderMark, markRepaired } from '../../src/recovery/folder-mark.ts';
+import { FolderMark, markedAtMs, markRepaired } from '../../src/recovery/folder-mark.ts';
 import { leapIfForked } from '../../src/recovery/fork.ts';
 import { createPartitions } from '../../src/recovery/open-data.ts';
 import { Store } from '../../src/store/store.ts';
@@ -19,7 +19,7 @@ afterEach(() => {
 /** Takes the first steps of a start, and ends before any entry is written. */
 async function start(
   folder: string,
-  { isSingle = false, isMoving = false, commits = false, lostToken = 0 } = {},
+  { isSingle = false, isMoving = false, isAccepted = false, lostToken = 0 } = {},
 ) {
   const create = { clusterId: 'ab'.repeat(16), nodeId: 1, lostToken, ...(!isSingle && { peers }) };
   const store = await openStore({ folder, create });
@@ -29,7 +29,7 @@ async function start(
   const mark = new FolderMark(folder, log);
   const leap = await leapIfForked(store, { folder, mark, isMoving, log });
   const stored = Store.findIdentity(folder)?.lostToken ?? 0;
-  if (commits) await leap?.onCommitted();
+  if (isAccepted) await leap?.markOriginal();
   await mark.close();
   await store.close();
   return { leap, stored, logged };
@@ -72,14 +72,14 @@ test("a single node's copy has stored its leap before it becomes the original", 
   expect(await start(copy)).toEqual({ leap: undefined, stored: first.stored, logged: [] });
 });
 
-test("a cluster node's copy remains one until its leap is committed", async () => {
+test("a cluster node's copy remains one until it is marked", async () => {
   const folder = temporaryFolder();
   await start(folder);
   await untilFileTimesAdvance();
   const copy = copyOf(folder);
   expect((await start(copy, { isMoving: true })).leap?.awaitsAcceptance).toBe(false);
   expect((await start(copy)).leap?.awaitsAcceptance).toBe(true);
-  expect((await start(copy, { commits: true })).leap?.lostToken).toBeGreaterThan(2 ** 40);
+  expect((await start(copy, { isAccepted: true })).leap?.lostToken).toBeGreaterThan(2 ** 40);
   expect((await start(copy)).logged).toEqual([]);
 });
 
@@ -134,6 +134,7 @@ test('the mark changes while the node runs, and when it stops', async () => {
   await untilFileTimesAdvance();
   await mark.close();
   expect(new Set([...marks, markOf(folder)]).size).toBe(4);
+  expect(markedAtMs(copyOf(folder))).toBeCloseTo(Date.now(), -5);
   expect([await mark.origin(), vi.getTimerCount()]).toEqual(['original', 0]);
 });
 

@@ -75,3 +75,21 @@ test('tokens that were a little ahead of the clock when they were saved stay on 
   // The clock hasn't caught up, so it covers none of the grants after the copy.
   expect(after(1_000)).toBeGreaterThan(lastToken + 10_000_000);
 });
+
+test.each([
+  // The last token is from the time of the copy by a right clock, and the copy is 10 s old.
+  ['the time of the copy is from before a long pause', -dayMs, 10_000],
+  ["this node's clock is two minutes slow", -120_000, -110_000],
+])('with --tokens-above now, a leap ends at the right clock if %s', (_, savedMs, nowMs) => {
+  const times = { savedAtMs: savedAtMs + savedMs, nowMs: savedAtMs + nowMs };
+  const lastToken = clockToken(savedAtMs);
+  expect(tokenAfterFork({ ...saved, lastToken, ...times, tokensFollowClock: true })).toBe(
+    clockToken(savedAtMs + 10_000),
+  );
+});
+
+test('with --tokens-above now, a clock that has gone back still makes tokens leap', () => {
+  const lastToken = clockToken(savedAtMs);
+  const fork = { ...saved, lastToken, nowMs: savedAtMs - dayMs, tokensFollowClock: true };
+  expect(tokenAfterFork(fork)).toBe(lastToken + 2 ** 40);
+});

@@ -120,6 +120,36 @@ test('a cluster that loses all folders continues above its tokens', async () => 
   });
 });
 
+test.skipIf(findFakeTimeLibrary() === undefined)(
+  'every node reports a slow clock of a follower, whose copy leaves tokens on the right clock',
+  async () => {
+    const group = await startGroup(now);
+    await group.runClusterCommand(1, 'transfer', 'all', '1');
+    const clockFile = join(group.folder, 'clock');
+    await setFakeTime(clockFile, -120);
+    const restart = async (meanwhile: () => Promise<void>) => {
+      await group.end(2, 'SIGTERM');
+      await meanwhile();
+      group.launch(2, undefined, { env: fakeTimeEnvironment(clockFile) });
+      await group.untilServing(2);
+    };
+    await restart(async () => undefined);
+    await expect
+      .poll(async () => {
+        await group.ask(1, ...lockArgs());
+        return (await group.runClusterCommand(3, 'status')).stdout;
+      })
+      .toContain('warning: --tokens-above now gives no protection with the clock of node 2');
+    const { folder } = group.place(2);
+    await restart(async () => {
+      await rename(folder, `${folder}.old`);
+      await cp(`${folder}.old`, folder, { recursive: true });
+    });
+    await expect.poll(() => group.server(1).output).toContain('so new tokens leap');
+    expect(await group.ask(1, ...lockArgs())).toBeLessThan(clockToken(1));
+  },
+);
+
 test("a follower's copy makes the leader leap at once, and a lone setting shows", async () => {
   const group = await startGroup([]);
   const [follower = 0] = group.ids.filter((id) => id !== 1);

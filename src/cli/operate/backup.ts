@@ -121,6 +121,7 @@ export async function restoreBackup(source: string, flags: Texts, output: Output
     folder,
     partitionCount: config.number('partitions'),
     tokensAbove: config.number('tokens-above'),
+    tokensFollowClock: config.text('tokens-above') === 'now',
     peers,
     nodeId: nodeId || 1,
   });

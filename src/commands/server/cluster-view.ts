@@ -28,6 +28,8 @@ export interface ClusterNode {
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
   /** Its values of `sharedSettingNames`; undefined until its first report. */
   readonly settings?: ReadonlyMap<ByteString, ByteString> | undefined;
+  /** Whether `--tokens-above now` gives no protection with the member's clock. */
+  readonly hasClockWarning?: boolean;
 }
 
 /** The settings that decide a lock's fate. A leader applies its own, so all nodes need the same. */

@@ -18,6 +18,7 @@ import {
   differingSettingsOf,
   hasNoData,
   hasOnePartition,
+  nameNodes,
   noDataText,
   portFor,
   problemsOf,
@@ -213,12 +214,12 @@ function isAddress(text: ByteString): boolean {
  * these lines, so add new fields only at the end.
  *
  * @param client the addresses in the reply are those for clients like this one
- * @param tokenWarning why tokens aren't protected, although the settings ask for it
+ * @param clockWarning why `--tokens-above now` gives no protection on this node
  */
 export function statusReply(
   view: ClusterView,
   client: { readonly usesTls: boolean },
-  tokenWarning?: string,
+  clockWarning?: string,
 ): Reply {
   const groups = view.groups();
   const members = view.nodes();
@@ -232,6 +233,7 @@ export function statusReply(
   const settings = [...differingSettingsOf(members)].map(
     ([name, values]) => [name, bulk(byteStringOfText(values))] as const,
   );
+  const tokenWarning = clockWarning ?? findPeerClockWarning(members, view.self);
   return map({
     cluster: bulk(view.enabled ? view.clusterId : 'none'),
     node: bulk(String(view.self)),
@@ -241,6 +243,16 @@ export function statusReply(
     ...(settings.length > 0 && { 'differing-settings': map(Object.fromEntries(settings)) }),
     ...(tokenWarning !== undefined && { 'token-warning': bulk(tokenWarning) }),
   });
+}
+
+/** Any node may lead after a loss, so each clock counts. */
+function findPeerClockWarning(members: readonly ClusterNode[], self: number): string | undefined {
+  const warning = members.filter(
+    ({ nodeId, hasClockWarning }) => hasClockWarning && nodeId !== self,
+  );
+  if (warning.length === 0) return undefined;
+  const nodes = nameNodes(warning.map(({ nodeId }) => nodeId));
+  return `--tokens-above now gives no protection with the clock of ${nodes}; see the log there`;
 }
 
 /** `fencepost cluster status` derives its exit code from this text. */
