@@ -280,8 +280,6 @@ export interface Bug {
   /** The name of the request's command. */
   readonly command?: string;
   readonly thrown: unknown;
-  /** Whether the leader drops its uncommitted state, because a rollback might be incomplete. */
-  readonly dropsState: boolean;
 }
 
 /** The server functions that commands can use. `src/server` implements them. */

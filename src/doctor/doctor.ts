@@ -46,7 +46,6 @@ export interface DoctorHost {
 interface DoctorBug {
   readonly source: 'doctor';
   readonly thrown: unknown;
-  readonly dropsState: false;
 }
 
 type ClientWork = { readonly caller: Holder } & (
@@ -74,8 +73,6 @@ export class Doctor implements LockWatcher, DoctorState {
   readonly stuck: StuckLocks;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
-  /** Set once a bug has cost the uncommitted state. This doctor then examines no more requests. */
-  isStopped = false;
   #host = NO_HOST;
   /** By `patternIdOf`; only those that have any weight. */
   readonly #habits = new Map<number, Habits>();
@@ -249,7 +246,7 @@ export class Doctor implements LockWatcher, DoctorState {
   #survive(thrown: unknown): void {
     const { onBug } = this.#host;
     if (onBug === undefined || thrown instanceof FatalAssertionError) throw thrown;
-    onBug({ source: 'doctor', thrown, dropsState: false });
+    onBug({ source: 'doctor', thrown });
   }
 
   #addLapse(lease: Lease, fields: Omit<NewLapse, 'lease' | 'owners'>): void {

@@ -1,8 +1,8 @@
 import { FatalAssertionError } from '../base/errors.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
 import { type Bug, NOTHING_WRITTEN } from '../commands/context.ts';
-import { isNote } from '../doctor/note.ts';
 import type { Savepoint } from '../keyspace/effect-recorder.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type ErrorReply, ownError } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 import type { Request } from './request.ts';
@@ -13,7 +13,8 @@ import type { Request } from './request.ts';
  *
  * So the request is rolled back, and gets an error. That needs an undo record for each effect. If
  * the bug has interrupted a write, one is missing (`EffectRecorder.isIntact`). The leader then
- * drops its uncommitted state, as when it steps down, and the other requests of the turn run again.
+ * drops its overlay, and builds it again from the effects of the other requests. Running those
+ * requests again instead would let a client that repeats the bad request starve all others.
  */
 
 /** Returns whether a command has thrown something other than the end of its time. */
@@ -37,11 +38,9 @@ export class Containment {
   }
 
   /**
-   * Undoes a request whose command has thrown.
+   * Undoes a request whose command has thrown, and returns its error.
    *
    * @param metaSavepoint for a transaction. A single script stays in the cache, as in Redis.
-   * @returns the error to withhold; undefined if the uncommitted state was dropped. The request
-   *   then has its error already, because a dropped request would run again.
    */
   failRequest(
     context: PartitionContext,
@@ -49,40 +48,30 @@ export class Containment {
     thrown: unknown,
     savepoint: Savepoint,
     metaSavepoint?: Savepoint,
-  ): ErrorReply | undefined {
-    const meta = this.#meta;
-    const isIntact = context.keyspace.isIntact && meta.keyspace.isIntact;
-    const command = request.command?.name ?? 'exec';
-    this.#report(context, { source: 'command', command, thrown, dropsState: !isIntact });
-    if (isIntact) {
-      context.keyspace.rollback(savepoint);
-      if (metaSavepoint !== undefined) meta.keyspace.rollback(metaSavepoint);
-      return this.#reply;
-    }
-    this.#drop(context);
-    request.finish(this.#reply);
-    return undefined;
+  ): ErrorReply {
+    this.#report(context, { source: 'command', command: request.command?.name ?? 'exec', thrown });
+    // Scripts and transactions also write to partition 0.
+    undo(context.keyspace, savepoint);
+    undo(this.#meta.keyspace, metaSavepoint);
+    return this.#reply;
+  }
+
+  /** Returns the error of a request whose command has thrown while it only checked its wait. */
+  failWait(context: PartitionContext, request: Request, thrown: unknown): ErrorReply {
+    return this.failRequest(context, request, thrown, context.keyspace.savepoint());
   }
 
   /**
-   * Handles a bug of the doctor on the leader. The doctor has no savepoint, because that would cost
-   * every request time. It needs none as long as it has left nothing but complete notes.
+   * Removes all that the doctor has added to the turn, such as half a dry run. The doctor has no
+   * savepoint, because that would cost every request time.
    *
    * @param effectCount the number of effects in this turn before the doctor began
-   * @returns false if the uncommitted state was dropped, so that the request has to run again
    */
-  failDoctor(context: PartitionContext, thrown: unknown, effectCount: number): boolean {
-    const { keyspace, doctor } = context;
-    const hasOnlyNotes = keyspace.effects
-      .slice(effectCount)
-      .every((effect) => effect.kind === 'spublish' && isNote(effect));
-    const isIntact = hasOnlyNotes && keyspace.isIntact && this.#meta.keyspace.isIntact;
-    this.#report(context, { source: 'doctor', thrown, dropsState: !isIntact });
-    if (isIntact) return true;
-    // Otherwise, the doctor would fail at the same request again, which would never get its reply.
-    doctor.isStopped = true;
-    this.#drop(context);
-    return false;
+  failDoctor(context: PartitionContext, thrown: unknown, effectCount: number): void {
+    const { keyspace } = context;
+    this.#report(context, { source: 'doctor', thrown });
+    if (keyspace.effectCount > effectCount) keyspace.rebuild(effectCount);
+    undo(this.#meta.keyspace, undefined);
   }
 
   /** Ends the interrupted command. Throws again if the bug has to end the process. */
@@ -95,14 +84,10 @@ export class Containment {
     server.timeLimit.begin();
     server.onBug(bug);
   }
+}
 
-  /** Scripts and transactions also write to partition 0. */
-  #drop(context: PartitionContext): void {
-    for (const { partition, queue } of [context, this.#meta]) {
-      if (!partition.ready) continue;
-      partition.dropUncommitted();
-      // A request may be parked because of a change that is now gone.
-      queue.loseIfDeposed();
-    }
-  }
+/** Without a savepoint, removes only a write that was interrupted. */
+function undo(keyspace: Keyspace, savepoint: Savepoint | undefined): void {
+  if (!keyspace.isIntact) keyspace.rebuild(savepoint?.effectCount);
+  if (savepoint !== undefined) keyspace.rollback(savepoint);
 }

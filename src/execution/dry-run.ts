@@ -77,7 +77,7 @@ export class DryRun implements CommandRunner {
       throw thrown;
     } finally {
       context.leave();
-      // Otherwise, `Containment` drops the uncommitted state.
+      // Otherwise, `Containment` removes the writes of the run.
       if (keyspace.isIntact) keyspace.rollback(savepoint);
       server.timeLimit.begin();
       Object.assign(context, { nodeId, isEphemeral });

@@ -148,8 +148,7 @@ export class Execution {
   }
 
   /**
-   * Runs a queued request. If it is still queued afterwards, it `isSlow` or `needsRoom`, or the
-   * partition has dropped its uncommitted state.
+   * Runs a queued request. If it is still queued afterwards, it `isSlow` or `needsRoom`.
    *
    * @param hasRoom whether its reply may be larger than `limits.smallReplyBytes`
    */
@@ -159,11 +158,7 @@ export class Execution {
     const { keyspace } = context;
     beginTurn();
     this.#isRunning = true;
-    if (context.queue.size > 0) {
-      this.waiting.serveFirst(context, request.work);
-      this.#isRunning = context.partition.ready;
-      if (!this.#isRunning) return;
-    }
+    if (context.queue.size > 0) this.waiting.serveFirst(context, request.work);
     const beganMicros = turn.begin();
     const { effectCount, effectBytes } = keyspace;
     this.#hasRoom = hasRoom;
@@ -203,14 +198,14 @@ export class Execution {
         const { effectCount } = keyspace;
         this.#enter(context, request, work, false);
         const reply = this.#execute(context, request, command, work.args);
-        if (reply === undefined || doctor.isStopped) return reply;
+        if (reply === undefined) return undefined;
         const ranCount = keyspace.effectCount;
         try {
           const ran = { commandName: command.name, args: work.args, reply, effectCount };
           const redlock = request.mayWait ? undefined : this.#redlockDetector.check(context, ran);
           doctor.examine(keyspace, work, this.#dryRunOf(context), redlock);
         } catch (thrown) {
-          if (!this.containment.failDoctor(context, thrown, ranCount)) return undefined;
+          this.containment.failDoctor(context, thrown, ranCount);
         }
         return reply;
       }
@@ -222,7 +217,8 @@ export class Execution {
         return reply;
       }
       case 'end-wait':
-        return this.waiting.end(context, work) ? OK : undefined;
+        this.waiting.end(context, work);
+        return OK;
       case 'watch':
         if (!watches.add({ nodeId, watchId: work.watchId }, work.db, work.keys)) {
           return TOO_MANY_WATCHED;
@@ -252,8 +248,8 @@ export class Execution {
     context.keyspace.forgetEncounters();
     this.#enter(context, request, request.work, true);
     const reply = this.#execute(context, request, request.command, request.work.args);
-    if (reply !== undefined) return this.#withhold(context, request, reply, effectCount);
-    assert(request.isAnswered, 'a parked request needs no trial');
+    assert(reply !== undefined, 'a parked request needs no trial');
+    this.#withhold(context, request, reply, effectCount);
   }
 
   /** @param effectCount the number of effects in this turn before the request ran */
@@ -328,10 +324,7 @@ export class Execution {
     return false;
   }
 
-  /**
-   * Runs the command for which the context was entered. Returns undefined if it must run later, or
-   * if `Containment` has answered it.
-   */
+  /** Runs the command for which the context was entered. Returns undefined if it must run later. */
   #execute(
     context: PartitionContext,
     request: Request,
@@ -418,22 +411,24 @@ export class Execution {
     context.leave();
     this.#meta.leave();
     const counted = this.#counts(request, reply) ? reply : undefined;
-    if (counted?.kind === 'array') return this.#examine(context, work) ? counted : undefined;
+    if (counted?.kind === 'array') {
+      this.#examine(context, work);
+      return counted;
+    }
     keyspace.rollback(savepoint);
     this.#meta.keyspace.rollback(metaSavepoint);
     if (counted?.kind === 'error') this.#server.observer.rolledBack(counted);
     return counted;
   }
 
-  /** Shows a transaction to the doctor. Returns false if it has to run again. */
-  #examine(context: PartitionContext, work: TransactionWork): boolean {
+  /** Shows a transaction to the doctor. */
+  #examine(context: PartitionContext, work: TransactionWork): void {
     const { keyspace, doctor } = context;
     const { effectCount } = keyspace;
     try {
-      if (!doctor.isStopped) doctor.examine(keyspace, work, this.#dryRunOf(context));
-      return true;
+      doctor.examine(keyspace, work, this.#dryRunOf(context));
     } catch (thrown) {
-      return this.containment.failDoctor(context, thrown, effectCount);
+      this.containment.failDoctor(context, thrown, effectCount);
     }
   }
 

@@ -12,6 +12,7 @@ import {
   keyOf,
 } from '../keyspace/effect.ts';
 import { findHold, holdersOf } from '../keyspace/holders.ts';
+import type { Lease } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { leaderLost } from '../partition/waiter.ts';
 import { NONE } from '../resp/reply.ts';
@@ -96,6 +97,7 @@ export class WaitQueue {
   #seenCount = 0;
   /** The queues of keys that have changed since `findNext` last found nothing for them. */
   readonly #changed = new Set<KeyQueue>();
+  readonly #bugs = new WeakMap<WaitingRequest, { readonly thrown: unknown }>();
 
   constructor(partition: Partition) {
     this.#partition = partition;
@@ -268,6 +270,11 @@ export class WaitQueue {
     return undefined;
   }
 
+  /** Returns what the request's command has thrown when the queue asked whether it can run. */
+  findBug(request: WaitingRequest): { readonly thrown: unknown } | undefined {
+    return this.#bugs.get(request);
+  }
+
   /** Whether `findNext` has found all requests that can run. */
   isChecked(queue: KeyQueue): boolean {
     return !this.#changed.has(queue);
@@ -335,8 +342,8 @@ export class WaitQueue {
     const lease = this.#partition.keyspace.peek(db, key);
     // The lease may have just expired.
     this.noteChanges();
-    const canRun = ({ request: { command, work } }: Place, isFirst: boolean): boolean =>
-      command.wait?.canRun(lease, work.args, isFirst) === true;
+    const canRun = ({ request }: Place, isFirst: boolean): boolean =>
+      this.#canRun(request, lease, isFirst);
     let found = reentrant.first;
     while (found !== undefined && !canRun(found, false)) {
       reentrant.delete(found);
@@ -361,11 +368,19 @@ export class WaitQueue {
     return true;
   }
 
-  #findBlocker({ request: { command, work }, queues }: Place): KeyQueue | undefined {
+  /** A request whose command throws here counts as ready, so that it leaves with its error. */
+  #canRun(request: WaitingRequest, lease: Lease | undefined, isFirst: boolean): boolean {
+    try {
+      return request.command.wait?.canRun(lease, request.work.args, isFirst) === true;
+    } catch (thrown) {
+      this.#bugs.set(request, { thrown });
+      return true;
+    }
+  }
+
+  #findBlocker({ request, queues }: Place): KeyQueue | undefined {
     const { keyspace } = this.#partition;
-    return queues.find(
-      ({ db, key }) => command.wait?.canRun(keyspace.peek(db, key), work.args, true) !== true,
-    );
+    return queues.find(({ db, key }) => !this.#canRun(request, keyspace.peek(db, key), true));
   }
 
   /** Returns a queue whose candidate has waited longer than `place`, and may need its keys. */

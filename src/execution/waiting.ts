@@ -55,11 +55,14 @@ export class Waiting {
   }
 
   /** Parks a request that has just run, if it may wait and got nil. Returns false otherwise. */
-  maybePark({ queue }: PartitionContext, request: Request, reply: Reply): boolean {
+  maybePark(context: PartitionContext, request: Request, reply: Reply): boolean {
     if (!request.mayWait || (reply.kind !== 'null' && reply.kind !== 'null-array')) return false;
     assert(isWaiting(request), 'only commands wait');
-    if (!queue.hasRoomFor(request)) {
-      request.finish(TOO_MANY_WAITING);
+    const { queue } = context;
+    const refusal =
+      this.#findBug(context, request) ?? (queue.hasRoomFor(request) ? undefined : TOO_MANY_WAITING);
+    if (refusal !== undefined) {
+      request.finish(refusal);
       return true;
     }
     const { ticket } = request;
@@ -71,17 +74,13 @@ export class Waiting {
   /**
    * Ends the wait of a request. It gets the reply nil, which is withheld like any other reply. If
    * the request has already got a lock, releases the lock, provided that `keys` contains it.
-   *
-   * @returns false if a bug has cost the uncommitted state, so that the work has to run again
    */
-  end(context: PartitionContext, work: Extract<Work, { readonly kind: 'end-wait' }>): boolean {
+  end(context: PartitionContext, work: Extract<Work, { readonly kind: 'end-wait' }>): void {
     const { keyspace, partition, queue } = context;
     const { requestId, db, keys } = work;
     const request = queue.take(requestId);
     if (request?.state === 'parked') {
-      const reply = this.#timeoutReplyOf(context, request);
-      if (reply === undefined) return false;
-      request.withhold(reply);
+      request.withhold(this.#timeoutReplyOf(context, request));
       request.isEarly = false;
       partition.withhold(request);
     }
@@ -92,7 +91,6 @@ export class Waiting {
       const owner = lease && findOwnerOfRequest(lease, requestId);
       if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
     }
-    return true;
   }
 
   /**
@@ -126,8 +124,22 @@ export class Waiting {
     for (const { queue } of this.#options.partitions.all) queue.loseIfDeposed();
   }
 
-  /** Returns undefined if `Containment` has answered the request. */
-  #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply | undefined {
+  /**
+   * Tries the functions of the command that the queue calls while it adds a request. They depend
+   * only on the arguments, and an exception there would leave the queue half changed.
+   */
+  #findBug(context: PartitionContext, request: WaitingRequest): Reply | undefined {
+    const { command, work } = request;
+    try {
+      command.wait?.keysOf?.(work.args);
+      command.wait?.ownerOf?.(work.args);
+      return undefined;
+    } catch (thrown) {
+      return this.#options.containment.failWait(context, request, thrown);
+    }
+  }
+
+  #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply {
     const savepoint = context.keyspace.savepoint();
     this.#options.enter(context, request);
     context.server.timeLimit.begin();
@@ -166,7 +178,7 @@ export class Waiting {
     mayPause: boolean,
   ): boolean {
     const { queue, partition } = context;
-    const { beginTurn, turn, runAgain } = this.#options;
+    const { beginTurn, turn, runAgain, containment } = this.#options;
     const findNext = (): WaitingRequest | undefined =>
       queue.findNext(waiting, () => turn.readClock() >= untilMicros);
     for (let next = findNext(); next !== undefined; next = findNext()) {
@@ -177,9 +189,12 @@ export class Waiting {
       queue.take(next.work.requestId);
       // A client of this node may have left, while its `end-wait` is still queued.
       if (next.state !== 'parked') continue;
+      const bug = queue.findBug(next);
+      if (bug !== undefined) {
+        next.finish(containment.failWait(context, next, bug.thrown));
+        continue;
+      }
       runAgain(context, next);
-      // A bug may have cost the uncommitted state, and with it the queue.
-      if (!partition.ready) return true;
       const { nowMs, history } = context.keyspace;
       history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }

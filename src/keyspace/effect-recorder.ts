@@ -79,8 +79,8 @@ export abstract class EffectRecorder {
   readonly incrementedKeys = new Set<ByteString>();
   /** The keys whose lease an outvoted release of the current request has only shortened. */
   readonly outvotedKeys = new Set<ByteString>();
-  /** How often KFORCE has run. A request that calls it overrides the votes. */
-  forceCount = 0;
+  /** Set while the votes of a request are counted, because KFORCE overrides those of its key. */
+  forceWatcher: { noteForced(lease: Lease): void } | undefined;
   protected mask: KeyMask | undefined;
   protected readonly overlay: Overlay;
   protected readonly watches = new Watches();
@@ -273,7 +273,7 @@ export abstract class EffectRecorder {
   }
 
   /**
-   * False if an exception has interrupted a write or a rollback, so that only `drop` is safe. A
+   * False if an exception has interrupted a write or a rollback, so that `rebuild` must follow. A
    * write appends its effect first and its undo last, and a rollback removes the undo first.
    */
   get isIntact(): boolean {
@@ -298,6 +298,25 @@ export abstract class EffectRecorder {
     this.#grownBytes = savepoint.grownBytes;
     this.#effectBytes = savepoint.effectBytes;
     this.#lastToken = savepoint.lastToken;
+  }
+
+  /**
+   * Discards the overlay, which an exception may have left in any state, and builds it again from
+   * the effects, as a replica would apply them. Effects never change once their request has ended.
+   *
+   * @param effectCount how many effects of this turn remain; by default, all complete ones
+   */
+  rebuild(effectCount = this.overlay.undoCount): void {
+    this.overlay.drop(this.#effects.splice(effectCount));
+    for (const { effects } of this.#pending) for (const each of effects) this.overlay.replay(each);
+    this.overlay.seal();
+    this.#lastToken = this.#sealedToken;
+    for (const effect of this.#effects) {
+      this.overlay.replay(effect);
+      this.#lastToken = lastTokenAfter(effect, this.#lastToken);
+    }
+    this.watches.rollback(effectCount);
+    this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
   }
 
   /** Assigns the effects of this turn to the log entry at `index` and starts the next turn. */
@@ -427,10 +446,11 @@ export abstract class EffectRecorder {
     const effects: Effect[] = [];
     let last = this.#sealedToken;
     for (const effect of this.#effects) {
-      const token = mintedTokenOf(effect);
-      if (token > last + 1) effects.push({ kind: 'raise-token', token: tokenOf(token - 1) });
+      const token = lastTokenAfter(effect, last);
+      const isGap = token > last + 1 && effect.kind !== 'raise-token';
+      if (isGap) effects.push({ kind: 'raise-token', token: tokenOf(token - 1) });
       effects.push(effect);
-      last = effect.kind === 'raise-token' ? effect.token : token || last;
+      last = token;
     }
     this.#effects = effects;
   }
@@ -490,8 +510,8 @@ function isAuthor(effect: Effect): effect is Extract<Effect, { kind: 'author' }>
 /** Estimated size of an effect in the log, excluding its strings. */
 const effectOverheadBytes = 24;
 
-/** Returns 0 unless the effect grants a new token. */
-function mintedTokenOf(effect: Effect): Token {
+function lastTokenAfter(effect: Effect, before: Token): Token {
+  if (effect.kind === 'raise-token') return effect.token;
   if (effect.kind === 'put' && effect.minted) return effect.lease.token;
-  return effect.kind === 'edit' && effect.minted ? effect.token : tokenOf(0);
+  return effect.kind === 'edit' && effect.minted ? effect.token : before;
 }

@@ -450,10 +450,11 @@ export class Keyspace extends EffectRecorder {
   }
 
   /**
-   * Records that the client of the current command forces the release of a lease with its next
+   * Records that the client of the current command forces the release of the lease with its next
    * change, and why.
    */
-  force(reason: ByteString): void {
+  force(lease: Lease, reason: ByteString): void {
+    this.forceWatcher?.noteForced(lease);
     assert(this.caller !== undefined, 'only a command forces a release');
     const { name } = this.caller;
     const peerAddress = addressWithUser(this.caller);

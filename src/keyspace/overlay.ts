@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
-import type { EditEffect, LeaseEffect } from './collections/edit.ts';
+import { type EditEffect, type LeaseEffect, resolve } from './collections/edit.ts';
 import { type CommittedState, databaseCountWithHidden } from './committed-state.ts';
 import {
   type AppliedKeyEffect,
@@ -246,6 +246,22 @@ export class Overlay {
   /** Records an effect that changes nothing here. Every effect of the turn needs an undo. */
   pushUndo(): void {
     this.#undos.push(NOTHING_TO_UNDO);
+  }
+
+  /** Makes the change of an effect again, with an undo of its own, after `drop`. */
+  replay(effect: Effect): void {
+    this.markSavepoint();
+    if (effect.kind === 'edit') {
+      const { db, key, source } = effect;
+      const resolved = resolve(effect, source === undefined ? undefined : this.find(db, source));
+      this.setEdit(effect, resolved, this.find(db, key));
+    } else if (isKeyEffect(effect)) {
+      const { db, key } = keyOf(effect);
+      this.set(db, key, effect, this.find(db, key));
+    } else if (effect.kind === 'flush') this.flush(effect.db);
+    else if (effect.kind === 'script') this.addScript(effect.sha1, effect.source);
+    else if (effect.kind === 'flush-scripts') this.flushScripts();
+    else this.pushUndo();
   }
 
   /** Undoes the effects from position `start` on, which was marked, in reverse order. */

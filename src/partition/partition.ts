@@ -496,14 +496,6 @@ export class Partition {
     this.#held.loseOld(this.#waitClock.nowMs - ageMs, 'no majority replied in time');
   }
 
-  /**
-   * Discards the uncommitted state after a bug has damaged it. The requests of the open turn run
-   * again once the proposed entries are applied, as after a cancelled leadership transfer.
-   */
-  dropUncommitted(): void {
-    this.#dropTurn();
-  }
-
   /** Marks all outcomes as lost, because this node can no longer commit anything. */
   giveUp(reason: string): void {
     this.#failed = true;

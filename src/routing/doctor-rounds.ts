@@ -49,7 +49,7 @@ export class DoctorRounds {
     const { doctor, keyspace, partition } = context;
     const { effectCount } = keyspace;
     try {
-      return doctor.stuck.review(keyspace, partition.ready && !doctor.isStopped);
+      return doctor.stuck.review(keyspace, partition.ready);
     } catch (thrown) {
       this.#containment.failDoctor(context, thrown, effectCount);
       return [];

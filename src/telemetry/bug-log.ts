@@ -16,21 +16,19 @@ export class BugLog {
     this.#limiter = new LineLimiter(monotonicMs);
   }
 
-  write({ source, command, thrown, dropsState }: Bug): void {
+  write({ source, command, thrown }: Bug): void {
     this.#statistics.bugCounts[source] += 1;
     const title = titleOf(thrown);
     const frames = framesOf(thrown);
     // Scripts can reach one bug through any number of stacks, so only the first frame counts.
-    const suppressed = this.#limiter.admit(`${source} ${dropsState}`, `${title} ${frames[0]}`);
+    const suppressed = this.#limiter.admit(source, `${title} ${frames[0]}`);
     if (suppressed === undefined) return;
     const fields = {
       command: command?.toUpperCase().replace('|', ' '),
-      ...(dropsState && { droppedUncommitted: true }),
       ...(suppressed > 0 && { suppressed }),
       err: { stack: [title, ...frames].join('\n') },
     };
-    const stopsDoctor = source === 'doctor' && dropsState;
-    this.#log.error(fields, `${stopsDoctor ? STOPPED_DOCTOR : messages[source]}; ${REQUEST}`);
+    this.#log.error(fields, `${messages[source]}; ${REQUEST}`);
   }
 }
 
@@ -38,9 +36,6 @@ const messages = {
   command: 'internal error in a command: its request was rolled back, and the node continues',
   doctor: 'internal error in the doctor: findings may be missing, but locks are not affected',
 } as const;
-
-const STOPPED_DOCTOR =
-  'internal error in the doctor: it examines no requests of this partition until a restart';
 
 const REQUEST =
   'this is a bug in Fencepost, please report it with this stack ' +

@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { FatalAssertionError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
+import { allCommands } from '../../src/commands/table.ts';
 import { Examination } from '../../src/doctor/examination.ts';
 import { Groups } from '../../src/doctor/groups.ts';
 import { HoldTimes } from '../../src/doctor/hold-times.ts';
@@ -18,9 +19,11 @@ const INTERNAL = expect.stringMatching(/^INTERNAL .*nothing was written.*report/
 
 /** The first point of a `SET` precedes its effect, and the fourth lies between effect and undo. */
 const faults = [
-  { remedy: 'is rolled back', point: 0, dropsState: false },
-  { remedy: 'costs the uncommitted state', point: 3, dropsState: true },
+  { remedy: 'is rolled back', point: 0 },
+  { remedy: 'interrupts a write', point: 3 },
 ] as const;
+
+type Hooks = NonNullable<(typeof allCommands)[number]['wait']>;
 
 const fail = (): never => {
   throw new TypeError('injected');
@@ -63,16 +66,16 @@ describe('a command that throws', () => {
     expect(shownReply(client.ask('EVAL', script, '0'))).toBe(2);
   });
 
-  test.for(faults)('and $remedy aborts a WATCH only in the second case', (fault) => {
+  test.for(faults)('and $remedy aborts no WATCH of another client', (fault) => {
     const cluster = new FailingCluster();
     const watcher = cluster.node(2).open();
     watcher.ask('WATCH', 'k');
-    const point = fault.dropsState ? fault.point : 1;
+    const point = Math.max(fault.point, 1);
     const send = () => void cluster.node(1).open().ask('SET', 'k', 'v');
     expect(cluster.failAt(point, () => true, send)).toMatch(/^after/);
     cluster.run(2 * tickMs);
-    expect(cluster.bugs).toMatchObject([{ dropsState: fault.dropsState }]);
-    expect(shownReply(watcher.exec('GET k'))).toEqual(fault.dropsState ? null : [null]);
+    expect(cluster.bugs).toHaveLength(1);
+    expect(shownReply(watcher.exec('GET k'))).toEqual([null]);
   });
 
   const arrivals = [1, 2].flatMap((nodeId) =>
@@ -81,7 +84,7 @@ describe('a command that throws', () => {
 
   test.for(arrivals)(
     'after a wait at node $nodeId and $remedy leaves the lock to the next client (then $next)',
-    ({ point, dropsState, nodeId, next }) => {
+    ({ point, nodeId, next }) => {
       const cluster = new FailingCluster();
       const holder = cluster.node(1).open();
       holder.ask('KLOCK', 'k', 'holder', '60000');
@@ -104,11 +107,46 @@ describe('a command that throws', () => {
         cluster.run(4 * tickMs);
       });
       expect(failedAt).toBeDefined();
-      expect(cluster.bugs).toMatchObject([{ dropsState }]);
+      expect(cluster.bugs).toHaveLength(1);
       expect(waiters.map(plainReply)).toEqual([INTERNAL, 2, 'waits']);
       expect(answers.map(plainReply)).toEqual([1, next === '' ? null : expect.any(Number)]);
     },
   );
+
+  test('in the middle of a write, again and again, delays no other client', () => {
+    const cluster = new FailingCluster();
+    const [good, bad] = [cluster.node(1).open(), cluster.node(1).open()];
+    good.ask('KLOCK', 'k', 'me', '1000');
+    const { set } = Overlay.prototype;
+    vi.spyOn(Overlay.prototype, 'set').mockImplementation(function (this: Overlay, ...args) {
+      if (args[1] === 'bad') fail();
+      set.apply(this, args);
+    });
+    for (let round = 1; round <= 20; round += 1) {
+      const answers = ['INCR n', 'SET bad v', 'KEXTEND k me 1000', 'SET bad v'].map((line) =>
+        (line.includes('bad') ? bad : good).say(line),
+      );
+      cluster.settle();
+      expect(answers.map(plainReply)).toEqual([round, INTERNAL, 1, INTERNAL]);
+    }
+  });
+
+  test.for(['ownerOf', 'canRun'] as const)('in %s ends only its own wait', (hook) => {
+    const cluster = new FailingCluster();
+    const holder = cluster.node(1).open();
+    holder.ask('KLOCK', 'k', 'holder', '60000');
+    const wait = allCommands.find(({ name }) => name === 'klock')?.wait as Required<Hooks>;
+    vi.spyOn(wait, hook).mockImplementationOnce(fail);
+    const waiters = ['first', 'second'].map((owner) => {
+      const answer = cluster.node(2).open().say(`KLOCK k ${owner} 60000 WAIT 60000`);
+      cluster.settle();
+      return answer;
+    });
+    holder.ask('KUNLOCK', 'k', 'holder');
+    cluster.run(4 * tickMs);
+    expect(waiters.map(plainReply)).toEqual([INTERNAL, 2]);
+    expect(cluster.bugs).toMatchObject([{ command: 'klock' }]);
+  });
 
   test('at the end of its wait gets the error instead of nil', () => {
     const cluster = new FailingCluster();
@@ -131,7 +169,7 @@ describe('a command that throws', () => {
       () => true,
       () => void client.ask('DEL', 'k'),
     );
-    expect(cluster.bugs).toMatchObject([{ dropsState: fault.dropsState }]);
+    expect(cluster.bugs).toHaveLength(1);
     cluster.run(900);
     expect(cluster.node(1).partition(1).keyspace.byteCount).toBe(byteCount);
     expect(shownReply(client.ask('GET', 'k'))).toBe('holder');
@@ -201,12 +239,11 @@ describe('a doctor that throws', () => {
     vi.spyOn(prototype as Record<string, () => void>, method).mockImplementation(fail);
     expect(runProgram(cluster)).toEqual(expected);
     expect(cluster.bugs.length).toBeGreaterThan(0);
-    for (const bug of cluster.bugs)
-      expect(bug).toMatchObject({ source: 'doctor', dropsState: false });
+    for (const bug of cluster.bugs) expect(bug).toMatchObject({ source: 'doctor' });
   });
 
   test.for(['alone', 'in a transaction'])(
-    'in the middle of a write stops, and the request runs again without it: %s',
+    'in the middle of a write changes no reply: %s',
     (form) => {
       const cluster = new FailingCluster();
       const client = cluster.node(2).open();
@@ -218,7 +255,7 @@ describe('a doctor that throws', () => {
       const answer = form === 'alone' ? client.say(line) : client.transaction(line);
       cluster.run(4 * tickMs);
       expect(plainReply(answer)).toEqual(form === 'alone' ? 0 : [0]);
-      expect(cluster.bugs).toMatchObject([{ source: 'doctor', dropsState: true }]);
+      expect(cluster.bugs).toMatchObject([{ source: 'doctor' }]);
       set.mockRestore();
       expect(shownReply(client.ask('KLOCK', 'k', 'next', '1000'))).toBe(2);
     },

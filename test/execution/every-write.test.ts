@@ -1,6 +1,7 @@
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { createCommandTable } from '../../src/commands/command.ts';
 import { allCommands } from '../../src/commands/table.ts';
+import { EffectRecorder } from '../../src/keyspace/effect-recorder.ts';
 import { calls, runTrial, type Trial, trials } from './write-trials.ts';
 
 test('the trials call every command that writes', () => {
@@ -27,9 +28,11 @@ test.for(trials.filter((trial) => !sample.includes(trial)))(
 );
 
 function expectNoTrace(trial: Trial): void {
-  const { points, droppedCount } = runTrial(trial);
+  const rebuild = vi.spyOn(EffectRecorder.prototype, 'rebuild');
+  onTestFinished(() => rebuild.mockRestore());
+  const { points } = runTrial(trial);
   expect(points).toContain('after EffectRecorder.push');
-  // Both remedies have been used: the rollback, and the loss of the uncommitted state.
-  expect(droppedCount).toBeGreaterThan(0);
-  expect(droppedCount).toBeLessThan(points.length);
+  // Both remedies have been used: the rollback, and a new overlay.
+  expect(rebuild).toHaveBeenCalled();
+  expect(rebuild.mock.calls.length).toBeLessThan(points.length);
 }

@@ -73,7 +73,6 @@ export const trials: readonly Trial[] = calls.flatMap((call, at) =>
 export interface TrialResult {
   /** The names of the points at which the request has failed. */
   readonly points: readonly string[];
-  readonly droppedCount: number;
 }
 
 /** @throws if a failed request has left a trace, or has cost another request its reply */
@@ -102,7 +101,7 @@ export function runTrial(trial: Trial): TrialResult {
   const { bugs } = failing.cluster;
   ok(points.length > 0, `${trial.call} writes nothing`);
   deepStrictEqual(bugs.length, points.length, 'each failed request runs on one node, once');
-  return { points, droppedCount: bugs.filter(({ dropsState }) => dropsState).length };
+  return { points };
 }
 
 interface Round {

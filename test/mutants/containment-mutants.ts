@@ -10,22 +10,22 @@ function failing(name: string, breaks: string, edit: Edit): Mutant {
 export const containmentMutants: readonly Mutant[] = [
   failing('bug-keeps-writes', 'a request that throws keeps its earlier writes', {
     file: containment,
-    from: 'context.keyspace.rollback(savepoint);',
-    to: '',
+    from: 'keyspace.rollback(savepoint);',
+    to: ';',
   }),
   failing('bug-keeps-scripts', 'a transaction that throws keeps its writes in partition 0', {
     file: containment,
-    from: 'meta.keyspace.rollback(metaSavepoint);',
-    to: ';',
+    from: 'undo(this.#meta.keyspace, metaSavepoint);',
+    to: 'undo(this.#meta.keyspace, undefined);',
   }),
   failing('bug-keeps-half-a-write', 'a leader continues after an interrupted write', {
     file: containment,
-    from: 'partition.dropUncommitted();',
-    to: '',
+    from: 'keyspace.rebuild(savepoint?.effectCount);',
+    to: ';',
   }),
-  failing('bug-is-repeated', 'a request runs again after it has cost the uncommitted state', {
-    file: containment,
-    from: 'request.finish(this.#reply);',
-    to: '',
+  failing('bug-hides-proposed', 'after an interrupted write, commands miss proposed entries', {
+    file: 'src/keyspace/effect-recorder.ts',
+    from: 'this.overlay.replay(each);',
+    to: ';',
   }),
 ];

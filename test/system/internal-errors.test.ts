@@ -32,7 +32,6 @@ test('a bug in a command costs one error, and all three nodes continue', async (
   expect(count).toBe(4);
   const output = group.ids.map((id) => group.server(id).output).join('\n');
   expect(output).toMatch(/internal error in a command.*please report.*\n.*TypeError.*\n +at /);
-  expect(output).toContain('droppedUncommitted');
   expect(output).not.toContain('quotes secret');
 });
 

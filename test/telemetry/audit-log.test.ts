@@ -63,7 +63,7 @@ test('each line names the event, the lock, its owner and the client', async () =
   run((keyspace) => {
     keyspace.enter(callerWith({ ...client, account: { name: 'default' } }), '');
     const lease = keyspace.find(0, 'report');
-    if (lease !== undefined) keyspace.force('stuck');
+    if (lease !== undefined) keyspace.force(lease, 'stuck');
     keyspace.delete(0, 'report');
   });
   run((keyspace) => keyspace.put(0, 'report', 'worker-3', 200));

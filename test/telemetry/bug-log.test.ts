@@ -11,8 +11,7 @@ function open(format = 'text') {
   const statistics = new Statistics();
   const log = createLogger({ level: 'warn', format, write: (line) => lines.push(line) });
   const bugLog = new BugLog(statistics, log, () => clock.nowMs);
-  const write = (thrown: unknown) =>
-    bugLog.write({ source: 'command', command: 'kforce', thrown, dropsState: false });
+  const write = (thrown: unknown) => bugLog.write({ source: 'command', command: 'kforce', thrown });
   return { lines, clock, statistics, write };
 }
 

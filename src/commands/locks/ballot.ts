@@ -117,9 +117,14 @@ export class Ballot implements KeyMask {
   #byId: Map<ByteString, UsedKey> | undefined = undefined;
   #outcomes: readonly Outcome[] = [];
   readonly #first: Ballot | undefined;
+  readonly #forced: ReadonlySet<ByteString> | undefined;
 
-  /** @param first the request's first run, which has already read the votes of its keys */
-  constructor(request: LockRequest, view: View, first?: Ballot) {
+  /**
+   * @param first the request's first run, which has already read the votes of its keys
+   * @param forced the ids of the keys whose votes KFORCE overrides. The ballot ignores these keys.
+   */
+  constructor(request: LockRequest, view: View, first?: Ballot, forced?: ReadonlySet<ByteString>) {
+    this.#forced = forced;
     this.view = view;
     this.#first = first;
     this.#request = request;
@@ -127,6 +132,7 @@ export class Ballot implements KeyMask {
   }
 
   show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined {
+    if (this.#forced?.has(idOf({ db, key })) === true) return lease;
     const used = this.#find(db, key) ?? this.#use(db, key, lease);
     return used.isCopy ? used.copy : lease;
   }
@@ -435,6 +441,6 @@ export class Ballot implements KeyMask {
   }
 }
 
-function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
+export function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
   return `${db} ${key}`;
 }

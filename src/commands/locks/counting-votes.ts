@@ -1,12 +1,13 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { nodeOfGrant } from '../../keyspace/grant.ts';
+import type { Lease } from '../../keyspace/lease.ts';
 import { ownError, type Reply } from '../../resp/reply.ts';
 import type { Library } from '../../script/known-scripts.ts';
 import { Attempt } from '../attempt.ts';
 import { type KeyCommand, keysOf } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { Ballot, type LockRequest, NOTHING_KNOWN, startsVotes, type View } from './ballot.ts';
+import { Ballot, idOf, type LockRequest, NOTHING_KNOWN, startsVotes, type View } from './ballot.ts';
 import { mayBeUnique } from './levels.ts';
 import { findRecord } from './vote-record.ts';
 
@@ -22,7 +23,8 @@ import { findRecord } from './vote-record.ts';
  *                                                      counts if it acquires or releases them
  *   it weakens a lease against the majority            it runs again on a copy
  *
- * KFORCE overrides the votes, in a script too. If any run calls it, the real run counts.
+ * KFORCE overrides the votes of its key, in a script too. If any run forces a key, all runs start
+ * again. They then see that key as it is, and neither check nor cast its votes.
  */
 
 /** The arguments of a request that say which locks it means. */
@@ -74,9 +76,12 @@ export function runCountingVotes(
   const request = { context, nodeId, values, owners, library };
   if (!keys.some((key) => startsVotes(request, key) || hasVotes(request, key))) return run();
   const attempt = new Attempt(context);
+  const poll = new Poll(request, attempt, run);
+  context.keyspace.forceWatcher = poll;
   try {
-    return new Poll(request, attempt, run).decide();
+    return poll.decide();
   } finally {
+    context.keyspace.forceWatcher = undefined;
     attempt.end();
   }
 }
@@ -101,6 +106,9 @@ class Poll {
   #reply: Reply = LATE;
   #known = NOTHING_KNOWN;
   #first: Ballot | undefined;
+  /** The ids of the keys that some run has forced, and those that the current runs ignore. */
+  #forced: Set<ByteString> | undefined;
+  #ignored: ReadonlySet<ByteString> | undefined;
 
   constructor(request: LockRequest, attempt: Attempt, run: () => Reply) {
     this.#request = request;
@@ -108,20 +116,25 @@ class Poll {
     this.#run = run;
   }
 
-  decide(): Reply {
-    const { keyspace } = this.#request.context;
-    const { forceCount } = keyspace;
-    const ballot = this.#runOn(REAL);
-    if (ballot.isPlain || keyspace.forceCount > forceCount) return this.#reply;
-    const reply = this.#applyVotes(ballot);
-    if (keyspace.forceCount === forceCount) return reply;
-    this.#runAgainOn(REAL);
-    return this.#reply;
+  noteForced(lease: Lease): void {
+    this.#forced ??= new Set();
+    this.#forced.add(idOf(lease));
   }
 
-  #applyVotes(first: Ballot): Reply {
+  decide(): Reply {
+    const reply = this.#applyVotes();
+    if (this.#forced?.size === this.#ignored?.size) return reply;
+    this.#ignored = new Set(this.#forced);
+    this.#attempt.discard();
+    this.#known = NOTHING_KNOWN;
+    this.#first = undefined;
+    return this.decide();
+  }
+
+  #applyVotes(): Reply {
     const attempt = this.#attempt;
-    let ballot = first;
+    let ballot = this.#runOn(REAL);
+    if (ballot.isPlain) return this.#reply;
     let late = ballot.findLate();
     if (late === undefined && ballot.isDisputed) {
       const { isIdle } = ballot;
@@ -159,7 +172,7 @@ class Poll {
   }
 
   #runOn(view: View): Ballot {
-    const ballot = new Ballot(this.#request, view, this.#first);
+    const ballot = new Ballot(this.#request, view, this.#first, this.#ignored);
     this.#first ??= ballot;
     this.#reply = this.#request.context.keyspace.withMask(ballot, this.#run);
     ballot.judge(this.#known);

@@ -396,14 +396,13 @@ const kforce: Command = {
     const [reason = '', ...more] = options;
     if (more.length > 0 || (isOneOwner && owner === undefined)) return SYNTAX_ERROR;
     if (reason.length > limits.forceReasonBytesMax) return REASON_TOO_LONG;
-    keyspace.forceCount += 1;
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (kindOf(lease) === 'counter') return IS_COUNTER;
     if (hasToken && owner === undefined && lease.type === 'holders') return NEEDS_OWNER;
     const hold = owner === undefined ? lease : findHold(lease, owner);
     if (hold === undefined || (hasToken && hold.token !== Number(token))) return ZERO;
-    keyspace.force(reason);
+    keyspace.force(lease, reason);
     if (owner === undefined) keyspace.delete(db, key);
     else keyspace.release(lease, owner);
     return ONE;

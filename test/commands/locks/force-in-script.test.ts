@@ -36,3 +36,17 @@ test('a script can force a lock with votes, and take it over', () => {
   release([1, 2, 3]);
   expect(holder()).toBe(rival);
 });
+
+test.for([
+  ['a free key', "redis.call('kforce', KEYS[2])"],
+  ['a held key', "redis.call('set', KEYS[2], 'x') redis.call('kforce', KEYS[2])"],
+  ['another owner of the same key', "redis.call('kforce', KEYS[1], 'owner', 'stale')"],
+])('KFORCE of %s leaves the votes of a lock in force', ([, first]) => {
+  const { ask, through, holder } = start();
+  const keys = ['2', 'k', 'other', owner];
+  const acquire = `${first} return redis.call('set', KEYS[1], ARGV[1], 'nx', 'px', 60000)`;
+  expect(through([1, 2, 3], 'EVAL', acquire, ...keys)).toEqual(['OK', 'OK', 'OK']);
+  const release = `${first} ${ifOwner("return redis.call('del', KEYS[1])", '0')}`;
+  expect([ask(3, 'EVAL', release, ...keys), holder()]).toEqual([1, owner]);
+  expect([ask(2, 'EVAL', release, ...keys), holder()]).toEqual([1, null]);
+});
