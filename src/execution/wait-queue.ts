@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
+import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { SortedList } from '../base/sorted-list.ts';
 import { type Command, keysOf } from '../commands/command.ts';
@@ -167,6 +168,8 @@ export class WaitQueue {
     }
     if (command.wait?.needsAllKeys === true) this.#joinParty(place);
     else for (const queue of queues) lineOf(queue, command).add(place);
+    // Its party may now wait for a key that doesn't block it.
+    if (this.#bugs.has(request)) for (const queue of queues) this.#changed.add(queue);
   }
 
   /** Removes and returns a request; undefined if it doesn't wait here. */
@@ -373,6 +376,7 @@ export class WaitQueue {
     try {
       return request.command.wait?.canRun(lease, request.work.args, isFirst) === true;
     } catch (thrown) {
+      if (thrown instanceof FatalAssertionError) throw thrown;
       this.#bugs.set(request, { thrown });
       return true;
     }

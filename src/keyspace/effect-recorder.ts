@@ -316,6 +316,8 @@ export abstract class EffectRecorder {
       this.#lastToken = lastTokenAfter(effect, this.#lastToken);
     }
     this.watches.rollback(effectCount);
+    // Too many bytes only end the turn early. But an empty turn isn't sealed, and would stay full.
+    if (effectCount === 0) this.#effectBytes = 0;
     this.#recordedAuthor = this.#effects.findLast(isAuthor)?.author;
   }
 

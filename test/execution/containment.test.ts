@@ -148,6 +148,25 @@ describe('a command that throws', () => {
     expect(cluster.bugs).toMatchObject([{ command: 'klock' }]);
   });
 
+  test('while it waits for several keys strands no other client', () => {
+    const cluster = new FailingCluster({ nodeCount: 1 });
+    const holder = cluster.node(1).open();
+    holder.ask('KLOCK', 'b', 'holder', '60000');
+    const wait = allCommands.find(({ name }) => name === 'kmlock')?.wait as Required<Hooks>;
+    const { canRun } = wait;
+    vi.spyOn(wait, 'canRun').mockImplementation((lease, args, isFirst) =>
+      args.includes('bad') ? fail() : canRun(lease, args, isFirst),
+    );
+    const waiters = ['bad', 'good'].map((owner) =>
+      cluster.node(1).open().say(`KMLOCK 2 a b ${owner} 60000 WAIT 60000`),
+    );
+    cluster.run(2 * tickMs);
+    expect(waiters.map(plainReply)).toEqual([INTERNAL, 'waits']);
+    holder.ask('KUNLOCK', 'b', 'holder');
+    cluster.run(2 * tickMs);
+    expect(waiters.map(plainReply)).toEqual([INTERNAL, [2, 3]]);
+  });
+
   test('at the end of its wait gets the error instead of nil', () => {
     const cluster = new FailingCluster();
     cluster.node(1).open().ask('KLOCK', 'k', 'holder', '60000');
@@ -256,6 +275,7 @@ describe('a doctor that throws', () => {
       cluster.run(4 * tickMs);
       expect(plainReply(answer)).toEqual(form === 'alone' ? 0 : [0]);
       expect(cluster.bugs).toMatchObject([{ source: 'doctor' }]);
+      expect(cluster.node(1).partition(1).keyspace.effectBytes).toBe(0);
       set.mockRestore();
       expect(shownReply(client.ask('KLOCK', 'k', 'next', '1000'))).toBe(2);
     },

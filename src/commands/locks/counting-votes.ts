@@ -63,7 +63,7 @@ export function countingVotes(command: KeyCommand, conditions?: readonly string[
   };
 }
 
-/** @param run runs the request; it may be called up to five times */
+/** @param run runs the request; it may be called five times, and again after a KFORCE */
 export function runCountingVotes(
   context: KeyContext,
   { keys, values, library }: LockArguments,
