@@ -138,7 +138,7 @@ class Site {
     leader.endTurn();
     others.push(this.#neighbour.say('HINCRBY h open 1'), this.#victim.say('INCR next'));
     const answer = hasRequest ? this.#send() : undefined;
-    others.push(this.#victim.say('INCR next'));
+    others.push(this.#victim.say('INCR next'), this.#victim.say('HGET h proposed'));
     if (this.#victim.node !== leader) {
       this.#victim.node.endTurn();
       while (cluster.deliver(2, 1));
