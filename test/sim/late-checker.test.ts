@@ -13,6 +13,7 @@ const waits = 'a client that waits gets no LATE within four seconds';
 interface Times {
   readonly sentMs: number;
   readonly hungUpMs?: number;
+  readonly unreadMs?: number;
   readonly pauseMs?: readonly [from: number, until: number];
 }
 
@@ -22,13 +23,14 @@ function start() {
   const profile = { tickMs: 50, drift: 0, network };
   const checker = new LateChecker({ profile, sinceMicros: 0, nowMicros: () => 1_000 * nowMs });
   const send = (times: Times, own: Partial<LateWrite> = {}, connection: object = {}) => {
-    const { sentMs, hungUpMs = Infinity, pauseMs } = times;
+    const { sentMs, hungUpMs = Infinity, pauseMs, unreadMs } = times;
     const write: LateWrite = { id: checker.nextId(), kind: 'set', place: 0, ...own };
     const journey: Journey = {
       args: requestsOf(write).at(-1) ?? [],
       sentAtMicros: 1_000 * sentMs,
       arrivesAtMicros: 1_000 * sentMs,
       hungUpAtMicros: 1_000 * hungUpMs,
+      socketPauses: unreadMs ? [{ fromMicros: 1_000 * unreadMs, untilMicros: 1_000 * sentMs }] : [],
       pauses: pauseMs ? [{ fromMicros: 1_000 * pauseMs[0], untilMicros: 1_000 * pauseMs[1] }] : [],
     };
     checker.sent(write, journey, connection);
@@ -117,5 +119,7 @@ describe('LateChecker', () => {
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(3_800)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(4_100)).not.toThrow();
+    expect(() => send({ sentMs: 2_000, unreadMs: 100 }).reply(3_900)).toThrow(waits);
+    expect(() => send({ sentMs: 2_000, unreadMs: 100 }).reply(4_200)).not.toThrow();
   });
 });

@@ -21,7 +21,7 @@ import { check, Violation } from './violation.ts';
 /** The times of a request at its client's node. */
 export type Journey = Pick<
   SentRequest,
-  'args' | 'sentAtMicros' | 'arrivesAtMicros' | 'hungUpAtMicros' | 'pauses'
+  'args' | 'sentAtMicros' | 'arrivesAtMicros' | 'hungUpAtMicros' | 'pauses' | 'socketPauses'
 >;
 
 export interface LateCheckerOptions {
@@ -131,7 +131,10 @@ export class LateChecker {
     if (!isLateReply(reply) || journey.hungUpAtMicros <= nowMicros) return;
     const { tickMs, drift } = this.#options.profile;
     // A paused node can't date what it reads, so it counts from its last tick before the pause.
-    const keptMicros = nowMicros - this.#findDelayStart(journey) + 1_000 * tickMs;
+    // The same holds for a socket that the node had stopped reading.
+    const unread = { ...journey, pauses: journey.socketPauses ?? [] };
+    const startMicros = Math.min(this.#findDelayStart(journey), this.#findDelayStart(unread));
+    const keptMicros = nowMicros - startMicros + 1_000 * tickMs;
     const isOverdue = keptMicros * (1 + drift) + 10 * turnMicros > deadlineMicros;
     check(isOverdue, 'a client that waits gets no LATE within four seconds', () => {
       const waitedMs = Math.round((nowMicros - journey.arrivesAtMicros) / 1_000);

@@ -52,6 +52,8 @@ export interface SentRequest {
   hungUpAtMicros: number;
   /** All pauses of the process that has read it. */
   pauses: readonly Pause[];
+  /** The times in which the node had stopped reading its socket. */
+  socketPauses?: readonly Pause[] | undefined;
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
   isAnswered: boolean;
@@ -90,6 +92,8 @@ export class SimSocket implements Socket {
   #input: ByteString = '';
   #inputState: 'open' | 'ending' | 'ended' = 'open';
   #isPaused = false;
+  #pausedAtMicros = 0;
+  readonly #pauses: Pause[] = [];
   #output: Written[] = [];
   #outputBytes = 0;
   #isReceiveScheduled = false;
@@ -192,9 +196,12 @@ export class SimSocket implements Socket {
 
   pause(): void {
     this.#isPaused = true;
+    this.#pausedAtMicros = this.#options.scheduler.nowMicros;
   }
 
   resume(): void {
+    const untilMicros = this.#options.scheduler.nowMicros;
+    if (this.#isPaused) this.#pauses.push({ fromMicros: this.#pausedAtMicros, untilMicros });
     this.#isPaused = false;
     this.#process?.later(1, () => this.#read());
   }
@@ -226,6 +233,7 @@ export class SimSocket implements Socket {
     this.#readCount += 1;
     request.readAtMicros = this.#options.scheduler.nowMicros;
     request.pauses = this.#process?.pauses ?? [];
+    request.socketPauses = this.#pauses;
     request.findCircumstances = watch();
     request.onRead?.(() => circumstancesOf(request));
   }
