@@ -1,5 +1,6 @@
 import fs from 'node:fs';
 import path from 'node:path';
+import { messageOf } from '../base/errors.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { nodeDisk } from '../store/platform.ts';
@@ -24,6 +25,7 @@ export class FolderMark {
   /** The last write. Writes run one after the other. */
   #written: Promise<void> = Promise.resolve();
   #isClosed = false;
+  #hasLoggedFailure = false;
 
   constructor(folder: string, log: Log) {
     this.#folder = folder;
@@ -59,9 +61,16 @@ export class FolderMark {
     this.#written = this.#written
       .then(write)
       // A full disk mustn't prevent the start. The old file, if any, is still there.
-      .catch(() => undefined)
+      .catch((failure) => this.#logFailure(failure))
       .then(() => this.#renewLater());
     return this.#written;
+  }
+
+  #logFailure(failure: unknown): void {
+    if (this.#hasLoggedFailure) return;
+    this.#hasLoggedFailure = true;
+    const risk = 'so the node may not recognize a copy of its data folder; check the disk';
+    this.#log(`can't write ${this.#file}, ${risk}`, { detail: messageOf(failure) }, 'warn');
   }
 
   #renewLater(): void {

@@ -138,6 +138,13 @@ test('the mark changes while the node runs, and when it stops', async () => {
   expect([await mark.origin(), vi.getTimerCount()]).toEqual(['original', 0]);
 });
 
+test('a mark that cannot be written is logged once, and does not prevent the start', async () => {
+  const write = vi.spyOn(fs.promises, 'writeFile').mockRejectedValue(new Error('no space left'));
+  const { logged } = await start(temporaryFolder());
+  expect(write).toHaveBeenCalledTimes(2);
+  expect(logged).toEqual([expect.stringMatching(/^can't write .*original, so the node may not/)]);
+});
+
 test('a copy that is put in place before the node stops remains a copy', async () => {
   const folder = temporaryFolder();
   fs.mkdirSync(folder);

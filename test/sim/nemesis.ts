@@ -258,7 +258,7 @@ export class Nemesis {
     });
   }
 
-  /** Tells the leaders on one node of a leap, as a follower does whose folder is a copy. */
+  /** Reports a leap to the leaders on one node, as a follower with a copied folder does. */
   #loseTokens(): void {
     const { prng, tokens } = this.#options;
     const { nodeId, process } = this.#pickNode();
