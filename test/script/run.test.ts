@@ -94,6 +94,29 @@ describe('runs are isolated', () => {
   );
 });
 
+describe('`server`', () => {
+  it('calls commands', () => {
+    const host = new MemoryHost();
+    host.values.set('k', 'v');
+    const release = "return server.call('get', KEYS[1]) == ARGV[1] and server.call('del', KEYS[1])";
+    expect(run(release, host)).toEqual({ kind: 'integer', value: 1 });
+    expect(host.values.size).toBe(0);
+  });
+
+  it.each([
+    'server == redis and _G.server == redis and rawget(_G, "server") == redis',
+    'server.call == redis.call and server.REDIS_VERSION == "7.0.15"',
+    'loadstring("return server")() == redis',
+  ])('is the same table as `redis`: %s', (condition) => {
+    expect(run(`return tostring(${condition})`)).toEqual(bulk('true'));
+  });
+
+  it('can still be the name of a local variable', () => {
+    const source = 'local server = {call = function() return "own" end} return server.call()';
+    expect(run(source)).toEqual(bulk('own'));
+  });
+});
+
 describe('a script', () => {
   it('can pass any bytes to a command', () => {
     const host = new MemoryHost();

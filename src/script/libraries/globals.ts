@@ -44,11 +44,14 @@ import { STRING_LIBRARY, STRING_METATABLE } from './string.ts';
 import { STRUCT_LIBRARY } from './struct.ts';
 import { TABLE_LIBRARY } from './table.ts';
 
+/** Valkey calls the `redis` table `server`, and keeps the old name too. */
+const redisTableNames: readonly string[] = ['redis', 'server'];
+
 /** The globals that the compiler resolves. */
 export const sharedGlobals: Globals = {
   find: (name) => globals.get(name),
   findField: (tableName, fieldName) => {
-    const table = tableName === 'redis' ? REDIS_LIBRARY : globals.get(tableName);
+    const table = redisTableNames.includes(tableName) ? REDIS_LIBRARY : globals.get(tableName);
     return table instanceof LuaTable ? table.getField(fieldName) : undefined;
   },
 };
@@ -56,11 +59,14 @@ export const sharedGlobals: Globals = {
 export const environment: Environment = {
   globals: sharedGlobals,
   stringMetatable: STRING_METATABLE,
-  makeRedisTable: (machine) => redisTable(machine.host.redisVersion),
+  findRunGlobal: (machine, name) => {
+    if (redisTableNames.includes(name)) return redisTable(machine.host.redisVersion);
+    return name === '_G' ? machine.globalTable : undefined;
+  },
   makeGlobalTable: (machine: Machine) => {
     const table = new LuaTable();
     for (const [name, value] of globals) table.set(name, value);
-    table.set('redis', redisTable(machine.host.redisVersion));
+    for (const name of redisTableNames) table.set(name, redisTable(machine.host.redisVersion));
     table.set('KEYS', machine.keys.table);
     table.set('ARGV', machine.argv.table);
     table.set('_G', table);

@@ -28,7 +28,8 @@ export interface Environment {
   readonly globals: Globals;
   /** The metatable of all strings. */
   readonly stringMetatable: LuaTable;
-  readonly makeRedisTable: (machine: Machine) => LuaTable;
+  /** Returns a global that depends on the run or the server, which the compiler can't inline. */
+  readonly findRunGlobal: (machine: Machine, name: string) => LuaTable | undefined;
   /** Creates `_G` for one run. */
   readonly makeGlobalTable: (machine: Machine) => LuaTable;
 }
