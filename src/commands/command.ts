@@ -1,6 +1,7 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import type { Purpose } from '../doctor/call.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { array, type ErrorReply, error, integer, type Reply, simple } from '../resp/reply.ts';
 import { parseInteger } from './arguments.ts';
@@ -142,6 +143,11 @@ export interface CommandInfo {
    * every node would count each key several times.
    */
   readonly tips?: readonly string[];
+  /**
+   * What a call means for a lock; `Purpose` explains each value. Every command that writes a key
+   * states it, unless it is a script or edits a collection. Read it with `purposeOf`.
+   */
+  readonly purpose?: Purpose | ((args: readonly ByteString[]) => Purpose);
   readonly group: CommandGroup;
   /** The Redis version that introduced the command, or `fencepost 0.1.0`. */
   readonly since: string;
@@ -505,6 +511,15 @@ export function keyUsesOf(
   if (args !== undefined && keyUseIn !== undefined) return [keyUseIn(args)];
   if (typeof keyUse === 'object') return keyUse;
   return [keyUse ?? (flags.includes('write') ? 'RW access update' : 'RO access')];
+}
+
+/** Returns what a call means for a lock. */
+export function purposeOf(command: CommandInfo, args: readonly ByteString[]): Purpose {
+  const { purpose, flags, group } = command;
+  if (typeof purpose === 'string') return purpose;
+  if (purpose !== undefined) return purpose(args);
+  if (flags.includes('readonly') || !hasKeys(command)) return 'none';
+  return group === 'scripting' ? 'script' : 'edit';
 }
 
 /** Adds up the replies from all partitions, or returns the first error. */

@@ -15,8 +15,9 @@ import {
 } from '../keyspace/lease.ts';
 import type { Cause } from '../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../keyspace/lock-watcher.ts';
+import type { Call, CommandRunner } from './call.ts';
 import { type Client, clientOf, findAcquirer, type Sender, senderOf } from './client.ts';
-import { type Call, type CommandRunner, type DoctorState, Examination } from './examination.ts';
+import { type DoctorState, Examination } from './examination.ts';
 import { type DoctorEvent, type FindingKind, findingOf } from './finding.ts';
 import { Groups } from './groups.ts';
 import {
@@ -122,7 +123,7 @@ export class Doctor implements LockWatcher, DoctorState {
   ): void {
     if (work.caller.peerAddress === '') return;
     const calls = work.kind === 'command' ? [work] : work.queue;
-    new Examination(this, keyspace, work.caller, calls).run(runner, redlock);
+    new Examination(this, keyspace, work.caller, calls, runner).run(redlock);
   }
 
   /** Publishes a finding of the votes or the guard. It is rolled back with its request. */

@@ -5,6 +5,7 @@ import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
+import type { Call, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { Lapse, Lapses } from './lapses.ts';
@@ -15,12 +16,6 @@ import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
 import { findSuspicion, type Suspicion } from './suspicion.ts';
 import type { RedlockReport } from './wording.ts';
-
-/** A command of a request. */
-export interface Call {
-  readonly db: number;
-  readonly args: readonly ByteString[];
-}
 
 /** What a doctor knows before a request. */
 export interface DoctorState {
@@ -33,42 +28,26 @@ export interface DoctorState {
   publish(keyspace: Keyspace, note: Note): void;
 }
 
-/** The functions of the examination that need the commands themselves. */
-export interface CommandRunner {
-  /** Returns the name of a call's command, in lower case. */
-  nameOf(call: Call): string;
-  /** Returns the keys of a call; none if it can't change them. */
-  keysOf(call: Call): readonly ByteString[];
-  /** Finds out what the call would have done to these leases; see `execution/dry-run.ts`. */
-  runDry(call: Call, leases: readonly Lease[]): readonly Intent[];
-}
-
-export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
-
-/** What the commands mean that name no owner. */
-const blindIntents: ReadonlyMap<string, Intent> = new Map([
-  ...['del', 'unlink', 'getdel'].map((name) => [name, 'release'] as const),
-  ...['expire', 'pexpire', 'expireat', 'pexpireat'].map((name) => [name, 'extend'] as const),
-]);
-
-/** The commands that can find a lock taken without being refused. */
-const attemptCounts: ReadonlyMap<string, 'refusalCount' | 'readCount'> = new Map([
-  ...['eval', 'evalsha', 'klock', 'kmlock'].map((name) => [name, 'refusalCount'] as const),
-  ...['get', 'exists'].map((name) => [name, 'readCount'] as const),
-]);
-
 /** Finds the faults in a request that has just run. design/doctor.md has the reasons. */
 export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
   readonly #caller: Holder;
   readonly #calls: readonly Call[];
+  readonly #runner: CommandRunner;
   #sender: Sender | undefined = undefined;
   #reporter: Reporter | undefined = undefined;
   #values: ReadonlySet<ByteString> | undefined = undefined;
   #dryRunCount = 0;
 
-  constructor(state: DoctorState, keyspace: Keyspace, caller: Holder, calls: readonly Call[]) {
+  constructor(
+    state: DoctorState,
+    keyspace: Keyspace,
+    caller: Holder,
+    calls: readonly Call[],
+    runner: CommandRunner,
+  ) {
+    this.#runner = runner;
     this.state = state;
     this.keyspace = keyspace;
     this.#caller = caller;
@@ -81,16 +60,16 @@ export class Examination {
   }
 
   get hasScript(): boolean {
-    return this.#calls.some(isScript);
+    return this.#has('script');
   }
 
   /** Returns whether one of the owners is an argument of the request. */
   names(owners: readonly ByteString[]): boolean {
-    this.#values ??= new Set(this.#calls.flatMap(valuesOf));
+    this.#values ??= new Set(this.#calls.flatMap((call) => this.#valuesOf(call)));
     return owners.some((owner) => this.#values?.has(owner));
   }
 
-  run(runner: CommandRunner, redlock: RedlockReport | undefined): void {
+  run(redlock: RedlockReport | undefined): void {
     if (redlock !== undefined) this.#report.redlock(...redlock);
     const { encounters } = this.keyspace;
     for (const encounter of withoutRepeats(encounters)) {
@@ -102,12 +81,12 @@ export class Examination {
     }
     const isComplete = encounters.length < limits.observationCountMax;
     for (const call of this.#calls) {
-      const name = runner.nameOf(call);
-      if (name === 'get' || name === 'mget' || name === 'getex') this.#examineRead(call, name);
-      else if (name === 'set' || name === 'setnx') this.#examineFill(call);
+      const purpose = this.#runner.purposeOf(call);
+      if (purpose === 'read' || purpose === 'refresh') this.#examineRead(call);
+      else if (purpose === 'store') this.#examineFill(call);
       if (encounters.length === 0 && !this.keyspace.hasChangedKey)
-        this.#examineAttempt(call, name, runner);
-      if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, name, runner);
+        this.#examineAttempt(call, purpose);
+      if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, purpose);
     }
   }
 
@@ -118,7 +97,9 @@ export class Examination {
 
   #examineHolders(lease: Lease): void {
     const after = this.keyspace.findStored(lease.db, lease.key);
-    for (const owner of this.#calls.flatMap(valuesOf).slice(0, limits.ownerArgumentCountMax)) {
+    for (const owner of this.#calls
+      .flatMap((call) => this.#valuesOf(call))
+      .slice(0, limits.ownerArgumentCountMax)) {
       const [before, kept] = [lease, after].map((each) => {
         const hold = each && findHold(each, owner);
         return hold && leaseOfHold(lease, owner, hold);
@@ -155,7 +136,7 @@ export class Examination {
       return true;
     }
     // A collection may have several holders, but its grant names only the first.
-    if (lease.type !== 'string' && !(change === 'release' && this.#calls.some(isDelete))) {
+    if (lease.type !== 'string' && !(change === 'release' && this.#has('delete'))) {
       return false;
     }
     const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
@@ -243,12 +224,12 @@ export class Examination {
   }
 
   /** A script or a wait that has changed no lease was refused, unless it names the owner. */
-  #examineAttempt(call: Call, name: string, runner: CommandRunner): void {
-    const count = attemptCounts.get(name);
-    if (count === undefined) return;
+  #examineAttempt(call: Call, purpose: Purpose): void {
+    const isRead = purpose === 'read' || purpose === 'probe';
+    if (!isRead && purpose !== 'script' && purpose !== 'lock') return;
     const { keyspace, state } = this;
-    const isRead = count === 'readCount';
-    const keys = isRead ? call.args.slice(1, 2) : runner.keysOf(call);
+    const count = isRead ? 'readCount' : 'refusalCount';
+    const keys = this.#runner.keysOf(call);
     for (const key of keys.length > limits.lockGroupCountMax ? [] : keys) {
       const lease = keyspace.findStored(call.db, key);
       if (lease === undefined) continue;
@@ -262,9 +243,10 @@ export class Examination {
   }
 
   /** Some clients compare the owner themselves, so the server sees only a GET of a late release. */
-  #examineRead({ db, args }: Call, name: string): void {
+  #examineRead(call: Call): void {
+    const { db } = call;
     const { keyspace, state } = this;
-    for (const key of args.slice(1, name === 'mget' ? limits.observationCountMax : 2)) {
+    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
       const lease = keyspace.findStored(db, key);
       state.recent.noteReading(this.#caller, key, {
         token: lease?.token ?? 0,
@@ -281,23 +263,28 @@ export class Examination {
   }
 
   /** A client that acquires a key directly after it has missed it fills a cache. */
-  #examineFill({ db, args }: Call): void {
-    const key = args[1] ?? '';
-    if (!this.state.recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) return;
-    const lease = this.keyspace.findStored(db, key);
-    if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
+  #examineFill(call: Call): void {
+    const { recent } = this.state;
+    if (!recent.hasReadings) return;
+    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
+      if (!recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) continue;
+      const lease = this.keyspace.findStored(call.db, key);
+      if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
+    }
   }
 
   /** Finds late holders whose request has changed nothing. */
-  #examineLapses(call: Call, name: string, runner: CommandRunner): void {
+  #examineLapses(call: Call, purpose: Purpose): void {
+    if (purpose === 'read' || purpose === 'probe' || purpose === 'none') return;
     const { keyspace, state } = this;
     const { db, args } = call;
     const named: Lapse[] = [];
-    for (const key of runner.keysOf(call)) {
+    for (const key of this.#runner.keysOf(call)) {
       const known = state.lapses.find(key);
       if (known === undefined || this.#reporter?.hasJudged(key) === true) continue;
-      const intent = blindIntents.get(name);
-      if (intent !== undefined) this.#examineMiss({ db, key }, intent);
+      if (purpose === 'delete') this.#examineMiss({ db, key }, 'release');
+      else if (purpose === 'expire' || purpose === 'refresh')
+        this.#examineMiss({ db, key }, 'extend');
       else if (args.some((arg, at) => at > 1 && known.owners.includes(arg))) {
         const lapses = state.lapses.of({ db, key }, keyspace.nowMs);
         named.push(...lapses.filter((lapse) => this.#isNamedBy(call, lapse)));
@@ -306,7 +293,7 @@ export class Examination {
     // Dry runs are outside the time limit, so a transaction gets only a few.
     if (named.length === 0 || this.#dryRunCount === limits.dryRunCountMax) return;
     this.#dryRunCount += 1;
-    const intents = runner.runDry(
+    const intents = this.#runner.runDry(
       call,
       named.map(({ lease }) => lease),
     );
@@ -342,9 +329,11 @@ export class Examination {
   }
 
   #isNamedBy(call: Call, { isRetried, isReleased, owners, holder, lease, ending }: Lapse): boolean {
-    if (isRetried || isReleased || !valuesOf(call).some((it) => owners.includes(it))) return false;
+    if (isRetried || isReleased || !this.#valuesOf(call).some((it) => owners.includes(it)))
+      return false;
     // A plain command with a random value may as well update a cache.
-    if (!isAcquired(lease) && ending === 'expired' && !isScript(call)) return false;
+    if (!isAcquired(lease) && ending === 'expired' && this.#runner.purposeOf(call) !== 'script')
+      return false;
     return isSameClient(holder, this.sender) || owners.some(looksRandom);
   }
 
@@ -367,7 +356,17 @@ export class Examination {
   }
 
   #isForce(): boolean {
-    return this.#calls.some(isForce);
+    return this.#has('force');
+  }
+
+  #has(purpose: Purpose): boolean {
+    for (const call of this.#calls) if (this.#runner.purposeOf(call) === purpose) return true;
+    return false;
+  }
+
+  /** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
+  #valuesOf(call: Call): readonly ByteString[] {
+    return call.args.slice(this.#runner.purposeOf(call) === 'script' ? 4 : 2);
   }
 }
 
@@ -378,21 +377,4 @@ function withoutRepeats(all: readonly Encounter[]): readonly Encounter[] {
   return all.filter(
     ({ kind, lease }) => known.size < known.add(`${kind} ${lease.db} ${lease.key}`).size,
   );
-}
-
-/** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
-function valuesOf(call: Call): readonly ByteString[] {
-  return call.args.slice(isScript(call) ? 4 : 2);
-}
-
-function isForce({ args }: Call): boolean {
-  return args[0]?.length === 6 && /kforce/i.test(args[0]);
-}
-
-function isDelete({ args }: Call): boolean {
-  return /^(del|unlink)$/i.test(args[0] ?? '');
-}
-
-function isScript({ args }: Call): boolean {
-  return /^eval/i.test(args[0] ?? '');
 }

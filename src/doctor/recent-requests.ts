@@ -59,6 +59,10 @@ export class RecentRequests {
     this.#marks = new RecentMap(countMax);
   }
 
+  get hasReadings(): boolean {
+    return this.#hasReadings;
+  }
+
   noteReading(reader: Holder, key: ByteString, reading: Reading): void {
     if (key.length > limits.lockBytesMax) return;
     this.#hasReadings = true;

@@ -1,8 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
-import { keysOf } from '../commands/command.ts';
-import type { Call, CommandRunner, Intent } from '../doctor/examination.ts';
+import { keysOf, purposeOf } from '../commands/command.ts';
+import type { Call, CommandRunner, Intent, Purpose } from '../doctor/call.ts';
 import { hasOwner, ownersOf } from '../doctor/owners.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
 import type { PartitionContext } from './partition-map.ts';
@@ -19,13 +19,14 @@ export class DryRun implements CommandRunner {
     this.#context = context;
   }
 
-  nameOf({ args }: Call): string {
-    return this.#context.commands.find(args)?.name ?? '';
+  purposeOf({ args }: Call): Purpose {
+    const command = this.#context.commands.find(args);
+    return command === undefined ? 'none' : purposeOf(command, args);
   }
 
   keysOf({ args }: Call): readonly ByteString[] {
     const command = this.#context.commands.find(args);
-    if (command?.runs !== 'keys' || command.flags.includes('readonly')) return [];
+    if (command?.runs !== 'keys') return [];
     return keysOf(command, args) ?? [];
   }
 

@@ -18,6 +18,7 @@ export const kfence: Command = {
   arity: 3,
   flags: ['write', 'denyoom', 'fast'],
   keys: ONE_KEY,
+  purpose: 'edit',
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:

@@ -25,6 +25,7 @@ const kwrite: Command = {
   arity: -3,
   flags: ['write', 'denyoom', 'fast'],
   keys: ONE_KEY,
+  purpose: 'edit',
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Stores a value. While the lock of the same name is held, only its owner can do that.',

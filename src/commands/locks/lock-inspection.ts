@@ -375,6 +375,7 @@ const kforce: Command = {
   flags: ['write'],
   keys: ONE_KEY,
   keyUse: 'RM delete',
+  purpose: 'force',
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: "Releases another client's lock. Returns 1, or 0 if it was free. Refuses counters.",

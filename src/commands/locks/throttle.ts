@@ -22,6 +22,7 @@ export const throttle: Command = {
   arity: -5,
   flags: ['write', 'denyoom', 'fast'],
   keys: ONE_KEY,
+  purpose: 'edit',
   group: 'generic',
   since: 'fencepost 0.1.0',
   summary: 'Limits the rate of an action. Has the arguments and replies of redis-cell.',
