@@ -177,6 +177,9 @@ export function clusterView(options: {
     get protocolVersion() {
       return cluster.protocolVersion;
     },
+    get voterCount() {
+      return Math.min(...partitions.map(({ raft }) => raft.configuration.voters.length));
+    },
     nodes: () => nodesOf(cluster, partitions, nodeId),
     groups: () => partitions.map((partition) => groupOf(partition, cluster, partitions.length - 1)),
     blockingReasons: (id) => {
@@ -287,6 +290,7 @@ export function singleNodeView(status: () => NodeStatus): ClusterView {
     clusterId: '',
     self: singleNodeId,
     protocolVersion: protocolVersions.current,
+    voterCount: 1,
     nodes: () => [isStalled(status().diskTimes) ? { ...self, state: 'stalled-disk' } : self],
     groups: () => {
       const { partitions } = status();

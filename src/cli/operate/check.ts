@@ -88,6 +88,7 @@ async function survey(
 const sections = [
   ['missing', 'Missing in Fencepost'],
   ['unsafe', 'Warning: unsafe for locks in a cluster'],
+  ['needsCluster', 'Warning: needs a cluster'],
   ['lasting', 'Warning: state that outlives a lock. Copy it with fencepost import'],
   ['different', 'Different in Fencepost'],
   ['administrative', 'Administration, replication and monitoring (no blockers)'],
@@ -97,8 +98,8 @@ function formatReport(report: Report, output: Output): string {
   const tables = sections
     .filter(([group]) => report[group].length > 0)
     .map(([group, title]) => `${output.paint('bold', title)}\n${tableOf(report[group])}`);
-  const { missing, unsafe, lasting, otherUses, caveats, notes } = report;
-  const isClear = [missing, unsafe, lasting, otherUses, caveats].every(
+  const { missing, unsafe, needsCluster, lasting, otherUses, caveats, notes } = report;
+  const isClear = [missing, unsafe, needsCluster, lasting, otherUses, caveats].every(
     ({ length }) => length === 0,
   );
   const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
@@ -122,8 +123,9 @@ function tableOf(findings: readonly Finding[]): string {
 }
 
 function verdictOf(report: Report): string {
-  const { missing, unsafe, lasting, otherUses, different, supported, caveats } = report;
-  const used = [...missing, ...unsafe, ...different, ...supported];
+  const { missing, unsafe, needsCluster, lasting, otherUses, different, supported, caveats } =
+    report;
+  const used = [...missing, ...unsafe, ...needsCluster, ...different, ...supported];
   const callCount = used.reduce((sum, { calls }) => sum + calls, 0);
   const inUse = `commands in use (${callCount} calls)`;
   if (missing.length > 0) {
@@ -131,6 +133,7 @@ function verdictOf(report: Report): string {
     return `Blocked: Fencepost lacks ${missing.length} of the ${used.length} ${inUse}. ${advice}`;
   }
   const conditions = [
+    needsCluster.length > 0 ? ', provided that you run a cluster' : '',
     lasting.length > 0 ? ', provided that you import your counters' : '',
     unsafe.length > 0 ? ', unless a lock counts subscribers' : '',
     otherUses.length > 0 ? ', if you move only the locks' : '',

@@ -30,6 +30,8 @@ export interface Assessment {
   readonly missing: readonly Finding[];
   /** Commands on which some libraries build locks that are unsafe in a cluster. */
   readonly unsafe: readonly Finding[];
+  /** Commands whose callers get no lock from a single node. */
+  readonly needsCluster: readonly Finding[];
   /** Commands that suggest state which outlives a lock. They also appear in another list. */
   readonly lasting: readonly Finding[];
   readonly different: readonly Finding[];
@@ -67,6 +69,7 @@ export function assess(usages: readonly Usage[]): Assessment {
   const groups: Record<Group, Finding[]> = {
     missing: [],
     unsafe: [],
+    needsCluster: [],
     different: [],
     administrative: [],
   };
@@ -90,7 +93,7 @@ export function typedName(command: string): string {
   return command.toUpperCase().replace('|', ' ');
 }
 
-type Group = 'missing' | 'unsafe' | 'different' | 'administrative';
+type Group = 'missing' | 'unsafe' | 'needsCluster' | 'different' | 'administrative';
 
 const commands = createCommandTable(allCommands);
 
@@ -113,6 +116,7 @@ function isAdministrative(name: string): boolean {
 function findDifference(name: string): readonly [Group, string] | undefined {
   if (name === 'pubsub|numsub') return ['unsafe', COUNTS_SUBSCRIBERS];
   if (name === 'pubsub') return ['unsafe', `may be PUBSUB NUMSUB, which ${COUNTS_SUBSCRIBERS}`];
+  if (name === 'wait') return ['needsCluster', COUNTS_VOTERS];
   const groupOr = (group: Group): Group => (isAdministrative(name) ? 'administrative' : group);
   const known = differences.get(name);
   if (known !== undefined) return [groupOr('different'), known];
@@ -159,6 +163,9 @@ const COUNTS_SUBSCRIBERS =
   'counts the subscribers of one node: a lock that relies on it, such as that of portalocker, ' +
   'gets one holder per node';
 
+const COUNTS_VOTERS =
+  'counts the other nodes: a program that confirms its lock with it gets none from a single node';
+
 const replyMebibytesMax = limits.replyBytesMax / 2 ** 20;
 
 /** Commands that don't behave as in a single Redis server, with the difference. */
@@ -171,7 +178,6 @@ export const differences: ReadonlyMap<string, string> = byCommand({
   'publish spublish': 'reaches the subscribers of all nodes, but counts only those of one',
   'pubsub|channels pubsub|numpat pubsub|shardchannels': 'covers the subscribers of one node',
   'pubsub|shardnumsub': 'returns an error in a cluster',
-  wait: 'returns 0 immediately, because a majority stores each write before its reply',
   waitaof: 'not supported, and not needed; Redisson only probes for it',
   select: `there are ${limits.databaseCount} databases`,
   keys: `fails if the reply exceeds ${replyMebibytesMax} MiB; use SCAN`,

@@ -94,6 +94,8 @@ export interface ClusterView {
    * created before the whole cluster has been upgraded.
    */
   readonly protocolVersion: number;
+  /** The number of voters of the partition that has the fewest; 0 while this node has no data. */
+  readonly voterCount: number;
   /** Sorted by node ID. */
   nodes(): readonly ClusterNode[];
   /** Sorted by partition, starting with partition 0. */
@@ -129,6 +131,7 @@ const NO_CLUSTER: ClusterView = {
   clusterId: '',
   self: 1,
   protocolVersion: protocolVersions.current,
+  voterCount: 1,
   nodes: () => [],
   groups: () => [],
   blockingReasons: () => [],

@@ -98,8 +98,9 @@ const role: Command = {
 };
 
 /**
- * redis.io/commands/wait. There are no Redis replicas to wait for. In a cluster, a write is
- * acknowledged only after a majority of the nodes has stored it.
+ * redis.io/commands/wait. A client asks this to learn whether its write survives a failover. An
+ * acknowledged write does, whichever voter leads next, so every other voter counts, even one that
+ * is down. There is nothing to wait for, because this reply follows those of the earlier commands.
  */
 const wait: Command = {
   name: 'wait',
@@ -108,18 +109,19 @@ const wait: Command = {
   keys: NO_KEYS,
   group: 'generic',
   since: '3.0.0',
-  summary: 'Returns 0 immediately: writes are durable before they are acknowledged.',
+  summary: 'Returns the number of other voters at once: an acknowledged write survives a failover.',
   complexity: 'O(1)',
   arguments: [
     { name: 'numreplicas', type: 'integer' },
     { name: 'timeout', type: 'integer' },
   ],
   runs: 'session',
-  execute: (_context, [, replicas = '', timeout = '']): Reply => {
+  execute: ({ server }, [, replicas = '', timeout = '']): Reply => {
     if (parseInteger(replicas) === undefined) return NOT_AN_INTEGER;
     const timeoutMs = parseInteger(timeout);
     if (timeoutMs === undefined) return error('ERR timeout is not an integer or out of range');
-    return timeoutMs < 0 ? error('ERR timeout is negative') : ZERO;
+    if (timeoutMs < 0) return error('ERR timeout is negative');
+    return integer(Math.max(0, clusterOf(server).voterCount - 1));
   },
 };
 

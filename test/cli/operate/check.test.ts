@@ -105,6 +105,14 @@ describe.skipIf(redisIsMissing)('fencepost check', () => {
     expect(stdout).toMatch(/^No blocker so far, unless a lock counts subscribers/m);
   });
 
+  test('says that a program that sends WAIT needs a cluster', async () => {
+    await redis.send('WAIT', '0', '0');
+    const { code, stdout } = await runMain(['check', url]);
+    expect(code).toBe(0);
+    expect(stdout).toMatch(/^Warning: needs a cluster\n.*\nWAIT +1 .*none from a single node$/m);
+    expect(stdout).toMatch(/^No blocker so far, provided that you run a cluster: /m);
+  });
+
   test('warns of queues and a cache, but not of locks alone, and keeps its exit code', async () => {
     const otherUses = async () =>
       JSON.parse((await runMain(['check', '--json', url])).stdout).otherUses;

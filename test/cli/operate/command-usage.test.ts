@@ -83,3 +83,11 @@ test('all differences and probes are about Redis commands', () => {
   const names = [...differences.keys(), ...lastingState.keys(), ...probes];
   expect(names.filter((name) => !redisCommands.has(name))).toEqual([]);
 });
+
+test('a program that confirms its lock with WAIT needs a cluster', () => {
+  expect(groupsOf(line('set'), line('wait'))).toEqual({
+    verdict: 'can-switch',
+    needsCluster: ['wait'],
+    supported: ['set'],
+  });
+});

@@ -65,6 +65,7 @@ export function viewOf(
     protocolVersion: protocolVersions.current,
     nodes: () => nodes,
     groups: () => groups.map((group) => ({ ...group, isServed: group.isServed && reaches(group) })),
+    voterCount: Math.min(...groups.map(({ voters }) => voters.length)),
     blockingReasons: reasonsToWait,
   };
 }

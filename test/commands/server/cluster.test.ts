@@ -325,3 +325,14 @@ describe('CLUSTER on a single node', () => {
     expect(textOf(raft)).toBe(`# Raft\r\n${lines.join('')}`);
   });
 });
+
+test.each([
+  ['a single node', undefined, 0],
+  ['a node without data', viewOf(groupsOf([1, 1], { voters: [] })), 0],
+  ['three voters', viewOf(groupsOf([1, 1])), 2],
+  ['three voters, of which one is down', viewOf(groupsOf([1, 1], { unreachable: [3] })), 2],
+  ['two voters and a learner', viewOf(groupsOf([1, 1], { voters: [1, 2], learners: [3] })), 1],
+])('WAIT returns the number of other voters at once: %s', async (_name, view, count) => {
+  const reply = `:${count}\r\n`;
+  expect(await ask(view, 'WAIT 1 0', 'WAIT 999 0')).toEqual([reply, reply]);
+});
