@@ -119,7 +119,8 @@ function readShebang(source: ByteString): Shebang | ErrorReply {
     .slice(0, end)
     .trim()
     .split(/[ \t\r]+/);
-  if (engine !== '#!lua') {
+  // Valkey ignores the case of the engine's name.
+  if (engine?.toLowerCase() !== '#!lua') {
     return error(`ERR Unexpected engine in script shebang: ${engine ?? ''}`);
   }
   const flags: ScriptFlag[] = [];

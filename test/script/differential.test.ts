@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
+import { formatGeneral } from '../../src/script/lua/number-text.ts';
 import { Connection } from '../harness/connection.ts';
 import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
@@ -43,9 +44,14 @@ function withoutLastDigits(text: string): string {
   return text.replace(/(\d\.\d{13})\d+/g, '$1');
 }
 
+/** Redis 7.0 passes an integer of 18 or 19 digits to a command with an exponent. */
+function withExponents(text: string): string {
+  return text.replace(/(?<![\d.:])\d{18,19}(?!\d)/g, (digits) => formatGeneral(+digits, 17, false));
+}
+
 /** Lua 5.1 merges the constants 0 and -0 of a function into one. */
 function withoutZeroSigns(text: string): string {
-  return withoutLastDigits(text.replace(/-(0(?![\d.ex])|inf)/g, '$1'));
+  return withoutLastDigits(withExponents(text).replace(/-(0(?![\d.ex])|inf)/g, '$1'));
 }
 
 describe.skipIf(redisIsMissing)(
@@ -129,7 +135,9 @@ describe.skipIf(redisIsMissing)(
       const names = (bytes: string) => bytes.slice(0, -2).split('\n').slice(1);
       const theirs = names((await redisAnswer(redis, { script })).bytes);
       const missing = /^coroutine\.|^__redis__/;
-      expect(names(ourAnswer({ script }).bytes)).toEqual(
+      // libraries/later-servers.test.ts compares the names that Redis 7.0 lacks.
+      const later = /^server\.|^os\.|^redis\.(?:SERVER|VALKEY)_|_with_array_mt /;
+      expect(names(ourAnswer({ script }).bytes).filter((name) => !later.test(name))).toEqual(
         theirs.filter((name) => !missing.test(name)),
       );
     });

@@ -169,7 +169,7 @@ describe('too deeply nested source code is rejected', () => {
     wrapped(10_000, 'if true then ', '', ' end'),
     `local t = ${wrapped(10_000, '{[', '1', '] = 1}')}`,
   ])('%.40s', (source) => {
-    expect(compileScript(source, timeLimitOf())).toEqual({
+    expect(compileScript(source, timeLimitOf())).toMatchObject({
       kind: 'error',
       text:
         'ERR Error compiling script (new function): ' +

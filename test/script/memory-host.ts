@@ -1,4 +1,13 @@
-import { bulk, error, integer, NULL, OK, type Reply, simple } from '../../src/resp/reply.ts';
+import {
+  bulk,
+  type ErrorReply,
+  error,
+  integer,
+  NULL,
+  OK,
+  type Reply,
+  simple,
+} from '../../src/resp/reply.ts';
 import type { ScriptHost } from '../../src/script/lua/host.ts';
 import { sha1Hex } from '../harness/request.ts';
 
@@ -12,6 +21,8 @@ export class MemoryHost implements ScriptHost {
   readonly logged: (readonly [level: number, message: string])[] = [];
   protocol: 2 | 3 = 2;
   seed = 1;
+  nowMicros = 0;
+  readonly refusals: ErrorReply[] = [];
 
   call(args: readonly string[]): Reply {
     const [name = '', ...rest] = args;
@@ -33,6 +44,14 @@ export class MemoryHost implements ScriptHost {
 
   randomSeed(): number {
     return this.seed;
+  }
+
+  micros(): number {
+    return this.nowMicros;
+  }
+
+  noteRefusal(refusal: ErrorReply): void {
+    this.refusals.push(refusal);
   }
 
   log(level: number, message: string): void {

@@ -29,6 +29,7 @@ describe('runs are isolated', () => {
     ['table.insert(math, 1)', 'return math[1]', undefined],
     ['setmetatable(string, {__index = function() return 1 end})', 'return string.leak', undefined],
     ['table.sort(table)', 'return type(table.sort)', 'function'],
+    ['load(function() error(math) end)', 'return math.line', undefined],
     ['KEYS.leak = 1', 'return KEYS.leak', undefined],
     ['cjson.new().leak = 1', 'return cjson.leak', undefined],
     ['for k in pairs(bit) do rawset(bit, k, 1) end', 'return type(bit.band)', 'function'],
@@ -55,7 +56,6 @@ describe('runs are isolated', () => {
   });
 
   it.each([
-    'os',
     'io',
     'debug',
     'require',
@@ -67,7 +67,6 @@ describe('runs are isolated', () => {
     'setfenv',
     'getfenv',
     'newproxy',
-    'coroutine',
     'process',
     'globalThis',
     'constructor',
@@ -199,6 +198,10 @@ describe('the shebang of a script', () => {
     });
   });
 
+  it('may name the engine in capitals, as in Valkey', () => {
+    expect(run('#!LUA\nreturn "ok"')).toEqual(bulk('ok'));
+  });
+
   it('counts as a line', () => {
     expect(run('#!lua\nerror("x")')).toMatchObject({
       text: expect.stringContaining('user_script:2: x'),
@@ -218,7 +221,9 @@ describe('the shebang of a script', () => {
 describe('a number passed to a command', () => {
   it.each([
     ['1e15', '1000000000000000'],
-    ['1e17', '1e+17'],
+    ['1e17', '100000000000000000'],
+    ['1234567890123456789', '1234567890123456768'],
+    ['-2^62', '-4611686018427387904'],
     ['2^53', '9007199254740992'],
     ['0.1', '0.10000000000000001'],
     ['-0.5', '-0.5'],

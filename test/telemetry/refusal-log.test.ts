@@ -72,6 +72,14 @@ describe.each([
     ['a wait', 'count', 'BLPOP', [['BLPOP', 'job', ...manyKeys, '0']]],
     ['an endless script', 'time', 'EVAL', [evalOf('while true do end')]],
     ['an endless transaction', 'time', 'EXEC', inMulti(evalOf('while true do end'))],
+    ['a coroutine', 'unsupported', 'EVAL', [evalOf('return coroutine.running()')]],
+    [
+      'a hidden coroutine in a script that outlasts its trial',
+      'unsupported',
+      'EVAL',
+      [evalOf('pcall(function() return coroutine end) for i = 1, 1000000 do end')],
+    ],
+    ['deep recursion', 'script_memory', 'EVAL', [evalOf('local function f() f() end f()')]],
     ['a missing command', 'missing_command', 'PFADD', [['PFADD', 'job', 'secret']]],
   ])('the refusal of %s is reported once', (_name, reason, command, requests) => {
     const { send, expectOne } = open(nodeId);
@@ -122,6 +130,7 @@ describe.each([
       ['EVALSHA', 'a'.repeat(40), '0'],
       evalOf("redis.call('incr', KEYS[1])"),
       evalOf("return redis.error_reply('LOCKED by the script')"),
+      evalOf("return sever.call('get', KEYS[1])"),
       ['HELLO', '4'],
       ['CLIENT', 'CAPA', 'redirect'],
       ['CLIENT', 'MAINT_NOTIFICATIONS', 'ON'],

@@ -88,6 +88,28 @@ describe('a missing Redis command', () => {
   });
 });
 
+describe('a script that needs a part of Lua that Fencepost lacks', () => {
+  const count = async () => (await scrape('fencepost_refused_commands_total')).unsupported ?? 0;
+
+  test('is reported once per run, even if `pcall` hides the errors', async () => {
+    const before = await count();
+    const script = 'for i = 1, 5 do pcall(function() return coroutine.wrap end) end return 1';
+    expect(await client.send('EVAL', script, '1', 'report', 'secret')).toBe(1);
+    expect(await count()).toBe(before + 1);
+    const error = "ERR Fencepost doesn't support 'coroutine' in scripts";
+    await expect
+      .poll(() => warningsWith('script', sha1Of(script)))
+      .toMatchObject([{ ...sender, reason: 'unsupported', command: 'EVAL', key: 'report', error }]);
+  });
+
+  test('is counted once if the client gets the error, and a typing mistake is not', async () => {
+    const before = await count();
+    expect(await client.send('EVAL', 'return coroutine', '0')).toBeInstanceOf(Error);
+    expect(await client.send('EVAL', 'return corutine', '0')).toBeInstanceOf(Error);
+    expect(await count()).toBe(before + 1);
+  });
+});
+
 describe('over HTTP', () => {
   const counts = () => scrape('fencepost_refused_commands_total');
 

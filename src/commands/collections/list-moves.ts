@@ -30,7 +30,7 @@ function endArgument(name: string): ArgumentDoc {
 const blpop: Command = {
   name: 'blpop',
   arity: -3,
-  flags: ['write', 'noscript', 'blocking'],
+  flags: ['write', 'blocking'],
   keys: { first: 1, last: -2, step: 1 },
   keyUse: 'RW access delete',
   group: 'list',
@@ -141,7 +141,7 @@ const blmove: Command = {
   ...lmove,
   name: 'blmove',
   arity: 6,
-  flags: ['write', 'denyoom', 'noscript', 'blocking'],
+  flags: ['write', 'denyoom', 'blocking'],
   summary: 'Same as LMOVE, but waits if the source is empty.',
   arguments: [...lmove.arguments, TIMEOUT],
   wait: { ...waitFor('list', -1), keysOf: (args) => args.slice(1, 2), endReply: () => NULL_ARRAY },

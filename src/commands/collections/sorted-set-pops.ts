@@ -69,7 +69,7 @@ function popFromKey(
 const bzpopmin: Command = {
   name: 'bzpopmin',
   arity: -3,
-  flags: ['write', 'noscript', 'blocking', 'fast'],
+  flags: ['write', 'blocking', 'fast'],
   keys: { first: 1, last: -2, step: 1 },
   keyUse: 'RW access delete',
   group: 'sorted-set',

@@ -285,6 +285,7 @@ class ScriptRun implements ScriptHost, KeyContext {
   readonly #effectBytesBefore: number;
   /** The last error that a command returned to the script. */
   #lastError: ByteString = '';
+  #hasNotedRefusal = false;
 
   constructor(outer: KeyContext, request: readonly ByteString[], readOnly: boolean) {
     this.keyspace = outer.keyspace;
@@ -369,6 +370,17 @@ class ScriptRun implements ScriptHost, KeyContext {
     return this.server.randomSeed();
   }
 
+  micros(): number {
+    return this.server.observer.micros();
+  }
+
+  /** Reports only the first refusal, because a loop around `pcall` can cause any number of them. */
+  noteRefusal(refusal: ErrorReply): void {
+    if (this.#hasNotedRefusal) return;
+    this.#hasNotedRefusal = true;
+    this.#report(this.scriptRequest, refusal);
+  }
+
   log(level: number, message: ByteString): void {
     this.server.timeLimit.whenCounted(() => this.server.log(level, message));
   }
@@ -416,7 +428,10 @@ class ScriptRun implements ScriptHost, KeyContext {
   #noteError(args: readonly ByteString[], reply: ErrorReply): void {
     this.#lastError = reply.text;
     // An error that stops the script is reported as the script's reply.
-    if (reply === this.refusal) return;
+    if (reply !== this.refusal) this.#report(args, reply);
+  }
+
+  #report(args: readonly ByteString[], reply: ErrorReply): void {
     const { caller, commands, server, scriptRequest: script } = this;
     const call = { caller, commands, args, script };
     server.timeLimit.whenCounted(() => server.observer.errorReturned(reply, call));

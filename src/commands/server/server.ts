@@ -105,7 +105,7 @@ const role: Command = {
 const wait: Command = {
   name: 'wait',
   arity: 3,
-  flags: ['noscript'],
+  flags: [],
   keys: NO_KEYS,
   group: 'generic',
   since: '3.0.0',
@@ -116,6 +116,7 @@ const wait: Command = {
     { name: 'timeout', type: 'integer' },
   ],
   runs: 'session',
+  needsOnlyCaller: true,
   execute: ({ server }, [, replicas = '', timeout = '']): Reply => {
     if (parseInteger(replicas) === undefined) return NOT_AN_INTEGER;
     const timeoutMs = parseInteger(timeout);

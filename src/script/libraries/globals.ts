@@ -1,6 +1,8 @@
+import { ownError } from '../../resp/reply.ts';
 import { createChunk } from '../lua/code.ts';
 import { compileChunk } from '../lua/compile-chunk.ts';
 import { IPAIRS, NEXT, PAIRS } from '../lua/iterators.ts';
+import { ChunkTooLong } from '../lua/lexer.ts';
 import type { Environment, Globals, Machine } from '../lua/machine.ts';
 import {
   anyArgument,
@@ -59,9 +61,10 @@ export const sharedGlobals: Globals = {
 export const environment: Environment = {
   globals: sharedGlobals,
   stringMetatable: STRING_METATABLE,
-  findRunGlobal: (machine, name) => {
+  readGlobal: (machine, name) => {
     if (redisTableNames.includes(name)) return redisTable(machine.host.redisVersion);
-    return name === '_G' ? machine.globalTable : undefined;
+    if (name === '_G') return machine.globalTable;
+    throw missingGlobalError(machine, name);
   },
   makeGlobalTable: (machine: Machine) => {
     const table = new LuaTable();
@@ -167,7 +170,10 @@ const loadFunctions: LibraryFunctions = {
   },
 };
 
-/** The globals of every script: those of Redis 7.0 without `coroutine`. */
+/** The sandbox of Redis and Valkey leaves only this function of `os`. */
+const OS_LIBRARY = readonlyTable({ clock: (machine) => [machine.host.micros() / 1_000_000] });
+
+/** The globals of Redis 8 and Valkey 9 that have the same value in every run. */
 const globals: ReadonlyMap<string, LuaValue> = new Map<string, LuaValue>([
   ...Object.entries({ ...baseFunctions, ...loadFunctions }).map(
     ([name, native]): [string, LuaValue] => [name, toLuaFunction(native)],
@@ -177,18 +183,34 @@ const globals: ReadonlyMap<string, LuaValue> = new Map<string, LuaValue>([
   ['cjson', JSON_LIBRARY],
   ['cmsgpack', MESSAGE_PACK_LIBRARY],
   ['math', MATH_LIBRARY],
+  ['os', OS_LIBRARY],
   ['string', STRING_LIBRARY],
   ['struct', STRUCT_LIBRARY],
   ['table', TABLE_LIBRARY],
 ]);
 
-/** Raises Redis' error for an unknown global (script_lua.c, `luaSetErrorMetatable`). */
-const missingGlobal = new LuaFunction((machine, args) => {
-  const name = upToNul(String(args[1]));
-  throw machine.errorHere(`Script attempted to access nonexistent global variable '${name}'`);
+/**
+ * The globals of Redis 8 and Valkey 9 that scripts don't have here. A coroutine would have to
+ * suspend the JavaScript stack, on which the interpreter runs. The error handlers are internals of
+ * those servers.
+ */
+const unsupportedGlobals: readonly string[] = [
+  'coroutine',
+  '__redis__err__handler',
+  '__server__err__handler',
+];
+
+const globalMetatable = readonlyTable({
+  __index: (machine, args) => {
+    throw missingGlobalError(machine, upToNul(String(args[1])));
+  },
 });
 
-const globalMetatable = readonlyTable({ __index: missingGlobal });
+/** A mistyped name gets Redis' error (script_lua.c, `luaSetErrorMetatable`). */
+function missingGlobalError(machine: Machine, name: string): LuaError {
+  if (unsupportedGlobals.includes(name)) return machine.unsupported(name);
+  return machine.errorHere(`Script attempted to access nonexistent global variable '${name}'`);
+}
 
 function collectgarbage(machine: Machine, args: LuaValue[]): LuaValue[] {
   const option = stringOr(machine, args, 0, 'collect');
@@ -334,6 +356,8 @@ function handled(machine: Machine, handler: LuaValue, value: LuaValue): LuaValue
  * `luaD_protectedparser`), so `load` returns an error in the form that the handler gives it.
  */
 function handledError(machine: Machine, value: LuaValue): LuaValue {
+  // All scripts share the libraries, so `error(math)` must not add fields to `math`.
+  if (value instanceof LuaTable && value.readonly) return value;
   const site = machine.frame?.site;
   const text = coerceToString(machine, value);
   const table = value instanceof LuaTable ? value : new LuaTable();
@@ -362,6 +386,10 @@ function compiled(machine: Machine, source: string, chunkName: string): LuaValue
   machine.enterCall(compilerStackUnits);
   const code = compileChunk(source, { chunk, globals, meter: machine });
   machine.leaveCall(compilerStackUnits);
+  if (code instanceof ChunkTooLong) {
+    // The error of the compiler quotes the source, which may contain a value.
+    machine.host.noteRefusal(ownError('size', 'ERR a script loaded code that is too long'));
+  }
   if ('message' in code) return [undefined, machine.newString(code.message)];
   return [new LuaFunction(undefined, code)];
 }

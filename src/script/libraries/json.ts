@@ -13,6 +13,7 @@ import { formatGeneral, parseNumber } from '../lua/number-text.ts';
 import { coerceToNumber } from '../lua/operations.ts';
 import { LuaTable, tableBytes } from '../lua/table.ts';
 import {
+  isTruthy,
   LightUserdata,
   type LuaError,
   type LuaValue,
@@ -25,6 +26,11 @@ const jsonFunctions: LibraryFunctions = {
   decode: (machine, args) => {
     if (args.length !== 1) throw argumentError(machine, 0, 'expected 1 argument');
     return [decodeJson(machine, stringArgument(machine, args, 0))];
+  },
+  decode_array_with_array_mt: (machine, args) => {
+    const { json } = machine;
+    json.marksDecodedArrays = flag(machine, args, json.marksDecodedArrays);
+    return [json.marksDecodedArrays];
   },
   decode_invalid_numbers: (machine, args) => {
     const { json } = machine;
@@ -85,6 +91,11 @@ const jsonFunctions: LibraryFunctions = {
 const jsonConstants = { null: NULL_POINTER, _NAME: 'cjson', _VERSION: '2.1.0' };
 
 export const JSON_LIBRARY = readonlyTable(jsonFunctions, jsonConstants);
+
+/** As in Redis 8, a table with this field in its metatable is an array, even if it is empty. */
+const ARRAY_MARK = '__is_cjson_array';
+
+const ARRAY_METATABLE = readonlyTable({}, { [ARRAY_MARK]: true });
 
 function flag(machine: Machine, args: LuaValue[], current: boolean): boolean {
   const [value] = args;
@@ -208,10 +219,11 @@ class JsonWriter {
   }
 
   /**
-   * Returns the length of the array that a table represents; undefined for objects and empty
-   * tables.
+   * Returns the length of the array that a table represents; undefined for objects, and for
+   * empty tables that aren't marked as arrays.
    */
   #arrayLength(table: LuaTable): number | undefined {
+    if (isTruthy(table.metatable?.getField(ARRAY_MARK))) return table.border();
     const { sparseRatio, sparseSafe, sparseConvert } = this.#machine.json;
     this.#machine.step(table.slotCount);
     let largest = 0;
@@ -390,6 +402,7 @@ class JsonReader {
     }
     this.#machine.allocate(tableBytes);
     const table = new LuaTable();
+    if (isArray && this.#machine.json.marksDecodedArrays) table.metatable = ARRAY_METATABLE;
     this.#open.push({ table, isArray, count: 0, key: '' });
     return table;
   }

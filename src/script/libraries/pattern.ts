@@ -79,7 +79,9 @@ export class Matcher {
 
   #match(start: number, patternStart: number): number {
     this.#recursion += 1;
-    if (this.#recursion > recursionMax) throw this.#error('pattern too complex');
+    if (this.#recursion > recursionMax) {
+      throw this.#machine.refuse('script_memory', 'pattern too complex');
+    }
     const end = this.#matchItems(start, patternStart);
     this.#recursion -= 1;
     return end;

@@ -7,7 +7,7 @@ import { hashSlotBytes, LuaTable, tableBytes } from '../lua/table.ts';
 import { LuaError, type LuaValue, NO_VALUES, upToNul } from '../lua/value.ts';
 import { errorTable, fromReply, replaceLineEnds } from './reply-conversion.ts';
 
-/** The `redis` library of Redis 7.0 (redis.io/docs/interact/programmability/lua-api). */
+/** The `redis` library (redis.io/docs/interact/programmability/lua-api). */
 const redisFunctions: LibraryFunctions = {
   call: (machine, args) => [callCommand(machine, args, true)],
   pcall: (machine, args) => [callCommand(machine, args, false)],
@@ -76,7 +76,13 @@ const redisFunctions: LibraryFunctions = {
 /** Longer log lines are truncated, as in Redis (server.h, LOG_MAX_LEN). */
 const logBytesMax = 1024;
 
+/** Valkey 9.0 added `DELIFEQ`, which a lock script may choose by this version. */
+const valkeyVersion = '9.0.0';
+
 const redisConstants = {
+  SERVER_NAME: 'valkey',
+  VALKEY_VERSION: valkeyVersion,
+  VALKEY_VERSION_NUM: versionNumberOf(valkeyVersion),
   LOG_DEBUG: 0,
   LOG_VERBOSE: 1,
   LOG_NOTICE: 2,
@@ -95,13 +101,10 @@ export const REDIS_LIBRARY = readonlyTable(redisFunctions, redisConstants);
 export function redisTable(version: ByteString): LuaTable {
   const known = tables.get(version);
   if (known !== undefined) return known;
-  const [major = 0, minor = 0, patch = 0] = version
-    .split('.')
-    .map((part) => Number.parseInt(part, 10) || 0);
   const table = readonlyTable(redisFunctions, {
     ...redisConstants,
     REDIS_VERSION: version,
-    REDIS_VERSION_NUM: major * 0x10000 + minor * 0x100 + patch,
+    REDIS_VERSION_NUM: versionNumberOf(version),
   });
   if (tables.size < versionCountMax) tables.set(version, table);
   return table;
@@ -109,6 +112,13 @@ export function redisTable(version: ByteString): LuaTable {
 
 const tables = new Map<ByteString, LuaTable>();
 const versionCountMax = 16;
+
+function versionNumberOf(version: ByteString): number {
+  const [major = 0, minor = 0, patch = 0] = version
+    .split('.')
+    .map((part) => Number.parseInt(part, 10) || 0);
+  return major * 0x10000 + minor * 0x100 + patch;
+}
 
 /**
  * Runs a command and converts its reply.
@@ -153,10 +163,15 @@ function numberWord(machine: Machine, value: number): ByteString {
   return formatArgument(value);
 }
 
-/** Formats a number as a command's argument, with `%.17g` (script_lua.c, `luaArgsToRedisArgv`). */
+/**
+ * Formats a number as a command's argument. As in Redis 8 and Valkey 9, an integer up to 2^62 has
+ * no exponent, which `INCRBY` would reject. Other numbers keep the `%.17g` of Redis 7.0, because a
+ * stored member or field may be named after one.
+ */
 function formatArgument(value: number): ByteString {
   if (Number.isSafeInteger(value) && !Object.is(value, -0)) return `${value}`;
-  return formatGeneral(value, 17, false);
+  const isLongInteger = Math.abs(value) >= 2 ** 53 && Math.abs(value) <= 2 ** 62;
+  return isLongInteger ? `${BigInt(value)}` : formatGeneral(value, 17, false);
 }
 
 function errorReply(machine: Machine, args: LuaValue[]): LuaTable {

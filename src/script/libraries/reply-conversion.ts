@@ -1,5 +1,5 @@
 import { assertNever } from '../../base/errors.ts';
-import { array, integer, NULL, type Reply } from '../../resp/reply.ts';
+import { array, integer, NULL, ownError, type Reply } from '../../resp/reply.ts';
 import { type Machine, stringBytes } from '../lua/machine.ts';
 import { formatGeneral } from '../lua/number-text.ts';
 import { arraySlotBytes, hashSlotBytes, LuaTable, tableBytes } from '../lua/table.ts';
@@ -13,6 +13,8 @@ import { type LuaValue, upToNul } from '../lua/value.ts';
 
 /** The maximum nesting depth of a returned table. In Redis, the size of Lua's stack limits it. */
 const replyDepthMax = 128;
+
+const TOO_DEEP = 'ERR reached lua stack limit';
 
 /** Estimated memory use of a reply. */
 const replyBytes = 96;
@@ -45,7 +47,10 @@ function integerOf(value: number): number | bigint {
 }
 
 function tableReply(machine: Machine, table: LuaTable, depth: number): Reply {
-  if (depth > replyDepthMax) return { kind: 'error', text: 'ERR reached lua stack limit' };
+  if (depth > replyDepthMax) {
+    machine.host.noteRefusal(ownError('reply_size', TOO_DEEP));
+    return { kind: 'error', text: TOO_DEEP };
+  }
   const special = specialReply(machine, table, depth);
   if (special !== undefined) return special;
   const items: Reply[] = [];

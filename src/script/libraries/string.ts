@@ -62,7 +62,9 @@ const stringFunctions: LibraryFunctions = {
   },
   dump: (machine, args) => {
     if (!(args[0] instanceof LuaFunction)) throw typeError(machine, args, 0, 'function');
-    throw machine.errorHere('unable to dump given function');
+    // Lua can't dump a native function either. For the others, there is no bytecode here.
+    if (args[0].native !== undefined) throw machine.errorHere('unable to dump given function');
+    throw machine.unsupported('string.dump');
   },
   format: (machine, args) => [formatText(machine, args)],
   len: (machine, args) => [stringArgument(machine, args, 0).length],

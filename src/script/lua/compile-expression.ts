@@ -186,10 +186,8 @@ function compileGlobal(
   if (value !== undefined) return compileConstant(value);
   const site = siteOf(context, line);
   return ({ machine }) => {
-    const table = machine.environment.findRunGlobal(machine, name);
-    if (table !== undefined) return table;
     if (machine.frame !== undefined) machine.frame.site = site;
-    throw machine.errorHere(`Script attempted to access nonexistent global variable '${name}'`);
+    return machine.environment.readGlobal(machine, name);
   };
 }
 

@@ -1,5 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
-import type { Reply } from '../../resp/reply.ts';
+import type { ErrorReply, Reply } from '../../resp/reply.ts';
 
 /**
  * The parts of the server that a running script can access. It can't access anything else, such as
@@ -20,6 +20,10 @@ export interface ScriptHost {
   sha1Hex(bytes: ByteString): ByteString;
   /** Returns a random integer below 2^48 to seed `math.random`. */
   randomSeed(): number;
+  /** Reads a monotonic clock for `os.clock`. The simulator supplies its own. */
+  micros(): number;
+  /** Reports that the script needs something that Fencepost lacks, even if the script continues. */
+  noteRefusal(refusal: ErrorReply): void;
   /** Writes a log line for `redis.log`. Levels: 0 debug, 1 verbose, 2 notice, 3 warning. */
   log(level: number, message: ByteString): void;
   /**

@@ -1,5 +1,6 @@
 import { type ByteString, bytesOf } from '../../base/byte-string.ts';
 import type { Meter } from '../../base/meter.ts';
+import { ownError, type RefusalReason } from '../../resp/reply.ts';
 import { type Code, createChunk, Frame, type Site, TAIL_CALL } from './code.ts';
 import type { ScriptHost, ScriptLimits } from './host.ts';
 import type { RandomGenerator } from './random-generator.ts';
@@ -28,8 +29,12 @@ export interface Environment {
   readonly globals: Globals;
   /** The metatable of all strings. */
   readonly stringMetatable: LuaTable;
-  /** Returns a global that depends on the run or the server, which the compiler can't inline. */
-  readonly findRunGlobal: (machine: Machine, name: string) => LuaTable | undefined;
+  /**
+   * Returns a global that the compiler can't inline, because it depends on the run or the server.
+   *
+   * @throws LuaError if the global doesn't exist
+   */
+  readonly readGlobal: (machine: Machine, name: string) => LuaValue;
   /** Creates `_G` for one run. */
   readonly makeGlobalTable: (machine: Machine) => LuaTable;
 }
@@ -172,7 +177,7 @@ export class Machine {
     this.#depth += 1;
     this.#stackUnits += units;
     if (this.#depth > this.limits.depthMax || this.#stackUnits > stackUnitsMax) {
-      throw this.errorHere('stack overflow');
+      throw this.refuse('script_memory', 'stack overflow');
     }
   }
 
@@ -251,6 +256,20 @@ export class Machine {
     const text = this.newString(this.positionPrefix(1) + message);
     if (this.frame !== undefined && this.frame.site === undefined) this.frame = this.frame.parent;
     return new LuaError(text);
+  }
+
+  /**
+   * Creates an error that Redis and Valkey might not have raised. Reports it at once, because
+   * `pcall` may hide it from the client. The message must not quote a value.
+   */
+  refuse(reason: RefusalReason, message: string): LuaError {
+    this.host.noteRefusal(ownError(reason, `ERR ${message}`));
+    return this.errorHere(message);
+  }
+
+  /** Creates the error for a name that the scripts of Redis or Valkey can use. */
+  unsupported(name: string): LuaError {
+    return this.refuse('unsupported', `Fencepost doesn't support '${name}' in scripts`);
   }
 
   /** The settings of `cjson`, which each run of a script starts with. */
@@ -379,7 +398,7 @@ function captureParameters(frame: Frame, slots: readonly number[]): void {
   for (const slot of slots) frame.cells[slot] = new Cell(frame.locals[slot]);
 }
 
-/** The settings of `cjson` that a script can change. The defaults are those of Redis 7. */
+/** The settings of `cjson` that a script can change. The defaults are those of Redis. */
 export class JsonSettings {
   sparseConvert = false;
   sparseRatio = 2;
@@ -390,6 +409,7 @@ export class JsonSettings {
   keepBuffer = true;
   encodeInvalidNumbers: boolean | 'null' = false;
   decodeInvalidNumbers = true;
+  marksDecodedArrays = false;
 }
 
 /**

@@ -1,6 +1,6 @@
 import type { Meter } from '../../base/meter.ts';
 import type { Chunk } from './code.ts';
-import { type Lexer, LuaSyntaxError, type Token } from './lexer.ts';
+import { ChunkTooLong, type Lexer, LuaSyntaxError, type Token } from './lexer.ts';
 import type { Capture, LocalVariable } from './syntax-tree.ts';
 
 /**
@@ -109,7 +109,9 @@ export class Parser {
   depthOver(parts: readonly { readonly depth: number }[], units = 1): number {
     let deepest = 0;
     for (const part of parts) deepest = Math.max(deepest, part.depth);
-    if (deepest >= treeDepthMax) throw this.error('chunk has too many syntax levels');
+    if (deepest >= treeDepthMax) {
+      throw new ChunkTooLong(this.chunk, this.token.line, 'chunk has too many syntax levels');
+    }
     return deepest + units;
   }
 

@@ -49,8 +49,8 @@ const cases: Readonly<Record<string, readonly string[]>> = {
     ...['a: BLPOP q 0', 'd: MULTI | RPUSH q x | LPOP q | EXEC', 'blocked?'],
     ...['d: MULTI | RPUSH q x | LPUSH q y | EXEC', 'blocked?', 'd: LRANGE q 0 -1'],
   ],
-  'scripts refuse to wait, but wake clients': [
-    ...['a: EVAL "return redis.call(\'blpop\', KEYS[1], 0)" 1 q', 'a: BLPOP q 0'],
+  'scripts do not wait, but wake clients': [
+    ...["a: EVAL \"return redis.call('blmpop', 0, 1, KEYS[1], 'left')\" 1 q", 'a: BLPOP q 0'],
     ...["d: EVAL \"redis.call('rpush', KEYS[1], 1, 2); return redis.call('llen', KEYS[1])\" 1 q"],
     ...['blocked?', 'd: LLEN q'],
   ],

@@ -39,3 +39,22 @@ test.each([
 ])('KEYS and ARGV are ordinary tables: %s', (source, expected) => {
   expect(open()('EVAL', source, '1', 'a', 'x', 'y')).toBe(expected);
 });
+
+test.each([
+  ['blpop q 0', 'rpush q x', ['q', 'x']],
+  ['brpop q 0', 'rpush q x', ['q', 'x']],
+  ['blmove q to left left 0', 'rpush q x', 'x'],
+  ['brpoplpush q to 0', 'rpush q x', 'x'],
+  ['bzpopmin q 0', 'zadd q 1 x', ['q', 'x', '1']],
+  ['bzpopmax q 0', 'zadd q 1 x', ['q', 'x', '1']],
+])('a script can call %s, which does not wait, as in Redis 8', (command, fill, popped) => {
+  const ask = open();
+  const call = () => ask('EVAL', 'return server.call(unpack(ARGV))', '0', ...command.split(' '));
+  expect(call()).toBeNull();
+  ask(...fill.split(' '));
+  expect(call()).toEqual(popped);
+});
+
+test('a script can call WAIT, as in Redis 8', () => {
+  expect(open()('EVAL', "return server.call('wait', 1, 0)", '0')).toBe(0);
+});

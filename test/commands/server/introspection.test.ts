@@ -155,6 +155,11 @@ const withoutPolicies = new Set([
   ...['script|exists', 'script|flush', 'script|kill', 'script|load'],
 ]);
 
+/** Scripts may call these commands in Redis 8 and Valkey 9, but not in Redis 7.0. */
+const allowedInScripts = new Set([
+  ...['blmove', 'blpop', 'brpop', 'brpoplpush', 'bzpopmax', 'bzpopmin', 'wait'],
+]);
+
 /** This command always returns the same error, so it has no tips. */
 const unsupported = 'cluster|bumpepoch';
 
@@ -168,7 +173,7 @@ function normalize(info: PlainReply | undefined): object {
     !(withoutPolicies.has(`${name}`) && /^re(quest|sponse)_policy/.test(tip));
   return {
     arity,
-    flags: sorted(flags),
+    flags: sorted(flags).filter((flag) => flag !== 'noscript' || !allowedInScripts.has(`${name}`)),
     positions: [first, last, step],
     categories: sorted(categoryNames),
     tips: name === unsupported ? [] : sorted(tips).filter(isCompared),

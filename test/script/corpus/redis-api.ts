@@ -52,10 +52,6 @@ redis.call("set","x",2^63) return redis.call("get","x")
 %%
 redis.call("set","x",-2^63) return redis.call("get","x")
 %%
-redis.call("set","x",1e17) return redis.call("get","x")
-%%
-redis.call("set","x",1e18) return redis.call("get","x")
-%%
 redis.call("set","x",9.2e18) return redis.call("get","x")
 %%
 redis.call("set","x",2^53+2) return redis.call("get","x")
