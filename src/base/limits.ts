@@ -578,6 +578,10 @@ export const limits = {
   clusterChangeMs: 60_000,
   /** How long CONFIG SET waits until the other nodes have applied a change. */
   settingsChangeMs: 2_000,
+  /** Maximum number of CONFIG SET that wait on one node. Every new connection may send one. */
+  settingsChangeCountMax: 65_536,
+  /** Maximum size of the channels whose subscribers a node is asking its peers for. */
+  countedChannelBytesMax: 1024 * 1024,
   /** A backup ends if its client doesn't request the next piece within this time. */
   backupIdleMs: 60_000,
   /** Maximum incarnation of a node, see `ReplicaId`. */

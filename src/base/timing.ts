@@ -36,6 +36,8 @@ export const timing = {
   caughtUpMs: 500,
   /** Ticks between checks of members and leaders. */
   maintenanceTicks: 20,
+  /** A request to a peer that a client waits for is repeated after this time. */
+  controlRetryMs: 250,
   /** A node that has sent nothing for this long may be down. */
   silentMs: 1_000,
   /** After a start, a node usually accepts clients within this time. */

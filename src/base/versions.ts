@@ -16,6 +16,9 @@ export const protocolVersions: VersionRange = { oldest: 14, current: 15 };
 /** The first protocol version whose nodes mark late requests, and answer roll calls. */
 export const lateVersion = 15;
 
+/** The first protocol version whose nodes order CONFIG SET, and count each other's subscribers. */
+export const sharedStateVersion = 15;
+
 /** The first release that speaks the oldest protocol version. Older clusters go through it. */
 export const oldestPeerRelease = '0.4.0';
 

@@ -8,7 +8,7 @@ import { error, OK, type Reply } from '../resp/reply.ts';
 import type { Cluster } from './cluster.ts';
 import type { Member } from './member-record.ts';
 
-type Change = Exclude<AdminRequest, { kind: 'status' | 'init' | 'backup' | 'configure' }>;
+type Change = Extract<AdminRequest, { kind: 'add' | 'remove' | 'promote' | 'transfer' }>;
 
 interface Pending {
   readonly change: Change;

@@ -42,6 +42,8 @@ import {
   nextMembership,
   RecordCheck,
 } from './membership.ts';
+import { SettingChanges } from './setting-changes.ts';
+import { SubscriberCounts, type SubscriberCountsOptions } from './subscriber-counts.ts';
 
 /**
  * Manages membership and leadership: tracks the peers, changes the members of the partitions that
@@ -53,6 +55,8 @@ import {
 export class Cluster {
   readonly health: Health;
   readonly settings: MemberSettings;
+  readonly settingChanges: SettingChanges | undefined;
+  readonly subscriberCounts: SubscriberCounts;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
@@ -71,6 +75,7 @@ export class Cluster {
     this.#options = options;
     this.health = new Health(options);
     this.settings = new MemberSettings(options, this);
+    this.subscriberCounts = new SubscriberCounts(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
     const [meta] = options.partitions;
@@ -79,6 +84,9 @@ export class Cluster {
     const pass = (request: ControlMessage): void => this.#sendToLeader(meta, request);
     const { nodeId, memoryBytesMax: ownBytesMax, onProgress } = options;
     this.#memories = new MemberMemories({ nodeId, meta, ownBytesMax, pass, onProgress });
+    const protocolVersion = (): number => this.protocolVersion;
+    const members = this.settings;
+    this.settingChanges = new SettingChanges({ ...options, meta, members, protocolVersion, pass });
     const isAlive = (id: number): boolean => this.health.stateOf(id) !== 'down';
     this.#claims = new Claims({ meta, isAlive, pass, onProgress });
     this.#recordCheck = new RecordCheck(meta, options.catchUpWithMeta);
@@ -218,6 +226,8 @@ export class Cluster {
   tick(): void {
     this.#acceptance.tick();
     this.#claims?.tick();
+    this.settingChanges?.check();
+    this.subscriberCounts.tick();
   }
 
   /** Updates this node's health, and hands over the partitions that another node serves better. */
@@ -283,7 +293,14 @@ export class Cluster {
       case 'maxmemory':
         return this.#memories?.record(message);
       case 'settings':
-        return this.settings.receive(message);
+        this.settings.receive(message);
+        return this.settingChanges?.check();
+      case 'settings-proposal':
+        return this.settingChanges?.record(message);
+      case 'count-question':
+        return this.subscriberCounts.answer(message);
+      case 'count-answer':
+        return this.subscriberCounts.receive(message);
       case 'logs':
         return this.#acceptance.receive(message.nodeId, message.ends);
       case 'health':
@@ -478,6 +495,7 @@ export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptio
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings | undefined;
+  readonly subscriberCount?: SubscriberCountsOptions['subscriberCount'];
   /** Receives the report of another node; see `reportDelay`. */
   readonly onDelay?: (nodeId: number, delayMs: number) => void;
   readonly catchUpWithMeta: CatchUp;

@@ -5,6 +5,8 @@ import { type HealthReport, readHealthReport, writeHealthReport } from './health
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
 import type { SettingsReport, SettingValues } from './member-settings.ts';
+import type { SettingsProposal } from './setting-changes.ts';
+import type { CountAnswer, CountQuestion } from './subscriber-counts.ts';
 
 /**
  * The messages that nodes send to manage the cluster. All are idempotent, so they may be repeated.
@@ -22,8 +24,13 @@ export type ControlMessage =
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
-  /** To every node: the sender's shared settings, and those that CONFIG SET has changed. */
+  /** To every node: the sender's shared settings. */
   | ({ readonly kind: 'settings' } & SettingsReport)
+  /** To the leader of partition 0: record the changes of CONFIG SET. */
+  | ({ readonly kind: 'settings-proposal' } & SettingsProposal)
+  /** To every node: how many subscribers do these channels have there? And the answer. */
+  | ({ readonly kind: 'count-question' } & CountQuestion)
+  | ({ readonly kind: 'count-answer' } & CountAnswer)
   /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
   | { readonly kind: 'logs'; readonly nodeId: number; readonly ends: readonly LogEnd[] }
   /** To every node: the sender's health. */
@@ -42,6 +49,9 @@ const kindCodes = {
   health: 5,
   delay: 6,
   logs: 7,
+  'settings-proposal': 9,
+  'count-question': 10,
+  'count-answer': 11,
 } as const;
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -64,6 +74,21 @@ export function encodeControl(message: ControlMessage): Buffer {
     case 'settings':
       writeValues(writer, message.values);
       writeValues(writer, message.changes);
+      break;
+    case 'settings-proposal':
+      writer.string(message.processId);
+      writer.varint(message.number);
+      for (const { name, value, replaces } of message.changes) {
+        for (const text of [name, value, replaces]) writer.string(text);
+      }
+      break;
+    case 'count-question':
+      writer.varint(message.questionId);
+      for (const channel of message.channels) writer.string(channel);
+      break;
+    case 'count-answer':
+      writer.varint(message.questionId);
+      for (const count of message.counts) writer.varint(count);
       break;
     case 'delay':
       writer.varint(message.delayMs);
@@ -99,15 +124,12 @@ export function decodeControl(body: Buffer): ControlMessage {
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.logs) {
-    const ends: LogEnd[] = [];
-    while (!reader.done) {
-      ends.push({
-        lastTerm: reader.varint(),
-        lastIndex: reader.varint(),
-        isVoter: reader.u8() > 0,
-        copyToken: reader.varint(),
-      });
-    }
+    const ends = readRest(reader, () => ({
+      lastTerm: reader.varint(),
+      lastIndex: reader.varint(),
+      isVoter: reader.u8() > 0,
+      copyToken: reader.varint(),
+    }));
     return { kind: 'logs', nodeId, ends };
   }
   if (code === kindCodes.claim) {
@@ -119,6 +141,23 @@ export function decodeControl(body: Buffer): ControlMessage {
   if (code === kindCodes.settings) {
     return { kind: 'settings', nodeId, values: readValues(reader), changes: readValues(reader) };
   }
+  if (code === kindCodes['settings-proposal']) {
+    const [processId, number] = [reader.string(), reader.varint()];
+    const changes = readRest(reader, () => {
+      return { name: reader.string(), value: reader.string(), replaces: reader.string() };
+    });
+    return { kind: 'settings-proposal', nodeId, processId, number, changes };
+  }
+  if (code === kindCodes['count-question']) {
+    const questionId = reader.varint();
+    const channels = readRest(reader, () => reader.string());
+    return { kind: 'count-question', nodeId, questionId, channels };
+  }
+  if (code === kindCodes['count-answer']) {
+    const questionId = reader.varint();
+    const counts = readRest(reader, () => reader.varint());
+    return { kind: 'count-answer', nodeId, questionId, counts };
+  }
   if (code === kindCodes.maxmemory) {
     return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };
   }
@@ -127,6 +166,12 @@ export function decodeControl(body: Buffer): ControlMessage {
     throw new FencepostError('DATA_FORMAT', `unknown control message type ${code}`);
   }
   return { kind: 'member', nodeId, role, address: reader.string() };
+}
+
+function readRest<Item>(reader: ByteReader, readItem: () => Item): readonly Item[] {
+  const items: Item[] = [];
+  while (!reader.done) items.push(readItem());
+  return items;
 }
 
 function writeValues(writer: ByteWriter, values: SettingValues): void {

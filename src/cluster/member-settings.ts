@@ -1,10 +1,8 @@
+import { randomBytes } from 'node:crypto';
 import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
-import { type AdminRequest, type ClusterNode, nameNodes } from '../commands/server/cluster-view.ts';
+import type { ClusterNode } from '../commands/server/cluster-view.ts';
 import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
-import { nodeOf } from '../raft/types.ts';
-import { OK, type Reply, simple } from '../resp/reply.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
 import { findMember, memberDb } from './member-record.ts';
@@ -14,7 +12,7 @@ import { findMember, memberDb } from './member-record.ts';
  * every node. Each node sends them to its peers when they change, and on every new link. The leader
  * of partition 0 also stores them there, for nodes that start while a member is down.
  *
- * CONFIG SET adds its changes to such a message. The peers apply them, and report their new values.
+ * `setting-changes.ts` changes the values on all nodes.
  */
 
 /** Values of settings, by name. */
@@ -23,7 +21,7 @@ export type SettingValues = ReadonlyMap<ByteString, ByteString>;
 export interface SettingsReport {
   readonly nodeId: number;
   readonly values: SettingValues;
-  /** The settings that the receiver must change. */
+  /** The settings that the receiver must change. Empty unless a member runs 0.4.0. */
   readonly changes: SettingValues;
 }
 
@@ -31,15 +29,14 @@ export interface SettingsReport {
 export interface SharedSettings {
   /** Returns the same object until a value changes. Equivalent values have the same text. */
   read(): SettingValues;
-  /** Applies the CONFIG SET of another node. */
+  /** Applies a CONFIG SET that a client has sent to the node `nodeId`. */
   adopt(changes: SettingValues, nodeId: number): void;
 }
 
-interface MemberSettingsOptions {
+export interface MemberSettingsOptions {
   readonly nodeId: number;
   readonly partitions: readonly Partition[];
   readonly settings?: SharedSettings | undefined;
-  readonly monotonicMs: () => number;
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
   /** Called after a proposal or a message. */
   readonly onProgress: () => void;
@@ -50,24 +47,21 @@ interface Peers {
   readonly health: Pick<Health, 'helloOf' | 'stateOf'>;
 }
 
-/** A CONFIG SET that waits for the reports of the peers. */
-interface Pending {
-  readonly names: readonly ByteString[];
-  readonly deadlineMs: number;
-  readonly done: (reply: Reply) => void;
-}
-
 const NO_VALUES: SettingValues = new Map();
 
-/** Knows the shared settings of all members, and passes CONFIG SET on to them. */
+/** Reports carry the ID of the process among the values, where 0.4.0 passes it on unchanged. */
+const processIdName = 'process-id';
+
+/** Knows the process and the shared settings of every member. */
 export class MemberSettings {
+  /** Distinguishes this process from all others, including earlier ones of this node. */
+  readonly processId = randomBytes(8).toString('base64url');
   readonly #options: MemberSettingsOptions;
   readonly #cluster: Peers;
   /** The last report of each peer. */
   readonly #received = new Map<number, SettingValues>();
   /** The values that each peer has been sent since its last new link. */
   readonly #sent = new Map<number, SettingValues>();
-  #pending: Pending[] = [];
 
   constructor(options: MemberSettingsOptions, cluster: Peers) {
     this.#options = options;
@@ -79,16 +73,36 @@ export class MemberSettings {
     return this.#findCurrent(nodeId) ?? this.#findStored(nodeId) ?? this.#received.get(nodeId);
   }
 
+  /** The last known processes of all members. Those that are unreachable may still be running. */
+  get processIds(): readonly string[] {
+    const reports = [...this.#cluster.peers.keys()].flatMap((nodeId) => [
+      this.#received.get(nodeId),
+      this.#findStored(nodeId),
+    ]);
+    return [this.processId, ...reports.flatMap((values) => values?.get(processIdName) ?? [])];
+  }
+
+  /** Returns whether every reachable member has reported this node's value of the setting. */
+  isEverywhere(name: ByteString): boolean {
+    const own = this.#options.settings?.read().get(name);
+    return [...this.#cluster.peers.keys()].every((nodeId) => {
+      if (!this.#isReachable(nodeId)) return true;
+      const values = this.#findCurrent(nodeId);
+      // A node of 0.4.0 shares fewer settings.
+      return values !== undefined && (values.get(name) ?? own) === own;
+    });
+  }
+
   /** The peer may have restarted, or lost a message with the old link. */
   linkUp(nodeId: number): void {
     this.#sent.delete(nodeId);
+    this.report();
   }
 
   /** Sends and stores the values that have changed. Called about once a second. */
   check(): void {
-    this.#report(NO_VALUES);
+    this.report();
     for (const nodeId of this.#cluster.peers.keys()) this.#store(nodeId);
-    this.#answer();
   }
 
   receive({ nodeId, values, changes }: SettingsReport): void {
@@ -98,27 +112,17 @@ export class MemberSettings {
     this.check();
   }
 
-  /** Sends changes that this node has just made to its peers, and replies once they have them. */
-  spread(
-    { changes, mayWait }: Extract<AdminRequest, { kind: 'configure' }>,
-    done: (reply: Reply) => void,
-  ): void {
-    const waits = mayWait && this.#pending.length < limits.clusterChangesMax;
-    const deadlineMs = this.#options.monotonicMs() + (waits ? limits.settingsChangeMs : 0);
-    this.#pending.push({ names: [...changes.keys()], deadlineMs, done });
-    this.#report(changes);
-    this.#answer();
-  }
-
-  #report(changes: SettingValues): void {
+  /** Sends this node's values to the peers that don't have them. */
+  report(changes: SettingValues = NO_VALUES): void {
     const { nodeId, settings, sendControl, onProgress } = this.#options;
-    const values = settings?.read();
-    if (values === undefined) return;
+    const own = settings?.read();
+    if (own === undefined) return;
     for (const peer of this.#cluster.peers.keys()) {
       if (peer === nodeId || this.#cluster.health.helloOf(peer) === undefined) continue;
-      if (changes.size === 0 && this.#sent.get(peer) === values) continue;
+      if (changes.size === 0 && this.#sent.get(peer) === own) continue;
+      const values = this.#withProcessId(own);
       const message: ControlMessage = { kind: 'settings', nodeId, values, changes };
-      if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, values);
+      if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, own);
       onProgress();
     }
   }
@@ -135,37 +139,13 @@ export class MemberSettings {
     this.#options.onProgress();
   }
 
-  #answer(): void {
-    const nowMs = this.#options.monotonicMs();
-    for (const pending of this.#pending.splice(0)) {
-      const lacking = [...this.#cluster.peers.keys()].filter((id) => !this.#has(id, pending.names));
-      const mayFollow = lacking.some((id) => this.#isRunning(id));
-      if (mayFollow && nowMs < pending.deadlineMs) this.#pending.push(pending);
-      else pending.done(this.#replyWithout(lacking));
-    }
-  }
-
-  /**
-   * A change is in effect once all leaders have it. The other reply is no error, because that would
-   * stop a script before it reaches the nodes that still need the change.
-   */
-  #replyWithout(lacking: readonly number[]): Reply {
-    const leaders = this.#options.partitions.slice(1).map(({ raft }) => nodeOf(raft.leader));
-    const hasEffect = leaders.every((id) => this.#cluster.peers.has(id) && !lacking.includes(id));
-    if (hasEffect || lacking.length === 0) return OK;
-    const advice = `run CONFIG SET on ${nameNodes(lacking)} too`;
-    return simple(`PARTIAL changed on this node, but not on every leader; ${advice}`);
-  }
-
-  #has(nodeId: number, names: readonly ByteString[]): boolean {
-    const [own, other] = [this.#options.settings?.read(), this.#findCurrent(nodeId)];
-    return names.every((name) => own?.get(name) === other?.get(name));
-  }
-
   /** Returns the values of this node, or of a peer that still runs and would report a change. */
   #findCurrent(nodeId: number): SettingValues | undefined {
-    if (nodeId === this.#options.nodeId) return this.#options.settings?.read();
-    return this.#isRunning(nodeId) ? this.#received.get(nodeId) : undefined;
+    if (nodeId !== this.#options.nodeId) {
+      return this.#isReachable(nodeId) ? this.#received.get(nodeId) : undefined;
+    }
+    const own = this.#options.settings?.read();
+    return own && this.#withProcessId(own);
   }
 
   #findStored(nodeId: number): SettingValues | undefined {
@@ -174,7 +154,11 @@ export class MemberSettings {
     return text === undefined ? undefined : new Map(JSON.parse(text));
   }
 
-  #isRunning(nodeId: number): boolean {
+  #withProcessId(values: SettingValues): SettingValues {
+    return new Map(values).set(processIdName, this.processId);
+  }
+
+  #isReachable(nodeId: number): boolean {
     return this.#cluster.health.stateOf(nodeId) !== 'down';
   }
 }

@@ -15,8 +15,8 @@ type SubscriptionsPort = ServerPort['subscriptions'];
 export interface SubscriptionsOptions {
   /** `Turn.deliveries`. */
   readonly deliveries: WorkQueue;
-  /** Called when a message is dropped because too many are waiting. */
-  readonly onDropped: () => void;
+  /** Receives the subscribers that may miss a message, because too many others are waiting. */
+  readonly onDropped: (sessions: Iterable<SessionPort>) => void;
 }
 
 interface Message {
@@ -41,6 +41,10 @@ export class Subscriptions implements SubscriptionsPort {
   };
   readonly #byPattern = new Map<ByteString, PatternSubscribers>();
   readonly #sizes = new Map<SessionPort, Size>();
+  readonly #patternSubscribers: Iterable<SessionPort> = {
+    [Symbol.iterator]: () =>
+      [...this.#sizes.keys()].filter(({ patterns }) => patterns.size > 0).values(),
+  };
   /** Messages that some subscribers haven't received yet, oldest first. */
   readonly #messages = new Set<Message>();
   #messageBytes = 0;
@@ -138,10 +142,17 @@ export class Subscriptions implements SubscriptionsPort {
   deliver(channel: ByteString, message: ByteString, scope: ChannelScope = 'global'): void {
     if (this.#byChannel[scope].size + this.#patternsOf(scope).size === 0) return;
     const bytes = channel.length + message.length + messageOverheadBytes;
-    if (this.#messageBytes + bytes > limits.deliveryBytesMax) return this.#options.onDropped();
+    if (this.#messageBytes + bytes > limits.deliveryBytesMax) return this.#drop(channel, scope);
     this.#messageBytes += bytes;
     this.#messages.add({ scope, channel, message, bytes });
     this.#delivery.start();
+  }
+
+  /** There is no time to match the patterns, so all of their subscribers count as receivers. */
+  #drop(channel: ByteString, scope: ChannelScope): void {
+    const sessions = this.#byChannel[scope].get(channel);
+    if (sessions !== undefined) this.#options.onDropped(sessions);
+    if (this.#patternsOf(scope).size > 0) this.#options.onDropped(this.#patternSubscribers);
   }
 
   /** Takes a step for each subscriber and each pattern. */

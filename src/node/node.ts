@@ -242,6 +242,7 @@ export class RunningNode {
         partitions,
         memoryBytesMax,
         settings: options.settings,
+        subscriberCount: (channel) => options.server.subscriptions.subscriberCount(channel),
         store,
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,

@@ -46,6 +46,7 @@ interface ClusterPartsOptions {
   /** See `NodeOptions`. */
   readonly memoryBytesMax: () => number;
   readonly settings?: ClusterDependencies['settings'];
+  readonly subscriberCount?: ClusterDependencies['subscriberCount'];
   readonly store: Store;
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
@@ -99,6 +100,7 @@ export class ClusterParts {
       partitions,
       memoryBytesMax: options.memoryBytesMax,
       settings: options.settings,
+      subscriberCount: options.subscriberCount,
       peers: start.peers,
       isMoving: start.isMoving,
       listedNodeIds: start.listedNodeIds,
@@ -126,7 +128,9 @@ export class ClusterParts {
       if (request.kind === 'status' || request.kind === 'backup') return;
       if (request.kind === 'init') return done(initReply(partitions, request.tokensAbove));
       this.#beginTurn();
-      if (request.kind === 'configure') this.cluster.settings.spread(request, done);
+      const { settingChanges, subscriberCounts } = this.cluster;
+      if (request.kind === 'configure') settingChanges?.begin(request, done);
+      else if (request.kind === 'count-subscribers') subscriberCounts.count(request.channels, done);
       else this.#administration.begin(request, done);
     };
   }
@@ -151,6 +155,7 @@ export class ClusterParts {
   }
 
   flush(): void {
+    this.cluster.settingChanges?.follow();
     this.cluster.health.checkInterest();
     this.peers.flush();
   }

@@ -61,6 +61,8 @@ export interface PartitionListener {
   readonly onPublish: (effect: PublishEffect) => void;
   /** Returns whether any client has a subscription. By default, one may have. */
   readonly hasSubscribers?: () => boolean;
+  /** Called when a replica skips entries, whose messages therefore reach no subscriber. */
+  readonly onSkip?: () => void;
   /** Returns the flags of the key events to publish (`expandFlags`). By default, there are none. */
   readonly keyEventFlags?: () => string;
   readonly invalidations?: Invalidations | undefined;
@@ -130,6 +132,7 @@ export class Partition {
   readonly #clock: LogClock;
   readonly #graceMs: number;
   readonly #onPublish: PartitionListener['onPublish'];
+  readonly #onSkip: PartitionListener['onSkip'];
   readonly #keyEventFlags: () => string;
   readonly #invalidations: Invalidations;
   readonly #onMetaChange: PartitionListener['onMetaChange'];
@@ -186,6 +189,7 @@ export class Partition {
     const isInternal = options.id === 0;
     this.#keyEventFlags = (isInternal ? undefined : listener?.keyEventFlags) ?? (() => '');
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
+    this.#onSkip = isInternal ? undefined : listener?.onSkip;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.doctor = new Doctor(options.partitionCount);
     this.guard = new Guard(this.doctor, options.partitionCount);
@@ -431,6 +435,8 @@ export class Partition {
     this.#unwrittenBytes = 0;
     if (this.#replayedIndex === Number.POSITIVE_INFINITY) {
       this.#replayedIndex = Math.max(first.index - 1, this.raft.firstReportedCommitIndex ?? 0);
+      // While this node was cut off, a client may have subscribed before these entries committed.
+      if (this.#replayedIndex >= first.index && this.#keyEventFlags() !== '') this.#onSkip?.();
     }
     if (!this.raft.isLeader) this.#clock.anchor(last.timeMs, this.#monotonicMs);
   }
@@ -476,6 +482,7 @@ export class Partition {
     this.#clock.anchor(place.timeMs, this.#monotonicMs);
     this.#onMetaChange?.(committed);
     this.#invalidations.allChanged();
+    this.#onSkip?.();
   }
 
   /** See `Compaction.hasFollowerBefore`. */

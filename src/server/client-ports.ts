@@ -64,6 +64,7 @@ export async function listen(
   const announcer = new PeerLossAnnouncer();
   const timer = setInterval(() => {
     server.discovery.check(clients);
+    server.missedMessages.check();
     const now = { monotonicMs: performance.now(), wallMicros: server.wallMicros() };
     announcer.check(peersOf(server.cluster), services.registry.all(), now);
   }, checkMs).unref();

@@ -27,8 +27,9 @@ import * as ioredis from '../workarounds/ioredis.ts';
 import * as lettuce from '../workarounds/lettuce.ts';
 import type { Mute } from '../workarounds/library.ts';
 import * as nodeRedis from '../workarounds/node-redis.ts';
-import * as stackExchange from '../workarounds/stackexchange-redis.ts';
+import type * as stackExchange from '../workarounds/stackexchange-redis.ts';
 import * as valkeyGlide from '../workarounds/valkey-glide.ts';
+import { listensToLog } from './missed-messages.ts';
 
 interface DiscoveryOptions {
   readonly config: Config;
@@ -345,10 +346,8 @@ function reachesMajority(view: ClusterView): boolean {
 function closeSubscribers({ registry, wallMs }: Clients): void {
   const nowMs = wallMs();
   for (const session of registry.all()) {
-    const own = stackExchange.announcementChannelsOf(session);
-    const needsLog = subscriptionCount(session) > own.length || session.tracking !== undefined;
     // Closing would cost a holder of a SESSION lock that lock.
-    if (!needsLog || session.connection.holdsLocks) continue;
+    if (!listensToLog(session) || session.connection.holdsLocks) continue;
     if (nowMs - session.connectedAtMs >= limits.leaderWaitMs) session.connection.closeAfterReply();
   }
 }

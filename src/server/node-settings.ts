@@ -41,7 +41,9 @@ export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
   let values: SettingValues = new Map();
   for (const name of sharedSettingNames) {
     config.onChange(name, () => {
-      values = new Map(values).set(name, byteStringOfText(comparableText(config, name)));
+      // A library may set the same value on every new connection.
+      const value = byteStringOfText(comparableText(config, name));
+      if (values.get(name) !== value) values = new Map(values).set(name, value);
     });
   }
   return {
@@ -49,11 +51,14 @@ export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
     adopt: (changes, peer) => {
       const pairs = [...changes].filter(([name]) => values.has(name));
       const settings = pairs.map(([name]) => name).join(',');
+      const before = values;
       const refusal = config.set(pairs);
-      if (refusal === undefined)
-        return log.info({ peer, settings }, 'applied CONFIG SET of a peer');
-      const reason = escapeInvisible(decodeText(refusal.text));
-      log.warn({ peer, settings }, `can't apply CONFIG SET of a peer: ${reason}`);
+      if (refusal !== undefined) {
+        const reason = escapeInvisible(decodeText(refusal.text));
+        log.warn({ peer, settings }, `can't apply CONFIG SET of a peer: ${reason}`);
+      } else if (values !== before) {
+        log.info({ peer, settings }, 'applied CONFIG SET of a peer');
+      }
     },
   };
 }

@@ -5,7 +5,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import type { WaitingNode } from '../cluster/bootstrap.ts';
-import type { ServerPort } from '../commands/context.ts';
+import type { ServerPort, SessionPort } from '../commands/context.ts';
 import type { AdminRequest, ClusterView } from '../commands/server/cluster-view.ts';
 import { NOT_IN_CLUSTER, statusReply } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
@@ -24,6 +24,7 @@ import { levelOfRedis } from '../telemetry/logging.ts';
 import { ProcessObserver } from '../telemetry/process-observer.ts';
 import { Slowlog } from '../telemetry/slowlog.ts';
 import { Discovery } from './discovery.ts';
+import { MissedMessages } from './missed-messages.ts';
 import { Monitors } from './monitors.ts';
 import type { OpenFiles } from './open-files.ts';
 import type { CertificateFiles } from './tls.ts';
@@ -53,6 +54,7 @@ export class Server implements ServerPort {
   readonly observer: ProcessObserver;
   readonly sessions = new SessionRegistry();
   readonly subscriptions: Subscriptions;
+  readonly missedMessages = new MissedMessages(this.sessions);
   readonly tracking: Tracking;
   readonly config: ServerPort['config'];
   readonly redisVersion: ByteString;
@@ -76,7 +78,10 @@ export class Server implements ServerPort {
     const status = (): NodeStatus => node.running?.status() ?? emptyStatus;
     this.#node = node;
     this.#singleNode = singleNodeView(status);
-    const onDropped = (): void => this.observer.messageDropped();
+    const onDropped = (subscribers: Iterable<SessionPort>): void => {
+      this.missedMessages.add(subscribers);
+      this.observer.messageDropped();
+    };
     this.subscriptions = new Subscriptions({ deliveries, onDropped });
     this.tracking = new Tracking({
       sessions,

@@ -2,7 +2,7 @@ import { performance } from 'node:perf_hooks';
 import type { FencepostError } from '../base/errors.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { allCommands } from '../commands/table.ts';
-import { type Config, clusterSettings } from '../config/config.ts';
+import { clusterSettings } from '../config/config.ts';
 import type { ReadFile } from '../config/secret-files.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { limitHeapGrowth } from '../node/memory.ts';
@@ -104,7 +104,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
   const parts = { ...options, server, turn };
 
-  const opened = await node.open(listenerOf(server, config, audit));
+  const opened = await node.open(listenerOf(server, options, audit));
   const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
   const connectionBytes = (): number => sessions.heldBytes;
   const running = await node.start(data, { commands, server, connectionBytes });
@@ -132,12 +132,18 @@ async function start(options: Opened): Promise<RunningServer> {
   };
 }
 
-function listenerOf(server: Server, config: Config, audit?: AuditLog): PartitionListener {
+function listenerOf(server: Server, options: StartOptions, audit?: AuditLog): PartitionListener {
+  const { config, log } = options;
   const { subscriptions, tracking, users } = server;
   return {
     onPublish: ({ kind, channel, message }) =>
       subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
     hasSubscribers: () => !subscriptions.isEmpty,
+    onSkip: () => {
+      const count = server.missedMessages.closeAll();
+      if (count === 0) return;
+      log.warn({ count }, 'skipped log entries; closing the subscribers that have missed messages');
+    },
     keyEventFlags: keyEventFlagsOf(config),
     invalidations: tracking,
     onMetaChange: (committed) => users.follow(committed),

@@ -95,7 +95,8 @@ export class ProcessObserver implements SessionObserver {
   }
 
   messageDropped(): void {
-    this.#warn('', 'dropped a published message: too many others wait for delivery to subscribers');
+    const reason = 'too many others wait for delivery to subscribers';
+    this.#warn('', `dropped a published message: ${reason}; closing its subscribers`);
   }
 
   /** Logs only the 1st, 10th, 100th… failure, so that a brute-force attack can't flood the log. */

@@ -194,6 +194,32 @@ describe('a message', () => {
     expect((await subscriber.read(all)) === all).toBe(true);
   });
 
+  test('closes the subscribers that miss it, and no others', async () => {
+    const server = new TestServer({ limits: { outputBytesMax: Number.POSITIVE_INFINITY } });
+    const [missing, pattern, other] = [server.connect(), server.connect(), server.connect()];
+    server.subscriptions.subscribe(missing.session, 'a');
+    server.subscriptions.subscribePattern(pattern.session, 'a*');
+    server.subscriptions.subscribe(other.session, 'b');
+    server.subscriptions.deliver('a', 'm'.repeat(limits.deliveryBytesMax));
+    server.server.missedMessages.check();
+    expect([await missing.readToEnd(), await pattern.readToEnd()]).toEqual(['', '']);
+    server.subscriptions.deliver('b', 'm');
+    const last = messageOf(['message', 'b', 'm']);
+    expect(await other.read(last)).toBe(last);
+  });
+
+  test('that a holder of a SESSION lock misses closes it only after the release', async () => {
+    const server = new TestServer();
+    const holder = server.connect();
+    await holder.ask('HELLO 3');
+    await holder.ask('SUBSCRIBE a');
+    expect(await holder.ask('KLOCK report ann 60000 SESSION')).toBe(':1\r\n');
+    expect(server.server.missedMessages.closeAll()).toBe(1);
+    expect(await holder.ask('KUNLOCK report ann')).toBe(':1\r\n');
+    server.server.missedMessages.check();
+    expect(await holder.readToEnd()).toBe('');
+  });
+
   test('is dropped while too many other messages wait for delivery', async () => {
     const server = new TestServer({ limits: { outputBytesMax: Number.POSITIVE_INFINITY } });
     const subscriber = server.connect();

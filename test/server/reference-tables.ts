@@ -215,7 +215,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'published messages that a node still has to deliver',
       bytes(limits.deliveryBytesMax),
-      'further messages are dropped, with a warning in the log',
+      'further messages are dropped, and their subscribers are disconnected',
     ],
     [
       'clients that wait for a lock or a list',

@@ -20,7 +20,8 @@ interface Message {
 
 /**
  * Checks published messages: subscribers receive only committed messages, each once and in log
- * order. After its first message, a subscriber misses none unless its node installs a snapshot.
+ * order. After its first message, a subscriber misses none unless a partition has reported a skip,
+ * at which a server closes the subscriber.
  */
 export class MessageChecker {
   readonly #channels = new Map<string, Map<string, Message>>();
@@ -57,7 +58,7 @@ export class MessageChecker {
     this.#listeners.delete(listener);
   }
 
-  /** Records that a node installed a snapshot, and so skipped earlier messages. */
+  /** Records that a partition of the node has reported that it skipped earlier messages. */
   skipped(nodeId: number): void {
     for (const listener of this.#listeners) {
       if (listener.nodeId !== nodeId) continue;

@@ -31,6 +31,8 @@ export interface NodeObserver {
   powerLost(): void;
   /** Called when a node has lost its data and starts as a new replica. */
   forgot(nodeId: number): void;
+  /** See `PartitionListener.onSkip`. */
+  skipped(nodeId: number): void;
   serves(nodeId: number): void;
   touched(nodeId: number): void;
   mayResume(): void;
@@ -234,7 +236,10 @@ export class SimNode {
         randomId: () =>
           Array.from({ length: 4 }, () => ids.u32().toString(16).padStart(8, '0')).join(''),
       },
-      listener: { onPublish: (effect) => process.published(effect) },
+      listener: {
+        onPublish: (effect) => process.published(effect),
+        onSkip: () => observer.skipped(nodeId),
+      },
       log: (message, details) => observer.log(nodeId, message, details),
       onFailure: (failure) => process.fail(failure),
       onDamage: () => {

@@ -553,10 +553,10 @@ export class World {
       },
       snapshotInstalled: (nodeId, partition, index) => {
         this.installCount += 1;
-        this.messages.skipped(nodeId);
         this.#trace?.tell(`node ${nodeId} installs partition ${partition} at ${index}`);
         group(partition)?.snapshotInstalled(nodeId, index);
       },
+      skipped: (nodeId) => this.messages.skipped(nodeId),
       handedOver: (nodeId) => {
         this.handoverCount += 1;
         this.#trace?.tell(`node ${nodeId} transfers leadership, because its disk is slow`);

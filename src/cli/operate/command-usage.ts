@@ -160,8 +160,8 @@ const omittedFeatures: Partial<Record<RedisFamily, string>> = {
 };
 
 const COUNTS_SUBSCRIBERS =
-  'counts the subscribers of one node: a lock that relies on it, such as that of portalocker, ' +
-  'gets one holder per node';
+  'needs --cluster-enabled no to count the subscribers of all nodes: otherwise a lock that ' +
+  'relies on it, such as that of portalocker, gets one holder per node';
 
 const COUNTS_VOTERS =
   'counts the other nodes: a program that confirms its lock with it gets none from a single node';
@@ -171,7 +171,7 @@ const replyMebibytesMax = limits.replyBytesMax / 2 ** 20;
 /** Commands that don't behave as in a single Redis server, with the difference. */
 export const differences: ReadonlyMap<string, string> = byCommand({
   'eval evalsha eval_ro evalsha_ro':
-    'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines',
+    'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines or string.dump',
   exec: 'a transaction that exceeds --command-time-limit is rolled back',
   'script|kill': 'always returns an error, because the time limit stops slow scripts',
   'script|debug': 'there is no script debugger',
@@ -183,7 +183,7 @@ export const differences: ReadonlyMap<string, string> = byCommand({
   keys: `fails if the reply exceeds ${replyMebibytesMax} MiB; use SCAN`,
   'object|freq': 'returns an error, because keys are never evicted',
   'client|list client|kill client|unblock monitor': 'covers the clients of one node',
-  'config config|get config|set': "has Fencepost's settings, and applies to one node",
+  'config config|get config|set': "has Fencepost's settings; only some apply to all nodes",
   'latency|history latency|latest': 'returns an empty list',
   role: 'every node reports the role master',
 });

@@ -1,6 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
+import { sharedStateVersion } from '../../base/versions.ts';
 import { noteChannel } from '../../doctor/note.ts';
 import {
   array,
@@ -27,7 +28,9 @@ import {
   type SessionPort,
   subscriptionCount,
 } from '../context.ts';
+import { clusterOf } from '../server/cluster-view.ts';
 import { switchMasterChannel } from '../server/discovery.ts';
+import { administer } from '../server/fencepost.ts';
 import { modeOf } from '../server/presentation.ts';
 
 /**
@@ -335,19 +338,35 @@ const pubsubNumsub: Command = {
   name: 'pubsub|numsub',
   arity: -2,
   since: '2.8.0',
-  summary: 'Returns the number of subscribers on this node for each channel.',
+  summary: 'Returns the number of subscribers for each channel.',
   complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'channel', type: 'string', optional: true, multiple: true }],
   runs: 'session',
   needsOnlyCaller: true,
-  execute: ({ server }, [, , ...channels]) =>
-    array(
+  execute(context, [, , ...channels]) {
+    if (channels.length > 0 && countsAllNodes(context)) {
+      return administer(context, { kind: 'count-subscribers', channels });
+    }
+    const { subscriptions } = context.server;
+    return array(
       channels.flatMap((channel) => [
         bulk(channel),
-        integer(server.subscriptions.subscriberCount(channel)),
+        integer(subscriptions.subscriberCount(channel)),
       ]),
-    ),
+    );
+  },
 };
+
+/**
+ * A client that sees a single server expects all subscribers. A client of Redis Cluster asks every
+ * node and adds up the counts. Scripts and transactions can't wait for other nodes.
+ */
+function countsAllNodes(context: CommandContext): context is SessionContext {
+  const { enabled, protocolVersion } = clusterOf(context.server);
+  if (!enabled || protocolVersion < sharedStateVersion) return false;
+  const { within = 'nothing' } = context;
+  return within === 'nothing' && modeOf(context) === 'standalone';
+}
 
 /** redis.io/commands/pubsub-numpat */
 const pubsubNumpat: Command = {

@@ -32,13 +32,17 @@ export interface ClusterNode {
   readonly hasClockWarning?: boolean;
 }
 
-/** The settings that decide a lock's fate. A leader applies its own, so all nodes need the same. */
+/**
+ * The settings that decide a lock's fate, or that libraries change through any one connection. Each
+ * node applies its own values, so all nodes need the same.
+ */
 export const sharedSettingNames = [
   'command-time-limit',
   'durability',
   'guard-locks',
   'lease-guard',
   'max-ttl',
+  'notify-keyspace-events',
   'tokens-above',
   'unique-owners',
 ] as const;
@@ -104,7 +108,7 @@ export interface ClusterView {
   blockingReasons(partition: number): readonly string[];
 }
 
-/** A request of an operator (FENCEPOST). */
+/** A request that concerns all nodes, such as those of FENCEPOST. */
 export type AdminRequest =
   | { readonly kind: 'status'; readonly usesTls: boolean }
   | { readonly kind: 'init'; readonly tokensAbove: number }
@@ -114,6 +118,7 @@ export type AdminRequest =
       readonly changes: ReadonlyMap<ByteString, ByteString>;
       readonly mayWait: boolean;
     }
+  | { readonly kind: 'count-subscribers'; readonly channels: readonly ByteString[] }
   /** Starts a backup for the client with this id, or returns its next piece. */
   | { readonly kind: 'backup'; readonly clientId: number; readonly isNext: boolean }
   | { readonly kind: 'add'; readonly nodeId: number; readonly address: string }

@@ -228,7 +228,7 @@ const liveSharedNames: readonly string[] = sharedSettingNames.filter(
   (name) => name !== 'lease-guard' && name !== 'tokens-above',
 );
 
-/** Only the leaders' values of a shared setting count, so a change goes to all nodes. */
+/** Passes the changes of shared settings on to all nodes; see `cluster/setting-changes.ts`. */
 function spreadSettings(
   context: SessionContext,
   pairs: readonly (readonly [string, string])[],

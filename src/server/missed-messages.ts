@@ -1,0 +1,52 @@
+import type { Session } from '../commands/connection/session.ts';
+import { type SessionPort, subscriptionCount } from '../commands/context.ts';
+import type { Connection } from '../connection/connection.ts';
+import * as stackExchange from '../workarounds/stackexchange-redis.ts';
+
+/** Returns whether the client waits for messages or invalidations, which come from the log. */
+export function listensToLog(session: SessionPort): boolean {
+  const own = stackExchange.announcementChannelsOf(session);
+  return subscriptionCount(session) > own.length || session.tracking !== undefined;
+}
+
+/**
+ * Closes the connections that have missed a message. Redis never skips a message on an open
+ * connection, so a waiter that has missed a release would sleep on a free lock. After a close, its
+ * library subscribes and tries the lock again.
+ */
+export class MissedMessages {
+  readonly #registry: { all(): Iterable<Session<Connection>> };
+  /** Sets of sessions, so that a flood of dropped messages visits each subscriber only once. */
+  readonly #groups = new Set<Iterable<SessionPort>>();
+
+  constructor(registry: { all(): Iterable<Session<Connection>> }) {
+    this.#registry = registry;
+  }
+
+  /** Closes these sessions at the next `check`. */
+  add(sessions: Iterable<SessionPort>): void {
+    this.#groups.add(sessions);
+  }
+
+  /** Closes every listener now, because this node has skipped log entries. Returns their number. */
+  closeAll(): number {
+    const listeners = [...this.#registry.all()].filter(listensToLog);
+    this.add(listeners);
+    this.check();
+    return listeners.length;
+  }
+
+  check(): void {
+    if (this.#groups.size === 0) return;
+    const missed = new Set([...this.#groups].flatMap((sessions) => [...sessions]));
+    this.#groups.clear();
+    const holders: SessionPort[] = [];
+    for (const session of this.#registry.all()) {
+      if (!missed.has(session)) continue;
+      // Closing would cost the holder of a SESSION lock that lock, so it waits for the release.
+      if (session.connection.holdsLocks) holders.push(session);
+      else session.connection.closeAfterReply();
+    }
+    if (holders.length > 0) this.add(holders);
+  }
+}

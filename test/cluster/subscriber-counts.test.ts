@@ -1,0 +1,89 @@
+import { expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { timing } from '../../src/base/timing.ts';
+import { decodeControl } from '../../src/cluster/control-message.ts';
+import { SubscriberCounts } from '../../src/cluster/subscriber-counts.ts';
+import type { Partition } from '../../src/partition/partition.ts';
+import { replicaOf } from '../../src/raft/types.ts';
+import { array, bulk, integer, type Reply } from '../../src/resp/reply.ts';
+
+const ids = [1, 2, 3];
+
+/** Three nodes. Node n has 10^n subscribers of the channel `a`. */
+function threeNodes() {
+  const state = { nowMs: 0, down: new Set<number>(), inFlight: [] as [number, Buffer][] };
+  const voters = ids.map((id) => replicaOf(id, 1));
+  const nodes = ids.map((nodeId) => {
+    const options = {
+      nodeId,
+      partitions: [{ raft: { configuration: { voters } } } as unknown as Partition],
+      subscriberCount: (channel: string) => (channel === 'a' ? 10 ** nodeId : 0),
+      monotonicMs: () => state.nowMs,
+      sendControl: (to: number, body: Buffer) => state.inFlight.push([to, body]) > 0,
+      onProgress: () => {},
+    };
+    return new SubscriberCounts(options, {
+      peers: new Map(ids.map((id) => [id, ''])),
+      health: { stateOf: (id) => (state.down.has(id) ? 'down' : 'up') },
+    });
+  });
+  const pass = (ms: number) => {
+    state.nowMs += ms;
+    nodes[0]?.tick();
+    for (let next = state.inFlight.shift(); next; next = state.inFlight.shift()) {
+      const [node, message] = [nodes[next[0] - 1], decodeControl(next[1])];
+      if (state.down.has(next[0])) continue;
+      if (message.kind === 'count-question') node?.answer(message);
+      if (message.kind === 'count-answer') node?.receive(message);
+    }
+  };
+  const count = (...channels: string[]) => {
+    const replies: Reply[] = [];
+    nodes[0]?.count(channels, (reply) => replies.push(reply));
+    return replies;
+  };
+  return { state, pass, count };
+}
+
+const countOf = (count: number) => [array([bulk('a'), integer(count)])];
+
+test('the counts of all nodes are added up, by channel', () => {
+  const { pass, count } = threeNodes();
+  const replies = count('b', 'a');
+  pass(0);
+  expect(replies).toEqual([array([bulk('b'), integer(0), bulk('a'), integer(1_110)])]);
+});
+
+test('a lost question is repeated', () => {
+  const { state, pass, count } = threeNodes();
+  const replies = count('a');
+  state.inFlight.pop();
+  pass(0);
+  expect(replies).toEqual([]);
+  pass(timing.controlRetryMs);
+  expect(replies).toEqual(countOf(1_110));
+});
+
+test('the subscribers of a node that is down do not count', () => {
+  const { state, pass, count } = threeNodes();
+  state.down.add(3);
+  const replies = count('a');
+  pass(0);
+  expect(replies).toEqual(countOf(110));
+});
+
+test('a node without a majority returns an error instead of its own count', () => {
+  const { state, pass, count } = threeNodes();
+  state.down.add(2).add(3);
+  const replies = count('a');
+  pass(limits.leaderWaitMs);
+  expect(replies).toMatchObject([{ kind: 'error', text: expect.stringMatching(/^CLUSTERDOWN/) }]);
+});
+
+test('the channels that are being counted have a limit', () => {
+  const { pass, count } = threeNodes();
+  const long = 'x'.repeat(limits.countedChannelBytesMax / 2);
+  expect([count(long), count(long)]).toMatchObject([[], [{ kind: 'error' }]]);
+  pass(0);
+  expect(count(long)).toEqual([]);
+});
