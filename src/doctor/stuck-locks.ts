@@ -1,12 +1,13 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { grantedAtMs, isAcquired, isForSession, peerAddressOf } from '../keyspace/grant.ts';
+import { grantedAtMs, isAcquired, isForSession } from '../keyspace/grant.ts';
 import { findHold, outerHoldersOf } from '../keyspace/holders.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import type { LeaseChange } from '../keyspace/lock-watcher.ts';
 import { clientOf, findAcquirer, type Sender } from './client.ts';
+import { type ConnectionReport, findClosedAtMs, type Sighting } from './connection-report.ts';
 import type { DoctorState } from './examination.ts';
 import { type Finding, findingOf } from './finding.ts';
 import { type Group, mergeGroups } from './groups.ts';
@@ -21,7 +22,7 @@ import { forceCommand, stuckMessage } from './wording.ts';
  * longer than locks like it are usually held. The life cycle of its entry:
  *
  *   wanted     The leader has refused the lock to a client.
- *   overdue    A note has told all replicas. The holder's node reports on its connection.
+ *   overdue    A note has told all replicas. Every node reports on the holder's address.
  *   reported   At least two rounds later, a second note has made it a finding.
  *
  * Any change of the lease ends the entry, and with it the finding.
@@ -41,6 +42,8 @@ interface Entry {
   reportedAtMs: number;
   /** The log time at which the holder's connection was last reported as open. */
   openAtMs: number;
+  /** The last report of each node on the holder's address, by node id. */
+  readonly sightings: Map<number, Sighting>;
 }
 
 /** A lock is overdue after this multiple of its usual time. */
@@ -114,8 +117,12 @@ export class StuckLocks {
     this.times.changed(change, isFreed || cause?.kind === 'force');
   }
 
-  /** Makes one round. Returns the holders' addresses whose connections may have closed. */
-  review(keyspace: Keyspace, isLeader: boolean): readonly string[] {
+  /**
+   * Makes one round. Returns the holders' addresses whose connections may have closed.
+   *
+   * @param nodeIds all nodes of the cluster
+   */
+  review(keyspace: Keyspace, isLeader: boolean, nodeIds: readonly number[]): readonly string[] {
     const addresses = new Set<string>();
     let noteBytes = 0;
     for (const entry of this.#entries.values()) {
@@ -124,7 +131,10 @@ export class StuckLocks {
         continue;
       }
       const { state, lease, holder, facts } = entry;
-      if (state === 'overdue' && facts.closedAtMs === undefined) addresses.add(holder.address);
+      if (state === 'overdue' && facts.closedAtMs === undefined) {
+        addresses.add(holder.address);
+        this.#noteClosing(entry, nodeIds, keyspace.nowMs);
+      }
       // A new leader waits for the next report.
       if (!isLeader) entry.openAtMs = keyspace.nowMs;
       if (
@@ -152,18 +162,26 @@ export class StuckLocks {
     entry.reportedAtMs = finding?.atMs ?? 0;
   }
 
-  /** @param closings the Unix times at which connections have closed, or 0 if they are open */
-  noteClosed(closings: ReadonlyMap<string, number>, nowMs: number): void {
-    const startMs = this.#doctor.wallMs - nowMs;
+  /** Applies the report of a node on the holders of overdue locks. */
+  noteReport({ nodeId, sightings }: ConnectionReport, nowMs: number): void {
     for (const entry of this.#entries.values()) {
-      const { lease, facts } = entry;
-      const atMs = closings.get(peerAddressOf(lease));
-      if (atMs === 0) entry.openAtMs = nowMs;
-      // An earlier connection may have had the same port. The clocks of nodes differ slightly.
-      if (atMs && atMs > startMs + grantedAtMs(lease) - limits.stuckRoundMs) {
-        facts.closedAtMs ??= atMs;
-      }
+      const sighting = sightings.get(entry.holder.address);
+      if (sighting?.kind === 'open') entry.openAtMs = nowMs;
+      // The report may be about another lease, and older than this one.
+      if (sighting === undefined || entry.state !== 'overdue') continue;
+      if (nodeId !== undefined) entry.sightings.set(nodeId, sighting);
     }
+  }
+
+  #noteClosing(
+    { lease, facts, sightings }: Entry,
+    nodeIds: readonly number[],
+    nowMs: number,
+  ): void {
+    const grantedAtWallMs = this.#doctor.wallMs - nowMs + grantedAtMs(lease);
+    const all = nodeIds.map((id) => sightings.get(id));
+    const closedAtMs = findClosedAtMs(all, grantedAtWallMs);
+    if (closedAtMs !== undefined) facts.closedAtMs = closedAtMs;
   }
 
   /** Returns whether the entry has reached its next state. */
@@ -171,7 +189,7 @@ export class StuckLocks {
     const { state, lease, sinceMs, facts } = entry;
     if (state === 'reported') return false;
     if (state === 'overdue') {
-      // The holder's node needs a round of its own.
+      // The nodes need a round of their own to report.
       if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
       const endsSoon = lease.expiresAtMs !== NEVER && lease.expiresAtMs - nowMs < patienceMs;
       if (endsSoon && nowMs - entry.openAtMs < 3 * limits.stuckRoundMs) return false;
@@ -215,6 +233,7 @@ export class StuckLocks {
       facts: { token: lease.token, refusalCount: 0, readCount: 0, usualMs: 0, overdueAtMs: 0 },
       reportedAtMs: 0,
       openAtMs: 0,
+      sightings: new Map(),
     };
     this.#entries.set(idOf(lease), entry);
     this.#weigh(lease, 1);

@@ -139,13 +139,6 @@ export function holderTextOf({ grant }: Granted): ByteString {
   return start === 0 ? '' : grant.slice(start);
 }
 
-/** Returns the address of the connection that acquired the lease; '' if unknown. */
-export function peerAddressOf({ grant }: Granted): string {
-  const start = grant.indexOf(' ', grant.indexOf(' ') + 1) + 1;
-  const end = grant.indexOf(' ', start);
-  return start === 0 ? '' : grant.slice(Math.max(start, grant.lastIndexOf('@', end) + 1), end);
-}
-
 /** Returns whether the lease expires only because of `max-ttl`: its client asked for no expiry. */
 export function hasImpliedExpiry({ grant }: Granted): boolean {
   const space = grant.indexOf(' ');

@@ -1,22 +1,25 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
+import type { SessionPort } from '../commands/context.ts';
+import { encodeReport, type Sighting } from '../doctor/connection-report.ts';
 import type { Containment } from '../execution/containment.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
+import { peersOf } from '../raft/configuration.ts';
 
 /** Runs a command of the node itself on the leader of a partition. */
 type Ask = (context: PartitionContext, args: readonly ByteString[]) => void;
 
 /**
  * Makes the doctors look for stuck locks. Only a holder's own node knows when its connection has
- * closed, and it tells the leader once the lock is overdue. So closing a connection sends nothing.
+ * closed. The nodes report that once the lock is overdue, so closing a connection sends nothing.
  */
 export class DoctorRounds {
   readonly #partitions: readonly PartitionContext[];
   readonly #containment: Containment;
   readonly #ask: Ask;
-  /** Unix times, by address. */
-  readonly #closings = new RecentMap<string, number>(limits.closedConnectionCountMax);
+  /** By address. */
+  readonly #closings = new RecentMap<string, Sighting>(limits.closedConnectionCountMax);
   #dueMs = 0;
 
   constructor(partitions: readonly PartitionContext[], containment: Containment, ask: Ask) {
@@ -25,8 +28,11 @@ export class DoctorRounds {
     this.#ask = ask;
   }
 
-  noteClosed(address: string, wallMs: number): void {
-    this.#closings.set(address, Math.floor(wallMs), 1);
+  noteClosed({ peerAddress, connectedAtMs, isInternal }: SessionPort, wallMs: number): void {
+    // The session of an HTTP request ends with the request, even if its client stays connected.
+    if (isInternal) return;
+    const times = { openedAtMs: Math.floor(connectedAtMs), closedAtMs: Math.floor(wallMs) };
+    this.#closings.set(peerAddress, { kind: 'closed', ...times }, 1);
   }
 
   /** Called in an open turn. */
@@ -35,21 +41,25 @@ export class DoctorRounds {
     this.#dueMs = nowMs + limits.stuckRoundMs;
     let open: ReadonlySet<string> | undefined;
     for (const context of this.#partitions) {
-      const { server } = context;
-      const closings = this.#review(context).flatMap((address) => {
+      const { server, partition } = context;
+      const sightings = new Map<string, Sighting>();
+      for (const address of this.#review(context)) {
         open ??= new Set(Array.from(server.sessions.all(), ({ peerAddress }) => peerAddress));
-        const atMs = open.has(address) ? 0 : this.#closings.find(address);
-        return atMs === undefined ? [] : [address, String(atMs)];
-      });
-      if (closings.length > 0) this.#ask(context, ['KDOCTOR', ...closings]);
+        const last = this.#closings.find(address) ?? { kind: 'absent' };
+        sightings.set(address, open.has(address) ? { kind: 'open' } : last);
+      }
+      if (sightings.size === 0) continue;
+      this.#ask(context, ['KDOCTOR', ...encodeReport({ nodeId: partition.raft.self, sightings })]);
     }
   }
 
   #review(context: PartitionContext): readonly string[] {
     const { doctor, keyspace, partition } = context;
     const { effectCount } = keyspace;
+    const { self, configuration } = partition.raft;
+    const nodeIds = [self, ...peersOf(configuration, self)];
     try {
-      return doctor.stuck.review(keyspace, partition.ready);
+      return doctor.stuck.review(keyspace, partition.ready, nodeIds);
     } catch (thrown) {
       this.#containment.failDoctor(context, thrown, effectCount);
       return [];

@@ -268,7 +268,7 @@ export class Router {
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);
     if (client.share.chains.length === 0) return;
-    this.#rounds.noteClosed(client.session.peerAddress, this.#options.wallMs());
+    this.#rounds.noteClosed(client.session, this.#options.wallMs());
   }
 
   /** Runs a command of the node itself on the leader of partition 0. */

@@ -34,8 +34,13 @@ export class Clinic {
     return new Patient(client);
   }
 
+  /** Advances the wall clocks too, from which the doctor takes the times of connections. */
   wait(ms: number): this {
-    this.cluster.run(ms);
+    for (let leftMs = ms; leftMs > 0; leftMs -= 1_000) {
+      const stepMs = Math.min(leftMs, 1_000);
+      for (const node of this.cluster.nodes) node.wallMs += stepMs;
+      this.cluster.run(stepMs);
+    }
     return this;
   }
 

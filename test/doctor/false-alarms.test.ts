@@ -27,6 +27,10 @@ const programs: Record<string, readonly (string | number)[]> = {
   'a cache of IDs that is filled after MGET': [
     ...['a MGET k x', `a SET k ${RANDOM_A} NX PX 1000`, `b SET k ${RANDOM_B} PX 1000`, 'a DEL k'],
   ],
+  // python-redis-lock sends the same commands for a lock without an expiry.
+  'a cache of IDs without an expiry that two clients fill at once': [
+    ...['a GET k', 'b GET k', `a SET k ${RANDOM_A} NX`, `b SET k ${RANDOM_B} NX`, 'b GET k'],
+  ],
   'a counter': ['a SETNX k 0', 'b SETNX k 0', 'a INCR k', 'b SETNX k 0'],
   'a cache': [
     ...[`a SET k ${RANDOM_A} PX 1000`, 1_500, `b SET k ${RANDOM_B} PX 1000`, 'a GET k'],

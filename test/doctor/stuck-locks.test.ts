@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { symfonyScripts } from '../comparison/scripts.ts';
+import { Client } from '../harness/small-client.ts';
 import { Clinic, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
 const hourMs = 3_600_000;
@@ -121,6 +122,56 @@ test('the finding has the facts of all nodes, is counted once, and survives a fa
   clinic.cron.say('ACL SETUSER ann on >pw ~other +@all');
   clinic.cron.say('AUTH ann pw');
   expect(clinic.groups(clinic.cron)).toEqual([]);
+});
+
+describe('if another connection has had the port of the holder', () => {
+  /** `billing` holds the lock through node 3, and node 1 leads. */
+  function hold(): Clinic {
+    const clinic = work(new Clinic({ nodeCount: 3 }));
+    plain.acquire(clinic.billing, 'sync:42', RANDOM_A);
+    plain.acquire(clinic.open('rival', '10.0.0.2', 1), 'sync:42', RANDOM_B);
+    return clinic;
+  }
+
+  function reusePort({ billing, cluster }: Clinic, nodeId: number): Client {
+    const client = new Client(cluster.node(nodeId), billing.client.session.peerAddress);
+    expect(client.ask('EXISTS', 'unrelated')).toMatchObject({ kind: 'integer' });
+    return client;
+  }
+
+  function claimOf(clinic: Clinic): string | undefined {
+    const [finding] = stuckIn(clinic.wait(70_000), clinic.open('', '10.0.0.2', 1));
+    return /may still be connected|closed at ..:../.exec(`${finding?.message}`)?.[0];
+  }
+
+  test.each([1, 2])('on node %i, a connected holder is not called closed', (nodeId) => {
+    const clinic = hold();
+    reusePort(clinic, nodeId).close();
+    expect(claimOf(clinic)).toBe('may still be connected');
+  });
+
+  test('a holder whose node is unreachable is not called closed', () => {
+    const clinic = hold();
+    reusePort(clinic, 2).close();
+    clinic.cluster.isolate(3);
+    expect(claimOf(clinic)).toBe('may still be connected');
+  });
+
+  test('later on the same node, its time is not taken for that of the holder', () => {
+    const clinic = hold();
+    clinic.billing.client.close();
+    reusePort(clinic.wait(45_000), 3).close();
+    expect(claimOf(clinic)).toBe('may still be connected');
+  });
+
+  test('later on another node, the finding has the time of the holder', () => {
+    const clinic = hold();
+    clinic.billing.client.close();
+    const time = new Date(clinic.cluster.node(3).wallMs).toISOString().slice(11, 16);
+    reusePort(clinic.wait(45_000), 2).close();
+    expect(new Date(clinic.cluster.node(2).wallMs).toISOString()).not.toContain(`T${time}`);
+    expect(claimOf(clinic)).toBe(`closed at ${time}`);
+  });
 });
 
 test.each(['DEL sync:42', 'FLUSHALL', 'EXPIRE sync:42 7200'])('%s ends the finding', (line) => {

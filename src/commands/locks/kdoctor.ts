@@ -1,6 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
+import { decodeReport } from '../../doctor/connection-report.ts';
 import { isSerious, patternOf } from '../../doctor/finding.ts';
 import { type Group, mergeGroups } from '../../doctor/groups.ts';
 import { remedyOf } from '../../doctor/wording.ts';
@@ -14,7 +15,7 @@ interface Part {
   readonly groups: readonly Group[];
 }
 
-/** `KDOCTOR`. A node adds addresses of connections, each with the time of its close, or 0. */
+/** `KDOCTOR`. A node adds arguments to report on connections; see `connection-report.ts`. */
 export const kdoctor: Command = {
   name: 'kdoctor',
   arity: -1,
@@ -27,14 +28,11 @@ export const kdoctor: Command = {
   complexity: 'O(N), where N is the number of groups of findings',
   arguments: [],
   runs: 'every',
-  execute({ doctor, caller, meter, keyspace }, [, ...closings]) {
+  execute({ doctor, caller, meter, keyspace }, [, ...report]) {
     assert(doctor !== undefined, 'a command that scripts cannot call runs in a partition');
-    if (closings.length > 0) {
+    if (report.length > 0) {
       if (caller.peerAddress !== '') return wrongArity('kdoctor');
-      const times = new Map<string, number>();
-      for (let at = 1; at < closings.length; at += 2)
-        times.set(closings[at - 1] ?? '', Number(closings[at]));
-      doctor.stuck.noteClosed(times, keyspace.nowMs);
+      doctor.stuck.noteReport(decodeReport(report), keyspace.nowMs);
       return OK;
     }
     const { permissions } = caller.account;

@@ -1,0 +1,40 @@
+import { expect, test } from 'vitest';
+import {
+  decodeReport,
+  encodeReport,
+  findClosedAtMs,
+  type Sighting,
+} from '../../src/doctor/connection-report.ts';
+
+const open: Sighting = { kind: 'open' };
+const absent: Sighting = { kind: 'absent' };
+
+function closed(openedAtMs: number, closedAtMs: number): Sighting {
+  return { kind: 'closed', openedAtMs, closedAtMs };
+}
+
+test.each<[string, (Sighting | undefined)[], number | undefined]>([
+  ['one node has seen it close', [absent, closed(0, 60_000)], 60_000],
+  ['two connections may have been the holder', [closed(0, 70_000), closed(0, 60_000)], 70_000],
+  ['another node has one open', [closed(0, 60_000), open], undefined],
+  ['a node has not reported', [closed(0, 60_000), undefined], undefined],
+  ['its node has restarted', [absent, absent], undefined],
+  ['it had closed before', [closed(0, 40_000)], undefined],
+  ['it was opened afterwards', [closed(55_000, 60_000)], undefined],
+])('the closing time of a connection that got a lease at 50 s, if %s', (_, sightings, atMs) => {
+  expect(findClosedAtMs(sightings, 50_000)).toBe(atMs);
+});
+
+test('a leader of release 0.4.0 reads an open connection from a report, and no closed one', () => {
+  const sightings = new Map(Object.entries({ 'h:1': open, 'h:2': closed(5, 9), 'h:3': absent }));
+  const args = encodeReport({ nodeId: 2, sightings });
+  expect(decodeReport(args)).toEqual({ nodeId: 2, sightings });
+  const times = [...sightings.keys()].map((address) => Number(args[args.indexOf(address) + 1]));
+  expect(times).toEqual([0, Number.NaN, Number.NaN]);
+});
+
+test('a report of release 0.4.0 shows an open connection, and no closed one', () => {
+  const sightings = new Map(Object.entries({ 'h:1': open, 'h:2': absent }));
+  const report = decodeReport(['h:1', '0', 'h:2', '1700000000000']);
+  expect(report).toEqual({ nodeId: undefined, sightings });
+});
