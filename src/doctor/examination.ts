@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
@@ -8,7 +9,7 @@ import { type Change, changeBetween, type Encounter } from '../keyspace/lock-wat
 import type { Call, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import { type Habits, isRegular } from './habits.ts';
-import type { Lapse, Lapses } from './lapses.ts';
+import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
 import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
@@ -16,6 +17,23 @@ import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
 import { findSuspicion, type Suspicion } from './suspicion.ts';
 import type { RedlockReport } from './wording.ts';
+
+/*
+ * The leader examines each request after it has run. docs/design/doctor.md has the reasons.
+ *
+ *   encounter   A lease that the request has changed, or for which it was refused or blocked.
+ *   lapse       A lease that has ended without a release. Its holder may not know that.
+ *   intrusion   A change of a lease through another connection than the one that acquired it.
+ *   handover    A release by another client or connection that the program intends.
+ *
+ * The examination first looks at the encounters, which show what the request has done. Then it
+ * looks at each call, because a late holder's request often changes nothing.
+ *
+ * Caches, throttles and unique jobs send the same commands as locks. So most cases here describe a
+ * correct program, and end the examination without a finding.
+ */
+
+type Subject = Pick<Lease, 'db' | 'key'>;
 
 /** What a doctor knows before a request. */
 export interface DoctorState {
@@ -28,13 +46,14 @@ export interface DoctorState {
   publish(keyspace: Keyspace, note: Note): void;
 }
 
-/** Finds the faults in a request that has just run. design/doctor.md has the reasons. */
+/** Finds the faults in a request that has just run. It changes neither a lease nor a reply. */
 export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
   readonly #caller: Holder;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
+  // These are created on demand, because an ordinary lock or release needs none of them.
   #sender: Sender | undefined = undefined;
   #reporter: Reporter | undefined = undefined;
   #values: ReadonlySet<ByteString> | undefined = undefined;
@@ -47,20 +66,16 @@ export class Examination {
     calls: readonly Call[],
     runner: CommandRunner,
   ) {
-    this.#runner = runner;
     this.state = state;
     this.keyspace = keyspace;
     this.#caller = caller;
     this.#calls = calls;
+    this.#runner = runner;
   }
 
   get sender(): Sender {
     this.#sender ??= senderOf(this.#caller);
     return this.#sender;
-  }
-
-  get hasScript(): boolean {
-    return this.#has('script');
   }
 
   /** Returns whether one of the owners is an argument of the request. */
@@ -71,294 +86,469 @@ export class Examination {
 
   run(redlock: RedlockReport | undefined): void {
     if (redlock !== undefined) this.#report.redlock(...redlock);
-    const { encounters } = this.keyspace;
-    for (const encounter of withoutRepeats(encounters)) {
-      const { kind, lease } = encounter;
-      if (encounter.kind === 'blocked') this.#examineBlock(lease, encounter.change);
-      else if (kind === 'refusal') this.#examineRefusal(lease);
-      else if (lease.type === 'holders') this.#examineHolders(lease);
-      else this.#examineChange(lease, this.keyspace.findStored(lease.db, lease.key));
+    for (const encounter of withoutRepeats(this.keyspace.encounters)) {
+      this.#examineEncounter(encounter);
     }
-    const isComplete = encounters.length < limits.observationCountMax;
-    for (const call of this.#calls) {
-      const purpose = this.#runner.purposeOf(call);
-      if (purpose === 'read' || purpose === 'refresh') this.#examineRead(call);
-      else if (purpose === 'store') this.#examineFill(call);
-      if (encounters.length === 0 && !this.keyspace.hasChangedKey)
-        this.#examineAttempt(call, purpose);
-      if (isComplete && !this.state.lapses.isEmpty) this.#examineLapses(call, purpose);
+    for (const call of this.#calls) this.#examineCall(call);
+  }
+
+  #examineEncounter(encounter: Encounter): void {
+    const { lease } = encounter;
+    switch (encounter.kind) {
+      case 'blocked': {
+        const { change } = encounter;
+        return this.#report.blocked(this.#findSuspicion(lease, change), lease, change);
+      }
+      case 'refusal':
+        return this.#examineRefusal(lease);
+      case 'change': {
+        const after = this.keyspace.findStored(lease.db, lease.key);
+        if (lease.type === 'holders') return this.#examineHolders(lease, after);
+        return this.#examineChange(lease, after);
+      }
+      default:
+        assertNever(encounter);
     }
   }
+
+  #examineCall(call: Call): void {
+    const purpose = this.#runner.purposeOf(call);
+    switch (purpose) {
+      case 'read':
+        this.#examineRead(call);
+        return this.#examineLook(call);
+      case 'probe':
+        return this.#examineLook(call);
+      case 'refresh':
+        this.#examineRead(call);
+        return this.#examineBlindCall(call, 'extend');
+      case 'expire':
+        return this.#examineBlindCall(call, 'extend');
+      case 'delete':
+        return this.#examineBlindCall(call, 'release');
+      case 'store':
+        this.#examineFill(call);
+        return this.#examineNamedLapses(call);
+      case 'lock':
+      case 'script':
+        this.#examineAttempt(call);
+        return this.#examineNamedLapses(call);
+      case 'count':
+      case 'force':
+      case 'edit':
+        return this.#examineNamedLapses(call);
+      case 'none':
+        return;
+      default:
+        assertNever(purpose);
+    }
+  }
+
+  /* Leases that the request has changed. */
+
+  /** Examines the hold of each owner that the request names, as in KUNLOCK of a shared lock. */
+  #examineHolders(lease: Lease, after: Lease | undefined): void {
+    const values = this.#calls.flatMap((call) => this.#valuesOf(call));
+    for (const owner of values.slice(0, limits.ownerArgumentCountMax)) {
+      const before = findLeaseOf(owner, lease);
+      if (before === undefined) continue;
+      this.#examineChange(before, after && findLeaseOf(owner, after));
+    }
+  }
+
+  /** @param after the key's lease after the request; undefined if the key is free */
+  #examineChange(lease: Lease, after: Lease | undefined): void {
+    const change = changeBetween(lease, after);
+    if (change === undefined) return;
+    // A counter is no lock: Laravel's rate limiter adds a key with the value 0, and increments it.
+    if (after !== undefined && isCount(lease, after)) return;
+    if (this.#has('force')) {
+      // An operator has ended the lease with KFORCE, and its holder may still be working.
+      if (isAcquired(lease)) this.#report.victim(lease, 'forced');
+    } else if (isGrantTo(lease, this.#caller) || !this.#examineIntrusion(lease, change, after)) {
+      this.#examineOwnChange(lease, change);
+    }
+    // The overwrites of a busy cache would displace the extensions of locks.
+    if (after !== undefined && change !== 'replace') this.#noteNewExpiry(lease, after);
+  }
+
+  /** Examines a change through another connection. Returns false if it may be the holder's own. */
+  #examineIntrusion(lease: Lease, change: Change, after: Lease | undefined): boolean {
+    // A collection may have several holders, as Redisson's read lock has, but its grant names only
+    // the first. Only the deletion of the whole key is an intrusion.
+    const isDeleted = change === 'release' && this.#has('delete');
+    if (lease.type !== 'string' && !isDeleted) return false;
+
+    const keepsOwner = after?.token === lease.token;
+    const isRefused = this.state.recent.wasRefused(this.#caller, lease.key, this.keyspace.nowMs);
+    // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
+    if (isRefused && keepsOwner) return false;
+
+    // A late holder: a ShedLock job outlasts its lease, and then deletes the lock of the next job.
+    const suspicion = this.#findSuspicion(lease, change);
+    if (suspicion !== undefined) {
+      this.#report.taken(suspicion, lease, change);
+      return true;
+    }
+
+    // A watchdog may extend the lease through a connection of its own.
+    if (keepsOwner) return false;
+    // A script can compare the owner, as redis-py's does, or keep its holders in another key.
+    if (this.#has('script')) return false;
+    const holder = findAcquirer(lease);
+    if (holder === undefined || this.#mayActFor(holder, lease)) return false;
+    if (after === undefined) this.#examineForeignRelease(lease, isRefused);
+    else this.#examineOverwrite(lease, after);
+    // Without names, another connection from the holder's host may belong to its pool.
+    return !isSameClient(this.sender, holder);
+  }
+
+  /** Returns the lapse to which a change of this lease seems to belong. */
+  #findSuspicion(lease: Lease, change: Change): Suspicion | undefined {
+    // Most releases through a pool end here, and allocate nothing.
+    if (this.state.lapses.find(lease.key) === undefined) return undefined;
+    // A value that was stored without NX is no lock that could be taken away.
+    if (!isAcquired(lease)) return undefined;
+    // Symfony's release script removes its owner from the sorted set before it deletes the rest.
+    if (lease.type !== 'string' && this.#has('script')) return undefined;
+    return findSuspicion(this, lease, lease, change);
+  }
+
+  /** Returns whether a correct program may have ended the lease for its holder. */
+  #mayActFor(holder: Sender, lease: Lease): boolean {
+    // The sender has the holder's name, as all connections of a Jedis pool with `clientName` do.
+    if (isSameProcess(this.sender, holder)) return true;
+    // A key without an expiry can only be freed by another client once its holder has died.
+    if (lease.expiresAtMs === NEVER) return true;
+    // The holder has passed on its owner, and the sender releases the lock with DELEX IFEQ.
+    if (this.names(ownersOf(lease))) return true;
+    const habits = this.state.habitsOf(lease.key);
+    // With Laravel's unique jobs, a web process acquires each lock and a worker releases it.
+    if (isRegular(habits.clients)) return true;
+    // An unnamed pool, such as that of go-redis, releases through any of its connections.
+    return isSameClient(this.sender, holder) && isRegular(habits.connections);
+  }
+
+  /** Remembers the holder, whose next request will show whether it still needed the lease. */
+  #examineForeignRelease(lease: Lease, isRefused: boolean): void {
+    // Any client may invalidate a cached value.
+    if (!isAcquired(lease)) return;
+    // A worker that was refused the lock may still release it, in a `finally` block.
+    this.#report.victim(lease, isRefused ? 'unowned' : 'released');
+  }
+
+  /** A cache may use NX, or hold random values. Only both together suggest a lock. */
+  #examineOverwrite(lease: Lease, after: Lease): void {
+    const areRandom = looksRandom(lease.value) && looksRandom(after.value);
+    const areOwners = areRandom && after.expiresAtMs !== NEVER;
+    const isDeclaredLock = isAcquired(lease) || this.state.isGuarded(lease.key);
+    // A program has forgotten NX: it sends `SET key uuid PX 30000` while the lock is held.
+    const lacksNx = areOwners && !isAcquired(after);
+    if (isDeclaredLock && lacksNx) return this.#report.overwritten(lease);
+    // Django's `cache.set` after `cache.add` is correct, unless the holder then names its owner.
+    if (areOwners || isAcquired(lease)) this.#report.victim(lease, 'overwritten');
+  }
+
+  /** Examines a change that the holder has made, or may have made. */
+  #examineOwnChange(lease: Lease, change: Change): void {
+    const { recent, lapses } = this.state;
+    if (change === 'release') {
+      // The guard has blocked another release of this lease, which was therefore one too many.
+      const blocked = lapses.find(lease.key)?.lastMet;
+      if (blocked?.metToken === lease.token) this.#report.surplus(blocked, lease);
+    }
+    if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
+    // The client compares the owner itself, with GET before DEL. If it is ever late, the server
+    // will see only its GET.
+    const hasCompared = recent.hasRead(this.#caller, lease.key, lease.token, this.keyspace.nowMs);
+    if (hasCompared && looksRandom(lease.value)) recent.noteChecker(this.sender, lease.key);
+  }
+
+  /** Reports a release or an extension with less than a tenth of the time to live left. */
+  #examineCloseCall(lease: Lease, change: Change): void {
+    if (lease.expiresAtMs === NEVER) return;
+    const { recent } = this.state;
+    const { nowMs } = this.keyspace;
+    const leftMs = lease.expiresAtMs - nowMs;
+    // Most releases end here, without a lookup: no time to live is longer than the whole lease.
+    if (10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease)) return;
+    // A node renews the locks of KLOCK SESSION, and the doctor doesn't see those extensions.
+    if (isForSession(lease)) return;
+    // Redisson's watchdog renews a lease for hours, so only the last time to live counts.
+    const lengthMs = recent.findTtlMs(lease);
+    if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
+    // A health check writes a key that expires at once.
+    if (lengthMs < limits.lockMsMin) return;
+    // The lease was shortened, or its owner doesn't know that it holds it; see `LeaseMark`.
+    if (recent.findMark(lease) !== undefined) return;
+    // The client may have sent the request in good time, before a failover.
+    if (recent.mayBeRetry(nowMs, lease)) return;
+    // A throttle sends SETNX and EXPIRE together, however little time the key has left.
+    if (recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
+    if (this.#isFromHolder(lease)) this.#report.closeCall(lease, change, { leftMs, lengthMs });
+  }
+
+  /** Returns whether the key is a lock, and the request comes from its holder. */
+  #isFromHolder(lease: Lease): boolean {
+    const owners = ownersOf(lease);
+    if (!this.#isLock(lease)) {
+      // A script can acquire a lock without NX. Its random owner then tells it from a cache.
+      return this.#has('script') && this.names(owners.filter(looksRandom));
+    }
+    if (this.names(owners)) return true;
+    // A waiter of Symfony removes an owner whose time is over, while the key still has its margin.
+    if (lease.type !== 'string' && this.#has('script')) return false;
+    // The request names no owner, as ShedLock's DEL.
+    return isSameClient(this.sender, findAcquirer(lease));
+  }
+
+  /** Records the new time to live, against which close calls and stuck locks are measured. */
+  #noteNewExpiry(lease: Lease, { expiresAtMs }: Lease): void {
+    const { nowMs } = this.keyspace;
+    // Redisson's script creates its hash and then sets the first expiry. That is no extension.
+    if (grantedAtMs(lease) === nowMs) return;
+    this.state.recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs });
+  }
+
+  /* Leases that the request has found in its way. */
+
+  #examineRefusal(lease: Lease): void {
+    const { recent, stuck } = this.state;
+    const { nowMs } = this.keyspace;
+    recent.noteRefusal(this.#caller, lease.key, nowMs);
+    stuck.noteWanted(lease, 'refusalCount', nowMs);
+    if (lease.type !== 'string') return;
+    if (lease.expiresAtMs === NEVER) this.#examineEndlessLease(lease);
+    else this.#examineRetry(lease);
+  }
+
+  /** Reports a lock that never expires, as redis-py's `Lock` without a timeout takes it. */
+  #examineEndlessLease(lease: Lease): void {
+    // A counter is created with `SETNX key 0`.
+    if (lease.value === '0') return;
+    // A program sets a default value with SETNX again and again. It is no rival of itself.
+    if (isGrantTo(lease, this.#caller)) return;
+    if (!this.#isLock(lease)) return;
+    // Each lease gets one finding, however often a waiter retries.
+    if (this.state.recent.findMark(lease) !== undefined) return;
+    this.#report.noExpiry(lease);
+  }
+
+  /**
+   * Suppose that ioredis loses the reply to a SET NX, and sends it again. The client is refused by
+   * its own lease, and doesn't know that it holds the lock. Its clean-up is then no late release.
+   */
+  #examineRetry(lease: Lease): void {
+    const { recent } = this.state;
+    const repeatsOwner = this.#calls.some(({ args }) => args.includes(lease.value, 2));
+    if (!repeatsOwner || recent.findMark(lease) !== undefined) return;
+    // All rivals may share a constant owner, such as `1`.
+    const isOwn = looksRandom(lease.value) || isSameProcess(this.sender, findAcquirer(lease));
+    if (isOwn) recent.mark(lease, 'unaware');
+  }
+
+  /** Counts a script or a wait that has changed nothing as a refusal. Their replies differ. */
+  #examineAttempt(call: Call): void {
+    if (this.#hasMetLease) return;
+    for (const lease of this.#findLocksOf(call)) {
+      // The holder asks whether it still has the lock, as Symfony's `isAcquired` does.
+      if (this.names(ownersOf(lease).filter(looksRandom))) continue;
+      this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
+    }
+  }
+
+  /** Counts a read of a lock: Laravel's scheduler looks at it, and skips the job if it is held. */
+  #examineLook(call: Call): void {
+    if (this.#hasMetLease) return;
+    for (const lease of this.#findLocksOf(call)) {
+      // The holder checks its own lease, as redis-py's `Lock.owned` does.
+      if (isGrantTo(lease, this.#caller)) continue;
+      this.state.stuck.noteWanted(lease, 'readCount', this.keyspace.nowMs);
+    }
+  }
+
+  /** Whether the request has changed a key, or its refusal has been counted already. */
+  get #hasMetLease(): boolean {
+    return this.keyspace.encounters.length > 0 || this.keyspace.hasChangedKey;
+  }
+
+  /** Returns the leases of the call's keys; none if it has more keys than a group of locks. */
+  #findLocksOf(call: Call): readonly Lease[] {
+    const keys = this.#runner.keysOf(call);
+    if (keys.length > limits.lockGroupCountMax) return [];
+    return keys.flatMap((key) => this.keyspace.findStored(call.db, key) ?? []);
+  }
+
+  /* Reads, and the writes that follow them. */
+
+  #examineRead(call: Call): void {
+    const { keyspace, state } = this;
+    const { db } = call;
+    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
+      const lease = keyspace.findStored(db, key);
+      const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
+      state.recent.noteReading(this.#caller, key, reading);
+      if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
+    }
+  }
+
+  /** A late holder that compares the owner itself sends a GET, and then no release. */
+  #examineCheck(subject: Subject, current: Lease | undefined): void {
+    // StackExchange.Redis' `LockRelease` sends WATCH before its GET.
+    const isWatched = this.keyspace.isWatched(subject.db, subject.key);
+    // Any other GET may read a cache, unless the client has released such a lock after one.
+    if (!isWatched && !this.state.recent.isChecker(this.sender, subject.key)) return;
+    const suspicion = findSuspicion(this, subject, current, 'check');
+    // A read does no harm, so it gets no finding without proof.
+    if (suspicion?.isProven !== true) return;
+    const { lapse } = suspicion;
+    if (isWatched || lapse.owners.some(looksRandom)) this.#report.late(suspicion, 'check');
+  }
+
+  /**
+   * A client that acquires a key directly after it has missed it fills a cache, as Django's
+   * `get_or_set` does. python-redis-lock sends the same commands, and passes for a cache too.
+   */
+  #examineFill(call: Call): void {
+    const { recent } = this.state;
+    if (!recent.hasReadings) return;
+    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
+      const hasMissed = recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs);
+      if (!hasMissed) continue;
+      const lease = this.keyspace.findStored(call.db, key);
+      if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
+    }
+  }
+
+  /* Late holders whose request has changed nothing. */
+
+  /** Examines a call that names no owner, such as DEL or EXPIRE. */
+  #examineBlindCall(call: Call, action: 'release' | 'extend'): void {
+    if (!this.#mayMeetLapses) return;
+    const { db } = call;
+    for (const key of this.#runner.keysOf(call)) {
+      if (this.#findUnjudgedLapses(key) === undefined) continue;
+      // If the call has met a lease, it has been examined as an encounter.
+      if (this.#findMetLease({ db, key }) === undefined) this.#examineMiss({ db, key }, action);
+    }
+  }
+
+  /** Examines a DEL or EXPIRE that has found the key free. */
+  #examineMiss(subject: Subject, action: 'release' | 'extend'): void {
+    const suspicion = findSuspicion(this, subject, undefined, action);
+    if (suspicion === undefined) return;
+    const { recent, lapses } = this.state;
+    const { nowMs } = this.keyspace;
+    const { lapse } = suspicion;
+    const hasRandomOwner = lapse.owners.some(looksRandom);
+    // A later lease has had its release, so this one is left over: two ShedLock jobs overlapped.
+    const releasedToken = lapses.find(subject.key)?.lastReleased?.token ?? 0;
+    const isLeftOver = action === 'release' && releasedToken > lapse.lease.token;
+    // Threads with one constant owner seem to retry, but then no release would be left over.
+    if (isLeftOver && !hasRandomOwner) lapse.isRetried = false;
+    // Laravel's throttle is reset with DEL, often after its key has expired.
+    const mayBeThrottle = lapse.ending === 'expired' && !hasRandomOwner;
+    if (mayBeThrottle && !isLeftOver) {
+      if (action === 'release') this.#report.settled(lapse);
+      return;
+    }
+    // ioredis sends a release again if a failover has cost it the reply.
+    const mayBeResent = recent.mayBeRetry(nowMs, lapse.lease, nowMs);
+    this.#report.late({ lapse, isProven: suspicion.isProven && !mayBeResent }, action);
+  }
+
+  /**
+   * Examines a call that names the owner of a lapse, as redis-py's release script does. The call
+   * may as well be a new attempt with the same owner, so dry runs find out what it means.
+   */
+  #examineNamedLapses(call: Call): void {
+    if (!this.#mayMeetLapses) return;
+    const named = this.#findNamedLapses(call);
+    if (named.length === 0) return;
+    // Dry runs are outside the time limit, so a transaction gets only a few.
+    if (this.#dryRunCount === limits.dryRunCountMax) return;
+    this.#dryRunCount += 1;
+    const leases = named.map(({ lease }) => lease);
+    const intents = this.#runner.runDry(call, leases);
+    for (const [at, lapse] of named.entries()) this.#judgeIntent(lapse, intents[at] ?? 'nothing');
+  }
+
+  #findNamedLapses(call: Call): readonly Lapse[] {
+    const { db, args } = call;
+    const named: Lapse[] = [];
+    for (const key of this.#runner.keysOf(call)) {
+      const known = this.#findUnjudgedLapses(key);
+      if (known === undefined) continue;
+      // Most calls name none of the owners, and need no look at each lapse.
+      if (!args.some((arg) => known.owners.includes(arg))) continue;
+      const lapses = this.state.lapses.of({ db, key }, this.keyspace.nowMs);
+      named.push(...lapses.filter((lapse) => this.#isNamedBy(call, lapse)));
+    }
+    return named;
+  }
+
+  #isNamedBy(call: Call, lapse: Lapse): boolean {
+    const { owners } = lapse;
+    // Its holder knows already that the lease is gone.
+    if (lapse.isRetried || lapse.isReleased) return false;
+    if (!this.#valuesOf(call).some((value) => owners.includes(value))) return false;
+    // A session store that updates an expired ID with SET XX is no late holder.
+    const mayBeCache = !isAcquired(lapse.lease) && lapse.ending === 'expired';
+    if (mayBeCache && this.#runner.purposeOf(call) !== 'script') return false;
+    // A constant owner, such as `1`, identifies the holder only together with its client.
+    return isSameClient(lapse.holder, this.sender) || owners.some(looksRandom);
+  }
+
+  #judgeIntent(lapse: Lapse, intent: Intent): void {
+    // The call only asks who holds the lock, as Symfony's `isAcquired` does.
+    if (intent === 'nothing') return;
+    // A thread of Redisson always has the same owner, and acquires the lock again with it.
+    const later = this.#findMetLease(lapse.lease);
+    const hasLaterLease = lapse.owners.some((owner) => hasOwner(later, owner));
+    if (intent === 'acquire' || hasLaterLease) {
+      lapse.isRetried = true;
+      return;
+    }
+    // Several lapses of a key can have the same owner, but the request is late only once.
+    if (this.#report.hasJudged(lapse.lease.key)) return;
+    this.#report.late({ lapse, isProven: true }, intent);
+  }
+
+  /** False also if encounters were dropped: a key that the request has freed would seem missed. */
+  get #mayMeetLapses(): boolean {
+    if (this.state.lapses.isEmpty) return false;
+    return this.keyspace.encounters.length < limits.observationCountMax;
+  }
+
+  /** Returns the lapses of a key, unless the request has been attributed to one of them. */
+  #findUnjudgedLapses(key: ByteString): KeyLapses | undefined {
+    if (this.#reporter?.hasJudged(key) === true) return undefined;
+    return this.state.lapses.find(key);
+  }
+
+  /** Returns the lease that the request has changed, or else the current one. */
+  #findMetLease({ db, key }: Subject): Lease | undefined {
+    const changes = this.keyspace.encounters.filter(({ kind }) => kind === 'change');
+    const changed = changes.find(({ lease }) => lease.key === key && lease.db === db);
+    return changed?.lease ?? this.keyspace.findStored(db, key);
+  }
+
+  /* Facts that several cases use. */
 
   get #report(): Reporter {
     this.#reporter ??= new Reporter(this);
     return this.#reporter;
   }
 
-  #examineHolders(lease: Lease): void {
-    const after = this.keyspace.findStored(lease.db, lease.key);
-    for (const owner of this.#calls
-      .flatMap((call) => this.#valuesOf(call))
-      .slice(0, limits.ownerArgumentCountMax)) {
-      const [before, kept] = [lease, after].map((each) => {
-        const hold = each && findHold(each, owner);
-        return hold && leaseOfHold(lease, owner, hold);
-      });
-      if (before !== undefined) this.#examineChange(before, kept);
-    }
-  }
-
-  #examineChange(lease: Lease, after: Lease | undefined): void {
-    const { recent, lapses } = this.state;
-    const { nowMs } = this.keyspace;
-    const change = changeBetween(lease, after);
-    if (change === undefined || (after !== undefined && isCount(lease, after))) return;
-    const isOwn = isGrantTo(lease, this.#caller) && !this.#isForce();
-    if (isOwn || !this.#examineIntrusion(lease, change, after)) {
-      const lapse = change === 'release' ? lapses.find(lease.key)?.lastMet : undefined;
-      if (lapse?.metToken === lease.token) this.#report.surplus(lapse, lease);
-      if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
-      if (recent.hasRead(this.#caller, lease.key, lease.token, nowMs) && looksRandom(lease.value)) {
-        recent.noteChecker(this.sender, lease.key);
-      }
-    }
-    if (after === undefined || after.expiresAtMs === NEVER || change === 'replace') return;
-    // A script may still be creating the lease.
-    if (lease.expiresAtMs === NEVER && grantedAtMs(lease) === nowMs) return;
-    recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs: after.expiresAtMs });
-  }
-
-  /** Examines a change through another connection. Returns false if it may be the holder's own. */
-  #examineIntrusion(lease: Lease, change: Change, after: Lease | undefined): boolean {
-    const { state, keyspace } = this;
-    if (this.#isForce()) {
-      if (isAcquired(lease)) this.#report.victim(lease, 'forced');
-      return true;
-    }
-    // A collection may have several holders, but its grant names only the first.
-    if (lease.type !== 'string' && !(change === 'release' && this.#has('delete'))) {
-      return false;
-    }
-    const isRefused = state.recent.wasRefused(this.#caller, lease.key, keyspace.nowMs);
-    // Throttles may set the expiry again after each attempt, whether or not it succeeded.
-    if (isRefused && after?.token === lease.token) return false;
-    const suspicion = this.#suspect(lease, change);
-    if (suspicion !== undefined) {
-      this.#report.taken(suspicion, lease, change);
-      return true;
-    }
-    // A script can compare the owner, or keep its holders in another key.
-    if (after?.token === lease.token || this.hasScript) return false;
-    const { sender } = this;
-    const holder = findAcquirer(lease);
-    if (holder === undefined || isSameProcess(sender, holder) || lease.expiresAtMs === NEVER) {
-      return false;
-    }
-    if (this.names(ownersOf(lease))) return false;
-    const habits = state.habitsOf(lease.key);
-    const isOwnClient = isSameClient(sender, holder);
-    if (isRegular(habits.clients) || (isOwnClient && isRegular(habits.connections))) return false;
-    const report = this.#report;
-    if (after === undefined) {
-      if (isAcquired(lease)) report.victim(lease, isRefused ? 'unowned' : 'released');
-    } else {
-      // A cache may use NX, or hold random values. Only both together suggest a lock.
-      const isDeclared = isAcquired(lease) || state.isGuarded(lease.key);
-      const areOwners =
-        after.expiresAtMs !== NEVER && [lease.value, after.value].every(looksRandom);
-      if (areOwners && isDeclared && !isAcquired(after)) report.overwritten(lease);
-      else if (areOwners || isAcquired(lease)) report.victim(lease, 'overwritten');
-    }
-    return !isOwnClient;
-  }
-
-  /** Returns the lapse to which a change of this lease seems to belong. */
-  #suspect(lease: Lease, change: Change): Suspicion | undefined {
-    if (this.state.lapses.find(lease.key) === undefined || !isAcquired(lease)) return undefined;
-    // A script may have removed its owner from a collection before it deletes the rest.
-    if (lease.type !== 'string' && this.hasScript) return undefined;
-    return findSuspicion(this, lease, lease, change);
-  }
-
-  #examineBlock(lease: Lease, change: Change): void {
-    this.#report.blocked(this.#suspect(lease, change), lease, change);
-  }
-
-  #examineCloseCall(lease: Lease, change: Change): void {
-    const { recent } = this.state;
-    const { nowMs } = this.keyspace;
-    const leftMs = lease.expiresAtMs - nowMs;
-    // No time to live is longer than the whole lease.
-    if (lease.expiresAtMs === NEVER || 10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease))
-      return;
-    // A node renews the locks of its sessions, and the doctor doesn't see those extensions.
-    const lengthMs = isForSession(lease) ? undefined : recent.findTtlMs(lease);
-    if (lengthMs === undefined || lengthMs < limits.lockMsMin || 10 * leftMs >= lengthMs) return;
-    if (recent.findMark(lease) !== undefined || recent.mayBeRetry(nowMs, lease)) return;
-    const owners = ownersOf(lease);
-    // A waiter of Symfony removes an owner whose time is over, while the key still has its margin.
-    const mayBeBlind = lease.type === 'string' || !this.hasScript;
-    const isHolder = this.#isLock(lease)
-      ? this.names(owners) || (mayBeBlind && isSameClient(this.sender, findAcquirer(lease)))
-      : this.hasScript && this.names(owners) && owners.some(looksRandom);
-    if (!isHolder || recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
-    this.#report.closeCall(lease, change, { leftMs, lengthMs });
-  }
-
-  #examineRefusal(lease: Lease): void {
-    const { recent } = this.state;
-    const { key, value } = lease;
-    recent.noteRefusal(this.#caller, key, this.keyspace.nowMs);
-    this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
-    if (lease.type !== 'string') return;
-    if (lease.expiresAtMs === NEVER) {
-      // Counters are created with SETNX key 0.
-      if (value === '0' || isGrantTo(lease, this.#caller) || !this.#isLock(lease)) return;
-      const mark = recent.findMark(lease);
-      if (mark !== 'no-expiry' && mark !== 'no-quorum') this.#report.noExpiry(lease);
-    } else if (this.#calls.some(({ args }) => args.includes(value, 2))) {
-      if (recent.findMark(lease) !== undefined) return;
-      const isOwn = looksRandom(value) || isSameProcess(this.sender, findAcquirer(lease));
-      if (isOwn) recent.mark(lease, 'unaware');
-    }
-  }
-
-  /** A script or a wait that has changed no lease was refused, unless it names the owner. */
-  #examineAttempt(call: Call, purpose: Purpose): void {
-    const isRead = purpose === 'read' || purpose === 'probe';
-    if (!isRead && purpose !== 'script' && purpose !== 'lock') return;
-    const { keyspace, state } = this;
-    const count = isRead ? 'readCount' : 'refusalCount';
-    const keys = this.#runner.keysOf(call);
-    for (const key of keys.length > limits.lockGroupCountMax ? [] : keys) {
-      const lease = keyspace.findStored(call.db, key);
-      if (lease === undefined) continue;
-      // The threads of a process may share a connection.
-      const isOwn = isRead
-        ? isGrantTo(lease, this.#caller)
-        : this.names(ownersOf(lease).filter(looksRandom));
-      if (isOwn) continue;
-      state.stuck.noteWanted(lease, count, keyspace.nowMs);
-    }
-  }
-
-  /** Some clients compare the owner themselves, so the server sees only a GET of a late release. */
-  #examineRead(call: Call): void {
-    const { db } = call;
-    const { keyspace, state } = this;
-    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
-      const lease = keyspace.findStored(db, key);
-      state.recent.noteReading(this.#caller, key, {
-        token: lease?.token ?? 0,
-        atMs: keyspace.nowMs,
-      });
-      if (state.lapses.find(key) === undefined) continue;
-      const isWatched = keyspace.isWatched(db, key);
-      if (!isWatched && !state.recent.isChecker(this.sender, key)) continue;
-      const suspicion = findSuspicion(this, { db, key }, lease, 'check');
-      if (suspicion?.isProven !== true || suspicion.lapse.reported === 'proven') continue;
-      const { lapse } = suspicion;
-      if (isWatched || lapse.owners.some(looksRandom)) this.#report.late(suspicion, 'check');
-    }
-  }
-
-  /** A client that acquires a key directly after it has missed it fills a cache. */
-  #examineFill(call: Call): void {
-    const { recent } = this.state;
-    if (!recent.hasReadings) return;
-    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
-      if (!recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs)) continue;
-      const lease = this.keyspace.findStored(call.db, key);
-      if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
-    }
-  }
-
-  /** Finds late holders whose request has changed nothing. */
-  #examineLapses(call: Call, purpose: Purpose): void {
-    if (purpose === 'read' || purpose === 'probe' || purpose === 'none') return;
-    const { keyspace, state } = this;
-    const { db, args } = call;
-    const named: Lapse[] = [];
-    for (const key of this.#runner.keysOf(call)) {
-      const known = state.lapses.find(key);
-      if (known === undefined || this.#reporter?.hasJudged(key) === true) continue;
-      if (purpose === 'delete') this.#examineMiss({ db, key }, 'release');
-      else if (purpose === 'expire' || purpose === 'refresh')
-        this.#examineMiss({ db, key }, 'extend');
-      else if (args.some((arg, at) => at > 1 && known.owners.includes(arg))) {
-        const lapses = state.lapses.of({ db, key }, keyspace.nowMs);
-        named.push(...lapses.filter((lapse) => this.#isNamedBy(call, lapse)));
-      }
-    }
-    // Dry runs are outside the time limit, so a transaction gets only a few.
-    if (named.length === 0 || this.#dryRunCount === limits.dryRunCountMax) return;
-    this.#dryRunCount += 1;
-    const intents = this.#runner.runDry(
-      call,
-      named.map(({ lease }) => lease),
-    );
-    for (const [at, lapse] of named.entries()) {
-      const intent = intents[at] ?? 'nothing';
-      if (intent === 'nothing') continue;
-      if (intent === 'acquire' || this.#hasUsedOwner(lapse)) lapse.isRetried = true;
-      else if (!this.#report.hasJudged(lapse.lease.key)) {
-        this.#report.late({ lapse, isProven: true }, intent);
-      }
-    }
-  }
-
-  /** Examines a DEL or EXPIRE of a free key. It may reset a throttle, which has no release. */
-  #examineMiss(subject: Pick<Lease, 'db' | 'key'>, intent: Intent): void {
-    const { keyspace, state } = this;
-    const { db, key } = subject;
-    if (keyspace.findStored(db, key) !== undefined || this.#findBefore(subject) !== undefined)
-      return;
-    const action = intent === 'release' ? intent : 'extend';
-    const suspicion = findSuspicion(this, subject, undefined, action);
-    if (suspicion === undefined) return;
-    const { lapse } = suspicion;
-    const releasedToken = state.lapses.find(key)?.lastReleased?.token ?? 0;
-    const isLeftOver = releasedToken > lapse.lease.token && action === 'release';
-    const isEvident = lapse.ending !== 'expired' || isLeftOver || lapse.owners.some(looksRandom);
-    // Threads with one constant owner seem to retry, but then no release would be left over.
-    if (isLeftOver && !lapse.owners.some(looksRandom)) lapse.isRetried = false;
-    // A client may send a release again that had no reply before a failover.
-    const isResent = state.recent.mayBeRetry(keyspace.nowMs, lapse.lease, keyspace.nowMs);
-    if (isEvident) this.#report.late({ lapse, isProven: suspicion.isProven && !isResent }, action);
-    else if (action === 'release') this.#report.settled(lapse);
-  }
-
-  #isNamedBy(call: Call, { isRetried, isReleased, owners, holder, lease, ending }: Lapse): boolean {
-    if (isRetried || isReleased || !this.#valuesOf(call).some((it) => owners.includes(it)))
-      return false;
-    // A plain command with a random value may as well update a cache.
-    if (!isAcquired(lease) && ending === 'expired' && this.#runner.purposeOf(call) !== 'script')
-      return false;
-    return isSameClient(holder, this.sender) || owners.some(looksRandom);
-  }
-
-  /** Returns whether the owner of a lapse has, or just had, a later lease of the key. */
-  #hasUsedOwner({ lease, owners }: Lapse): boolean {
-    const later = this.#findBefore(lease) ?? this.keyspace.findStored(lease.db, lease.key);
-    return owners.some((owner) => hasOwner(later, owner));
-  }
-
-  /** Returns the lease that the request has changed. */
-  #findBefore({ db, key }: Pick<Lease, 'db' | 'key'>): Lease | undefined {
-    return this.keyspace.encounters.find(({ kind, lease }) => {
-      return kind === 'change' && lease.key === key && lease.db === db;
-    })?.lease;
-  }
-
   #isLock(lease: Lease): boolean {
-    if (!isAcquired(lease) || looksLikeData(lease.value)) return false;
+    if (!isAcquired(lease)) return false;
+    // Django's `cache.add` stores pickled objects with NX.
+    if (looksLikeData(lease.value)) return false;
+    // Keys like this one are unique jobs, counters or caches.
     return !isRegular(this.state.habitsOf(lease.key).clients);
   }
 
-  #isForce(): boolean {
-    return this.#has('force');
-  }
-
+  /** Returns whether one of the request's calls has this purpose. */
   #has(purpose: Purpose): boolean {
     for (const call of this.#calls) if (this.#runner.purposeOf(call) === purpose) return true;
     return false;
@@ -366,6 +556,7 @@ export class Examination {
 
   /** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
   #valuesOf(call: Call): readonly ByteString[] {
+    // The first key of a script follows its source and `numkeys`.
     return call.args.slice(this.#runner.purposeOf(call) === 'script' ? 4 : 2);
   }
 }
@@ -373,8 +564,16 @@ export class Examination {
 /** A request may change a lease several times. The first time counts. */
 function withoutRepeats(all: readonly Encounter[]): readonly Encounter[] {
   if (all.length < 2) return all;
-  const known = new Set<ByteString>();
-  return all.filter(
-    ({ kind, lease }) => known.size < known.add(`${kind} ${lease.db} ${lease.key}`).size,
-  );
+  const first = new Map<ByteString, Encounter>();
+  for (const encounter of all) {
+    const id = `${encounter.kind} ${encounter.lease.db} ${encounter.lease.key}`;
+    if (!first.has(id)) first.set(id, encounter);
+  }
+  return [...first.values()];
+}
+
+/** Returns the hold of one of a lock's owners, as a lease of its own. */
+function findLeaseOf(owner: ByteString, lock: Lease): Lease | undefined {
+  const hold = findHold(lock, owner);
+  return hold && leaseOfHold(lock, owner, hold);
 }

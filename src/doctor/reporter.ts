@@ -1,8 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { Change } from '../keyspace/lock-watcher.ts';
-import { clientOf, findAcquirer, isSameProcess } from './client.ts';
+import { clientOf, findAcquirer, isSameProcess, type Sender } from './client.ts';
 import type { Examination } from './examination.ts';
 import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
 import { findHandover, weightMax, withHandovers } from './habits.ts';
@@ -27,7 +28,13 @@ import {
 
 type Subject = Pick<Lease, 'db' | 'key'>;
 
-/** Turns the conclusions about one request into notes. Each lease is reported once. */
+type Draft = { -readonly [Name in keyof Note]?: Note[Name] };
+
+/**
+ * Turns the conclusions of an `Examination` into notes. A note may carry a finding, and tells all
+ * replicas what to remember, so that each lease is reported once, also after a failover. A finding
+ * that was only possible is reported again if later evidence proves it.
+ */
 export class Reporter {
   readonly #request: Examination;
   readonly #judgedKeys = new Set<ByteString>();
@@ -41,106 +48,100 @@ export class Reporter {
     return this.#judgedKeys.has(key);
   }
 
-  /** The holder of a lapse has sent a request that changed nothing. */
+  /** Reports a late request that has changed nothing, such as redis-py's release script. */
   late(suspicion: Suspicion, action: Action): void {
     const { lapse } = suspicion;
-    const { db, key } = lapse.lease;
-    const current = this.#request.keyspace.findStored(db, key);
-    const isExcused = lapse.isRetried || this.#mayBeDelayed(lapse) || lapse.reported !== undefined;
-    const isReleased = action === 'release';
-    const update = { isReleased, metToken: current?.token };
+    const current = this.#request.keyspace.findStored(lapse.lease.db, lapse.lease.key);
+    let finding: Finding | undefined;
+    // If another client has ended the lease, that client is to blame, and not the holder.
     if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
-    const isLate = lapse.ending === 'expired' && !isExcused;
-    const finding = isLate ? this.#lateFinding(suspicion, action, current) : undefined;
-    if (finding !== undefined || isReleased) this.#update(lapse, update, { finding });
+    else if (!this.#isExcused(lapse)) finding = this.#lateFinding(suspicion, action, current);
+    const isReleased = action === 'release';
+    // A watchdog repeats its failed extension, and the replicas would learn nothing from that.
+    if (finding === undefined && !isReleased) return;
+    this.#update(lapse, { isReleased, metToken: current?.token }, { finding });
   }
 
-  /** The holder of a lapse has released it, but that is no evidence of a fault. */
+  /** Records a release that is no evidence of a fault, such as the reset of Laravel's throttle. */
   settled(lapse: Lapse): void {
     this.#update(lapse, { isReleased: true }, {});
   }
 
-  /** The holder of a lapse has changed the lease of the next holder. */
+  /** Reports a late holder that has changed the next holder's lease, as ShedLock's DEL does. */
   taken(suspicion: Suspicion, current: Lease, change: Change): void {
-    const { sender, keyspace } = this.#request;
     const { lapse } = suspicion;
-    // A cache adds serialized values with NX too, so only the victim can show that it was a lock.
+    // Django's `cache.add` stores objects with NX, so only the victim can show that it was a lock.
     const isData = looksLikeData(current.value);
-    const isProven = suspicion.isProven && !isData && isExclusive(current);
+    // The sender may be one of several holders of a collection, such as Redisson's read lock.
+    const mayBeInnocent = isData || !isExclusive(current);
+    const isProven = suspicion.isProven && !mayBeInnocent;
+    // The sender is a victim itself, and this request shows that it still relied on its lease.
     if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
+
     const isEnded = change === 'release' || change === 'replace';
-    const isSilent = isData || (!isEnded && lapse.metToken === current.token && !!lapse.reported);
-    const sentences = [
-      lateSentence(sender, change, lapse, keyspace.nowMs),
-      takenSentence(change, findAcquirer(current), isProven),
-    ];
-    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
-    const details = { lateMs, isOverlap: isProven, isPossible: !isProven, fitsGuard: isProven };
-    const finding = isSilent
-      ? undefined
-      : this.#finding('lock-taken-away', current, sentences, details);
+    // A late watchdog extends the same lease again and again.
+    const isRepeated = !isEnded && wasReportedAt(lapse, current);
+    const note: Draft = {};
+    if (!isData && !isRepeated)
+      note.finding = this.#takenFinding({ lapse, isProven }, current, change);
+    // The victim's lease becomes a lapse, because its holder will be late in turn.
+    const ending = isProven ? 'taken' : 'suspected';
+    if (isEnded) note.victim = this.#victim(current, ending, certaintyOf(note.finding));
+    // A pool has other handovers too, but a chain of victims must not pass for one.
     const isFault = isProven || suspicion.isLikely;
-    const reported = isSilent ? undefined : isProven ? 'proven' : 'possible';
-    this.#update(
-      lapse,
-      { isReleased: isEnded, metToken: current.token },
-      {
-        finding,
-        victim: isEnded
-          ? this.#victim(current, isProven ? 'taken' : 'suspected', reported)
-          : undefined,
-        // A pool has other handovers too, but a chain of victims must not pass for one.
-        handovers: isFault && change === 'release' ? this.#noHandover(current) : undefined,
-        cutToken: isProven && change === 'shorten' ? current.token : undefined,
-      },
-    );
+    if (isFault && change === 'release') note.handovers = this.#noHandover(current);
+    // The victim of a shorter expiry isn't to blame when its lease expires early.
+    if (isProven && change === 'shorten') note.cutToken = current.token;
+    this.#update(lapse, { isReleased: isEnded, metToken: current.token }, note);
   }
 
+  /** Reports a change that the guard has blocked. */
   blocked(suspicion: Suspicion | undefined, lease: Lease, change: Change): void {
-    const { sender } = this.#request;
-    if (suspicion === undefined) {
-      const sentences = [overwriteSentence(sender, findAcquirer(lease), true), guardedSentence];
-      const finding = this.#finding('lock-taken-away', lease, sentences, { isGuarded: true });
-      this.#judgedKeys.add(lease.key);
-      return this.#note(lease, { isBlocked: true, ...(change === 'replace' && { finding }) });
-    }
+    if (suspicion === undefined) return this.#blockedWithoutLapse(lease, change);
     const { lapse } = suspicion;
-    const isRepeated = lapse.reported !== undefined && lapse.metToken === lease.token;
-    const isNew = !isRepeated && !this.#mayBeDelayed(lapse);
+    // The guard answers as if the key were missing, so the client may try again.
+    const isNew = !wasReportedAt(lapse, lease) && !this.#mayBeDelayed(lapse);
+    // The guarded pattern may cover a cache.
     const isProven = suspicion.isProven && !looksLikeData(lease.value);
     const finding = isNew ? this.#lateFinding({ lapse, isProven }, change, lease, true) : undefined;
     const update = { isReleased: change === 'release', metToken: lease.token };
     this.#update(lapse, update, { finding, isBlocked: true });
   }
 
-  /** A holder has released its lease. That proves that a blocked release wasn't its own. */
+  /** Reports a blocked release as proven, now that the holder has sent its own. */
   surplus(lapse: Lapse, lease: Lease): void {
     const { sender } = this.#request;
-    const isOwn = isSameProcess(sender, findAcquirer(lease));
-    if (!isOwn || !lapse.isReleased || lapse.reported !== 'possible') return;
+    // A third client's release doesn't show that the holder was still working.
+    if (!isSameProcess(sender, findAcquirer(lease))) return;
+    // A blocked change of the expiry is no second release.
+    if (!lapse.isReleased) return;
+    if (lapse.reported !== 'possible') return;
     const details = { client: lapse.holder, isOverlap: true, isGuarded: true, isRepeated: true };
     const sentence = surplusSentence(lapse.holder, sender);
     const finding = this.#finding('late-holder', lease, [sentence], details);
     this.#update(lapse, { isReleased: true }, { finding });
   }
 
-  /** The request has replaced the random owner of another connection with its own. */
+  /** Reports a SET without NX that has replaced another connection's random owner with its own. */
   overwritten(lease: Lease): void {
     const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), false);
     const finding = this.#finding('lock-taken-away', lease, [sentence], { isPossible: true });
     this.#note(lease, { finding, victim: this.#victim(lease, 'overwritten', 'possible') });
   }
 
-  /** The request has ended a lease, which is a fault only if its holder still uses it. */
+  /** Records that the request has ended a lease. That is a fault only if its holder uses it. */
   victim(lease: Lease, ending: Ending): void {
     const { state, keyspace } = this.#request;
     const victim = this.#victim(lease, ending, undefined);
-    if (victim === undefined || !state.lapses.hasRoomFor(lease.key, keyspace.nowMs)) return;
+    if (victim === undefined) return;
+    // A busy cache would otherwise add a note to the log for each invalidation.
+    if (!state.lapses.hasRoomFor(lease.key, keyspace.nowMs)) return;
+    // The release of a worker that was just refused the lock is no handover.
     const handovers = ending === 'unowned' ? this.#noHandover(lease) : undefined;
     this.#note(lease, { victim, handovers });
   }
 
-  /** The request has filled a cache with NX. */
+  /** Records that keys like this one are a cache. Two handovers make that a regular habit. */
   fill(lease: Lease): void {
     const { state } = this.#request;
     const isKnown = withHandovers(state.habitsOf(lease.key), 'clients', 2).clients === weightMax;
@@ -155,6 +156,7 @@ export class Reporter {
     this.#note(lease, { finding });
   }
 
+  /** Names the holder of a lock without an expiry, and not the client that it has kept out. */
   noExpiry(lease: Lease): void {
     const { state, sender } = this.#request;
     const client = findAcquirer(lease);
@@ -166,34 +168,19 @@ export class Reporter {
 
   redlock(lease: Lease, problem: RedlockProblem): void {
     const { recent } = this.#request.state;
+    // node-redlock sends each attempt to all of its addresses.
     if (recent.findMark(lease) === 'no-quorum') return;
     recent.mark(lease, 'no-quorum');
     const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
     this.#note(lease, { finding });
   }
 
-  /** Names the client that ended a lease, now that its holder has found it gone. */
-  #reportLoss({ lapse, isProven }: Suspicion, action: Action, current: Lease | undefined): void {
-    const { lease, ending, endedBy, reported } = lapse;
-    if (endedBy === undefined || ending === 'expired' || ending === 'forced') return;
-    const mayBeCache = looksLikeData(lease.value) && ending !== 'flushed';
-    if (reported === 'proven' || (!isProven && (reported || mayBeCache))) return;
-    const { state, keyspace } = this.#request;
-    if (isProven && mayBeHandover(lapse) && !current) state.recent.noteSurplus(lease.key);
-    const isOverlap =
-      isProven && !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
-    const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);
-    const finding = this.#finding('lock-taken-away', lease, [sentence], {
-      client: endedBy,
-      isOverlap,
-      isPossible: !isProven,
-      isRepeated: reported !== undefined,
-      fitsGuard: isProven && (ending === 'suspected' || ending === 'overwritten'),
-    });
-    const kind = findHandover(lapse.holder, endedBy);
-    const wasCounted = isProven && (ending === 'suspected' || ending === 'released');
-    const handovers = wasCounted && kind !== undefined ? { kind, count: -1 } : undefined;
-    this.#update(lapse, { isReleased: false }, { finding, handovers });
+  /** Returns whether the holder of an expired lease gets no finding for a late request. */
+  #isExcused(lapse: Lapse): boolean {
+    // node-redlock releases after a failed attempt too, in case it has acquired some of the locks.
+    if (lapse.isRetried) return true;
+    if (lapse.reported !== undefined) return true;
+    return this.#mayBeDelayed(lapse);
   }
 
   /** Returns whether its holder may have sent the request in time, before a failover. */
@@ -202,11 +189,54 @@ export class Reporter {
     return ending === 'expired' && state.recent.mayBeRetry(keyspace.nowMs, lease);
   }
 
+  /** The guard also refuses a SET without NX, and remembers suspects that the doctor doesn't. */
+  #blockedWithoutLapse(lease: Lease, change: Change): void {
+    this.#judgedKeys.add(lease.key);
+    if (change !== 'replace') return this.#note(lease, { isBlocked: true });
+    const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), true);
+    const sentences = [sentence, guardedSentence];
+    const finding = this.#finding('lock-taken-away', lease, sentences, { isGuarded: true });
+    this.#note(lease, { isBlocked: true, finding });
+  }
+
+  /** Names the client that ended a lease, now that its holder has found it gone. */
+  #reportLoss(suspicion: Suspicion, action: Action, current: Lease | undefined): void {
+    const { lapse, isProven } = suspicion;
+    const { lease, ending, endedBy } = lapse;
+    assert(ending !== 'expired', 'a lost lease has not expired');
+    assert(endedBy !== undefined, 'a lease that has not expired was ended by a client');
+    // An operator who uses KFORCE takes the lock away on purpose.
+    if (ending === 'forced' || !isNewLoss(suspicion)) return;
+    const { state, keyspace } = this.#request;
+    // In a handover, each lease gets one release. This one has found the key free, and is a second.
+    const isSurplus = mayBeHandover(lapse) && current === undefined;
+    if (isProven && isSurplus) state.recent.noteSurplus(lease.key);
+
+    // The permits of a semaphore are meant to overlap.
+    const hasRival = !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
+    const isOverlap = isProven && hasRival;
+    // The guard blocks late holders and overwrites, but no flush and no other DEL.
+    const isBlockable = ending === 'suspected' || ending === 'overwritten';
+    const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);
+    const finding = this.#finding('lock-taken-away', lease, [sentence], {
+      client: endedBy,
+      isOverlap,
+      isPossible: !isProven,
+      isRepeated: lapse.reported !== undefined,
+      fitsGuard: isProven && isBlockable,
+    });
+    // The release was counted as a handover, and has now turned out to be a fault.
+    const wasCounted = ending === 'suspected' || ending === 'released';
+    const handovers = isProven && wasCounted ? withoutHandover(lapse.holder, endedBy) : undefined;
+    this.#update(lapse, { isReleased: false }, { finding, handovers });
+  }
+
   /** Returns the current lease, or else the latest one that has begun and ended since the lapse. */
   #findSuccessor({ lease }: Lapse, current: Lease | undefined): Pick<Lease, 'grant'> | undefined {
-    const { lastReleased, lastEnded } = this.#request.state.lapses.find(lease.key) ?? {};
-    const ended = [lastReleased, lastEnded];
-    return current ?? ended.find((each) => each?.db === lease.db && each.token > lease.token);
+    if (current !== undefined) return current;
+    const known = this.#request.state.lapses.find(lease.key);
+    const ended = [known?.lastReleased, known?.lastEnded];
+    return ended.find((each) => each?.db === lease.db && each.token > lease.token);
   }
 
   /** @param current the lease that the request has met */
@@ -219,16 +249,29 @@ export class Reporter {
     const { sender, keyspace } = this.#request;
     const last = this.#findSuccessor(lapse, current);
     const next = last && { holder: findAcquirer(last), isCurrent: last === current };
-    const hasOneHolder = !lapse.isShared || (current?.type === 'string' && lapse.isLock);
-    const isOverlap = isProven && next !== undefined && hasOneHolder;
+    // Readers of KLOCK SHARED are meant to overlap, but not with a writer.
+    const hasOneHolder = !lapse.isShared || current?.type === 'string';
+    const hasRival = next !== undefined && hasOneHolder;
+    const isOverlap = isProven && hasRival;
     const sentences = [
       lateSentence(sender, action, lapse, keyspace.nowMs),
       successorSentence(next, isOverlap),
-      isGuarded ? guardedSentence : '',
     ];
+    if (isGuarded) sentences.push(guardedSentence);
     const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
     const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven };
     return this.#finding('late-holder', lapse.lease, sentences, details);
+  }
+
+  #takenFinding({ lapse, isProven }: Suspicion, current: Lease, change: Change): Finding {
+    const { sender, keyspace } = this.#request;
+    const sentences = [
+      lateSentence(sender, change, lapse, keyspace.nowMs),
+      takenSentence(change, findAcquirer(current), isProven),
+    ];
+    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
+    const details = { lateMs, isOverlap: isProven, isPossible: !isProven, fitsGuard: isProven };
+    return this.#finding('lock-taken-away', current, sentences, details);
   }
 
   #finding(
@@ -241,23 +284,24 @@ export class Reporter {
     return findingOf({ kind, db, key, client: sender, atMs: state.wallMs, ...details }, sentences);
   }
 
-  /** Takes back the handover that the lock history counts for the release of this lease. */
   #noHandover(lease: Lease): Note['handovers'] {
-    const kind = findHandover(findAcquirer(lease), this.#request.sender);
-    return kind && { kind, count: -1 };
+    return withoutHandover(findAcquirer(lease), this.#request.sender);
   }
 
   #victim(lease: Lease, ending: Ending, reported: Victim['reported']): Victim | undefined {
     const { type, token, grant, value } = lease;
+    // A note has room for one owner, and a collection may have many.
     if (type !== 'string') return undefined;
     const { keyspace, sender } = this.#request;
+    // A long value is no owner, and would be copied into the log.
     const owner = value.length > limits.lockBytesMax ? '' : value;
     return { token, grant, owner, atMs: keyspace.nowMs, ending, reported, address: sender.address };
   }
 
+  /** Attributes the request to a lapse. */
   #update(lapse: Lapse, fields: Omit<LapseUpdate, 'token' | 'grant'>, note: Partial<Note>): void {
     const { key, token, grant } = lapse.lease;
-    const reported = note.finding && (note.finding.isPossible ? 'possible' : 'proven');
+    const reported = certaintyOf(note.finding);
     this.#judgedKeys.add(key);
     this.#note(lapse.lease, { ...note, update: { token, grant, reported, ...fields } });
   }
@@ -266,4 +310,29 @@ export class Reporter {
     const { state, keyspace, sender } = this.#request;
     state.publish(keyspace, { db, key, client: clientOf(sender), isBlocked: false, ...fields });
   }
+}
+
+/** Returns whether the lapse has a finding, and its holder has met this lease before. */
+function wasReportedAt(lapse: Lapse, lease: Lease): boolean {
+  return lapse.reported !== undefined && lapse.metToken === lease.token;
+}
+
+/** Returns whether the holder's request adds evidence that its lock was taken away. */
+function isNewLoss({ lapse, isProven }: Suspicion): boolean {
+  if (isProven) return lapse.reported !== 'proven';
+  if (lapse.reported !== undefined) return false;
+  // Any client may delete an object from a cache. But Django's `cache.clear` flushes the whole
+  // database, and with it the locks of `cache.add`.
+  return !looksLikeData(lapse.lease.value) || lapse.ending === 'flushed';
+}
+
+function certaintyOf(finding: Finding | undefined): Victim['reported'] {
+  if (finding === undefined) return undefined;
+  return finding.isPossible ? 'possible' : 'proven';
+}
+
+/** Takes back the handover that the lock history counts for a release by `sender`. */
+function withoutHandover(holder: Sender | undefined, sender: Sender): Note['handovers'] {
+  const kind = findHandover(holder, sender);
+  return kind && { kind, count: -1 };
 }

@@ -44,6 +44,10 @@ describe('a Redlock library with several addresses of a cluster is reported', ()
     expect(sendThrough(ids, [acquire()])).toEqual(['redlock: k no-setting']);
   });
 
+  test('once, if it retries with the same owner', () => {
+    expect(sendThrough([1, 2, 3], [acquire(), acquire()])).toEqual(['redlock: k no-setting']);
+  });
+
   test('if it acquires the lock with a script', () => {
     const cluster = new SmallCluster().lead(2);
     for (const id of [1, 2, 3]) {
