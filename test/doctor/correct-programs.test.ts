@@ -78,6 +78,14 @@ const programs: Record<string, (run: Run) => void> = {
     expect(any().say(`PEXPIRE ${key} ${ttlMs}`)).toBe(1);
     release(any(), `DEL ${key}`);
   },
+  'a pool that uses GETEX and DELEX'({ prng, key, one, crashes, wait, release }) {
+    const any = (): Patient => prng.pick([one.web, one.worker]);
+    const owner = `owner-${prng.u32()}`;
+    if (any().say(`SET ${key} ${owner} NX PX ${ttlMs}`) !== 'OK' || crashes()) return;
+    wait(0.5 * ttlMs);
+    expect(any().say(`GETEX ${key} PX ${ttlMs}`)).toBe(owner);
+    release(any(), `DELEX ${key}`);
+  },
   ShedLock({ prng, key, one, crashes, release }) {
     const any = (): Patient => prng.pick([one.web, one.worker]);
     const value = (): string => `ADDED:${prng.u32()}@host`;
@@ -98,7 +106,7 @@ describe.each(Object.entries(programs))('%s', (name, program) => {
   test.each(Object.entries(namings))('%s', (_, naming) => {
     const prng = new Prng(Number(process.env.FENCEPOST_SEED ?? 1));
     const clinic = new Clinic({ guard: '*', nodeCount: 3 });
-    const isPool = name === 'a pool' || name === 'ShedLock';
+    const isPool = name.startsWith('a pool') || name === 'ShedLock';
     const start = (id: number): Machine => ({
       web: clinic.open(...naming('web', id, isPool)),
       worker: clinic.open(...naming('worker', id, isPool)),

@@ -295,12 +295,25 @@ describe('promise 2: an expired lease prolongs at most one later lease', () => {
     expect(clinic.billing.say('DEL k')).toBe(1);
   });
 
-  test('and none after its late release has found the key free', () => {
-    const clinic = guarded();
-    clinic.billing.say('SET k a NX PX 1000');
-    clinic.wait(1_500).billing.say('DEL k');
-    expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
-  });
+  test.each(['DEL k', 'UNLINK k', 'GETDEL k', 'DELEX k'])(
+    'and none after its late %s has found the key free',
+    (line) => {
+      const clinic = guarded();
+      clinic.billing.say('SET k a NX PX 1000');
+      clinic.wait(1_500).billing.say(line);
+      expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([1, 1, 1, 1]);
+    },
+  );
+
+  test.each(['PEXPIRE k 50', 'GETEX k PX 50', 'DELIFEQ k a', 'DELEX k IFEQ a'])(
+    'and still one after its late %s, which a plain DEL may follow',
+    (line) => {
+      const clinic = guarded();
+      clinic.billing.say('SET k a NX PX 1000');
+      clinic.wait(1_500).billing.say(line);
+      expect(repliesOf(clinic, () => [clinic.mailer, clinic.billing])).toEqual([0, 1, 1, 1]);
+    },
+  );
 });
 
 describe('promise 4: keys that are handed over or counted have no suspects', () => {

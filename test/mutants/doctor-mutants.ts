@@ -2,6 +2,7 @@ import type { Edit, Mutant } from './mutant.ts';
 
 const examination = 'src/doctor/examination.ts';
 const guard = 'src/commands/locks/guard.ts';
+const learner = 'src/commands/locks/guard-learner.ts';
 const record = 'src/commands/locks/guard-record.ts';
 const reporter = 'src/doctor/reporter.ts';
 
@@ -20,8 +21,8 @@ const guardMutants: readonly Mutant[] = [
     'promise 1: the guard refuses a SET XX from the pool of the holder',
     {
       file: guard,
-      from: 'isOwnClient && (hasOwnName(sender) || hasOption(call, /^xx$/i))',
-      to: 'false',
+      from: '!hasOwnName(sender) && !hasOption(call, /^xx$/i)',
+      to: 'true',
     },
   ),
   mutant('suspect-never-spent', 'promise 2: an expired lease prolongs any number of later ones', {
@@ -33,13 +34,13 @@ const guardMutants: readonly Mutant[] = [
     'blocked-lease-suspected',
     'promise 2: a lease whose release was blocked leaves a suspect',
     {
-      file: guard,
-      from: "release === 'blocked' ? -1 : 0",
-      to: '0',
+      file: learner,
+      from: "release === 'blocked' ? NEVER_BLOCKED : UNBOUND",
+      to: 'UNBOUND',
     },
   ),
   mutant('shortened-lease-suspected', 'promise 2: a shortened lease leaves a suspect', {
-    file: guard,
+    file: learner,
     from: "if (release === 'shortened')",
     to: 'if (false)',
   }),
@@ -83,13 +84,13 @@ const guardMutants: readonly Mutant[] = [
   }),
   mutant('guard-keeps-endless-lease', 'the guard protects a lease without an expiry', {
     file: guard,
-    from: 'lease.expiresAtMs === NEVER || ',
-    to: '',
+    from: 'if (lease.expiresAtMs === NEVER)',
+    to: 'if (false)',
   }),
   mutant('guard-allows-set', 'the guard lets a SET XX replace the lease of another client', {
     file: guard,
-    from: "change !== 'replace' || isChecked",
-    to: 'true || isChecked',
+    from: 'if (isBlindOverwrite(call, intrusion))',
+    to: 'if (false)',
   }),
 ];
 

@@ -20,11 +20,17 @@ export interface Suspect extends Sender {
   /** The lease's owner if other clients may use it too, such as `1`. Otherwise ''. */
   readonly owner: ByteString;
   readonly untilMs: number;
-  /** The token of the only lease that is protected from it: 0 until it meets one; -1 for none. */
+  /** The token of the only lease that is protected from it, or one of the two constants. */
   readonly protects: number;
   /** Set if the end of its lease has counted as this handover, which its own release disproves. */
   readonly handover?: keyof Habits | undefined;
 }
+
+/** The suspect hasn't met a later lease yet. The first one that it meets is protected from it. */
+export const UNBOUND = 0;
+
+/** No lease is protected from the suspect. */
+export const NEVER_BLOCKED = -1;
 
 export interface KeyRecord {
   /** Oldest first. */
@@ -57,6 +63,11 @@ export function readKeyRecord(keyspace: Keyspace, { db, key }: Subject): KeyReco
   if (stored === undefined) return NO_RECORD;
   const { suspects, mark }: KeyRecord = JSON.parse(stored.value);
   return { suspects: suspects.filter(({ untilMs }) => untilMs >= keyspace.nowMs), mark };
+}
+
+/** Returns the mark of this lease, which is empty if the record has only that of an earlier one. */
+export function markOf({ mark }: KeyRecord, { token }: Lease): Mark {
+  return mark?.token === token ? mark : { token };
 }
 
 export function writeKeyRecord(keyspace: Keyspace, { db, key }: Subject, record: KeyRecord): void {

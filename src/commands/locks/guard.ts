@@ -1,50 +1,55 @@
 import type { ByteString } from '../../base/byte-string.ts';
+import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { type Meter, stepsPerKey } from '../../base/meter.ts';
 import {
   findAcquirer,
   hasOwnName,
   isSameClient,
-  isSameProcess,
   type Sender,
   senderOf,
 } from '../../doctor/client.ts';
 import type { Doctor } from '../../doctor/doctor.ts';
-import {
-  afterRelease,
-  findHandover,
-  type Habits,
-  isRegular,
-  patternIdOf,
-  withHandovers,
-} from '../../doctor/habits.ts';
-import { rememberedUntilMs } from '../../doctor/lapses.ts';
-import { misfitSentence } from '../../doctor/wording.ts';
+import { type Habits, isRegular } from '../../doctor/habits.ts';
 import { isAcquired, isGrantTo } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
-import { type Change, changeBetween, endsEarlier } from '../../keyspace/lock-watcher.ts';
+import { type Change, changeBetween } from '../../keyspace/lock-watcher.ts';
 import { ownError, type Reply } from '../../resp/reply.ts';
-import { type Command, type KeyCommand, keysOf } from '../command.ts';
+import { type Command, type KeyCommand, keysOf, purposeOf } from '../command.ts';
 import type { KeyContext, ServerPort } from '../context.ts';
+import { GuardLearner } from './guard-learner.ts';
 import {
-  admitSuspect,
   type KeyRecord,
-  type Mark,
+  markOf,
   readHabits,
   readKeyRecord,
   type Suspect,
-  writeHabits,
+  UNBOUND,
   writeKeyRecord,
 } from './guard-record.ts';
 import { mayBeUnique } from './levels.ts';
 
 /*
- * The rule of `--guard-locks`; design/doctor.md has the reasons.
+ * Decides which changes `--guard-locks` blocks. It blocks two kinds:
  *
- * A client whose lease has expired is a suspect. Its next release or shorter expiry of another
- * lease of that key is blocked, and that uses up the suspicion. A command is judged by its result:
- * it runs, and if it has made a forbidden change, it is rolled back and runs again without the key.
+ * A late change. Worker A takes a lock with SET NX, and works for too long. Its lease expires,
+ * worker B takes the lock, and A then sends DEL. The guard ignores that DEL, so B keeps the lock.
+ *
+ * A blind overwrite. Worker B holds a lock, and worker A sends a SET that checks no owner. The
+ * guard refuses it with LOCKED.
+ *
+ * The guard judges a command by its result: the command runs, and if it has made such a change, it
+ * is rolled back and runs again as if the key were missing.
+ *
+ *   client     a host, a user and a client name. A pool is one client with several connections.
+ *   suspect    a client whose lease of this key has expired, like A, so its release may yet come.
+ *              It is blocked for only one later lease, because the guard may be wrong about it.
+ *   handover   a release by another client than the holder, or by another of its connections
+ *   habits     how common both kinds of handover are for keys with this pattern, such as `job:*`
+ *   mark       a note on the current lease, which says what its expiry will mean
+ *
+ * `guard-learner.ts` records suspects and habits. design/doctor.md lists the guard's promises.
  */
 
 export const LOCKED = ownError(
@@ -60,9 +65,9 @@ export function guarding(command: Command): Command {
     ...command,
     execute(context: KeyContext, args: readonly ByteString[]) {
       const { guard, server, caller } = context;
-      if (server.guardedLocks === undefined || guard === undefined || caller.peerAddress === '') {
-        return command.execute(context, args);
-      }
+      const isOff = server.guardedLocks === undefined || guard === undefined;
+      // Commands that the node itself runs have no address, and come from no late holder.
+      if (isOff || caller.peerAddress === '') return command.execute(context, args);
       return guard.run({ command, context, args });
     },
   };
@@ -74,6 +79,18 @@ interface Call {
   readonly args: readonly ByteString[];
 }
 
+/** A change that could cost the holder its lock, and that another connection has made. */
+interface Intrusion {
+  /** The lease before the change. */
+  readonly lease: Lease;
+  readonly change: Change;
+  readonly sender: Sender;
+  /** `connections` if the sender and the holder are the same client, and otherwise `clients`. */
+  readonly handover: keyof Habits;
+  /** Whether the lease's owner is an argument of the request. Other clients may use it too. */
+  readonly isNamed: boolean;
+}
+
 /** A change that mustn't happen, and the record of its key afterwards. */
 interface Block {
   readonly lease: Lease;
@@ -81,34 +98,33 @@ interface Block {
   readonly record: KeyRecord;
 }
 
-const countingCommands = new Set(['incr', 'incrby', 'incrbyfloat', 'decr', 'decrby']);
-
-const deletingCommands = new Set(['del', 'unlink', 'getdel']);
-
 /** Guards the locks of one partition. It has no state besides the records in the keyspace. */
 export class Guard {
   /** Set when the partition's commands can run. */
   server: Pick<ServerPort, 'guardedLocks'> = {};
-  readonly #doctor: Doctor;
-  readonly #suspectCountMax: number;
+  readonly #learner: GuardLearner;
 
-  /** @param partitionCount the partitions of a node share the limit */
+  /** @param partitionCount the partitions of a node share the limit on suspects */
   constructor(doctor: Doctor, partitionCount = 1) {
-    this.#doctor = doctor;
-    this.#suspectCountMax = limits.suspectCountMax / Math.min(partitionCount, 32);
+    this.#learner = new GuardLearner(doctor, partitionCount);
   }
 
+  /** Runs a command, undoes it if it must be blocked, and learns from its result. */
   run(call: Call): Reply {
     const { command, context, args } = call;
     const { keyspace, db, meter } = context;
-    if (countingCommands.has(command.name)) return this.#count(call);
+    const purpose = purposeOf(command, args);
+    if (purpose === 'count') return this.#runIncrement(call);
     const leases = new Map<ByteString, Lease>();
     for (const key of keysOf(command, args) ?? []) {
       meter.step(stepsPerKey);
       if (!this.#guards(key, meter)) continue;
       const lease = keyspace.peek(db, key);
-      if (lease === undefined && deletingCommands.has(command.name)) acquit(context, key);
-      if (lease !== undefined && isGuardable(lease, call)) leases.set(key, lease);
+      if (lease === undefined) {
+        if (purpose === 'delete') this.#learner.freeKeyReleased(context, key);
+      } else if (isGuardable(lease, call)) {
+        leases.set(key, lease);
+      }
     }
     if (leases.size === 0) return command.execute(context, args);
     const savepoint = keyspace.savepoint();
@@ -131,17 +147,7 @@ export class Guard {
 
   /** Called on the leader, after it has expired or forced a lease. */
   leaseExpired(keyspace: Keyspace, lease: Lease): void {
-    if (!isAcquired(lease) || !this.#guards(lease.key)) return;
-    const { suspects, mark: stored } = readKeyRecord(keyspace, lease);
-    const mark = stored?.token === lease.token ? stored : undefined;
-    const holder = findAcquirer(lease);
-    if (holder === undefined) return;
-    const { handover, release } = mark ?? {};
-    if (handover !== undefined) {
-      this.#changeHabits(keyspace, lease, holder, (habits) => withHandovers(habits, handover));
-    }
-    if (release === 'shortened') return;
-    this.#addSuspect(keyspace, lease, suspects, release === 'blocked' ? -1 : 0);
+    if (isAcquired(lease) && this.#guards(lease.key)) this.#learner.leaseExpired(keyspace, lease);
   }
 
   #guards(key: ByteString, meter?: Meter): boolean {
@@ -149,159 +155,157 @@ export class Guard {
     return key.length <= limits.uniqueKeyBytesMax && !!this.server.guardedLocks?.(key, meter);
   }
 
-  #count({ command, context, args }: Call): Reply {
-    const { keyspace, db, caller, meter } = context;
+  /** An increment is never blocked, because it shows that the key is a counter and no lock. */
+  #runIncrement({ command, context, args }: Call): Reply {
     const [, key = ''] = args;
     const reply = command.execute(context, args);
-    if (reply.kind === 'error' || !this.#guards(key, meter)) return reply;
-    const count = (habits: Habits): Habits => withHandovers(habits, 'clients');
-    this.#changeHabits(keyspace, { db, key }, senderOf(caller), count);
+    if (reply.kind === 'error') return reply;
+    if (this.#guards(key, context.meter)) this.#learner.keyCounted(context, key);
     return reply;
   }
 
   /**
-   * Records what an applied change says about the lease and its pattern.
+   * Passes on what the command has done to a lease.
    *
-   * @param counted the patterns whose habits the command has changed; it does so only once
+   * @param counted the patterns whose habits the command has already changed
    */
   #learn(call: Call, lease: Lease, counted: Set<number>): void {
-    const { keyspace, caller } = call.context;
+    const { command, context, args } = call;
+    const { keyspace } = context;
     const after = keyspace.peek(lease.db, lease.key);
-    if (changeBetween(lease, after) === 'replace') {
-      // Renews the habits. If they expired, the guard would refuse these overwrites again.
-      this.#changeHabits(keyspace, lease, senderOf(caller), (habits) => habits);
-    }
-    if (after !== undefined) return maybeMark(keyspace, lease, after);
-    if (call.command.name === 'kforce') {
+    if (after !== undefined) return this.#learner.leaseChanged(context, lease, after);
+    // The holder doesn't know that an operator has forced its lease, just as after an expiry.
+    if (purposeOf(command, args) === 'force') {
       return this.leaseExpired(keyspace, { ...lease, expiresAtMs: keyspace.nowMs });
     }
-    // Only the releases that the guard could block count.
-    if (call.command.group === 'lease') return;
-    if (namesOwner(call, lease) && mayBeUnique(lease.value)) return;
-    const sender = senderOf(caller);
-    const handover = findHandover(findAcquirer(lease), sender);
-    if (handover !== undefined && this.#passesBlame(keyspace, lease, sender)) return;
-    const patternId = patternIdOf(lease.key);
-    if (counted.has(patternId)) return;
-    counted.add(patternId);
-    if (handover !== undefined && !isRegular(readHabits(keyspace, lease)[handover])) {
-      const { suspects } = readKeyRecord(keyspace, lease);
-      this.#addSuspect(keyspace, { ...lease, expiresAtMs: keyspace.nowMs }, suspects, -1, handover);
-    }
-    this.#changeHabits(keyspace, lease, sender, (habits) => afterRelease(habits, handover));
+    // A release that the guard would never block says nothing about the ones that it could.
+    if (!isAuthorized(call, lease)) this.#learner.leaseReleased(context, lease, counted);
+  }
+}
+
+/** Returns whether the guard protects this lease from this command. */
+function isGuardable(lease: Lease, { command, context }: Call): boolean {
+  // A value that was stored without a condition is no lock: a cache's SET and DEL always work.
+  if (!isAcquired(lease)) return false;
+  // A lock without an expiry would stay forever if the guard blocked its real release.
+  if (lease.expiresAtMs === NEVER) return false;
+  if (lease.type === 'string') return true;
+  // A collection is protected only from commands for the whole key, such as a bare DEL. Redisson's
+  // script and a semaphore's ZREM remove their own element, and the key goes with the last one.
+  return command.group === 'generic' && context.within !== 'script';
+}
+
+/** Returns the block for what the command has just done to a lease; undefined if that may stand. */
+function findBlock(call: Call, lease: Lease): Block | undefined {
+  const intrusion = findIntrusion(call, lease);
+  if (intrusion === undefined) return undefined;
+  const { keyspace } = call.context;
+  if (isCustomary(intrusion, readHabits(keyspace, lease))) return undefined;
+  const { change, handover } = intrusion;
+  const record = readKeyRecord(keyspace, lease);
+  const mark = markOf(record, lease);
+
+  // A late change. The suspect is bound to this lease, so the guard blocks it again if it retries,
+  // but not for a later lease. The mark keeps the holder from becoming the next suspect: if the
+  // guard is wrong, this was the real release, and the lease now has to expire.
+  const suspect = findSuspect(intrusion, record.suspects);
+  if (suspect !== undefined && !isOwnStore(call, intrusion)) {
+    const suspects = bind(record.suspects, suspect, lease);
+    return { lease, change, record: { suspects, mark: { ...mark, release: 'blocked' } } };
   }
 
-  /**
-   * Returns whether a late holder has ended the lease. Its victim will then end the next one, and
-   * none of that is a handover: it would switch the guard off where it is needed most.
-   */
-  #passesBlame(keyspace: Keyspace, lease: Lease, sender: Sender): boolean {
-    const { suspects } = readKeyRecord(keyspace, lease);
-    const at = suspects.findIndex((each) => !each.handover && isSameProcess(each, sender));
-    if (at < 0 || isRegular(readHabits(keyspace, lease).clients)) return false;
-    // A pool has to become known, although each of its connections may once have lost a lease.
-    const isPool = isSameClient(sender, findAcquirer(lease)) && hasOwnName(sender);
-    if (isPool) return false;
-    const ended = { ...lease, expiresAtMs: keyspace.nowMs };
-    this.#addSuspect(keyspace, ended, suspects.toSpliced(at, 1), -1);
-    return true;
+  // A blind overwrite. If the holder now lets its lease expire, it had meant to hand the key over,
+  // as when a worker replaces a web process' `pending` by `done`. The mark then counts that.
+  if (isBlindOverwrite(call, intrusion)) {
+    return { lease, change, record: { suspects: record.suspects, mark: { ...mark, handover } } };
   }
 
-  #addSuspect(
-    keyspace: Keyspace,
-    lease: Lease,
-    others: readonly Suspect[],
-    protects: number,
-    handover?: keyof Habits,
-  ): void {
-    const holder = findAcquirer(lease);
-    if (holder === undefined || keyspace.isFull) return;
-    if (isRegular(readHabits(keyspace, lease).clients)) return;
-    if (!admitSuspect(keyspace, lease, this.#suspectCountMax)) return;
-    const { value } = lease;
-    const owner = mayBeUnique(value) || value.length > limits.uniqueOwnerBytesMax ? '' : value;
-    const suspect = { ...holder, owner, untilMs: rememberedUntilMs(lease), protects, handover };
-    writeKeyRecord(keyspace, lease, { suspects: [...others, suspect] });
-  }
+  // The sender has lost no lease, like an operator who sends DEL with redis-cli.
+  return undefined;
+}
 
-  #changeHabits(
-    keyspace: Keyspace,
-    subject: Pick<Lease, 'db' | 'key'>,
-    sender: Sender,
-    change: (habits: Habits) => Habits,
-  ): void {
-    const before = readHabits(keyspace, subject);
-    const habits = change(before);
-    const isSame = habits.clients === before.clients && habits.connections === before.connections;
-    if (isSame && !before.isStale) return;
-    writeHabits(keyspace, subject, habits);
-    // It is repeated, because findings don't survive a restart.
-    if (isRegular(habits.clients) && (before.isStale || !isRegular(before.clients))) {
-      this.#doctor.report(keyspace, 'guard-does-not-fit', subject, sender, misfitSentence);
-    }
-  }
+/** Returns undefined if the change can't hurt the holder, or clearly has its consent. */
+function findIntrusion(call: Call, lease: Lease): Intrusion | undefined {
+  const { keyspace, caller } = call.context;
+  // The holder's own connection: Django's `cache.delete` after its `cache.add`.
+  if (isGrantTo(lease, caller)) return undefined;
+  const change = changeBetween(lease, keyspace.peek(lease.db, lease.key));
+  // No harm: a heartbeat's PEXPIRE. If it is the holder's, a block would end its lease early.
+  if (change === undefined || change === 'extend') return undefined;
+  // A shared expiry: a suspect may have joined a semaphore again, and then sets its PEXPIRE.
+  if (change === 'shorten' && lease.type !== 'string') return undefined;
+  if (isAuthorized(call, lease)) return undefined;
+  const sender = senderOf(caller);
+  const handover = isSameClient(sender, findAcquirer(lease)) ? 'connections' : 'clients';
+  return { lease, change, sender, handover, isNamed: namesOwner(call, lease) };
+}
+
+/** Returns whether the request itself shows that it means this lease, whichever client sends it. */
+function isAuthorized(call: Call, lease: Lease): boolean {
+  // Fencepost's own commands: KUNLOCK checks the owner, and KFORCE overrides it on purpose.
+  if (call.command.group === 'lease') return true;
+  // A random owner: redis-py's `Lock` passes it to its script. A late holder has another one.
+  return namesOwner(call, lease) && mayBeUnique(lease.value);
+}
+
+/** Returns whether such handovers are how the programs use keys of this pattern. */
+function isCustomary({ handover }: Intrusion, habits: Habits): boolean {
+  // Laravel's unique jobs: a web process takes the lock, and any worker releases it.
+  if (isRegular(habits.clients)) return true;
+  // ShedLock on a pool: any connection releases the lock. Other clients are still blocked.
+  return handover === 'connections' && isRegular(habits.connections);
+}
+
+/** Returns the suspect that has sent the change, unless it is bound to another lease. */
+function findSuspect(intrusion: Intrusion, suspects: readonly Suspect[]): Suspect | undefined {
+  const own = suspects.filter((suspect) => isSentBy(suspect, intrusion));
+  // A client that has lost two leases is two suspects. Its retry must not use up the second one.
+  const bound = own.find(({ protects }) => protects === intrusion.lease.token);
+  return bound ?? own.find(({ protects }) => protects === UNBOUND);
+}
+
+function isSentBy(suspect: Suspect, { lease, sender, handover, isNamed }: Intrusion): boolean {
+  if (!isSameClient(suspect, sender)) return false;
+  // Workers A and B are unnamed processes on one host, so they look like one client. Only the
+  // connection that lost the lease is suspected then, because any other may be in B's pool.
+  if (handover === 'connections' && suspect.address !== sender.address) return false;
+  // A request that names the current owner can only be late if A had the same one, such as `1`.
+  return !isNamed || suspect.owner === lease.value;
 }
 
 /**
- * A release of a free key is the one that a suspect still owed. If another client has ended its
- * lease, such as a worker that was refused the lock, that was therefore no handover.
+ * Returns whether the holder's own client stores a value, as ShedLock does with SET XX through any
+ * connection of its pool. A block would be an error, and the holder would fail to keep its lock.
  */
-function acquit({ keyspace, db, caller }: KeyContext, key: ByteString): void {
-  const { suspects } = readKeyRecord(keyspace, { db, key });
-  const at = suspects.findIndex((suspect) => isSameProcess(suspect, senderOf(caller)));
-  if (at < 0) return;
-  writeKeyRecord(keyspace, { db, key }, { suspects: suspects.toSpliced(at, 1) });
-  const handover = suspects[at]?.handover;
-  if (handover === undefined) return;
-  const habits = withHandovers(readHabits(keyspace, { db, key }), handover, -1);
-  writeHabits(keyspace, { db, key }, habits);
+function isOwnStore({ command }: Call, { handover, change }: Intrusion): boolean {
+  return handover === 'connections' && isStore(command, change);
 }
 
-/** A value that was stored without a condition is no lock, and a lock without expiry could stay. */
-function isGuardable(lease: Lease, { command, context }: Call): boolean {
-  if (lease.expiresAtMs === NEVER || !isAcquired(lease)) return false;
-  // Other commands and scripts remove their own element, and the key goes with the last one.
-  return lease.type === 'string' || (command.group === 'generic' && context.within !== 'script');
+/** Returns the suspects, with one of them bound to the lease. */
+function bind(suspects: readonly Suspect[], suspect: Suspect, { token }: Lease): Suspect[] {
+  const isAvailable = suspect.protects === UNBOUND || suspect.protects === token;
+  assert(isAvailable, 'an expired lease prolongs at most one later lease');
+  return suspects.map((each) => (each === suspect ? { ...each, protects: token } : each));
 }
 
-function findBlock(call: Call, lease: Lease): Block | undefined {
-  const { command, context } = call;
-  const { keyspace, caller } = context;
-  if (command.group === 'lease' || isGrantTo(lease, caller)) return undefined;
-  const change = changeBetween(lease, keyspace.peek(lease.db, lease.key));
-  if (change === undefined || change === 'extend') return undefined;
-  // A suspect may have joined a collection again, whose holders share one expiry.
-  if (change === 'shorten' && lease.type !== 'string') return undefined;
-  const isNamed = namesOwner(call, lease);
-  if (isNamed && mayBeUnique(lease.value)) return undefined;
-  const sender = senderOf(caller);
-  const handover = findHandover(findAcquirer(lease), sender) ?? 'connections';
-  const habits = readHabits(keyspace, lease);
-  if (isRegular(habits.clients) || isRegular(habits[handover])) return undefined;
-  const { token } = lease;
-  const { suspects, mark: stored } = readKeyRecord(keyspace, lease);
-  const mark: Mark = stored?.token === token ? stored : { token };
-  const isOwnClient = handover === 'connections';
-  const isSender = (suspect: Suspect): boolean =>
-    isSameClient(suspect, sender) &&
-    (!isOwnClient || suspect.address === sender.address) &&
-    (!isNamed || suspect.owner === lease.value);
-  const suspect =
-    suspects.find((each) => each.protects === token && isSender(each)) ??
-    suspects.find((each) => each.protects === 0 && isSender(each));
-  if (suspect !== undefined && !(isOwnClient && isStore(command, change))) {
-    const spent = suspects.map((each) => (each === suspect ? { ...each, protects: token } : each));
-    return { lease, change, record: { suspects: spent, mark: { ...mark, release: 'blocked' } } };
-  }
-  const isChecked = isNamed || context.within === 'script' || context.within === 'transaction';
-  if (change !== 'replace' || isChecked || hasOption(call, /^ifdeq$/i)) return undefined;
-  if (isOwnClient && (hasOwnName(sender) || hasOption(call, /^xx$/i))) return undefined;
-  return { lease, change, record: { suspects, mark: { ...mark, handover } } };
+/** Returns whether the command replaces the owner, and can't have checked which one that is. */
+function isBlindOverwrite(call: Call, { change, sender, handover, isNamed }: Intrusion): boolean {
+  if (change !== 'replace') return false;
+  // The command compares the owner: `SET key new IFEQ old`, or IFDEQ with the owner's digest.
+  if (isNamed || hasOption(call, /^ifdeq$/i)) return false;
+  // Earlier commands may have compared it: a script's GET, or WATCH and GET before MULTI.
+  const { within } = call.context;
+  if (within === 'script' || within === 'transaction') return false;
+  if (handover === 'clients') return true;
+  // The sender may be the holder's pool. A client name shows that, and so does ShedLock's XX, which
+  // expects the key to exist. Without either, it may be any other process on the holder's host.
+  return !hasOwnName(sender) && !hasOption(call, /^xx$/i);
 }
 
 /** Returns the reply for missing keys. A command that stores a value gets an error instead. */
 function runBlocked({ command, context, args }: Call, blocks: readonly Block[]): Reply {
   const { keyspace } = context;
+  for (const block of blocks) assertPromises(command, block);
   const hidden = new Set(blocks.map(({ lease }) => lease.key));
   const isRefused = blocks.some(({ change }) => isStore(command, change));
   const reply = isRefused ? LOCKED : keyspace.without(hidden, () => command.execute(context, args));
@@ -312,21 +316,22 @@ function runBlocked({ command, context, args }: Call, blocks: readonly Block[]):
   return reply;
 }
 
-/** A holder that shortens its lease lets it expire on purpose, as ShedLock's `lockAtLeastFor`. */
-function maybeMark(keyspace: Keyspace, before: Lease, after: Lease): void {
-  const isShortened = endsEarlier(after, before);
-  if (!isShortened && after.token === before.token) return;
-  const { suspects, mark } = readKeyRecord(keyspace, before);
-  const earlier = mark?.token === before.token ? mark : undefined;
-  const release = earlier?.release ?? (isShortened ? 'shortened' : undefined);
-  if (release === undefined || (mark?.token === after.token && mark.release === release)) return;
-  writeKeyRecord(keyspace, after, { suspects, mark: { ...earlier, token: after.token, release } });
+/** Checks the promises that limit the damage of a wrong block. */
+function assertPromises(command: KeyCommand, { lease, change, record }: Block): void {
+  assert(change !== 'extend', 'the guard never blocks a longer expiry');
+  assert(lease.expiresAtMs !== NEVER, 'a lease that the guard protects expires');
+  assert(record.mark?.token === lease.token, 'a lease that the guard protects is marked');
+  if (isStore(command, change)) return;
+  const hasSuspect = record.suspects.some(({ protects }) => protects === lease.token);
+  assert(hasSuspect, 'the guard blocks a change without an error only for a suspect');
 }
 
+/** Returns whether the command would create the key if it were missing, as SET and APPEND do. */
 function isStore({ flags }: KeyCommand, change: Change): boolean {
   return change === 'replace' || flags.includes('denyoom');
 }
 
+/** Returns whether the owner follows the key, in the command or in the script that calls it. */
 function namesOwner({ context, args }: Call, { type, value }: Lease): boolean {
   if (type !== 'string') return false;
   return lastIndexIn(args, value) >= 2 || lastIndexIn(context.scriptRequest ?? [], value) >= 4;
