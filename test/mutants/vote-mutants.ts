@@ -2,6 +2,8 @@ import type { Edit, Mutant } from './mutant.ts';
 
 const votes = 'src/commands/locks/votes.ts';
 const ballot = 'src/commands/locks/ballot.ts';
+const mask = 'src/commands/locks/vote-mask.ts';
+const outcome = 'src/commands/locks/vote-outcome.ts';
 const record = 'src/commands/locks/vote-record.ts';
 
 /** The simulator has to find these, also during crashes and partitions. */
@@ -20,12 +22,12 @@ const rank = 'const rank = nodes.length >> 1;';
 /** Mutants for the rules of docs/design/votes.md. */
 export const voteMutants: readonly Mutant[] = [
   simulated('no-further-vote', 'a lock refuses its own owner through another node', {
-    file: ballot,
+    file: mask,
     from: '!hasVote(tally.votes, arrival)',
     to: 'false',
   }),
   simulated('two-votes-per-node', 'a second acquisition through the same node succeeds', {
-    file: ballot,
+    file: mask,
     from: '!hasVote(tally.votes, arrival)',
     to: 'true',
   }),
@@ -71,7 +73,7 @@ export const voteMutants: readonly Mutant[] = [
     to: 'return false;',
   }),
   simulated('later-release-fails', 'a release fails once another one has ended the lease', {
-    file: ballot,
+    file: mask,
     from: 'awaitsRelease(tally.votes, arrival)',
     to: 'false',
   }),
@@ -100,7 +102,7 @@ export const voteMutants: readonly Mutant[] = [
     'an acquisition takes the lock after its list has released',
     {
       file: ballot,
-      from: 'mayBeLate(votes, this.#arrival)',
+      from: 'mayBeLate(votes, arrival)',
       to: 'false',
     },
     'redsync',
@@ -113,7 +115,7 @@ export const voteMutants: readonly Mutant[] = [
   compared(
     'last-release-outvoted',
     'a release of node-redlock 5 needs a majority',
-    { file: ballot, from: "(library === 'one-hold' && !isHold(asked))", to: 'false' },
+    { file: outcome, from: "isRelease && library === 'one-hold'", to: 'false' },
     'node-redlock 5',
   ),
   compared('marker-ignored', 'a late request to read ends the write lock of Symfony', {

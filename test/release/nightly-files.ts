@@ -15,6 +15,7 @@ export const nightlyFiles = [
   'compat/redis-semaphore/redis-semaphore.test.ts',
   'compat/redlock-universal/redlock-universal.test.ts',
   'compat/redlock4/redlock4.test.ts',
+  'test/commands/locks/node-redlock.test.ts',
   'compat/sesamecare-redlock/sesamecare-redlock.test.ts',
   'compat/stackexchange-redis/careless.test.ts',
   // The negative controls of the libraries' contract, and of the doctor: `cli/operate/doctor`.

@@ -7,8 +7,9 @@ import type { Library } from '../../script/known-scripts.ts';
 import { Attempt } from '../attempt.ts';
 import { type KeyCommand, keysOf } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { Ballot, idOf, type LockRequest, NOTHING_KNOWN, startsVotes, type View } from './ballot.ts';
+import { Ballot } from './ballot.ts';
 import { mayBeUnique } from './levels.ts';
+import { idOf, type LockRequest, startsVotes, type View, VoteMask } from './vote-mask.ts';
 import { findRecord } from './vote-record.ts';
 
 /*
@@ -104,8 +105,9 @@ class Poll {
   readonly #attempt: Attempt;
   readonly #run: () => Reply;
   #reply: Reply = LATE;
-  #known = NOTHING_KNOWN;
-  #first: Ballot | undefined;
+  /** Whether a run has shown that the request is an acquisition, and no mere extension. */
+  #acquiresFreeKey = false;
+  #first: VoteMask | undefined;
   /** The ids of the keys that some run has forced, and those that the current runs ignore. */
   #forced: Set<ByteString> | undefined;
   #ignored: ReadonlySet<ByteString> | undefined;
@@ -126,7 +128,7 @@ class Poll {
     if (this.#forced?.size === this.#ignored?.size) return reply;
     this.#ignored = new Set(this.#forced);
     this.#attempt.discard();
-    this.#known = NOTHING_KNOWN;
+    this.#acquiresFreeKey = false;
     this.#first = undefined;
     return this.decide();
   }
@@ -137,17 +139,20 @@ class Poll {
     if (ballot.isPlain) return this.#reply;
     let late = ballot.findLate();
     if (late === undefined && ballot.isDisputed) {
+      // Redsync's SET NX through a second node was refused, but its own server would accept it.
       const { isIdle } = ballot;
-      this.#known = { acquiresFreeKey: false, leavesHeldKey: isIdle };
       ballot = this.#runAgainOn(OWN);
       if (ballot.lacksVote) return this.#withoutEffect(this.#reply);
       late = ballot.findLate();
-      this.#known = { acquiresFreeKey: ballot.addsVote, leavesHeldKey: isIdle };
+      this.#acquiresFreeKey = ballot.addsVote;
+      // A script that changes the real key too, as Symfony's does, ran again only to show whether
+      // it is an acquisition. Its real run counts.
       if (!isIdle || !ballot.isValid(attempt.firstEffect)) ballot = this.#runAgainOn(REAL);
     }
     if (late !== undefined) return this.#refuse(late);
     const copied = ballot.findOverruled();
     if (copied !== undefined) {
+      // A release through one node of three gets its usual reply, but deletes only a copy.
       ballot = this.#runAgainOn({ kind: ballot.view.kind, copied });
       if (!ballot.isValid(attempt.firstEffect)) ballot = this.#runAgainOn(REAL);
     }
@@ -172,10 +177,9 @@ class Poll {
   }
 
   #runOn(view: View): Ballot {
-    const ballot = new Ballot(this.#request, view, this.#first, this.#ignored);
-    this.#first ??= ballot;
-    this.#reply = this.#request.context.keyspace.withMask(ballot, this.#run);
-    ballot.judge(this.#known);
-    return ballot;
+    const mask = new VoteMask(this.#request, view, this.#first, this.#ignored);
+    this.#first ??= mask;
+    this.#reply = this.#request.context.keyspace.withMask(mask, this.#run);
+    return new Ballot(mask, this.#acquiresFreeKey);
   }
 }

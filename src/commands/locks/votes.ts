@@ -1,3 +1,4 @@
+import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 
 /*
@@ -74,30 +75,12 @@ export function firstVote(nodeId: number, level: Level): RedlockVotes {
 
 /** Applies the rule to a request. The lease must then get the level `lease` of the result. */
 export function cast(votes: RedlockVotes, arrival: Arrival, wish: Wish): RedlockVotes {
-  const { nodeId, nowMs } = arrival;
-  const isRelease = !isHold(wish.level);
-  const own = { nodeId, level: wish.level, hasReleased: isRelease };
-  if (!isHold(votes.lease)) {
-    if (isRelease) return { ...votes, nodes: withVote(votes.nodes, own) };
-    const others = votes.nodes.map((vote) => ({ ...vote, hasReleased: false }));
-    const isList = hasOtherVote(votes, arrival);
-    return { ...votes, nodes: withVote(others, own), lease: wish.level, isList, isReleased: false };
-  }
-  const isList = votes.isList || (wish.isAcquisition && hasOtherVote(votes, arrival));
-  // A client with one address may extend through any node, and must not look like a list then.
-  const isCounted = isList || isRelease || wish.isAcquisition || hasVote(votes, arrival);
-  const nodes = isCounted
-    ? withVote(votes.nodes, own)
-    : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
-  const kept = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
-  const lease = combine([votes.lease, wish.level, kept], (current, asked, agreed) => {
-    // SETNX leaves the expiry to a later command, which may already have run.
-    if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
-    return Math.max(asked, wish.onlyAddsVote ? current : Math.min(current, agreed));
-  });
-  const counted = { ...votes, nodes, isList };
-  if (isRelease && !isHold(kept)) return afterLease(counted, nowMs, true);
-  return { ...counted, lease };
+  const own = { nodeId: arrival.nodeId, level: wish.level, hasReleased: !isHold(wish.level) };
+  const result = isHold(votes.lease)
+    ? castOnLease(votes, arrival, wish, own)
+    : castWithoutLease(votes, arrival, own);
+  assertRule(votes.lease, result, arrival, wish);
+  return result;
 }
 
 /**
@@ -169,6 +152,61 @@ export function exceeds(level: Level, other: Level): boolean {
 
 export function isSameLevel(level: Level, other: Level): boolean {
   return !exceeds(level, other) && !exceeds(other, level);
+}
+
+/** Counts a release that follows the end of the lease, or an acquisition that begins one. */
+function castWithoutLease(votes: RedlockVotes, arrival: Arrival, own: RedlockVote): RedlockVotes {
+  if (own.hasReleased) return { ...votes, nodes: withVote(votes.nodes, own) };
+  // The other nodes keep their levels, because the client may count those replies for its quorum.
+  const others = votes.nodes.map((vote) => ({ ...vote, hasReleased: false }));
+  const isList = hasOtherVote(votes, arrival);
+  return { ...votes, nodes: withVote(others, own), lease: own.level, isList, isReleased: false };
+}
+
+/** Counts a request of an owner that holds the lock. */
+function castOnLease(
+  votes: RedlockVotes,
+  arrival: Arrival,
+  wish: Wish,
+  own: RedlockVote,
+): RedlockVotes {
+  const { nowMs } = arrival;
+  const isRelease = own.hasReleased;
+  const isList = votes.isList || (wish.isAcquisition && hasOtherVote(votes, arrival));
+  // A client with one address may extend through any node, and must not look like a list then.
+  const isCounted = isList || isRelease || wish.isAcquisition || hasVote(votes, arrival);
+  const nodes = isCounted
+    ? withVote(votes.nodes, own)
+    : mapHolds(votes.nodes, (level) => strongerOf(level, wish.level));
+  const kept = isList && !wish.isFinal ? majorityOf(nodes, nowMs) : NO_HOLD;
+  const lease = combine([votes.lease, wish.level, kept], (current, asked, agreed) => {
+    // SETNX leaves the expiry to a later command, which may already have run.
+    if (asked === Infinity && wish.isAcquisition && isList) return Math.max(current, agreed);
+    return Math.max(asked, wish.onlyAddsVote ? current : Math.min(current, agreed));
+  });
+  const counted = { ...votes, nodes, isList };
+  if (isRelease && !isHold(kept)) return afterLease(counted, nowMs, true);
+  return { ...counted, lease };
+}
+
+/** Checks the rule for each number of the level. It counts the votes without `majorityOf`. */
+function assertRule(before: Level, after: RedlockVotes, { nowMs }: Arrival, wish: Wish): void {
+  const { nodes, lease } = after;
+  const needsMajority = after.isList && !wish.isFinal;
+  if (!isHold(wish.level)) assert(!exceeds(lease, before), 'a release never strengthens a lease');
+  for (let at = 0; at < Math.max(before.length, wish.level.length); at += 1) {
+    const granted = lease[at] ?? -Infinity;
+    const asked = wish.level[at] ?? -Infinity;
+    // SETNX asks for an endless lease only until its client sets the expiry.
+    assert(granted >= asked || asked === Infinity, 'a stronger request always applies');
+    const isWeakened = granted < (before[at] ?? -Infinity);
+    if (!isWeakened || !needsMajority) continue;
+    let objectionCount = 0;
+    for (const { level } of nodes) {
+      if (isLive(level, nowMs) && (level[at] ?? -Infinity) > granted) objectionCount += 1;
+    }
+    assert(2 * objectionCount <= nodes.length, 'a lease is never weakened against a majority');
+  }
 }
 
 function afterLease(votes: RedlockVotes, nowMs: number, isReleased: boolean): RedlockVotes {

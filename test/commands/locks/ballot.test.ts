@@ -431,16 +431,18 @@ describe('scripts are judged by their effects', () => {
   });
 
   test.each([
-    ["redis.call('set', 'plain', 'result') redis.call('del', KEYS[1])"],
-    ["redis.call('del', KEYS[1]) redis.call('set', KEYS[1], 'next')"],
-    ["redis.call('pexpire', KEYS[1], 5) redis.call('del', KEYS[1])"],
-  ])('a released owner can write nothing with: %s', (body) => {
+    ["redis.call('set', 'plain', 'result') redis.call('del', KEYS[1])", 0],
+    ["redis.call('del', KEYS[1]) redis.call('set', KEYS[1], 'next')", 0],
+    ["redis.call('pexpire', KEYS[1], 5) redis.call('del', KEYS[1])", 1],
+  ])('a released owner can write nothing with: %s', (body, reply) => {
     const { ask, acquire, release, holder } = start();
-    acquire([1]);
-    release([1]);
+    acquire([1, 2]);
+    release([1, 2]);
     acquire([2], { value: rival });
-    expect(ask(3, 'EVAL', ifOwner(`${body} return 1`), '1', 'k', owner)).toBe(0);
+    expect(ask(3, 'EVAL', ifOwner(`${body} return 1`), '1', 'k', owner)).toBe(reply);
     expect([holder(), ask(1, 'PTTL', 'k'), ask(1, 'DBSIZE')]).toEqual([rival, 10_000, 1]);
+    // Exactly one release succeeds through this node, so the key did appear held there.
+    expect([release([3]), holder()]).toEqual([[1 - reply], rival]);
   });
 
   test('a key that appears free never has another value in between', () => {
