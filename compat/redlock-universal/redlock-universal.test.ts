@@ -70,8 +70,7 @@ async function acquire(
   const options = { key, ttl: ttlMs, retryAttempts, retryDelay: pollMs };
   const lock =
     adapter !== undefined && others.length === 0
-      ? // The circuit breaker counts refused locks as server errors, and would open.
-        createLock({ adapter, ...options, circuitBreaker: false })
+      ? createLock({ adapter, ...options })
       : createRedlock({ adapters, ...options });
   const handle = await lock.acquire();
   return {
