@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { partitionOfSlot, slotOf } from '../src/keyspace/slot.ts';
 import { CriticalSection } from '../test/checker/critical-section.ts';
 import { eventually } from '../test/harness/eventually.ts';
@@ -15,7 +15,7 @@ import {
 import { runWithDoctor } from './doctor-check.ts';
 import { survivesFault } from './failover-contract.ts';
 import { type Endpoint, type LockClient, type LockSession, pollMs } from './lock-client.ts';
-import { openObserver } from './lock-observer.ts';
+import { findToken, openObserver } from './lock-observer.ts';
 import { targetArgs, targetKind } from './target.ts';
 
 /*
@@ -44,6 +44,18 @@ export const leaderFaults: readonly NodeFault[] = [
   'frozen',
   ...(canCutLinks ? (['cut off'] as const) : []),
   'killed',
+];
+
+export interface Outage {
+  readonly role: 'follower' | 'leader';
+  readonly fault: 'killed' | 'frozen';
+}
+
+export const allOutages: readonly Outage[] = [
+  { role: 'follower', fault: 'frozen' },
+  { role: 'follower', fault: 'killed' },
+  { role: 'leader', fault: 'frozen' },
+  { role: 'leader', fault: 'killed' },
 ];
 
 /**
@@ -84,6 +96,16 @@ export function describeFailover(client: LockClient): void {
   describeOnCluster(withOneAddress(client), { isCuttable: canCutLinks, contract: [], checks });
 }
 
+/**
+ * Tests a library that confirms its locks with `WAIT`, while a node fails. The client connects to
+ * node 1, and node 3 fails.
+ *
+ * @param outages those that the library also survives on Redis
+ */
+export function describeConfirmingClient(client: LockClient, outages = allOutages): void {
+  describeOnCluster(client, { contract: [], checks: outages.map(outageCheck) });
+}
+
 function withOneAddress(client: LockClient): LockClient {
   return { ...client, name: `${client.name} with one address of a cluster,` };
 }
@@ -104,7 +126,7 @@ export function describeRedlock(
 /** The negative control for the crash check, which must fail for this client. */
 export function describeBrokenOnCluster(client: LockClient): void {
   const run = async (context: ClusterContext): Promise<void> => {
-    await expect(survivesCrash(context)).rejects.toThrow('mutual exclusion');
+    await expect(crashCheck.run(context)).rejects.toThrow('mutual exclusion');
   };
   describeOnCluster(client, {
     isBroken: true,
@@ -241,8 +263,44 @@ function failoverCheck(fault: NodeFault): ClusterCheck {
 /** For clients that use the crashing node themselves. Must be the last check: it kills a node. */
 const crashCheck: ClusterCheck = {
   name: 'excludes other clients and recovers when the leader of all partitions crashes',
-  run: survivesCrash,
+  run: (context) => survivesOutage(context, { role: 'leader', fault: 'killed' }),
 };
+
+function outageCheck(outage: Outage): ClusterCheck {
+  const run = async (context: ClusterContext): Promise<void> => {
+    const { client, endpoint, group, observer } = context;
+    await group.heal();
+    await group.ask(1, 'CONFIG', 'RESETSTAT');
+    await group.ask(2, 'CONFIG', 'RESETSTAT');
+    const name = `compat:${randomUUID()}`;
+    const readToken = async () =>
+      findToken(await observer.call('KGET', client.storedKey?.(name) ?? name));
+    const holder = await client.open(endpoint);
+    onTestFinished(() => holder.close());
+    const held = await holder.tryAcquire(name, failoverMsMax);
+    expect(held, 'a free lock on a healthy cluster').toBeDefined();
+    const token = await readToken();
+    expect(token).toBeDefined();
+
+    await survivesOutage(context, outage);
+
+    // coredis sends WAIT only once its slot map lacks a node, so this client starts afterwards. If
+    // too few replicas confirm its refused attempt, it deletes the holder's key.
+    await eventually('node 3 leaves the slot map', recoveryMsMax, async () => {
+      const slots = JSON.stringify(await group.ask(1, 'CLUSTER', 'SLOTS'));
+      return !slots.includes(`,${group.portOf(3)},`) || undefined;
+    });
+    const rival = await client.open(endpoint);
+    onTestFinished(() => rival.close());
+    expect(await rival.tryAcquire(name, longTtlMs)).toBeUndefined();
+    expect(await readToken(), 'the token of the held lock').toBe(token);
+    await takeAndRelease(rival, `compat:${randomUUID()}`);
+    const stats = await Promise.all([1, 2].map((id) => group.ask(id, 'INFO', 'commandstats')));
+    expect(stats.join()).toContain('cmdstat_wait:');
+  };
+  const name = `excludes other clients and gets locks while a ${outage.role} is ${outage.fault}`;
+  return { name, msMax: failoverMsMax, run };
+}
 
 async function routesDirectly(context: ClusterContext): Promise<void> {
   const { client, endpoint, group } = context;
@@ -291,12 +349,13 @@ async function survivesTransfers(context: ClusterContext): Promise<void> {
 }
 
 /**
- * Kills the leader of all partitions while clients compete for a lock. Another client must then be
- * able to acquire locks in every partition.
+ * Makes node 3 fail while clients compete for a lock. Another client must then be able to acquire
+ * locks in every partition. The node stays down.
  */
-async function survivesCrash(context: ClusterContext): Promise<void> {
+async function survivesOutage(context: ClusterContext, { role, fault }: Outage): Promise<void> {
   const { client, endpoint, group, observer } = context;
-  await observer.call('FENCEPOST', 'TRANSFER', 'ALL', '3');
+  const leader = role === 'leader' ? 3 : 2;
+  await observer.call('FENCEPOST', 'TRANSFER', 'ALL', String(leader));
   const section = new CriticalSection();
   const contended = `compat:${randomUUID()}`;
   const deadlineMs = performance.now() + crashMsMax;
@@ -328,7 +387,8 @@ async function survivesCrash(context: ClusterContext): Promise<void> {
       crashMsMax,
       () => section.visits > crashVisits || undefined,
     );
-    await group.inject('killed', 3);
+    expect((await group.replicas(3))[1]?.leader, 'the leader before the fault').toBe(leader);
+    await group.inject(fault, 3);
     visitsMin = section.visits + crashVisits;
     const recoveredMs = performance.now() + recoveryMsMax;
     for (const name of newNames(context)) await takeBefore(session, name, recoveredMs);
@@ -336,6 +396,7 @@ async function survivesCrash(context: ClusterContext): Promise<void> {
   };
   await Promise.all([crash(), ...['one', 'two', 'three'].map(compete)]);
   expect(section.violations, 'mutual exclusion').toEqual([]);
+  expect(await group.replicas(3), 'the reply of the failed node').toEqual([]);
 }
 
 /** Returns a new lock name in every partition. */

@@ -1,6 +1,6 @@
 import type { ConnectionClient } from './connection-contract.ts';
 import type { Endpoint, LockClient } from './lock-client.ts';
-import { openRecipeSession } from './plain-recipe.ts';
+import { openRecipeSession, type RecipeCalls, type ScriptTable } from './plain-recipe.ts';
 
 /** The methods that ioredis 5 and 6 have in common. */
 interface Ioredis {
@@ -32,21 +32,22 @@ async function open(library: IoredisVersion, { host, port }: Endpoint): Promise<
   return redis;
 }
 
-export function ioredisLocks(library: IoredisVersion): LockClient {
+export function ioredisLocks(library: IoredisVersion, table?: ScriptTable): LockClient {
   return {
     name: 'ioredis',
     version: library.version,
     protocol: library.protocol,
     open: async (endpoint) => {
       const redis = await open(library, endpoint);
-      return openRecipeSession({
+      const calls: RecipeCalls = {
         setIfAbsent: async (key, owner, ttlMs) =>
           (await redis.set(key, owner, 'PX', ttlMs, 'NX')) === 'OK',
         evaluate: (script, key, args) => redis.eval(script, 1, key, ...args),
         close: async () => {
           await redis.quit();
         },
-      });
+      };
+      return openRecipeSession(calls, table);
     },
   };
 }

@@ -27,16 +27,20 @@ if redis.call('GET', KEYS[1]) == ARGV[1] then
 end
 return 0`;
 
-export function openRecipeSession(calls: RecipeCalls): LockSession {
+/** The Lua table through which the scripts call commands. Valkey also names it `server`. */
+export type ScriptTable = 'redis' | 'server';
+
+export function openRecipeSession(calls: RecipeCalls, table: ScriptTable = 'redis'): LockSession {
+  const succeeds = async (script: string, key: string, ...args: string[]): Promise<boolean> =>
+    (await calls.evaluate(script.replaceAll('redis.call', `${table}.call`), key, args)) === 1;
   const tryAcquire = async (name: string, ttlMs: number): Promise<HeldLock | undefined> => {
     const owner = randomUUID();
     if (!(await calls.setIfAbsent(name, owner, ttlMs))) {
       return undefined;
     }
     return {
-      extend: async (newTtlMs) =>
-        (await calls.evaluate(extendScript, name, [owner, String(newTtlMs)])) === 1,
-      release: async () => (await calls.evaluate(releaseScript, name, [owner])) === 1,
+      extend: (newTtlMs) => succeeds(extendScript, name, owner, String(newTtlMs)),
+      release: () => succeeds(releaseScript, name, owner),
     };
   };
   return {

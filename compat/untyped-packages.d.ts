@@ -90,3 +90,26 @@ declare module 'node-redis-warlock' {
 
   export { createWarlock as default };
 }
+
+declare module 'ioredfour' {
+  import type { Redis } from 'ioredis6';
+
+  interface Outcome {
+    readonly success: boolean;
+    /** Set if too few replicas confirmed the lock. */
+    readonly replicationFailure?: true;
+    /** Only for a release. */
+    readonly result?: 'released' | 'expired' | 'conflict';
+  }
+
+  class Locks {
+    constructor(options: { redis: Redis; minReplications: number });
+    readonly _redisSubscriber: Redis;
+    acquireLock(name: string, ttlMs: number): Promise<Outcome>;
+    waitAcquireLock(name: string, ttlMs: number, waitMs: number): Promise<Outcome>;
+    extendLock(lock: Outcome, ttlMs: number): Promise<Outcome>;
+    releaseLock(lock: Outcome): Promise<Outcome>;
+  }
+
+  export { Locks as default, type Outcome };
+}

@@ -18,6 +18,8 @@ const folder = fileURLToPath(new URL('.', import.meta.url));
 export const classpathFile = `${folder}target/classpath`;
 /** The same packages, but with Redisson 3, whose watchdog stops after the first error. */
 export const redisson3ClasspathFile = `${folder}target/classpath-redisson-3`;
+/** With Redisson 3.17, which throws unless `WAIT` counts every replica that it knows. */
+export const redisson317ClasspathFile = `${folder}target/classpath-redisson-3.17`;
 
 /** Compiles the driver program, and returns whether it can run. */
 export function buildJavaDriver(): boolean {
@@ -57,7 +59,8 @@ function build(): string | undefined {
   const listTo = (file: string) => ['dependency:build-classpath', `-Dmdep.outputFile=${file}`];
   return (
     runMaven(['test-compile', ...listTo(classpathFile)]) ??
-    runMaven(['-Dredisson.version=3.27.2', ...listTo(redisson3ClasspathFile)])
+    runMaven(['-Dredisson.version=3.27.2', ...listTo(redisson3ClasspathFile)]) ??
+    runMaven(['-Dredisson.version=3.17.1', ...listTo(redisson317ClasspathFile)])
   );
 }
 

@@ -12,6 +12,7 @@ import {
 } from '../careless-suite.ts';
 import {
   describeClusterClient,
+  describeConfirmingClient,
   describeFailover,
   describeForwardedClient,
 } from '../cluster-suite.ts';
@@ -31,6 +32,7 @@ import {
   javaArgs,
   javaClient,
   redisson3ClasspathFile,
+  redisson317ClasspathFile,
 } from './java-client.ts';
 
 /*
@@ -53,6 +55,7 @@ if (buildJavaDriver()) {
   describeShedLockDefaults();
   describeRedissonLeaseTime();
   describeRedissonFailover();
+  describeRedissonWait();
   describeRedisson();
   describeRedissonAtScale();
 }
@@ -158,6 +161,19 @@ function describeRedissonFailover(): void {
   ];
   for (const file of [redisson3ClasspathFile, classpathFile]) {
     for (const library of libraries) describeFailover(javaClient(library, file));
+  }
+}
+
+/** Redisson 3.17 sends `WAIT` with every lock. Newer versions ask once whether it exists. */
+function describeRedissonWait(): void {
+  const library = {
+    id: 'REDISSON_CLUSTER',
+    name: 'Redisson in cluster mode,',
+    artifact: 'redisson',
+    protocol: 2,
+  } as const;
+  for (const file of [redisson317ClasspathFile, classpathFile]) {
+    describeConfirmingClient(javaClient(library, file));
   }
 }
 

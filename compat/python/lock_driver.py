@@ -4,6 +4,8 @@ The second argument, if any, is the protocol version for redis-py.
 """
 
 import asyncio
+import concurrent.futures
+import contextvars
 import inspect
 import itertools
 import json
@@ -206,12 +208,52 @@ class PythonRedisLock(RedisPy):
         lock.extend(math.ceil(ttl))
 
 
+class CoredisCluster:
+    """coredis' Lock on its cluster client. Both keep their default settings."""
+
+    def __init__(self, servers):
+        import coredis
+
+        self.client = coredis.RedisCluster(servers[0]["host"], servers[0]["port"])
+        self.lost = coredis.exceptions.LockError
+        self.closing = asyncio.Event()
+        connected = concurrent.futures.Future()
+        self.task = asyncio.run_coroutine_threadsafe(self.stay_connected(connected), event_loop)
+        next(concurrent.futures.as_completed([connected, self.task])).result()
+
+    async def stay_connected(self, connected):
+        """The task that opens the client must also close it."""
+        async with self.client:
+            connected.set_result(None)
+            await self.closing.wait()
+
+    def acquire(self, name, ttl, wait):
+        lock = self.client.lock(
+            name, timeout=ttl, sleep=POLL_SECONDS, blocking=wait > 0, blocking_timeout=wait or None
+        )
+
+        # The lock keeps its owner in a context variable, and each call runs in its own task.
+        async def acquire_in_context():
+            return (lock, contextvars.copy_context()) if await lock.acquire() else None
+
+        return resolve(acquire_in_context())
+
+    def release(self, held):
+        lock, context = held
+        context.run(resolve, lock.release())
+
+    def close(self):
+        event_loop.call_soon_threadsafe(self.closing.set)
+        self.task.result()
+
+
 LIBRARIES = {
     "redis-py": partial(RedisPy, redis.Redis),
     "redis-py-asyncio": partial(RedisPy, redis.asyncio.Redis),
     "redis-py-cluster": partial(RedisPy, redis.RedisCluster),
     "redis-py-asyncio-cluster": partial(RedisPy, redis.asyncio.RedisCluster),
     "redis-py-without-timeout": partial(RedisPyWithoutTimeout, redis.Redis),
+    "coredis-cluster": CoredisCluster,
     "pottery": Pottery,
     "redlock-py": RedlockPy,
     "aioredlock": Aioredlock,

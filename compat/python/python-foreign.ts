@@ -1,6 +1,8 @@
 import { fileURLToPath } from 'node:url';
 import {
+  allOutages,
   describeClusterClient,
+  describeConfirmingClient,
   describeFailover,
   describeForwardedClient,
   describeRedlock,
@@ -62,6 +64,13 @@ if (withAioredlock !== undefined) {
   describeRedlockList(aioredlock, { lacksTimeout: true });
 }
 
+const withCoredis = prepareEnvironment('coredis', { protocol: 3 });
+if (withCoredis !== undefined) {
+  // By default, coredis has no timeout, so it waits for a frozen leader, as it does on Redis.
+  const outages = allOutages.filter(({ role, fault }) => role !== 'leader' || fault !== 'frozen');
+  describeConfirmingClient(pythonClient(withCoredis, 'coredis-cluster'), outages);
+}
+
 /**
  * Tests a client that connects to one node: a single one, and one of a cluster.
  *
@@ -86,7 +95,7 @@ function pythonClient(
 ): LockClient {
   const packageName = library.startsWith('redis-py')
     ? 'redis'
-    : library.replace('-auto-renewal', '');
+    : library.replace(/-(auto-renewal|cluster)$/, '');
   return drivenClient({
     ...options,
     name: resp === undefined ? library : `${library} over RESP${resp},`,

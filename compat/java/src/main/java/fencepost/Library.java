@@ -53,17 +53,22 @@ enum Library {
   },
   REDISSON_LOCK {
     LockSession open(String host, int port, String clientName) {
-      return new RedissonSession(host, port, clientName, RedissonSession.Kind.WATCHDOG);
+      return RedissonSession.open(host, port, clientName, RedissonSession.Kind.WATCHDOG);
     }
   },
   REDISSON_SEMAPHORE {
     LockSession open(String host, int port, String clientName) {
-      return new RedissonSession(host, port, clientName, RedissonSession.Kind.SEMAPHORE);
+      return RedissonSession.open(host, port, clientName, RedissonSession.Kind.SEMAPHORE);
     }
   },
   REDISSON_LEASE_TIME {
     LockSession open(String host, int port, String clientName) {
-      return new RedissonSession(host, port, clientName, RedissonSession.Kind.LEASE_TIME);
+      return RedissonSession.open(host, port, clientName, RedissonSession.Kind.LEASE_TIME);
+    }
+  },
+  REDISSON_CLUSTER {
+    LockSession open(String host, int port, String clientName) {
+      return RedissonSession.openCluster(host, port, RedissonSession.Kind.LEASE_TIME);
     }
   },
   REDISSON_DEFAULTS {

@@ -17,14 +17,28 @@ final class RedissonSession implements LockSession {
   private final RedissonClient client;
   private final Kind kind;
 
-  RedissonSession(String host, int port, String clientName, Kind kind) {
-    var config = new Config().setLockWatchdogTimeout(WATCHDOG_MS).setThreads(2).setNettyThreads(2);
+  private RedissonSession(Config config, Kind kind) {
+    config.setLockWatchdogTimeout(WATCHDOG_MS).setThreads(2).setNettyThreads(2);
+    client = Redisson.create(config);
+    this.kind = kind;
+  }
+
+  static LockSession open(String host, int port, String clientName, Kind kind) {
+    var config = new Config();
     config.useSingleServer()
         .setAddress("redis://" + host + ":" + port)
         .setClientName(clientName)
         .setConnectionMinimumIdleSize(2);
-    client = Redisson.create(config);
-    this.kind = kind;
+    return new RedissonSession(config, kind);
+  }
+
+  static LockSession openCluster(String host, int port, Kind kind) {
+    var config = new Config();
+    config.useClusterServers()
+        .addNodeAddress("redis://" + host + ":" + port)
+        .setMasterConnectionMinimumIdleSize(2)
+        .setSlaveConnectionMinimumIdleSize(2);
+    return new RedissonSession(config, kind);
   }
 
   @Override
