@@ -1,7 +1,7 @@
 import { assertNever, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { protocolVersions } from '../base/versions.ts';
+import { protocolVersions, sharedStateVersion } from '../base/versions.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
@@ -22,6 +22,7 @@ import {
   transferTarget,
   transferToSuccessor,
 } from './leadership.ts';
+import { LeftOutNodes } from './left-out.ts';
 import { MemberMemories, type MemberMemory } from './member-memory.ts';
 import {
   findAssignment,
@@ -57,6 +58,7 @@ export class Cluster {
   readonly settings: MemberSettings;
   readonly settingChanges: SettingChanges | undefined;
   readonly subscriberCounts: SubscriberCounts;
+  readonly leftOut: LeftOutNodes;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
@@ -75,6 +77,7 @@ export class Cluster {
     this.#options = options;
     this.health = new Health(options);
     this.settings = new MemberSettings(options, this);
+    this.leftOut = new LeftOutNodes(options, this);
     this.subscriberCounts = new SubscriberCounts(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
@@ -84,9 +87,8 @@ export class Cluster {
     const pass = (request: ControlMessage): void => this.#sendToLeader(meta, request);
     const { nodeId, memoryBytesMax: ownBytesMax, onProgress } = options;
     this.#memories = new MemberMemories({ nodeId, meta, ownBytesMax, pass, onProgress });
-    const protocolVersion = (): number => this.protocolVersion;
     const members = this.settings;
-    this.settingChanges = new SettingChanges({ ...options, meta, members, protocolVersion, pass });
+    this.settingChanges = new SettingChanges({ ...options, meta, members, pass }, this);
     const isAlive = (id: number): boolean => this.health.stateOf(id) !== 'down';
     this.#claims = new Claims({ meta, isAlive, pass, onProgress });
     this.#recordCheck = new RecordCheck(meta, options.catchUpWithMeta);
@@ -155,6 +157,12 @@ export class Cluster {
     }
     // Data of earlier releases can name a version that this build no longer speaks.
     return Math.max(protocolVersions.oldest, lowest);
+  }
+
+  /** Whether the peer has introduced itself as release 0.4.0, which knows fewer messages. */
+  runsOldRelease(nodeId: number): boolean {
+    const hello = this.helloOf(nodeId);
+    return hello !== undefined && (hello.protocolVersions?.current ?? 0) < sharedStateVersion;
   }
 
   #recordedVersion(): number {
@@ -228,6 +236,7 @@ export class Cluster {
     this.#claims?.tick();
     this.settingChanges?.check();
     this.subscriberCounts.tick();
+    this.leftOut.tick();
   }
 
   /** Updates this node's health, and hands over the partitions that another node serves better. */
@@ -301,6 +310,8 @@ export class Cluster {
         return this.subscriberCounts.answer(message);
       case 'count-answer':
         return this.subscriberCounts.receive(message);
+      case 'left-out':
+        return this.#options.onLeftOut?.(message.ageMs);
       case 'logs':
         return this.#acceptance.receive(message.nodeId, message.ends);
       case 'health':
@@ -496,6 +507,8 @@ export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptio
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings | undefined;
   readonly subscriberCount?: SubscriberCountsOptions['subscriberCount'];
+  /** See `LeftOutNotice`. */
+  readonly onLeftOut?: ((ageMs: number) => void) | undefined;
   /** Receives the report of another node; see `reportDelay`. */
   readonly onDelay?: (nodeId: number, delayMs: number) => void;
   readonly catchUpWithMeta: CatchUp;

@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import type { LogEnd } from './acceptance.ts';
 import { type HealthReport, readHealthReport, writeHealthReport } from './health-report.ts';
+import type { LeftOutNotice } from './left-out.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
 import type { SettingsReport, SettingValues } from './member-settings.ts';
@@ -31,6 +32,8 @@ export type ControlMessage =
   /** To every node: how many subscribers do these channels have there? And the answer. */
   | ({ readonly kind: 'count-question' } & CountQuestion)
   | ({ readonly kind: 'count-answer' } & CountAnswer)
+  /** To a node that is back: a reply has ignored its subscribers. */
+  | ({ readonly kind: 'left-out' } & LeftOutNotice)
   /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
   | { readonly kind: 'logs'; readonly nodeId: number; readonly ends: readonly LogEnd[] }
   /** To every node: the sender's health. */
@@ -52,6 +55,7 @@ const kindCodes = {
   'settings-proposal': 9,
   'count-question': 10,
   'count-answer': 11,
+  'left-out': 12,
 } as const;
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -90,6 +94,9 @@ export function encodeControl(message: ControlMessage): Buffer {
       writer.varint(message.questionId);
       for (const count of message.counts) writer.varint(count);
       break;
+    case 'left-out':
+      writer.varint(message.ageMs);
+      break;
     case 'delay':
       writer.varint(message.delayMs);
       break;
@@ -121,6 +128,7 @@ export function decodeControl(body: Buffer): ControlMessage {
   const nodeId = reader.varint();
   if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
   if (code === kindCodes.delay) return { kind: 'delay', nodeId, delayMs: reader.varint() };
+  if (code === kindCodes['left-out']) return { kind: 'left-out', nodeId, ageMs: reader.varint() };
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.logs) {

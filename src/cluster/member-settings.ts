@@ -82,14 +82,13 @@ export class MemberSettings {
     return [this.processId, ...reports.flatMap((values) => values?.get(processIdName) ?? [])];
   }
 
-  /** Returns whether every reachable member has reported this node's value of the setting. */
-  isEverywhere(name: ByteString): boolean {
+  /** Returns the members that haven't reported this node's value of the setting. */
+  findLacking(name: ByteString): readonly number[] {
     const own = this.#options.settings?.read().get(name);
-    return [...this.#cluster.peers.keys()].every((nodeId) => {
-      if (!this.#isReachable(nodeId)) return true;
-      const values = this.#findCurrent(nodeId);
+    return [...this.#cluster.peers.keys()].filter((nodeId) => {
+      const values = this.#findCurrent(nodeId) ?? this.#received.get(nodeId);
       // A node of 0.4.0 shares fewer settings.
-      return values !== undefined && (values.get(name) ?? own) === own;
+      return values === undefined || (values.get(name) ?? own) !== own;
     });
   }
 

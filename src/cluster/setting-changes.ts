@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { sharedStateVersion } from '../base/versions.ts';
 import type { AdminRequest } from '../commands/server/cluster-view.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -9,6 +8,8 @@ import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { OK, type Reply, simple } from '../resp/reply.ts';
 import type { ControlMessage } from './control-message.ts';
+import type { Health } from './health.ts';
+import type { LeftOutNodes } from './left-out.ts';
 import { memberDb } from './member-record.ts';
 import type { MemberSettings, MemberSettingsOptions } from './member-settings.ts';
 
@@ -64,10 +65,15 @@ interface SettingChangesOptions extends MemberSettingsOptions {
   readonly meta: Partition;
   readonly members: MemberSettings;
   readonly monotonicMs: () => number;
-  /** See `Cluster.protocolVersion`. */
-  readonly protocolVersion: () => number;
   /** Sends a request to the leader of partition 0. */
   readonly pass: (request: ControlMessage) => void;
+}
+
+interface Peers {
+  readonly peers: ReadonlyMap<number, string>;
+  readonly health: Pick<Health, 'stateOf'>;
+  readonly leftOut: Pick<LeftOutNodes, 'add'>;
+  runsOldRelease(nodeId: number): boolean;
 }
 
 /** This is no error, because a library that sends CONFIG SET when it connects would give up. */
@@ -75,8 +81,11 @@ const NOT_RECORDED = simple(
   'PARTIAL changed on this node; the other nodes follow once the cluster has recorded the change',
 );
 
+const eventsName = 'notify-keyspace-events';
+
 export class SettingChanges {
   readonly #options: SettingChangesOptions;
+  readonly #cluster: Peers;
   readonly #unrecorded = new Map<ByteString, OwnChange>();
   /** The number of this process' last recorded change, by setting. */
   readonly #recordedNumbers = new Map<ByteString, number>();
@@ -85,11 +94,14 @@ export class SettingChanges {
   /** The `scriptsIndex` of partition 0 when this node last read the records. */
   #readIndex = -1;
   #changeCount = 0;
+  /** The number of the last change that `#broadcast` has sent. */
+  #broadcastCount = 0;
   #proposeAtMs = 0;
   #waiters: Waiter[] = [];
 
-  constructor(options: SettingChangesOptions) {
+  constructor(options: SettingChangesOptions, cluster: Peers) {
     this.#options = options;
+    this.#cluster = cluster;
   }
 
   /** Passes on changes that this node has just applied. Must be called during a turn. */
@@ -146,22 +158,21 @@ export class SettingChanges {
   }
 
   #adopt(name: ByteString, record: ChangeRecord): void {
-    const { settings, members, monotonicMs } = this.#options;
-    const own = this.#unrecorded.get(name);
-    if (record.processId === members.processId) {
-      this.#noteRecorded(name, record.number);
-      // A newer change of this process follows, and this node already has its value.
-      if (this.#unrecorded.has(name)) return;
-    } else if (own === undefined) {
-      // This process has started after the change, so it keeps the value of its flag.
-      if (!record.processIds.includes(members.processId)) return;
-    } else if (monotonicMs() < own.startMs + limits.leaderWaitMs) {
-      // Two changes have crossed. This node's change comes second, and replaces the record.
-      return;
-    }
-    // A change that has waited longer gives way, because the recorded one may be much newer.
+    const { settings, members } = this.#options;
+    // This process has started after the change, so it keeps its own value.
+    if (!record.processIds.includes(members.processId)) return;
+    const isOwn = record.processId === members.processId;
+    if (isOwn) this.#noteRecorded(name, record.number);
+    const pending = this.#unrecorded.get(name);
+    // A change of this process comes next, and replaces the record. Only a change that has waited
+    // too long gives way to that of another process, which may be much newer.
+    if (pending !== undefined && (isOwn || !this.#isOverdue(pending))) return;
     this.#unrecorded.delete(name);
     settings?.adopt(new Map([[name, record.value]]), record.nodeId);
+  }
+
+  #isOverdue({ startMs }: Pick<OwnChange, 'startMs'>): boolean {
+    return this.#options.monotonicMs() >= startMs + limits.leaderWaitMs;
   }
 
   #noteRecorded(name: ByteString, number: number): void {
@@ -171,48 +182,62 @@ export class SettingChanges {
 
   #propose(): void {
     if (this.#unrecorded.size === 0) return;
-    const { nodeId, meta, members, monotonicMs, protocolVersion, pass, onProgress } = this.#options;
+    const isMixed = [...this.#cluster.peers.keys()].some((id) => this.#cluster.runsOldRelease(id));
+    if (isMixed) return this.#broadcast();
+    const { nodeId, meta, members, monotonicMs, pass, onProgress } = this.#options;
     const changes = [...this.#unrecorded].map(([name, { value }]) => {
       return { name, value, replaces: this.#seen.get(name) ?? '' };
     });
     this.#proposeAtMs = monotonicMs() + timing.controlRetryMs;
     const proposal = { nodeId, processId: members.processId, number: this.#changeCount, changes };
-    if (protocolVersion() < sharedStateVersion) {
-      // A node of 0.4.0 reads no records, so the changes go to all peers at once, without an order.
-      members.report(new Map(changes.map(({ name, value }) => [name, value])));
-      for (const { name } of changes) this.#noteRecorded(name, proposal.number);
-    } else if (meta.ready) {
-      this.record(proposal);
-    } else {
-      pass({ kind: 'settings-proposal', ...proposal });
-    }
+    if (meta.ready) this.record(proposal);
+    else pass({ kind: 'settings-proposal', ...proposal });
     onProgress();
+  }
+
+  /**
+   * A node of 0.4.0 reads no records, so the changes go to all peers once, without an order. A
+   * change counts as recorded once a majority has its value.
+   */
+  #broadcast(): void {
+    const { members } = this.#options;
+    if (this.#broadcastCount < this.#changeCount) {
+      members.report(new Map([...this.#unrecorded].map(([name, { value }]) => [name, value])));
+      this.#broadcastCount = this.#changeCount;
+    }
+    for (const [name, change] of this.#unrecorded) {
+      const hasMajority = 2 * members.findLacking(name).length < this.#cluster.peers.size;
+      if (hasMajority) this.#noteRecorded(name, change.number);
+      else if (this.#isOverdue(change)) this.#unrecorded.delete(name);
+    }
   }
 
   #answer(): void {
     if (this.#waiters.length === 0) return;
-    const { members, monotonicMs } = this.#options;
-    const names = [...(this.#options.settings?.read().keys() ?? [])];
-    const spreading = names.filter((name) => !members.isEverywhere(name));
+    const { members, settings } = this.#options;
+    const { health, leftOut } = this.#cluster;
+    const isReachable = (nodeId: number): boolean => health.stateOf(nodeId) !== 'down';
+    const names = [...(settings?.read().keys() ?? [])];
+    const spreading = names.filter((name) => members.findLacking(name).some(isReachable));
+    let hasConfirmedEvents = false;
     for (const waiter of this.#waiters.splice(0)) {
-      const waitedMs = monotonicMs() - waiter.startMs;
-      const reply = this.#findReply(waiter, waitedMs, spreading);
+      const reply = this.#findReply(waiter, spreading);
       if (reply === undefined) this.#waiters.push(waiter);
       else waiter.done(reply);
+      if (reply === OK && waiter.names.includes(eventsName)) hasConfirmedEvents = true;
     }
+    if (!hasConfirmedEvents) return;
+    for (const nodeId of members.findLacking(eventsName)) leftOut.add(nodeId);
   }
 
   /** @param spreading the settings whose values some reachable member doesn't have yet */
-  #findReply(
-    { names, number }: Waiter,
-    waitedMs: number,
-    spreading: readonly ByteString[],
-  ): Reply | undefined {
+  #findReply(waiter: Waiter, spreading: readonly ByteString[]): Reply | undefined {
+    const { names, number, startMs } = waiter;
     const isRecorded = names.every((name) => number <= (this.#recordedNumbers.get(name) ?? 0));
-    if (!isRecorded) return waitedMs < limits.leaderWaitMs ? undefined : NOT_RECORDED;
+    if (!isRecorded) return this.#isOverdue(waiter) ? NOT_RECORDED : undefined;
     // The client may use the value through another node next, so wait a little for that node.
-    const isSpreading = names.some((name) => spreading.includes(name));
-    return isSpreading && waitedMs < limits.settingsChangeMs ? undefined : OK;
+    const mayWait = this.#options.monotonicMs() < startMs + limits.settingsChangeMs;
+    return mayWait && names.some((name) => spreading.includes(name)) ? undefined : OK;
   }
 }
 

@@ -7,6 +7,7 @@ import { nodeOf } from '../raft/types.ts';
 import { array, bulk, integer, ownError, type Reply } from '../resp/reply.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
+import type { LeftOutNodes } from './left-out.ts';
 
 /*
  * Counts the subscribers of all nodes (PUBSUB NUMSUB), for clients that see a single server.
@@ -15,8 +16,9 @@ import type { Health } from './health.ts';
  * the lock if it is the only subscriber. Each count asks the peers again, so of two workers that
  * subscribe through different nodes, the later one always sees the other.
  *
- * The subscribers of a node that is down don't count, because that node has lost their connections
- * or is about to close them. A majority must answer, so that only one side of a split can count.
+ * The subscribers of a node that doesn't answer aren't counted, as after a failover of Redis. That
+ * node closes them when it is back (`left-out.ts`). A majority must answer, so that only one side
+ * of a split can count.
  */
 
 export interface CountQuestion {
@@ -46,6 +48,8 @@ export interface SubscriberCountsOptions {
 interface Peers {
   readonly peers: ReadonlyMap<number, string>;
   readonly health: Pick<Health, 'stateOf'>;
+  readonly leftOut: Pick<LeftOutNodes, 'add'>;
+  runsOldRelease(nodeId: number): boolean;
 }
 
 interface OpenCount {
@@ -118,11 +122,16 @@ export class SubscriberCounts {
   }
 
   #advance(open: OpenCount): void {
-    const { peers, health } = this.#cluster;
+    const { peers, health, leftOut } = this.#cluster;
+    // A node of 0.4.0 can't be asked, so its subscribers are missing until it is upgraded.
+    for (const id of peers.keys()) if (this.#cluster.runsOldRelease(id)) open.answers.set(id, []);
     const nowMs = this.#options.monotonicMs();
     const silent = [...peers.keys()].filter((nodeId) => !open.answers.has(nodeId));
     const areSilentDown = silent.every((nodeId) => health.stateOf(nodeId) === 'down');
-    if (areSilentDown && this.#hasMajority(open)) return this.#finish(open, totalsOf(open));
+    if (areSilentDown && this.#hasMajority(open)) {
+      for (const nodeId of silent) leftOut.add(nodeId);
+      return this.#finish(open, totalsOf(open));
+    }
     if (nowMs >= open.deadlineMs) return this.#finish(open, NO_ANSWERS);
     if (nowMs < open.askAtMs) return;
     open.askAtMs = nowMs + timing.controlRetryMs;

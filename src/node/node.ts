@@ -54,6 +54,8 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings;
+  /** See `LeftOutNotice`. */
+  readonly onLeftOut?: (ageMs: number) => void;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
 }
@@ -242,6 +244,7 @@ export class RunningNode {
         partitions,
         memoryBytesMax,
         settings: options.settings,
+        onLeftOut: options.onLeftOut,
         subscriberCount: (channel) => options.server.subscriptions.subscriberCount(channel),
         store,
         monotonicMs: () => clock.monotonicMs,

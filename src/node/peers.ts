@@ -47,6 +47,7 @@ interface ClusterPartsOptions {
   readonly memoryBytesMax: () => number;
   readonly settings?: ClusterDependencies['settings'];
   readonly subscriberCount?: ClusterDependencies['subscriberCount'];
+  readonly onLeftOut?: ClusterDependencies['onLeftOut'];
   readonly store: Store;
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
@@ -101,6 +102,7 @@ export class ClusterParts {
       memoryBytesMax: options.memoryBytesMax,
       settings: options.settings,
       subscriberCount: options.subscriberCount,
+      onLeftOut: options.onLeftOut,
       peers: start.peers,
       isMoving: start.isMoving,
       listedNodeIds: start.listedNodeIds,

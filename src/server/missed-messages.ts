@@ -28,9 +28,11 @@ export class MissedMessages {
     this.#groups.add(sessions);
   }
 
-  /** Closes every listener now, because this node has skipped log entries. Returns their number. */
-  closeAll(): number {
-    const listeners = [...this.#registry.all()].filter(listensToLog);
+  /** Closes the listeners that had connected by a Unix time, or all. Returns their number. */
+  closeAll(connectedByMs = Number.POSITIVE_INFINITY): number {
+    const listeners = [...this.#registry.all()].filter(
+      (session) => listensToLog(session) && session.connectedAtMs <= connectedByMs,
+    );
     this.add(listeners);
     this.check();
     return listeners.length;

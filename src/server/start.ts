@@ -81,9 +81,10 @@ async function start(options: Opened): Promise<RunningServer> {
   limitHeapGrowth();
   const commands = createCommandTable(allCommands);
   const { clock, loop } = createLoop();
-  const node = new Node({
+  const node: Node = new Node({
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
+    onLeftOut: (ageMs) => closeListeners(server, log, clock.wallMs - ageMs),
     clock,
     loop,
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
@@ -139,14 +140,17 @@ function listenerOf(server: Server, options: StartOptions, audit?: AuditLog): Pa
     onPublish: ({ kind, channel, message }) =>
       subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
     hasSubscribers: () => !subscriptions.isEmpty,
-    onSkip: () => {
-      const count = server.missedMessages.closeAll();
-      if (count === 0) return;
-      log.warn({ count }, 'skipped log entries; closing the subscribers that have missed messages');
-    },
+    onSkip: () => closeListeners(server, log),
     keyEventFlags: keyEventFlagsOf(config),
     invalidations: tracking,
     onMetaChange: (committed) => users.follow(committed),
     onLockEvent: audit && ((key, event) => audit.add(key, event)),
   };
+}
+
+/** @param connectedByMs a Unix time; later connections stay open */
+function closeListeners(server: Server, log: StartOptions['log'], connectedByMs?: number): void {
+  const count = server.missedMessages.closeAll(connectedByMs);
+  if (count === 0) return;
+  log.warn({ count }, 'this node was away; closing the subscribers that may have missed messages');
 }

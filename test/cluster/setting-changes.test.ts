@@ -108,11 +108,47 @@ test('thousands of connections that send the same change all get OK, for a few m
 
 test('while a member runs 0.4.0, a change goes directly to the peers', () => {
   const nodes = settled();
-  nodes.protocolVersion = 14;
+  nodes.old.add(2);
   nodes.leader = 0;
   const replies = nodes.set(1, { 'max-ttl': '60' });
   nodes.settle();
   expect([replies, nodes.valuesOf('max-ttl')]).toEqual([[OK], [60, 60, 60]]);
+});
+
+test('while a member runs 0.4.0, a change that no majority has gets PARTIAL', () => {
+  const nodes = settled();
+  nodes.old.add(2);
+  nodes.down.add(2).add(3);
+  const replies = nodes.set(1, { 'max-ttl': '60' });
+  for (let second = 0; second < 5; second += 1) nodes.settle();
+  expect(replies).toEqual([PARTIAL]);
+});
+
+test('a change that waits for a leader never gives way to one from before the restart', () => {
+  const nodes = settled();
+  nodes.set(1, { 'max-ttl': '100' });
+  nodes.settle();
+  nodes.leader = 0;
+  for (const id of ids) nodes.start(id);
+  nodes.set(1, { 'max-ttl': '200' });
+  nodes.nowMs += limits.leaderWaitMs;
+  nodes.settle();
+  nodes.leader = 3;
+  nodes.settle();
+  expect(nodes.valuesOf('max-ttl')).toEqual([200, 200, 200]);
+});
+
+test('a node that lacks the key events of a confirmed change is left out, and no other', () => {
+  const nodes = settled();
+  nodes.set(1, { 'notify-keyspace-events': 'Eg' });
+  nodes.settle();
+  nodes.down.add(2);
+  nodes.set(1, { 'notify-keyspace-events': 'Eg', 'max-ttl': '60' });
+  nodes.settle();
+  expect([...nodes.leftOut]).toEqual([]);
+  nodes.set(1, { 'notify-keyspace-events': 'KEA' });
+  nodes.settle();
+  expect([...nodes.leftOut]).toEqual([2]);
 });
 
 const step = fc.record({

@@ -1,4 +1,3 @@
-import { protocolVersions } from '../../src/base/versions.ts';
 import {
   type ControlMessage,
   decodeControl,
@@ -30,7 +29,9 @@ export class Nodes {
   readonly down = new Set<number>();
   readonly inFlight: (readonly [number, Buffer])[] = [];
   leader = 3;
-  protocolVersion = protocolVersions.current;
+  /** The nodes that the others take for release 0.4.0. */
+  readonly old = new Set<number>();
+  readonly leftOut = new Set<number>();
   nowMs = 0;
   sentCount = 0;
   readonly #keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
@@ -55,21 +56,19 @@ export class Nodes {
       !this.down.has(to) && !this.down.has(nodeId) && this.inFlight.push([to, body]) > 0;
     const settings = sharedSettingsOf(config, log);
     const options = { nodeId, partitions: [meta], settings, sendControl, onProgress: () => {} };
-    const members = new MemberSettings(options, {
+    const cluster = {
       peers: new Map(ids.map((id) => [id, ''])),
       health: {
-        helloOf: (id) => ({ nodeId: id }) as PeerHello,
-        stateOf: (id) => (this.down.has(id) ? 'down' : 'up'),
+        helloOf: (id: number) => ({ nodeId: id }) as PeerHello,
+        stateOf: (id: number) => (this.down.has(id) ? ('down' as const) : ('up' as const)),
       },
-    });
-    const changes = new SettingChanges({
-      ...options,
-      meta,
-      members,
-      monotonicMs: () => this.nowMs,
-      protocolVersion: () => this.protocolVersion,
-      pass: (message) => sendControl(this.leader, encodeControl(message)),
-    });
+      leftOut: this.leftOut,
+      runsOldRelease: (id: number) => this.old.has(id),
+    };
+    const members = new MemberSettings(options, cluster);
+    const monotonicMs = () => this.nowMs;
+    const pass = (message: ControlMessage) => sendControl(this.leader, encodeControl(message));
+    const changes = new SettingChanges({ ...options, meta, members, monotonicMs, pass }, cluster);
     this.#nodes.set(nodeId, { config, members, changes });
     for (const [id, other] of this.#nodes) if (id !== nodeId) other.members.linkUp(nodeId);
   }

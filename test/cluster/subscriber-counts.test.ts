@@ -12,6 +12,7 @@ const ids = [1, 2, 3];
 /** Three nodes. Node n has 10^n subscribers of the channel `a`. */
 function threeNodes() {
   const state = { nowMs: 0, down: new Set<number>(), inFlight: [] as [number, Buffer][] };
+  const leftOut = new Set<number>();
   const voters = ids.map((id) => replicaOf(id, 1));
   const nodes = ids.map((nodeId) => {
     const options = {
@@ -25,6 +26,8 @@ function threeNodes() {
     return new SubscriberCounts(options, {
       peers: new Map(ids.map((id) => [id, ''])),
       health: { stateOf: (id) => (state.down.has(id) ? 'down' : 'up') },
+      leftOut,
+      runsOldRelease: () => false,
     });
   });
   const pass = (ms: number) => {
@@ -42,7 +45,7 @@ function threeNodes() {
     nodes[0]?.count(channels, (reply) => replies.push(reply));
     return replies;
   };
-  return { state, pass, count };
+  return { state, pass, count, leftOut };
 }
 
 const countOf = (count: number) => [array([bulk('a'), integer(count)])];
@@ -64,12 +67,12 @@ test('a lost question is repeated', () => {
   expect(replies).toEqual(countOf(1_110));
 });
 
-test('the subscribers of a node that is down do not count', () => {
-  const { state, pass, count } = threeNodes();
+test('the subscribers of a node that is down do not count, and it is told so', () => {
+  const { state, pass, count, leftOut } = threeNodes();
   state.down.add(3);
   const replies = count('a');
   pass(0);
-  expect(replies).toEqual(countOf(110));
+  expect([replies, [...leftOut]]).toEqual([countOf(110), [3]]);
 });
 
 test('a node without a majority returns an error instead of its own count', () => {

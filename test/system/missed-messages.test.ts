@@ -28,6 +28,6 @@ test('a node that catches up from a snapshot closes the connections that listen'
   await group.heal();
   await expect.poll(() => group.server(frozen).output).toContain('installed a snapshot');
   await expect.poll(() => [subscriber.isOpen, tracker.isOpen]).toEqual([false, false]);
-  expect(group.server(frozen).output).toContain('closing the subscribers that have missed');
+  expect(group.server(frozen).output).toContain('closing the subscribers that may have missed');
   expect(await other.send('PING')).toBe('PONG');
 });

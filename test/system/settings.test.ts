@@ -46,9 +46,25 @@ test('changes through all nodes at once leave one value', async () => {
   }
 });
 
+test.each([
+  [
+    ['PUBSUB', 'NUMSUB', 'lock'],
+    ['lock', 0],
+  ],
+  [['CONFIG', 'SET', 'notify-keyspace-events', 'KEA'], 'OK'],
+])('a frozen node closes its subscribers after %j has left it out', async (request, reply) => {
+  const subscriber = await group.connect(follower);
+  await subscriber.send('SUBSCRIBE', 'lock');
+  await group.inject('frozen', follower);
+  expect(await group.ask(leader, ...request)).toEqual(reply);
+  await group.heal();
+  await expect.poll(() => subscriber.isOpen).toBe(false);
+});
+
 test('a frozen node gets a change when it resumes, and one that restarts is named', async () => {
   await group.inject('frozen', follower);
-  await expect.poll(() => group.server(leader).output).toContain('2 of 3 voters reachable');
+  const status = async () => String(await group.ask(leader, 'FENCEPOST', 'STATUS'));
+  await expect.poll(status).toContain('state=down');
   expect(await group.ask(leader, 'CONFIG', 'SET', 'max-ttl', '60')).toBe('OK');
   await group.heal();
   await expect.poll(() => valuesOf('max-ttl')).toEqual(group.ids.map(() => 'max-ttl,60'));

@@ -1,7 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
-import { sharedStateVersion } from '../../base/versions.ts';
 import { noteChannel } from '../../doctor/note.ts';
 import {
   array,
@@ -362,8 +361,7 @@ const pubsubNumsub: Command = {
  * node and adds up the counts. Scripts and transactions can't wait for other nodes.
  */
 function countsAllNodes(context: CommandContext): context is SessionContext {
-  const { enabled, protocolVersion } = clusterOf(context.server);
-  if (!enabled || protocolVersion < sharedStateVersion) return false;
+  if (!clusterOf(context.server).enabled) return false;
   const { within = 'nothing' } = context;
   return within === 'nothing' && modeOf(context) === 'standalone';
 }
