@@ -145,7 +145,7 @@ export interface CommandInfo {
   readonly tips?: readonly string[];
   /**
    * What a call means for a lock; `Purpose` explains each value. Every command that writes a key
-   * states it, unless it is a script or edits a collection. Read it with `purposeOf`.
+   * states it, unless it edits a collection. Read it with `purposeOf`.
    */
   readonly purpose?: Purpose | ((args: readonly ByteString[]) => Purpose);
   readonly group: CommandGroup;
@@ -515,11 +515,10 @@ export function keyUsesOf(
 
 /** Returns what a call means for a lock. */
 export function purposeOf(command: CommandInfo, args: readonly ByteString[]): Purpose {
-  const { purpose, flags, group } = command;
+  const { purpose, flags } = command;
   if (typeof purpose === 'string') return purpose;
   if (purpose !== undefined) return purpose(args);
-  if (flags.includes('readonly') || !hasKeys(command)) return 'none';
-  return group === 'scripting' ? 'script' : 'edit';
+  return flags.includes('write') && hasKeys(command) ? 'edit' : 'none';
 }
 
 /** Adds up the replies from all partitions, or returns the first error. */

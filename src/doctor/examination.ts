@@ -53,6 +53,8 @@ export class Examination {
   readonly #caller: Holder;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
+  /** Most requests have one call, and several cases ask for its purpose. */
+  readonly #firstPurpose: Purpose;
   // These are created on demand, because an ordinary lock or release needs none of them.
   #sender: Sender | undefined = undefined;
   #reporter: Reporter | undefined = undefined;
@@ -71,6 +73,8 @@ export class Examination {
     this.#caller = caller;
     this.#calls = calls;
     this.#runner = runner;
+    const first = calls[0];
+    this.#firstPurpose = first === undefined ? 'none' : runner.purposeOf(first);
   }
 
   get sender(): Sender {
@@ -112,7 +116,7 @@ export class Examination {
   }
 
   #examineCall(call: Call): void {
-    const purpose = this.#runner.purposeOf(call);
+    const purpose = this.#purposeOf(call);
     switch (purpose) {
       case 'read':
         this.#examineRead(call);
@@ -494,7 +498,7 @@ export class Examination {
     if (!this.#valuesOf(call).some((value) => owners.includes(value))) return false;
     // A session store that updates an expired ID with SET XX is no late holder.
     const mayBeCache = !isAcquired(lapse.lease) && lapse.ending === 'expired';
-    if (mayBeCache && this.#runner.purposeOf(call) !== 'script') return false;
+    if (mayBeCache && this.#purposeOf(call) !== 'script') return false;
     // A constant owner, such as `1`, identifies the holder only together with its client.
     return isSameClient(lapse.holder, this.sender) || owners.some(looksRandom);
   }
@@ -548,16 +552,21 @@ export class Examination {
     return !isRegular(this.state.habitsOf(lease.key).clients);
   }
 
+  #purposeOf(call: Call): Purpose {
+    return call === this.#calls[0] ? this.#firstPurpose : this.#runner.purposeOf(call);
+  }
+
   /** Returns whether one of the request's calls has this purpose. */
   #has(purpose: Purpose): boolean {
-    for (const call of this.#calls) if (this.#runner.purposeOf(call) === purpose) return true;
+    if (this.#calls.length === 1) return this.#firstPurpose === purpose;
+    for (const call of this.#calls) if (this.#purposeOf(call) === purpose) return true;
     return false;
   }
 
   /** Returns the arguments after the first key. Some libraries pass the owner as a further key. */
   #valuesOf(call: Call): readonly ByteString[] {
     // The first key of a script follows its source and `numkeys`.
-    return call.args.slice(this.#runner.purposeOf(call) === 'script' ? 4 : 2);
+    return call.args.slice(this.#purposeOf(call) === 'script' ? 4 : 2);
   }
 }
 

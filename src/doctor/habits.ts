@@ -59,11 +59,12 @@ export function patternIdOf(key: ByteString): number {
 export function patternHashOf(key: ByteString): number {
   // Laravel's throttle keeps a timer next to its counter. Alone, it would look like a lock.
   const length = key.length - (key.endsWith(':timer') ? ':timer'.length : 0);
+  const end = Math.min(length, limits.keyPatternBytesMax);
   let hash = 0;
   let beforePart = 0;
   let beforeWord = 0;
   let isId = false;
-  for (let at = 0; at < length && at < limits.keyPatternBytesMax; at += 1) {
+  for (let at = 0; at < end; at += 1) {
     const code = key.charCodeAt(at);
     if (isSeparator[code] === 1) {
       beforePart = hash;
@@ -73,14 +74,21 @@ export function patternHashOf(key: ByteString): number {
       hash = beforePart;
       beforeWord = beforePart;
       isId = true;
-    } else if (code >= 0x30 && code <= 0x39) isId = true;
+    } else if (isDigit[code] === 1) isId = true;
     else hash = isId ? beforeWord : Math.imul(hash ^ code, 0x01000193);
-    if (code === 0x2d || code === 0x2e) beforeWord = hash;
+    if (endsWord[code] === 1) beforeWord = hash;
   }
   return Math.imul(hash, 0x9e3779b1) >>> 2;
 }
 
 /** The hyphen isn't one, because the short groups of a UUID often have no digit. */
-const isSeparator = Uint8Array.from({ length: 256 }, (_, code) =>
-  Number(':/|,;#={}()[] _'.includes(String.fromCharCode(code))),
-);
+const isSeparator = tableOf(':/|,;#={}()[] _');
+const isDigit = tableOf('0123456789');
+const endsWord = tableOf('-.');
+
+/** Returns a table with a 1 at the code of each of the characters. */
+function tableOf(characters: string): Uint8Array {
+  return Uint8Array.from({ length: 256 }, (_, code) =>
+    Number(characters.includes(String.fromCharCode(code))),
+  );
+}

@@ -6,7 +6,8 @@ import { Clinic, RANDOM_A, RANDOM_B } from './clinic.ts';
 const collectionGroups: readonly string[] = ['hash', 'list', 'set', 'sorted-set'];
 
 function lacksPurpose(command: Command): boolean {
-  const writesKey = command.flags.includes('write') && hasKeys(command);
+  const usesKeys = command.runs === 'keys' && hasKeys(command);
+  const writesKey = usesKeys && !command.flags.includes('readonly');
   return writesKey && !collectionGroups.includes(command.group) && command.purpose === undefined;
 }
 
@@ -23,7 +24,6 @@ test('a command that deletes keys and states no purpose is noticed', () => {
 });
 
 test.each([
-  ['EVALSHA', 'script'],
   ['EVAL_RO', 'none'],
   ['HDEL', 'edit'],
   ['TTL', 'none'],

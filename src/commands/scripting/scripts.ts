@@ -92,6 +92,7 @@ const KEYS_AND_ARGUMENTS: readonly ArgumentDoc[] = [
 const evalCommand: Command = {
   ...common,
   name: 'eval',
+  purpose: 'script',
   flags: EVAL_FLAGS,
   keyUse: 'RW access update',
   since: '2.6.0',
@@ -117,6 +118,7 @@ const evalRo: Command = {
 const evalsha: Command = {
   ...common,
   name: 'evalsha',
+  purpose: 'script',
   flags: EVAL_FLAGS,
   keyUse: 'RW access update',
   since: '2.6.0',
