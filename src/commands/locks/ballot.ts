@@ -19,17 +19,15 @@ import { exceeds, isHold, isSameLevel, mayBeLate, mustHaveVote } from './votes.t
  */
 
 export class Ballot {
+  readonly view: View;
   readonly #mask: VoteMask;
   readonly #outcomes: readonly Outcome[];
 
   /** @param acquiresFreeKey whether `addsVote` was true for an earlier run of the request */
   constructor(mask: VoteMask, acquiresFreeKey: boolean) {
+    this.view = mask.view;
     this.#mask = mask;
     this.#outcomes = findOutcomes(mask, acquiresFreeKey);
-  }
-
-  get view(): View {
-    return this.#mask.view;
   }
 
   /** Whether the run stands as it is, and no votes have to be stored. */
@@ -113,7 +111,7 @@ export class Ballot {
     const effects = this.#mask.request.context.keyspace.effects.slice(firstEffect);
     if (effects.some((effect) => this.#movesCopy(effect))) return false;
     const writesData = effects.some((effect) => this.#writesData(effect));
-    const stillHeld = new Set(this.#findHolding().map(({ used }) => used.real));
+    let stillHeld: ReadonlySet<Lease | undefined> | undefined;
     return this.#outcomes.every(({ used, after, asked, isReplaced }) => {
       if (!used.isCopy) return true;
       // The key only appeared held, so that Redsync's third release succeeds. Worker B may have the
@@ -124,6 +122,7 @@ export class Ballot {
       // The key appeared free, so that Redsync's second SET NX acquires it.
       if (this.#mask.appearsFree(used)) return isHold(asked);
       // The key was copied to keep a lease from an outvoted release, so that lease has to remain.
+      stillHeld ??= new Set(this.#findHolding().map((each) => each.used.real));
       return stillHeld.has(used.real);
     });
   }
@@ -135,7 +134,8 @@ export class Ballot {
     const mayHaveCopies = view.kind === 'own' || view.copied !== undefined;
     if (mayHaveCopies) {
       const holding = this.#findHolding();
-      this.#writeOtherMembers(holding);
+      const keepsSet = holding.some(({ used }) => used.real?.type === 'zset');
+      if (keepsSet) this.#writeOtherMembers(holding);
       this.#writeLevels(holding);
     }
     for (const outcome of this.#outcomes) {
@@ -183,6 +183,8 @@ export class Ballot {
     for (const { real, shown, copy } of this.#mask.usedKeys) {
       const names = kept.get(real);
       if (real?.type !== 'zset' || names === undefined) continue;
+      // The script has also called FLUSHDB, which acts on the real keys.
+      if (context.keyspace.peek(real.db, real.key) === undefined) continue;
       context.meter.step(values.length);
       const changed = values.filter(
         (it) => !names.has(it) && scoreIn(shown, it) !== scoreIn(copy, it),
@@ -214,9 +216,10 @@ export class Ballot {
 
 /** Returns whether the lease alone says all that a record would: one vote, at the lease's level. */
 function isImpliedByGrant({ after, asked, earlier, tally }: Outcome): boolean {
+  if (earlier.isStored) return false;
   const { nodes } = tally.votes;
   const vote = nodes.length === 1 ? nodes[0] : undefined;
-  if (earlier.isStored || vote === undefined || after === undefined) return false;
+  if (vote === undefined || after === undefined) return false;
   // A client with one address has shortened its lease through another node, which keeps the vote.
   if (exceeds(vote.level, asked)) return false;
   return nodeOfGrant(after) === vote.nodeId;

@@ -73,7 +73,7 @@ export class VoteMask implements KeyMask {
   readonly request: LockRequest;
   readonly view: View;
   readonly arrival: Arrival;
-  readonly #used: UsedKey[] = [];
+  readonly usedKeys: UsedKey[] = [];
   /** Most requests have one key, and need no index. */
   #byId: Map<ByteString, UsedKey> | undefined = undefined;
   readonly #first: VoteMask | undefined;
@@ -94,10 +94,6 @@ export class VoteMask implements KeyMask {
     this.arrival = { nodeId: request.nodeId, nowMs: request.context.keyspace.nowMs };
     this.#first = first;
     this.#forced = forced;
-  }
-
-  get usedKeys(): readonly UsedKey[] {
-    return this.#used;
   }
 
   show(db: number, key: ByteString, lease: Lease | undefined): Lease | undefined {
@@ -137,7 +133,7 @@ export class VoteMask implements KeyMask {
   }
 
   find(db: number, key: ByteString): UsedKey | undefined {
-    const last = this.#used.at(-1);
+    const last = this.usedKeys.at(-1);
     return last?.key === key && last.db === db ? last : this.#byId?.get(idOf({ db, key }));
   }
 
@@ -170,9 +166,9 @@ export class VoteMask implements KeyMask {
     }
     const copy = isCopy ? shown : undefined;
     const used = { db, key, real, tally, isDisputed, isCopy, shown, copy, isWritten: false };
-    if (this.#used.length === 1) this.#byId = new Map(this.#used.map((it) => [idOf(it), it]));
+    if (this.usedKeys.length === 1) this.#byId = new Map(this.usedKeys.map((it) => [idOf(it), it]));
     this.#byId?.set(idOf(used), used);
-    this.#used.push(used);
+    this.usedKeys.push(used);
     return used;
   }
 

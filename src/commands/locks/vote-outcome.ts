@@ -69,11 +69,15 @@ export function findOutcomes(mask: VoteMask, acquiresFreeKey: boolean): readonly
 
 /** Returns undefined if the key has no votes to count, so that the run stands as it is. */
 function findOutcome(mask: VoteMask, used: UsedKey, acquiresFreeKey: boolean): Outcome | undefined {
-  // A stranger: worker B's SET NX is refused, because worker A holds the lock.
-  if (used.tally === undefined && !used.isWritten) return undefined;
+  if (used.tally === undefined) {
+    // A stranger: worker B's SET NX is refused, because worker A holds the lock.
+    if (!used.isWritten) return undefined;
+    // One address: redis-py extends or releases through the node of its acquisition.
+    if (mask.request.owners.every((owner) => isHeldBy(used.real, owner))) return undefined;
+  }
   const after = mask.leaseAfterRun(used);
   const earlier = findEarlier(mask, used, after);
-  // One address: redis-py acquires, extends and releases through the same node.
+  // A first vote: redis-py's SET NX on a free key has stored it in the lease itself.
   if (earlier === undefined) return undefined;
   // A wish: the run has acquired, extended, shortened or released the owner's hold.
   if (used.isWritten && involvesOwner(used, after, earlier)) {
@@ -138,8 +142,7 @@ function outcomeOfWish(
 
   // An acquisition: Redsync's SET NX adds the owner. Symfony's script also succeeds if the owner
   // is there already, and differs from an extension only in that it takes a free key too.
-  const acquires = !isHeldBy(used.shown, owner) || acquiresFreeKey;
-  const isAcquisition = acquires && !isRelease;
+  const isAcquisition = !isRelease && (acquiresFreeKey || !isHeldBy(used.shown, owner));
   // A further vote: Redsync's SET NX through a second node, which succeeds only on a copy. It
   // mustn't shorten the lease, which the client may have extended since it sent that request.
   const onlyAddsVote = mask.appearsFree(used);

@@ -85,9 +85,10 @@ export function storeTally(keyspace: Keyspace, tally: Tally, ageMs = 0): void {
   if (votes.nodes.length === 1 && votes.nodes[0]?.hasReleased === true) {
     return keyspace.deleteInternal(db, name);
   }
-  const dueMs = Math.max(keptUntilMsOf(votes), keyspace.nowMs + Math.max(limits.votesMsMin, ageMs));
+  const keptUntilMs = keptUntilMsOf(votes);
+  const dueMs = Math.max(keptUntilMs, keyspace.nowMs + Math.max(limits.votesMsMin, ageMs));
   const reportMs = outvotedMs === 0 ? Infinity : outvotedMs + limits.outvotedReportMs;
-  keyspace.putInternal(db, name, encode(tally), Math.min(dueMs, reportMs));
+  keyspace.putInternal(db, name, encode(tally, keptUntilMs), Math.min(dueMs, reportMs));
 }
 
 /**
@@ -146,7 +147,7 @@ function keptUntilMsOf({ nodes, lease }: RedlockVotes): number {
   let untilMs = 0;
   for (const { level } of nodes) {
     const endMs = level[0] ?? 0;
-    if (endMs < Infinity && exceeds(level, lease)) untilMs = Math.max(untilMs, endMs);
+    if (endMs > untilMs && endMs < Infinity && exceeds(level, lease)) untilMs = endMs;
   }
   return untilMs;
 }
@@ -166,7 +167,7 @@ function tallyOf(
   return { db, key, owner, markers, votes, isStored: true, outvotedMs };
 }
 
-function encode({ votes, markers, outvotedMs }: Tally): ByteString {
+function encode({ votes, markers, outvotedMs }: Tally, keptUntilMs: number): ByteString {
   const { nodes, lease } = votes;
   let [held, withdrawn, released, levels] = ['', '', '', ''];
   for (const { nodeId, level, hasReleased } of nodes) {
@@ -180,7 +181,7 @@ function encode({ votes, markers, outvotedMs }: Tally): ByteString {
     held,
     withdrawn,
     isHold(lease) ? '' : held,
-    keptUntilMsOf(votes),
+    keptUntilMs,
     Number(votes.isReleased),
     Number(votes.isList),
     votes.unawareUntilMs,

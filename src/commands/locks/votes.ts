@@ -129,8 +129,8 @@ export function awaitsRelease(votes: RedlockVotes, { nodeId }: Arrival): boolean
  * the requests through one node arrive in order. A client with one address releases only once.
  */
 export function mayBeLate(votes: RedlockVotes, arrival: Arrival): boolean {
-  const releaseCount = votes.nodes.filter(({ hasReleased }) => hasReleased).length;
-  return votes.isList && releaseCount > 1 && awaitsRelease(votes, arrival);
+  if (!votes.isList || !awaitsRelease(votes, arrival)) return false;
+  return votes.nodes.filter(({ hasReleased }) => hasReleased).length > 1;
 }
 
 /**
@@ -151,7 +151,10 @@ export function exceeds(level: Level, other: Level): boolean {
 }
 
 export function isSameLevel(level: Level, other: Level): boolean {
-  return !exceeds(level, other) && !exceeds(other, level);
+  for (let at = 0; at < Math.max(level.length, other.length); at += 1) {
+    if ((level[at] ?? -Infinity) !== (other[at] ?? -Infinity)) return false;
+  }
+  return true;
 }
 
 /** Counts a release that follows the end of the lease, or an acquisition that begins one. */
@@ -189,24 +192,21 @@ function castOnLease(
   return { ...counted, lease };
 }
 
-/** Checks the rule for each number of the level. It counts the votes without `majorityOf`. */
+/** Checks the rule for the time at which the lease ends. It doesn't rely on `majorityOf`. */
 function assertRule(before: Level, after: RedlockVotes, { nowMs }: Arrival, wish: Wish): void {
-  const { nodes, lease } = after;
-  const needsMajority = after.isList && !wish.isFinal;
-  if (!isHold(wish.level)) assert(!exceeds(lease, before), 'a release never strengthens a lease');
-  for (let at = 0; at < Math.max(before.length, wish.level.length); at += 1) {
-    const granted = lease[at] ?? -Infinity;
-    const asked = wish.level[at] ?? -Infinity;
-    // SETNX asks for an endless lease only until its client sets the expiry.
-    assert(granted >= asked || asked === Infinity, 'a stronger request always applies');
-    const isWeakened = granted < (before[at] ?? -Infinity);
-    if (!isWeakened || !needsMajority) continue;
-    let objectionCount = 0;
-    for (const { level } of nodes) {
-      if (isLive(level, nowMs) && (level[at] ?? -Infinity) > granted) objectionCount += 1;
-    }
-    assert(2 * objectionCount <= nodes.length, 'a lease is never weakened against a majority');
+  const beforeMs = before[0] ?? -Infinity;
+  const askedMs = wish.level[0] ?? -Infinity;
+  const endMs = after.lease[0] ?? -Infinity;
+  assert(endMs <= Math.max(beforeMs, askedMs), 'no request prolongs a lease beyond its wish');
+  // SETNX asks for an endless lease only until its client sets the expiry.
+  assert(endMs >= askedMs || askedMs === Infinity, 'a stronger request always applies');
+  if (endMs >= beforeMs || !after.isList || wish.isFinal) return;
+  let objectionCount = 0;
+  for (const { level } of after.nodes) {
+    const voteMs = level[0] ?? -Infinity;
+    if (voteMs >= nowMs && voteMs > endMs) objectionCount += 1;
   }
+  assert(2 * objectionCount <= after.nodes.length, 'a lease never ends before a majority agrees');
 }
 
 function afterLease(votes: RedlockVotes, nowMs: number, isReleased: boolean): RedlockVotes {
@@ -219,7 +219,8 @@ function afterLease(votes: RedlockVotes, nowMs: number, isReleased: boolean): Re
  * quorum of the list is a majority of them.
  */
 function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
-  const live = nodes.map(({ level }) => level).filter((level) => isLive(level, nowMs));
+  const live: Level[] = [];
+  for (const { level } of nodes) if (isLive(level, nowMs)) live.push(level);
   const rank = nodes.length >> 1;
   if (live.length <= rank) return NO_HOLD;
   return combine(live, (...values) => valueAtRank(values, rank));
@@ -229,9 +230,10 @@ function majorityOf(nodes: readonly RedlockVote[], nowMs: number): Level {
 function valueAtRank(values: readonly number[], rank: number): number {
   let found = -Infinity;
   for (const value of values) {
+    if (value <= found) continue;
     let count = 0;
     for (const other of values) if (other >= value) count += 1;
-    if (count > rank) found = Math.max(found, value);
+    if (count > rank) found = value;
   }
   return found;
 }
@@ -266,7 +268,9 @@ function strongerOf(level: Level, other: Level): Level {
 /** Applies a function to the numbers that the levels have at each position. */
 function combine(levels: readonly Level[], merge: (...values: number[]) => number): Level {
   const merged: number[] = [];
-  for (let at = 0; levels.some(({ length }) => at < length); at += 1) {
+  let length = 0;
+  for (const level of levels) length = Math.max(length, level.length);
+  for (let at = 0; at < length; at += 1) {
     merged.push(merge(...levels.map((level) => level[at] ?? -Infinity)));
   }
   return merged;

@@ -259,6 +259,16 @@ describe('a script runs on the real key if it', () => {
   });
 });
 
+test('an outvoted script may change another member and flush the database', () => {
+  const { cluster, ask, run } = startWithScripts();
+  run([1, 2, 3], join);
+  const script = "redis.call('zadd', KEYS[1], 1, ARGV[1], 1, ARGV[2]) redis.call('flushdb')";
+  ask(1, 'ZADD', 'k', '5', rival);
+  expect(run([3], script, [rival, owner])).toEqual([null]);
+  cluster.run(200);
+  expect(ask(1, 'DBSIZE')).toBe(0);
+});
+
 test('an outvoted ZREM leaves a named member that the set shows unchanged', () => {
   const { ask, run } = startWithScripts();
   run([1, 2, 3], join);
