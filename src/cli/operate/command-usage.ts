@@ -171,7 +171,8 @@ const replyMebibytesMax = limits.replyBytesMax / 2 ** 20;
 /** Commands that don't behave as in a single Redis server, with the difference. */
 export const differences: ReadonlyMap<string, string> = byCommand({
   'eval evalsha eval_ro evalsha_ro':
-    'a script that exceeds --command-time-limit is rolled back; Lua has no coroutines or string.dump',
+    'a script that exceeds --command-time-limit is rolled back; ' +
+    'Lua has no coroutines or string.dump',
   exec: 'a transaction that exceeds --command-time-limit is rolled back',
   'script|kill': 'always returns an error, because the time limit stops slow scripts',
   'script|debug': 'there is no script debugger',
