@@ -22,7 +22,7 @@ import {
   transferTarget,
   transferToSuccessor,
 } from './leadership.ts';
-import { LeftOutNodes } from './left-out.ts';
+import { LeftOutNodes, type LeftOutNotice } from './left-out.ts';
 import { MemberMemories, type MemberMemory } from './member-memory.ts';
 import {
   findAssignment,
@@ -224,6 +224,7 @@ export class Cluster {
     if (direction === 'incoming') this.#addresses.addCaller(hello);
     if (hello.waiting === undefined) this.health.linkUp(hello, direction);
     this.settings.linkUp(hello.nodeId);
+    this.leftOut.linkUp(hello.nodeId);
     if (hello.waiting !== undefined) return;
     const { nodeId, sendControl } = this.#options;
     const ends = this.#acceptance.logEnds;
@@ -311,7 +312,7 @@ export class Cluster {
       case 'count-answer':
         return this.subscriberCounts.receive(message);
       case 'left-out':
-        return this.#options.onLeftOut?.(message.ageMs);
+        return this.#options.onLeftOut?.(message);
       case 'logs':
         return this.#acceptance.receive(message.nodeId, message.ends);
       case 'health':
@@ -507,8 +508,7 @@ export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptio
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings | undefined;
   readonly subscriberCount?: SubscriberCountsOptions['subscriberCount'];
-  /** See `LeftOutNotice`. */
-  readonly onLeftOut?: ((ageMs: number) => void) | undefined;
+  readonly onLeftOut?: ((notice: LeftOutNotice) => void) | undefined;
   /** Receives the report of another node; see `reportDelay`. */
   readonly onDelay?: (nodeId: number, delayMs: number) => void;
   readonly catchUpWithMeta: CatchUp;

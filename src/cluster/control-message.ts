@@ -96,6 +96,7 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'left-out':
       writer.varint(message.ageMs);
+      for (const channel of message.channels) writer.string(channel);
       break;
     case 'delay':
       writer.varint(message.delayMs);
@@ -128,7 +129,10 @@ export function decodeControl(body: Buffer): ControlMessage {
   const nodeId = reader.varint();
   if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
   if (code === kindCodes.delay) return { kind: 'delay', nodeId, delayMs: reader.varint() };
-  if (code === kindCodes['left-out']) return { kind: 'left-out', nodeId, ageMs: reader.varint() };
+  if (code === kindCodes['left-out']) {
+    const ageMs = reader.varint();
+    return { kind: 'left-out', nodeId, ageMs, channels: readRest(reader, () => reader.string()) };
+  }
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.logs) {

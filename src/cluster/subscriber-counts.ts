@@ -124,18 +124,23 @@ export class SubscriberCounts {
   #advance(open: OpenCount): void {
     const { peers, health, leftOut } = this.#cluster;
     // A node of 0.4.0 can't be asked, so its subscribers are missing until it is upgraded.
-    for (const id of peers.keys()) if (this.#cluster.runsOldRelease(id)) open.answers.set(id, []);
+    for (const id of peers.keys()) {
+      const isRunning = health.stateOf(id) !== 'down';
+      if (isRunning && this.#cluster.runsOldRelease(id)) open.answers.set(id, []);
+    }
     const nowMs = this.#options.monotonicMs();
     const silent = [...peers.keys()].filter((nodeId) => !open.answers.has(nodeId));
     const areSilentDown = silent.every((nodeId) => health.stateOf(nodeId) === 'down');
     if (areSilentDown && this.#hasMajority(open)) {
-      for (const nodeId of silent) leftOut.add(nodeId);
+      for (const nodeId of silent) leftOut.add(nodeId, open.question.channels);
       return this.#finish(open, totalsOf(open));
     }
     if (nowMs >= open.deadlineMs) return this.#finish(open, NO_ANSWERS);
     if (nowMs < open.askAtMs) return;
     open.askAtMs = nowMs + timing.controlRetryMs;
-    for (const nodeId of silent) this.#send(nodeId, { kind: 'count-question', ...open.question });
+    for (const nodeId of silent.filter((id) => !this.#cluster.runsOldRelease(id))) {
+      this.#send(nodeId, { kind: 'count-question', ...open.question });
+    }
   }
 
   #hasMajority({ answers }: OpenCount): boolean {

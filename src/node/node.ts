@@ -3,6 +3,7 @@ import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import type { Entrance, WaitingNode } from '../cluster/bootstrap.ts';
 import { isStalled } from '../cluster/health-report.ts';
+import type { LeftOutNotice } from '../cluster/left-out.ts';
 import type { SharedSettings } from '../cluster/member-settings.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
@@ -54,8 +55,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings;
-  /** See `LeftOutNotice`. */
-  readonly onLeftOut?: (ageMs: number) => void;
+  readonly onLeftOut?: (notice: LeftOutNotice) => void;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
 }

@@ -1,3 +1,4 @@
+import type { ByteString } from '../base/byte-string.ts';
 import type { Session } from '../commands/connection/session.ts';
 import { type SessionPort, subscriptionCount } from '../commands/context.ts';
 import type { Connection } from '../connection/connection.ts';
@@ -7,6 +8,13 @@ import * as stackExchange from '../workarounds/stackexchange-redis.ts';
 export function listensToLog(session: SessionPort): boolean {
   const own = stackExchange.announcementChannelsOf(session);
   return subscriptionCount(session) > own.length || session.tracking !== undefined;
+}
+
+export interface ListenerFilter {
+  /** A Unix time. */
+  readonly connectedByMs: number;
+  /** Empty for all listeners. */
+  readonly channels: readonly ByteString[];
 }
 
 /**
@@ -28,11 +36,14 @@ export class MissedMessages {
     this.#groups.add(sessions);
   }
 
-  /** Closes the listeners that had connected by a Unix time, or all. Returns their number. */
-  closeAll(connectedByMs = Number.POSITIVE_INFINITY): number {
-    const listeners = [...this.#registry.all()].filter(
-      (session) => listensToLog(session) && session.connectedAtMs <= connectedByMs,
-    );
+  /** Closes all listeners now, or only some. Returns their number. */
+  closeAll(only?: ListenerFilter): number {
+    const channels = new Set(only?.channels);
+    const listeners = [...this.#registry.all()].filter((session) => {
+      if (only !== undefined && session.connectedAtMs > only.connectedByMs) return false;
+      if (channels.size === 0) return listensToLog(session);
+      return [...session.channels].some((channel) => channels.has(channel));
+    });
     this.add(listeners);
     this.check();
     return listeners.length;

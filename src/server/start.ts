@@ -21,6 +21,7 @@ import {
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
+import type { ListenerFilter } from './missed-messages.ts';
 import { keyEventFlagsOf, nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
 import { readinessOf } from './readiness.ts';
@@ -84,7 +85,8 @@ async function start(options: Opened): Promise<RunningServer> {
   const node: Node = new Node({
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
-    onLeftOut: (ageMs) => closeListeners(server, log, clock.wallMs - ageMs),
+    onLeftOut: ({ ageMs, channels }) =>
+      closeListeners(server, log, { connectedByMs: clock.wallMs - ageMs, channels }),
     clock,
     loop,
     cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
@@ -148,9 +150,8 @@ function listenerOf(server: Server, options: StartOptions, audit?: AuditLog): Pa
   };
 }
 
-/** @param connectedByMs a Unix time; later connections stay open */
-function closeListeners(server: Server, log: StartOptions['log'], connectedByMs?: number): void {
-  const count = server.missedMessages.closeAll(connectedByMs);
+function closeListeners(server: Server, log: StartOptions['log'], only?: ListenerFilter): void {
+  const count = server.missedMessages.closeAll(only);
   if (count === 0) return;
   log.warn({ count }, 'this node was away; closing the subscribers that may have missed messages');
 }

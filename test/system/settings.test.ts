@@ -54,11 +54,16 @@ test.each([
   [['CONFIG', 'SET', 'notify-keyspace-events', 'KEA'], 'OK'],
 ])('a frozen node closes its subscribers after %j has left it out', async (request, reply) => {
   const subscriber = await group.connect(follower);
+  const other = await group.connect(follower);
   await subscriber.send('SUBSCRIBE', 'lock');
+  await other.send('SUBSCRIBE', 'other');
   await group.inject('frozen', follower);
   expect(await group.ask(leader, ...request)).toEqual(reply);
   await group.heal();
   await expect.poll(() => subscriber.isOpen).toBe(false);
+  // A count concerns only its channels.
+  if (request[0] === 'PUBSUB') expect(await other.send('PING')).toEqual(['pong', '']);
+  else await expect.poll(() => other.isOpen).toBe(false);
 });
 
 test('a frozen node gets a change when it resumes, and one that restarts is named', async () => {

@@ -44,7 +44,8 @@ import { mayBeUnique } from './levels.ts';
  *
  *   client     a host, a user and a client name. A pool is one client with several connections.
  *   suspect    a client whose lease of this key has expired, like A, so its release may yet come.
- *              It is blocked for only one later lease, because the guard may be wrong about it.
+ *              It is bound to the first later lease that it tries to change, and only that lease
+ *              is protected from it, because the guard may be wrong about it.
  *   handover   a release by another client than the holder, or by another of its connections
  *   habits     how common both kinds of handover are for keys with this pattern, such as `job:*`
  *   mark       a note on the current lease, which says what its expiry will mean
@@ -87,7 +88,7 @@ interface Intrusion {
   readonly sender: Sender;
   /** `connections` if the sender and the holder are the same client, and otherwise `clients`. */
   readonly handover: keyof Habits;
-  /** Whether the lease's owner is an argument of the request. Other clients may use it too. */
+  /** Whether the owner is an argument. That proves nothing for a shared one, like `1`. */
   readonly isNamed: boolean;
 }
 
@@ -215,7 +216,8 @@ function findBlock(call: Call, lease: Lease): Block | undefined {
   }
 
   // A blind overwrite. If the holder now lets its lease expire, it had meant to hand the key over,
-  // as when a worker replaces a web process' `pending` by `done`. The mark then counts that.
+  // as when a worker replaces a web process' `pending` by `done`. The mark makes that expiry
+  // count as a handover, so the guard learns to allow such overwrites.
   if (isBlindOverwrite(call, intrusion)) {
     return { lease, change, record: { suspects: record.suspects, mark: { ...mark, handover } } };
   }
@@ -232,7 +234,7 @@ function findIntrusion(call: Call, lease: Lease): Intrusion | undefined {
   const change = changeBetween(lease, keyspace.peek(lease.db, lease.key));
   // No harm: a heartbeat's PEXPIRE. If it is the holder's, a block would end its lease early.
   if (change === undefined || change === 'extend') return undefined;
-  // A shared expiry: a suspect may have joined a semaphore again, and then sets its PEXPIRE.
+  // A semaphore's holders share one expiry, so a suspect that has joined again may shorten it.
   if (change === 'shorten' && lease.type !== 'string') return undefined;
   if (isAuthorized(call, lease)) return undefined;
   const sender = senderOf(caller);

@@ -25,6 +25,8 @@ import {
  * that ended the lease, worker B could take the lock while A works. So the nodes vote on it.
  *
  *   list       a client that has acquired through two or more nodes, like A
+ *   one-hold   a library that uses each owner for only one hold, such as node-redlock 5
+ *   grant      the part of a lease that records which client acquired it, and through which node
  *   level      how strongly an owner holds a key: its expiry, and in a sorted set also its scores.
  *              A release asks for the level `NO_HOLD`.
  *   vote       the level that the owner last asked for through one node, until it expires
@@ -72,12 +74,13 @@ function findOutcome(mask: VoteMask, used: UsedKey, acquiresFreeKey: boolean): O
   if (used.tally === undefined) {
     // A stranger: worker B's SET NX is refused, because worker A holds the lock.
     if (!used.isWritten) return undefined;
-    // One address: redis-py extends or releases through the node of its acquisition.
+    // One address: redis-py extends or releases through the node of its acquisition. Without a
+    // tally, only a new owner starts votes, and every owner of this request already held the key.
     if (mask.request.owners.every((owner) => isHeldBy(used.real, owner))) return undefined;
   }
   const after = mask.leaseAfterRun(used);
   const earlier = findEarlier(mask, used, after);
-  // A first vote: redis-py's SET NX on a free key has stored it in the lease itself.
+  // No votes to count: the key has none, or redis-py's SET NX has stored the first in its grant.
   if (earlier === undefined) return undefined;
   // A wish: the run has acquired, extended, shortened or released the owner's hold.
   if (used.isWritten && involvesOwner(used, after, earlier)) {
@@ -102,7 +105,7 @@ function findEarlier(mask: VoteMask, used: UsedKey, after: Lease | undefined): T
   if (after === undefined) return tally;
   // The holder's votes come first, even if it passes the lock on with `SET key B IFEQ A`.
   if (ownerHolds(used)) return tally;
-  // The new owner is the argument that is now in the key. A request id may look like one too.
+  // Other arguments may look like owners, so the new owner is the one that the run has stored.
   const owner = request.owners.findLast((each) => isHeldBy(after, each) && !isHeldBy(real, each));
   if (owner === undefined) return tally;
   // An owner that returns keeps its votes: node-redlock 4 uses one owner for all its attempts.
