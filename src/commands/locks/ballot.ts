@@ -110,6 +110,7 @@ export class Ballot {
   isValid(firstEffect: number): boolean {
     const effects = this.#mask.request.context.keyspace.effects.slice(firstEffect);
     if (effects.some((effect) => this.#movesCopy(effect))) return false;
+    if (effects.some((effect) => this.#flushesCopy(effect))) return false;
     const writesData = effects.some((effect) => this.#writesData(effect));
     let stillHeld: ReadonlySet<Lease | undefined> | undefined;
     return this.#outcomes.every(({ used, after, asked, isReplaced }) => {
@@ -156,7 +157,13 @@ export class Ballot {
     return this.#mask.find(effect.db, effect.source ?? effect.key)?.isCopy === true;
   }
 
-  /** Returns false for the expiries of keys and of vote records that the run has come across. */
+  /** FLUSHDB deletes the real key but not its copy, so a later SET of that key would be lost. */
+  #flushesCopy(effect: Effect): boolean {
+    if (effect.kind !== 'flush') return false;
+    return this.#mask.usedKeys.some(({ db, isCopy }) => isCopy && db === effect.db);
+  }
+
+  /** Returns false if a mere read has expired a key, or renewed a vote record that was due. */
   #writesData(effect: Effect): boolean {
     if (!isKeyEffect(effect)) return effect.kind === 'flush';
     const { committed } = this.#mask.request.context.keyspace;
@@ -183,8 +190,6 @@ export class Ballot {
     for (const { real, shown, copy } of this.#mask.usedKeys) {
       const names = kept.get(real);
       if (real?.type !== 'zset' || names === undefined) continue;
-      // The script has also called FLUSHDB, which acts on the real keys.
-      if (context.keyspace.peek(real.db, real.key) === undefined) continue;
       context.meter.step(values.length);
       const changed = values.filter(
         (it) => !names.has(it) && scoreIn(shown, it) !== scoreIn(copy, it),

@@ -3,7 +3,7 @@ import { nodeOfGrant } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { findStakeAfter, isHeldBy, levelOf } from './levels.ts';
 import { ownerHolds, startsVotes, type UsedKey, type VoteMask } from './vote-mask.ts';
-import { findTally, mayHaveRecords, type Tally } from './vote-record.ts';
+import { findTally, type Tally } from './vote-record.ts';
 import {
   cast,
   confirm,
@@ -187,14 +187,17 @@ function addOtherMembers(mask: VoteMask, used: UsedKey, outcomes: Outcome[]): vo
   const { context, values } = mask.request;
   const { keyspace, meter } = context;
   const { db, key, real, shown } = used;
-  if (!mayHaveRecords(keyspace, db)) return;
   const after = mask.leaseAfterRun(used);
   meter.step(values.length);
   for (const owner of new Set(values)) {
-    if (owner === used.tally?.owner || !isHeldBy(shown, owner)) continue;
+    // The request's own owner has its outcome already, and a second one would replace its vote.
+    if (owner === used.tally?.owner) continue;
+    // A script passes the lock from A to B. That applies at once, whatever votes B once had.
+    if (!isHeldBy(shown, owner)) continue;
     const tally = findTally(keyspace, { db, key, owner }, real);
     // A member that a plain ZADD has added has no votes.
     if (tally === undefined) continue;
+    // A script names B but changes only A. That mustn't give B a vote through this node.
     if (isSameLevel(levelOf(shown, tally), levelOf(after, tally))) continue;
     meter.step(stepsPerKey);
     const outcome = findOutcome(mask, { ...used, tally, isDisputed: false }, false);

@@ -45,7 +45,7 @@ export interface Tally extends Stake {
 type Subject = Omit<Stake, 'markers'>;
 
 /** Returns false if no key of the database has a record. */
-export function mayHaveRecords(keyspace: Keyspace, db: number): boolean {
+function mayHaveRecords(keyspace: Keyspace, db: number): boolean {
   return keyspace.size(keyspace.committed.hiddenDatabaseOf(db)) > 0;
 }
 

@@ -51,6 +51,15 @@ describe.each([
     expect([holder(), release([1]), holder()]).toEqual([owner, [1], null]);
   });
 
+  test('does so if the next attempt asks for less time than the lease has', () => {
+    const { ask, acquire, pause, resume, holder } = startDelaying();
+    acquire([3]);
+    pause(3);
+    expect(ask(1, 'SET', 'k', owner, 'NX', 'PX', '10000')).toBe('OK');
+    resume(3, request);
+    expect(holder()).toBe(owner);
+  });
+
   test('does so at the end of a long pipeline', () => {
     const { acquire, pause, resume, holder } = startDelaying();
     pause(3);

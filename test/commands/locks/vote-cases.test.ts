@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { stringScripts } from '../../comparison/scripts.ts';
 import { ifOwner, owner, rival, start } from './voting-cluster.ts';
@@ -143,6 +143,19 @@ describe('after a list has released through two nodes', () => {
     cluster.timeMs += 40;
     expect(release([3])).toEqual([1]);
   });
+
+  test('the third release succeeds although it renews the vote record of another key', () => {
+    const { cluster, keyspace, through, run, acquire, release } = startWithScripts();
+    through([1, 3], 'SET', 'l', owner, 'NX', 'PX', '600000');
+    cluster.run(limits.votesMsMin - 100);
+    acquire([1, 2]);
+    release([1, 2]);
+    cluster.timeMs += 150;
+    keyspace.renew = vi.fn(keyspace.renew);
+    const script = ifOwner("redis.call('get', KEYS[2]) return redis.call('del', KEYS[1])");
+    expect(run([3], script)).toEqual([1]);
+    expect(keyspace.renew).toHaveReturnedWith(true);
+  });
 });
 
 describe('the owner that gets votes', () => {
@@ -267,6 +280,71 @@ test('an outvoted script may change another member and flush the database', () =
   expect(run([3], script, [rival, owner])).toEqual([null]);
   cluster.run(200);
   expect(ask(1, 'DBSIZE')).toBe(0);
+});
+
+describe('a script that calls FLUSHDB', () => {
+  const shorten = "redis.call('pexpire', KEYS[1], 500)";
+
+  test.each(['flushdb', 'flushall'])('no longer finds its outvoted key after %s', (name) => {
+    const { run, acquire } = startWithScripts();
+    acquire([1, 2, 3]);
+    const script = `${shorten} local before = redis.call('dbsize') redis.call('${name}')
+      local after = redis.call('exists', KEYS[1])
+      redis.call('set', KEYS[1], ARGV[1], 'PX', 500) return {before, after}`;
+    expect(run([3], script)).toEqual([[1, 0]]);
+  });
+
+  test('holds the key that it sets afterwards', () => {
+    const { run, acquire, holder } = startWithScripts();
+    acquire([1, 2, 3]);
+    const script = `${shorten} redis.call('flushdb')
+      return redis.call('set', KEYS[1], ARGV[1], 'PX', 500)`;
+    expect([run([3], script), holder()]).toEqual([['OK'], owner]);
+  });
+
+  test('in another database is still outvoted', () => {
+    const { run, acquire, holder } = startWithScripts();
+    acquire([1, 2, 3]);
+    const script = `redis.call('del', KEYS[1]) redis.call('select', 1)
+      redis.call('set', 'plain', 1) return redis.call('flushdb')`;
+    expect([run([3], script), holder()]).toEqual([['OK'], owner]);
+  });
+
+  test('only in a run that is rolled back is still outvoted', () => {
+    const { run, acquire, acquireOther, holder } = startWithScripts();
+    acquire([1, 2, 3]);
+    acquireOther([1]);
+    const script = `if not redis.call('set', KEYS[2], ARGV[1], 'NX', 'PX', 9000) then
+      redis.call('flushdb') end return redis.call('del', KEYS[1])`;
+    expect([run([2], script), holder()]).toEqual([[1], owner]);
+  });
+});
+
+describe('a request on a sorted set', () => {
+  test('casts one vote for its owner, also if it raises the score', () => {
+    const { ask, run } = startWithScripts();
+    run([1], join);
+    run([2], "return redis.call('zadd', KEYS[1], 20, ARGV[1])");
+    expect([ask(3, 'ZREM', 'k', owner), ask(1, 'ZCARD', 'k')]).toEqual([1, 1]);
+  });
+
+  test('passes the lock on at once, also to an owner that has released it before', () => {
+    const { ask, through, run } = startWithScripts();
+    run([1, 2], join, [rival]);
+    through([1, 2], 'ZREM', 'k', rival);
+    run([1, 2, 3], join);
+    const script = `redis.call('zrem', KEYS[1], ARGV[2]) ${join}`;
+    expect(run([3], script, [rival, owner])).toEqual([1]);
+    expect(ask(1, 'ZRANGE', 'k', '0', '-1')).toEqual([rival]);
+  });
+
+  test('removes a member without votes, although it is outvoted for its owner', () => {
+    const { ask, run } = startWithScripts();
+    run([1, 2, 3], join);
+    ask(1, 'ZADD', 'k', '1', 'other');
+    expect(ask(3, 'ZREM', 'k', owner, 'other')).toBe(2);
+    expect(ask(1, 'ZRANGE', 'k', '0', '-1')).toEqual([owner]);
+  });
 });
 
 test('an outvoted ZREM leaves a named member that the set shows unchanged', () => {
