@@ -9,6 +9,7 @@ const patterns = [
   ['unknown-to-leader', /^ERR unknown command \S+ on the leader/],
   ['unknown-command', /^ERR unknown command/],
   ['wrong-arity', /^ERR wrong number of arguments/],
+  ['syntax', /^ERR syntax error/],
   ['too-many-clients', /^ERR max number of clients/],
   ['time-limit', /^ERR execution took longer than command-time-limit/],
   ['other-lock-mode', /^ERR this owner already holds the lock in another mode/],

@@ -548,6 +548,10 @@ export const limits = {
   stuckRoundMs: 2_000,
   /** Maximum number of wanted locks that a node follows, and size of the notes of one round. */
   stuckLockCountMax: 4_096,
+  /** The leases whose refusals a node counts, and the holds whose last extension it knows. */
+  activeLeaseCountMax: 16_384,
+  /** The clients that are named as having been refused a lease. */
+  refusedClientCountMax: 8,
   stuckNoteBytesMax: 256 * 1024,
   /** A node remembers when at least so many of its last connections have closed. */
   closedConnectionCountMax: 4_096,
@@ -580,8 +584,10 @@ export const limits = {
   settingsChangeMs: 2_000,
   /** Maximum number of CONFIG SET that wait on one node. Every new connection may send one. */
   settingsChangeCountMax: 65_536,
-  /** Maximum size of the channels whose subscribers a node is asking its peers for. */
-  countedChannelBytesMax: 1024 * 1024,
+  /** Maximum size of the channels and holders that a node is asking its peers about. */
+  peerQuestionBytesMax: 1024 * 1024,
+  /** Time that KCLIENTS waits for the other nodes. A frozen one counts as down by then. */
+  connectionQuestionMs: 1_500,
   /** A backup ends if its client doesn't request the next piece within this time. */
   backupIdleMs: 60_000,
   /** Maximum incarnation of a node, see `ReplicaId`. */

@@ -1,9 +1,10 @@
 import { InvalidArgumentError } from 'commander';
+import { unitMs } from '../base/duration-text.ts';
+
+export { formatDuration } from '../base/duration-text.ts';
 
 /** The time to live of a lock if no option sets it. */
 export const ttlMsDefault = 30_000;
-
-const unitMs = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 } as const;
 
 /**
  * Converts a duration such as `0`, `500ms`, `1.5s` or `1h30m` to whole milliseconds.
@@ -39,12 +40,6 @@ export function parsePeriod(text: string): number {
   const periodMs = parseDuration(text);
   if (periodMs > 0) return periodMs;
   throw new InvalidArgumentError('It must be longer than 0.');
-}
-
-/** Formats a duration in the largest unit of which it has at least two, such as `90s` or `3h`. */
-export function formatDuration(durationMs: number): string {
-  const [name, ms] = Object.entries(unitMs).find(([, ms]) => durationMs >= 2 * ms) ?? ['ms', 1];
-  return `${Math.round(durationMs / ms)}${name}`;
 }
 
 /** Each unit may appear once, the largest one first, so that `1m5h` counts as a typing error. */

@@ -90,9 +90,9 @@ function setOf(names: string): ReadonlySet<string> {
 
 const keyless = setOf(`
   acl asking auth client cluster command config dbsize discard echo exec fencepost flushall flushdb
-  hello info kdoctor keys klocks kstats latency module monitor multi ping psubscribe publish pubsub
-  punsubscribe quit randomkey readonly readwrite reset role scan script select sentinel shutdown
-  slowlog subscribe time unsubscribe unwatch wait`);
+  hello info kclients kdoctor keys klocks kstats latency module monitor multi ping psubscribe
+  publish pubsub punsubscribe quit randomkey readonly readwrite reset role scan script select
+  sentinel shutdown slowlog subscribe time unsubscribe unwatch wait`);
 
 const allKeys = setOf(`
   del exists mget sdiff sdiffstore sinter sinterstore ssubscribe sunion sunionstore sunsubscribe
@@ -105,10 +105,10 @@ const countFirst = setOf('kmlock kmunlock lmpop sintercard zdiff zinter zinterca
 const countSecond = setOf('blmpop bzmpop eval eval_ro evalsha evalsha_ro');
 
 const repeatable = setOf(`
-  echo info kfence ping role time
-  dbsize digest eval_ro evalsha_ro exists expiretime get getrange hexists hget hgetall hkeys hlen
-  hmget hrandfield hscan hstrlen hvals kdoctor keys kget khistory klocks kread kstats kwaiters
-  lindex llen lpos lrange memory mget object pexpiretime pttl randomkey scan scard sdiff sinter
-  sintercard sismember smembers smismember srandmember sscan strlen substr sunion touch ttl type
-  zcard zcount zdiff zinter zintercard zlexcount zmscore zrandmember zrange zrangebylex
-  zrangebyscore zrank zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion`);
+  echo info kfence ping role time dbsize digest eval_ro evalsha_ro exists expiretime get
+  getrange hexists hget hgetall hkeys hlen hmget hrandfield hscan hstrlen hvals kclients kdoctor
+  keys kget khistory klocks kread kstats kwaiters lindex llen lpos lrange memory mget object
+  pexpiretime pttl randomkey scan scard sdiff sinter sintercard sismember smembers smismember
+  srandmember sscan strlen substr sunion touch ttl type zcard zcount zdiff zinter zintercard
+  zlexcount zmscore zrandmember zrange zrangebylex zrangebyscore zrank zrevrange zrevrangebylex
+  zrevrangebyscore zrevrank zscan zscore zunion`);

@@ -43,8 +43,8 @@ import {
   nextMembership,
   RecordCheck,
 } from './membership.ts';
+import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
 import { SettingChanges } from './setting-changes.ts';
-import { SubscriberCounts, type SubscriberCountsOptions } from './subscriber-counts.ts';
 
 /**
  * Manages membership and leadership: tracks the peers, changes the members of the partitions that
@@ -57,7 +57,7 @@ export class Cluster {
   readonly health: Health;
   readonly settings: MemberSettings;
   readonly settingChanges: SettingChanges | undefined;
-  readonly subscriberCounts: SubscriberCounts;
+  readonly questions: PeerQuestions;
   readonly leftOut: LeftOutNodes;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
@@ -78,7 +78,7 @@ export class Cluster {
     this.health = new Health(options);
     this.settings = new MemberSettings(options, this);
     this.leftOut = new LeftOutNodes(options, this);
-    this.subscriberCounts = new SubscriberCounts(options, this);
+    this.questions = new PeerQuestions(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
     const [meta] = options.partitions;
@@ -236,7 +236,7 @@ export class Cluster {
     this.#acceptance.tick();
     this.#claims?.tick();
     this.settingChanges?.check();
-    this.subscriberCounts.tick();
+    this.questions.tick();
     this.leftOut.tick();
   }
 
@@ -307,10 +307,10 @@ export class Cluster {
         return this.settingChanges?.check();
       case 'settings-proposal':
         return this.settingChanges?.record(message);
-      case 'count-question':
-        return this.subscriberCounts.answer(message);
-      case 'count-answer':
-        return this.subscriberCounts.receive(message);
+      case 'question':
+        return this.questions.answer(message);
+      case 'answer':
+        return this.questions.receive(message);
       case 'left-out':
         return this.#options.onLeftOut?.(message);
       case 'logs':
@@ -507,7 +507,7 @@ export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptio
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings | undefined;
-  readonly subscriberCount?: SubscriberCountsOptions['subscriberCount'];
+  readonly answerOf?: PeerQuestionsOptions['answerOf'];
   readonly onLeftOut?: ((notice: LeftOutNotice) => void) | undefined;
   /** Receives the report of another node; see `reportDelay`. */
   readonly onDelay?: (nodeId: number, delayMs: number) => void;

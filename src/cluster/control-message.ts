@@ -6,8 +6,8 @@ import type { LeftOutNotice } from './left-out.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
 import type { SettingsReport, SettingValues } from './member-settings.ts';
+import type { PeerAnswer, PeerQuestion } from './peer-questions.ts';
 import type { SettingsProposal } from './setting-changes.ts';
-import type { CountAnswer, CountQuestion } from './subscriber-counts.ts';
 
 /**
  * The messages that nodes send to manage the cluster. All are idempotent, so they may be repeated.
@@ -29,9 +29,9 @@ export type ControlMessage =
   | ({ readonly kind: 'settings' } & SettingsReport)
   /** To the leader of partition 0: record the changes of CONFIG SET. */
   | ({ readonly kind: 'settings-proposal' } & SettingsProposal)
-  /** To every node: how many subscribers do these channels have there? And the answer. */
-  | ({ readonly kind: 'count-question' } & CountQuestion)
-  | ({ readonly kind: 'count-answer' } & CountAnswer)
+  /** To every node: a question about its connections. And the answer. */
+  | ({ readonly kind: 'question' } & PeerQuestion)
+  | ({ readonly kind: 'answer' } & PeerAnswer)
   /** To a node that is back: a reply has ignored its subscribers. */
   | ({ readonly kind: 'left-out' } & LeftOutNotice)
   /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
@@ -53,10 +53,12 @@ const kindCodes = {
   delay: 6,
   logs: 7,
   'settings-proposal': 9,
-  'count-question': 10,
-  'count-answer': 11,
+  question: 10,
+  answer: 11,
   'left-out': 12,
 } as const;
+
+const topics: readonly PeerQuestion['topic'][] = ['subscribers', 'connections'];
 
 const roles = ['learner', 'voter', 'removed'] as const;
 
@@ -86,13 +88,14 @@ export function encodeControl(message: ControlMessage): Buffer {
         for (const text of [name, value, replaces]) writer.string(text);
       }
       break;
-    case 'count-question':
+    case 'question':
       writer.varint(message.questionId);
-      for (const channel of message.channels) writer.string(channel);
+      writer.u8(topics.indexOf(message.topic));
+      for (const text of message.args) writer.string(text);
       break;
-    case 'count-answer':
+    case 'answer':
       writer.varint(message.questionId);
-      for (const count of message.counts) writer.varint(count);
+      for (const number of message.numbers) writer.varint(number);
       break;
     case 'left-out':
       writer.varint(message.ageMs);
@@ -160,15 +163,15 @@ export function decodeControl(body: Buffer): ControlMessage {
     });
     return { kind: 'settings-proposal', nodeId, processId, number, changes };
   }
-  if (code === kindCodes['count-question']) {
-    const questionId = reader.varint();
-    const channels = readRest(reader, () => reader.string());
-    return { kind: 'count-question', nodeId, questionId, channels };
+  if (code === kindCodes.question) {
+    const [questionId, topic] = [reader.varint(), topics[reader.u8()]];
+    if (topic === undefined) throw new FencepostError('DATA_FORMAT', 'unknown topic');
+    const args = readRest(reader, () => reader.string());
+    return { kind: 'question', nodeId, questionId, topic, args };
   }
-  if (code === kindCodes['count-answer']) {
+  if (code === kindCodes.answer) {
     const questionId = reader.varint();
-    const counts = readRest(reader, () => reader.varint());
-    return { kind: 'count-answer', nodeId, questionId, counts };
+    return { kind: 'answer', nodeId, questionId, numbers: readRest(reader, () => reader.varint()) };
   }
   if (code === kindCodes.maxmemory) {
     return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };

@@ -60,7 +60,7 @@ export class LeftOutNodes {
       if (omission.channels?.has(channel) === false) omission.channelBytes += channel.length + 16;
       omission.channels?.add(channel);
     }
-    const isTooLong = omission.channelBytes > limits.countedChannelBytesMax;
+    const isTooLong = omission.channelBytes > limits.peerQuestionBytesMax;
     if (channels === undefined || isTooLong) omission.channels = undefined;
   }
 

@@ -15,6 +15,7 @@ import {
 } from '../keyspace/lease.ts';
 import type { Cause } from '../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../keyspace/lock-watcher.ts';
+import { ExtensionTable, RefusalTable } from './activity.ts';
 import type { Call, CommandRunner } from './call.ts';
 import { type Client, clientOf, findAcquirer, type Sender, senderOf } from './client.ts';
 import { type DoctorState, Examination } from './examination.ts';
@@ -72,6 +73,8 @@ export class Doctor implements LockWatcher, DoctorState {
   readonly recent: RecentRequests;
   readonly groups: Groups;
   readonly stuck: StuckLocks;
+  readonly refusals: RefusalTable;
+  readonly extensions: ExtensionTable;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
   #host = NO_HOST;
@@ -85,6 +88,8 @@ export class Doctor implements LockWatcher, DoctorState {
     this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
     this.groups = new Groups(Math.max(32, partOf(limits.findingGroupCountMax)));
     this.stuck = new StuckLocks(this, Math.max(256, partOf(limits.stuckLockCountMax)));
+    this.refusals = new RefusalTable(partOf(limits.activeLeaseCountMax));
+    this.extensions = new ExtensionTable(partOf(limits.activeLeaseCountMax));
   }
 
   start(host: DoctorHost): void {
@@ -172,6 +177,14 @@ export class Doctor implements LockWatcher, DoctorState {
   leaseGranted(lease: Lease): void {
     try {
       this.stuck.times.granted(lease);
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
+  }
+
+  holdExtended(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Lease, 'grant'>, atMs: number): void {
+    try {
+      this.extensions.add(lock, hold, atMs);
     } catch (thrown) {
       this.#survive(thrown);
     }

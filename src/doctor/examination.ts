@@ -6,6 +6,7 @@ import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
+import type { RefusalTable } from './activity.ts';
 import type { Call, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import { type Habits, isRegular } from './habits.ts';
@@ -40,6 +41,7 @@ export interface DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
   readonly stuck: StuckLocks;
+  readonly refusals: RefusalTable;
   readonly wallMs: number;
   habitsOf(key: ByteString): Habits;
   isGuarded(key: ByteString): boolean;
@@ -317,9 +319,10 @@ export class Examination {
   /* Leases that the request has found in its way. */
 
   #examineRefusal(lease: Lease): void {
-    const { recent, stuck } = this.state;
+    const { recent, stuck, refusals } = this.state;
     const { nowMs } = this.keyspace;
     recent.noteRefusal(this.#caller, lease.key, nowMs);
+    refusals.add(this.keyspace, lease, this.sender);
     stuck.noteWanted(lease, 'refusalCount', nowMs);
     if (lease.type !== 'string') return;
     if (lease.expiresAtMs === NEVER) this.#examineEndlessLease(lease);
@@ -358,6 +361,9 @@ export class Examination {
       // The holder asks whether it still has the lock, as Symfony's `isAcquired` does.
       if (this.names(ownersOf(lease).filter(looksRandom))) continue;
       this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
+      // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
+      const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
+      if (isLock) this.state.refusals.add(this.keyspace, lease, this.sender);
     }
   }
 

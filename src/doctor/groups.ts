@@ -79,6 +79,12 @@ export class Groups {
     });
   }
 
+  /** Returns the findings about one key, whichever lease it had at the time. */
+  about({ db, key }: Pick<Finding, 'db' | 'key'>): readonly Group[] {
+    const groups = [...this.#groups.values()].flatMap(({ byKey }) => byKey.get(key) ?? []);
+    return groups.filter(({ worst }) => worst.db === db);
+  }
+
   /**
    * Evicts one of the least serious groups: of the program that has the most, so that one bug can't
    * displace another, and if possible the oldest one that hasn't recurred.

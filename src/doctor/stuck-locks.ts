@@ -83,17 +83,20 @@ export class StuckLocks {
 
   /** Returns the current findings. The worst of each group is the lock that is held longest. */
   list(keyspace: Keyspace, mayRead: (key: ByteString) => boolean): readonly Group[] {
-    const lastMs = this.#doctor.wallMs;
     const groups = [...this.#entries.values()]
       .filter(
         (entry) =>
           entry.state === 'reported' && isCurrent(entry, keyspace) && mayRead(entry.lease.key),
       )
-      .map((entry) => {
-        const worst = this.#findingOf(entry, keyspace.nowMs);
-        return { count: 1, overlapCount: 0, guardedCount: 0, firstMs: worst.atMs, lastMs, worst };
-      });
+      .map((entry) => this.#groupOf(entry, keyspace.nowMs));
     return mergeGroups(groups);
+  }
+
+  /** Returns the finding about one lock, if it is stuck. */
+  about(lease: Lease, keyspace: Keyspace): readonly Group[] {
+    const entry = this.#entries.get(idOf(lease));
+    const isStuck = entry?.state === 'reported' && isCurrent(entry, keyspace);
+    return isStuck ? [this.#groupOf(entry, keyspace.nowMs)] : [];
   }
 
   /** Counts a request that has found the lock taken. Only the leader sees those. */
@@ -253,6 +256,12 @@ export class StuckLocks {
     if (weight === 0) this.#weights.delete(id);
     else this.#weights.set(id, weight);
     this.#weight += change;
+  }
+
+  #groupOf(entry: Entry, nowMs: number): Group {
+    const worst = this.#findingOf(entry, nowMs);
+    const lastMs = this.#doctor.wallMs;
+    return { count: 1, overlapCount: 0, guardedCount: 0, firstMs: worst.atMs, lastMs, worst };
   }
 
   #findingOf({ lease, holder, isShared, facts, reportedAtMs }: Entry, nowMs: number): Finding {

@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { isPlainWord, shellWordOf } from '../base/shell-word.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { defaultUserName, type Lease } from '../keyspace/lease.ts';
 import { type Client, hasOwnName, type Sender } from './client.ts';
@@ -71,28 +72,19 @@ export function stuckMessage(
   );
 }
 
-/**
- * Returns the command that frees this lease and no later one. It has only printable ASCII, and no
- * quote or space within a word, so no shell, terminal or web page changes its meaning.
- */
+/** Returns the command that frees this lease and no later one. */
 export function forceCommand(
   { db, key, token }: Pick<Lease, 'db' | 'key' | 'token'>,
   owner: ByteString | undefined,
 ): string {
-  const isPlain = (text: ByteString): boolean => /^[^-]/.test(text) && text.search(unsafe) < 0;
-  const hexOf = (byte: string): string => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`;
-  const wordOf = (text: ByteString): string =>
-    isPlain(text) ? `'${text}'` : `'"${text.replace(unsafe, hexOf)}"'`;
   const words = [
-    `fencepost force ${wordOf(key)} --token ${token}`,
-    owner !== undefined && `--owner ${wordOf(owner)}`,
+    `fencepost force ${shellWordOf(key)} --token ${token}`,
+    owner !== undefined && `--owner ${shellWordOf(owner)}`,
     db !== 0 && `--db ${db}`,
-    ![key, owner ?? key].every(isPlain) && '--quoted-input',
+    ![key, owner ?? key].every(isPlainWord) && '--quoted-input',
   ];
   return words.filter(Boolean).join(' ');
 }
-
-const unsafe = /[^#-&(-[\]-~]/g;
 
 const verbs: Readonly<Record<Action, string>> = {
   release: 'released it',

@@ -1,14 +1,14 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { findDoctorReport } from '../client/doctor-report.ts';
-import { exactBytes, json } from './locks.ts';
 import { problemOf, respond } from './problem.ts';
+import { exactBytes, json } from './schemas.ts';
 import type { App } from './types.ts';
 
 const unixMs = (description: string) =>
   z.int().openapi({ description: `${description}, as a Unix time` });
 
 /** The fields of `FindingGroup`. */
-const Group = z
+export const Finding = z
   .object({
     kind: z.string().openapi({ example: 'late-holder', description: 'See docs/doctor.md' }),
     pattern: z.string().openapi({ example: 'report:*' }),
@@ -39,7 +39,7 @@ const Report = z
   .object({
     sinceMs: unixMs('Since when the nodes have been watching'),
     omitted: z.int().openapi({ description: 'Findings dropped because of too many groups' }),
-    findings: z.array(Group).openapi({ description: 'The most serious group first' }),
+    findings: z.array(Finding).openapi({ description: 'The most serious group first' }),
   })
   .openapi('DoctorReport');
 

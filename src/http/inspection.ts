@@ -1,12 +1,13 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { clusterStatusOf } from '../client/cluster-status.ts';
+import { findDatabases, inspectFirst, inspectPage } from '../client/inspection.ts';
+import { lockSorts } from '../client/lock-details.ts';
 import { decodeMap, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import { checkFields } from './fields.ts';
 import {
   changeLease,
-  exactBytes,
+  DetailedLock,
   headers,
-  json,
   Lock,
   lockQuery,
   ownerFields,
@@ -15,6 +16,7 @@ import {
 } from './locks.ts';
 import { findOwner, findQuery, nameOf, shown } from './names.ts';
 import { Problem, problemOf, respond } from './problem.ts';
+import { exactBytes, json } from './schemas.ts';
 import type { App } from './types.ts';
 
 /* Routes for operators: locks, waiting clients, and the state of the cluster. */
@@ -87,6 +89,9 @@ const Stats = z
     lags: z
       .array(z.object({ node: z.int(), entries: z.int() }))
       .openapi({ description: 'How many log entries the nodes that lag are missing' }),
+    databases: z
+      .array(z.object({ db: z.int(), keys: z.int() }))
+      .openapi({ description: 'The databases that have keys' }),
   })
   .openapi('Stats');
 
@@ -103,15 +108,25 @@ const list = createRoute({
         .default('0')
         .openapi({ description: 'From the previous page' }),
       count: z.coerce.number().int().min(1).max(1_000).default(100),
-      sort: z.enum(['waiters']).optional().openapi({
-        description: 'Returns only locks that clients wait for, the longest queue first',
+      sort: z
+        .enum(lockSorts)
+        .optional()
+        .openapi({
+          description:
+            'Returns the first locks of the whole database, with details. Except for `age`, ' +
+            'it returns only locks that block clients',
+        }),
+      details: z.enum(['true', 'false']).optional().openapi({
+        description: 'Adds the fields of a single lock to an unsorted page',
       }),
     }),
   },
   responses: {
     200: {
       description: 'A page, possibly empty. The last one has the cursor 0',
-      content: json(z.object({ cursor: z.string(), locks: z.array(Lock) })),
+      content: json(
+        z.object({ cursor: z.string(), locks: z.array(z.union([DetailedLock, Lock])).readonly() }),
+      ),
     },
     default: problemOf('An error'),
   },
@@ -208,22 +223,17 @@ export function addInspectionRoutes(app: App): void {
   checkFields(app, [list, waiters, history, force]);
 
   app.openapi(list, async (c) => {
-    const { cursor, count, sort } = c.req.valid('query');
-    const options = ['MATCH', findQuery(c, 'pattern') ?? '*', 'COUNT', count];
-    const readPage = async (...command: readonly (string | number)[]) => {
-      const [next, locks] = [await c.var.call('KLOCKS', ...command)].flat();
-      return { cursor: String(next), locks: readLocks(locks) };
-    };
-    if (sort === undefined) return respond(c, await readPage(cursor, ...options), 200);
-    const locks: LockInfo[] = [];
-    // There is one page for each partition.
-    for (let next: string | undefined; next !== '0'; ) {
-      const page = await readPage(next ?? '0', 'WAITING', ...options);
-      locks.push(...page.locks);
-      next = page.cursor;
+    const { call } = c.var;
+    const { cursor, count, sort, details } = c.req.valid('query');
+    const filters = ['MATCH', findQuery(c, 'pattern') ?? '*'];
+    if (sort !== undefined) {
+      const locks = await inspectFirst(call, { sort, count, filters });
+      return respond(c, { cursor: '0', locks }, 200);
     }
-    locks.sort((left, right) => right.waiters - left.waiters);
-    return respond(c, { cursor: '0', locks: locks.slice(0, count) }, 200);
+    const args = [cursor, ...filters, 'COUNT', count];
+    if (details === 'true') return respond(c, await inspectPage(call, args), 200);
+    const [next, locks] = [await call('KLOCKS', ...args)].flat();
+    return respond(c, { cursor: String(next), locks: readLocks(locks) }, 200);
   });
 
   app.openapi(waiters, async (c) => {
@@ -257,7 +267,8 @@ export function addClusterRoutes(app: App): void {
     const lags = Object.entries(fields)
       .filter(([name]) => name.startsWith(lagField))
       .map(([name, entries]) => ({ node: Number(name.slice(lagField.length)), entries }));
-    return c.json(Stats.parse({ ...fields, lags }), 200);
+    const databases = await findDatabases(c.var.call);
+    return c.json(Stats.parse({ ...fields, lags, databases }), 200);
   });
 
   app.openapi(cluster, async (c) => {

@@ -2,8 +2,9 @@ import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import { lockInfoOf } from '../client/lock-info.ts';
 import { checkFields } from './fields.ts';
-import { json, query } from './locks.ts';
+import { query } from './locks.ts';
 import { findProblem, Problem, problemOf, respond } from './problem.ts';
+import { json } from './schemas.ts';
 import type { App, Env } from './types.ts';
 
 /*

@@ -1,14 +1,16 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import type { ZodType } from 'zod';
 import { findErrorKind } from '../base/error-kind.ts';
 import { messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { replyErrorOf } from '../client/errors.ts';
+import { inspectLock } from '../client/inspection.ts';
 import { type HolderInfo, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
+import { Finding } from './doctor.ts';
 import { checkFields } from './fields.ts';
 import { base64, findQuery, getOwner, nameOf, shown } from './names.ts';
 import { Problem, problemOf, respond } from './problem.ts';
+import { exactBytes, json } from './schemas.ts';
 import type { App, Env } from './types.ts';
 
 /*
@@ -20,12 +22,6 @@ const name = z.string().openapi({ example: 'backup' });
 const owner = z.string().openapi({ example: 'worker-1' });
 const token = z.int().openapi({ example: 42, description: 'The fencing token' });
 const ttlMs = z.int().min(1).openapi({ example: 30_000, description: 'The time to live' });
-
-/** Follows a field of a response; see `jsonText`. */
-export const exactBytes = z
-  .string()
-  .optional()
-  .openapi({ description: "The exact bytes, only if they aren't UTF-8" });
 
 /** A request has one of these. */
 export const ownerFields = {
@@ -63,6 +59,44 @@ export const Lock = Holder.pick({ owner: true, ownerBase64: true, token: true, t
   })
   .openapi('Lock');
 
+const age = (description: string) => z.int().nullable().openapi({ description });
+
+const knownMs = age('Null if the facts cover the whole lease; otherwise the time that they cover');
+
+/** The fields of `LockDetails`. */
+export const DetailedLock = Lock.extend({
+  holders: z
+    .array(
+      Holder.extend({
+        connection: z.enum(['open', 'closed', 'unknown']),
+        idleMs: age("The time since an open connection's last command"),
+        closedMs: age('The time since the connection closed, if that is known'),
+        sameNameCount: z.int().openapi({ description: 'Open connections with its name and host' }),
+        extendedMs: age('The time since the last known extension'),
+        extensionsKnownMs: knownMs,
+        connectionText: z.string(),
+        extensionText: z.string(),
+      }),
+    )
+    .readonly(),
+  refusals: age('How often clients have been refused during this lease; null if unknown'),
+  refusalsKnownMs: knownMs,
+  blockedMs: age('For how long clients have been refused or waiting'),
+  refusedClients: z
+    .array(
+      z.object({
+        clientName: z.string(),
+        clientHost: z.string(),
+        clientUser: z.string(),
+        count: z.int(),
+        lastMs: z.int().openapi({ description: 'The time since its last refusal' }),
+      }),
+    )
+    .readonly(),
+  findings: z.array(Finding).readonly().openapi({ description: "The doctor's, about this key" }),
+  blockedText: z.string(),
+}).openapi('DetailedLock');
+
 export const params = z.object({
   name: name.min(1).openapi({ description: 'Percent-encoded bytes, or `-` if it is in the query' }),
 });
@@ -84,10 +118,6 @@ export const headers = z.object({
     .optional()
     .openapi({ example: '"42"', description: 'Only if the owner has this token' }),
 });
-
-export function json<Schema extends ZodType>(schema: Schema) {
-  return { 'application/json': { schema } };
-}
 
 const acquire = createRoute({
   method: 'put',
@@ -132,10 +162,10 @@ const acquire = createRoute({
 const get = createRoute({
   method: 'get',
   path: '/v1/locks/{name}',
-  summary: 'Returns who holds a lock',
+  summary: 'Returns who holds a lock, whether it is alive, and who is blocked',
   request: { params, query: lockQuery },
   responses: {
-    200: { description: 'The lock is held', content: json(Lock) },
+    200: { description: 'The lock is held', content: json(DetailedLock) },
     404: problemOf('The lock is free'),
     default: problemOf('An error'),
   },
@@ -203,7 +233,7 @@ export function addLockRoutes(app: App): void {
 
   app.openapi(get, async (c) => {
     const name = nameOf(c);
-    const lock = await findLock(c, name);
+    const lock = await inspectLock(c.var.call, name);
     if (lock === null) throw notHeld(name, lock);
     c.header('ETag', `"${lock.token}"`);
     return respond(c, lock, 200);

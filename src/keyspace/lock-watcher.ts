@@ -29,6 +29,8 @@ export interface LockWatcher {
   /** Called for a lease that replaces no other, unless its lock can have several holders. */
   leaseGranted(lease: Lease): void;
   leaseChanged(change: LeaseChange): void;
+  /** Called when the expiry of a lease changes, or that of one of a lock's holders. */
+  holdExtended(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Lease, 'grant'>, atMs: number): void;
   /** Called before the keys of a database are deleted. */
   flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void;
 }

@@ -245,7 +245,10 @@ export class RunningNode {
         memoryBytesMax,
         settings: options.settings,
         onLeftOut: options.onLeftOut,
-        subscriberCount: (channel) => options.server.subscriptions.subscriberCount(channel),
+        answerOf: (topic, args) =>
+          topic === 'connections'
+            ? this.router.sightHolders(args)
+            : args.map((channel) => options.server.subscriptions.subscriberCount(channel)),
         store,
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto';
+import type { ByteString } from '../base/byte-string.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
+import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions } from '../base/versions.ts';
@@ -9,8 +11,10 @@ import { Cluster, type ClusterDependencies, type ClusterStart } from '../cluster
 import { textOf } from '../cluster/cluster-identity.ts';
 import { decodeControl } from '../cluster/control-message.ts';
 import { HealthLog } from '../cluster/health-log.ts';
+import { countSubscribers } from '../cluster/subscriber-counts.ts';
 import type { ServerPort } from '../commands/context.ts';
-import type { ClusterView } from '../commands/server/cluster-view.ts';
+import { holdersReply, TOO_MANY_HOLDERS } from '../commands/locks/kclients.ts';
+import type { AdminRequest, ClusterView } from '../commands/server/cluster-view.ts';
 import { isReachable } from '../commands/server/node-state.ts';
 import type { PeerPort } from '../execution/forwarding-protocol.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -46,7 +50,7 @@ interface ClusterPartsOptions {
   /** See `NodeOptions`. */
   readonly memoryBytesMax: () => number;
   readonly settings?: ClusterDependencies['settings'];
-  readonly subscriberCount?: ClusterDependencies['subscriberCount'];
+  readonly answerOf?: ClusterDependencies['answerOf'];
   readonly onLeftOut?: ClusterDependencies['onLeftOut'];
   readonly store: Store;
   readonly monotonicMs: () => number;
@@ -101,7 +105,7 @@ export class ClusterParts {
       partitions,
       memoryBytesMax: options.memoryBytesMax,
       settings: options.settings,
-      subscriberCount: options.subscriberCount,
+      answerOf: options.answerOf,
       onLeftOut: options.onLeftOut,
       peers: start.peers,
       isMoving: start.isMoving,
@@ -126,15 +130,7 @@ export class ClusterParts {
     });
     this.#administration = new Administration({ cluster: this.cluster, partitions, monotonicMs });
     this.view = clusterView({ clusterId, nodeId, cluster: this.cluster, partitions });
-    this.administer = (request, done) => {
-      if (request.kind === 'status' || request.kind === 'backup') return;
-      if (request.kind === 'init') return done(initReply(partitions, request.tokensAbove));
-      this.#beginTurn();
-      const { settingChanges, subscriberCounts } = this.cluster;
-      if (request.kind === 'configure') settingChanges?.begin(request, done);
-      else if (request.kind === 'count-subscribers') subscriberCounts.count(request.channels, done);
-      else this.#administration.begin(request, done);
-    };
+    this.administer = (request, done) => this.#administer(request, done);
   }
 
   /** @throws FencepostError if the node can't listen on the peer port */
@@ -165,6 +161,28 @@ export class ClusterParts {
   async close(): Promise<void> {
     this.#administration.stop();
     await this.peers.close();
+  }
+
+  #administer(request: AdminRequest, done: (reply: Reply) => void): void {
+    if (request.kind === 'status' || request.kind === 'backup') return;
+    if (request.kind === 'init') return done(initReply(this.#partitions, request.tokensAbove));
+    this.#beginTurn();
+    if (request.kind === 'configure') return this.cluster.settingChanges?.begin(request, done);
+    if (request.kind === 'find-connections') return this.#findConnections(request.args, done);
+    if (request.kind !== 'count-subscribers') return this.#administration.begin(request, done);
+    const voters = this.#partitions[0]?.raft.configuration.voters ?? [];
+    countSubscribers(this.cluster, voters, request.channels, done);
+  }
+
+  #findConnections(args: readonly ByteString[], done: (reply: Reply) => void): void {
+    const isAsked = this.cluster.questions.ask({
+      topic: 'connections',
+      args,
+      waitMsMax: limits.connectionQuestionMs,
+      isEnough: () => true,
+      done: ({ byNode, silentIds }) => done(holdersReply(args, [...byNode.values()], silentIds)),
+    });
+    if (!isAsked) done(TOO_MANY_HOLDERS);
   }
 }
 

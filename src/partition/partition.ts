@@ -192,6 +192,7 @@ export class Partition {
     this.#onSkip = isInternal ? undefined : listener?.onSkip;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.doctor = new Doctor(options.partitionCount);
+    this.doctor.extensions.restart(options.appliedTimeMs);
     this.guard = new Guard(this.doctor, options.partitionCount);
     if (!isInternal) this.#watchLocks();
     this.#lostToken = options.lostToken;
@@ -472,6 +473,8 @@ export class Partition {
     this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
     this.doctor.resetSince();
+    this.doctor.extensions.restart(place.timeMs);
+    this.doctor.refusals.restart(place.timeMs);
     this.#keyspace = this.#keyspace.withCommitted(committed);
     this.writes?.restart(this.#keyspace, place.index);
     this.#appliedIndex = place.index;
@@ -592,6 +595,7 @@ export class Partition {
       const dueMs = this.#keyspace.committed.nextExpiryMs || Number.POSITIVE_INFINITY;
       const fromMs = Math.min(this.#appliedTimeMs, dueMs - 1);
       this.doctor.recent.noteNewTerm({ fromMs, untilMs: entry.timeMs });
+      this.doctor.refusals.restart(entry.timeMs);
     }
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
 import type { SessionPort } from '../commands/context.ts';
+import { sightHolders } from '../commands/locks/kclients.ts';
 import { encodeReport, type Sighting } from '../doctor/connection-report.ts';
 import type { Containment } from '../execution/containment.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
@@ -20,6 +21,8 @@ export class DoctorRounds {
   readonly #ask: Ask;
   /** By address. */
   readonly #closings = new RecentMap<string, Sighting>(limits.closedConnectionCountMax);
+  /** The addresses of recent HTTP clients. */
+  readonly #httpClients = new RecentMap<string, true>(limits.closedConnectionCountMax);
   #dueMs = 0;
 
   constructor(partitions: readonly PartitionContext[], containment: Containment, ask: Ask) {
@@ -30,9 +33,20 @@ export class DoctorRounds {
 
   noteClosed({ peerAddress, connectedAtMs, isInternal }: SessionPort, wallMs: number): void {
     // The session of an HTTP request ends with the request, even if its client stays connected.
-    if (isInternal) return;
+    if (isInternal) return this.#httpClients.set(peerAddress, true, 1);
     const times = { openedAtMs: Math.floor(connectedAtMs), closedAtMs: Math.floor(wallMs) };
     this.#closings.set(peerAddress, { kind: 'closed', ...times }, 1);
+  }
+
+  /** Returns this node's answer to the arguments of KCLIENTS. */
+  sightHolders(
+    sessions: Iterable<SessionPort>,
+    nowMs: number,
+    args: readonly ByteString[],
+  ): readonly number[] {
+    const findClosed = (address: string): Sighting | undefined => this.#closings.find(address);
+    const hasServedHttp = (address: string): boolean => this.#httpClients.find(address) === true;
+    return sightHolders({ sessions, nowMs, findClosed, hasServedHttp }, args);
   }
 
   /** Called in an open turn. */

@@ -256,6 +256,12 @@ export class Router {
     }
   }
 
+  /** See `DoctorRounds.sightHolders`. */
+  sightHolders(args: readonly ByteString[]): readonly number[] {
+    const { server, wallMs } = this.#options;
+    return this.#rounds.sightHolders(server.sessions.all(), wallMs(), args);
+  }
+
   /** Returns whether the session holds locks that it acquired with `SESSION`. */
   holdsLocks(session: SessionPort): boolean {
     return this.#connectionLocks.holds(session);

@@ -6,6 +6,7 @@ import { decodeText } from '../base/lossless-text.ts';
 import { TimeLimit } from '../base/meter.ts';
 import type { WaitingNode } from '../cluster/bootstrap.ts';
 import type { ServerPort, SessionPort } from '../commands/context.ts';
+import { holdersReply } from '../commands/locks/kclients.ts';
 import type { AdminRequest, ClusterView } from '../commands/server/cluster-view.ts';
 import { NOT_IN_CLUSTER, statusReply } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
@@ -44,7 +45,7 @@ interface ServerOptions {
 }
 
 export type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
-  Partial<Pick<RunningNode, 'backups' | 'clockWarning'>>;
+  Partial<Pick<RunningNode, 'backups' | 'clockWarning' | 'router'>>;
 
 /** The process-wide state and services that commands use, in every state of the node. */
 export class Server implements ServerPort {
@@ -166,8 +167,10 @@ export class Server implements ServerPort {
       done(statusReply(this.cluster, request, running?.clockWarning));
     else if (request.kind === 'backup' && backups !== undefined)
       void backups.handle(request, this.sessions).then(done);
-    else if (administer === undefined) done(NOT_IN_CLUSTER);
-    else administer(request, done);
+    else if (administer !== undefined) administer(request, done);
+    else if (request.kind === 'find-connections')
+      done(holdersReply(request.args, [running?.router?.sightHolders(request.args) ?? []], []));
+    else done(NOT_IN_CLUSTER);
   }
 
   wallMicros(): number {

@@ -40,7 +40,7 @@ test('a node is told when it is back, and again after a new link, until a link h
 
 test('too many channels stand for all subscribers', () => {
   const { state, nodes, pass } = setUp();
-  nodes.add(2, ['x'.repeat(limits.countedChannelBytesMax)]);
+  nodes.add(2, ['x'.repeat(limits.peerQuestionBytesMax)]);
   nodes.add(2, ['a']);
   state.isDown = false;
   expect(pass(50)).toMatchObject([{ channels: [] }]);

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { decodeControl } from '../../src/cluster/control-message.ts';
-import { SubscriberCounts } from '../../src/cluster/subscriber-counts.ts';
-import type { Partition } from '../../src/partition/partition.ts';
+import { PeerQuestions } from '../../src/cluster/peer-questions.ts';
+import { countSubscribers } from '../../src/cluster/subscriber-counts.ts';
 import { replicaOf } from '../../src/raft/types.ts';
 import { array, bulk, integer, type Reply } from '../../src/resp/reply.ts';
 
@@ -13,20 +13,22 @@ const ids = [1, 2, 3];
 function threeNodes() {
   const state = { nowMs: 0, down: new Set<number>(), inFlight: [] as [number, Buffer][] };
   const leftOut = new Set<number>();
+  const health = {
+    stateOf: (id: number) => (state.down.has(id) ? ('down' as const) : ('up' as const)),
+  };
   const voters = ids.map((id) => replicaOf(id, 1));
   const nodes = ids.map((nodeId) => {
     const options = {
       nodeId,
-      partitions: [{ raft: { configuration: { voters } } } as unknown as Partition],
-      subscriberCount: (channel: string) => (channel === 'a' ? 10 ** nodeId : 0),
+      answerOf: (_topic: string, channels: readonly string[]) =>
+        channels.map((channel) => (channel === 'a' ? 10 ** nodeId : 0)),
       monotonicMs: () => state.nowMs,
       sendControl: (to: number, body: Buffer) => state.inFlight.push([to, body]) > 0,
       onProgress: () => {},
     };
-    return new SubscriberCounts(options, {
+    return new PeerQuestions(options, {
       peers: new Map(ids.map((id) => [id, ''])),
-      health: { stateOf: (id) => (state.down.has(id) ? 'down' : 'up') },
-      leftOut,
+      health,
       runsOldRelease: () => false,
     });
   });
@@ -36,13 +38,15 @@ function threeNodes() {
     for (let next = state.inFlight.shift(); next; next = state.inFlight.shift()) {
       const [node, message] = [nodes[next[0] - 1], decodeControl(next[1])];
       if (state.down.has(next[0])) continue;
-      if (message.kind === 'count-question') node?.answer(message);
-      if (message.kind === 'count-answer') node?.receive(message);
+      if (message.kind === 'question') node?.answer(message);
+      if (message.kind === 'answer') node?.receive(message);
     }
   };
   const count = (...channels: string[]) => {
     const replies: Reply[] = [];
-    nodes[0]?.count(channels, (reply) => replies.push(reply));
+    const [questions] = nodes;
+    const done = (reply: Reply) => replies.push(reply);
+    if (questions) countSubscribers({ questions, health, leftOut }, voters, channels, done);
     return replies;
   };
   return { state, pass, count, leftOut };
@@ -85,7 +89,7 @@ test('a node without a majority returns an error instead of its own count', () =
 
 test('the channels that are being counted have a limit', () => {
   const { pass, count } = threeNodes();
-  const long = 'x'.repeat(limits.countedChannelBytesMax / 2);
+  const long = 'x'.repeat(limits.peerQuestionBytesMax / 2);
   expect([count(long), count(long)]).toMatchObject([[], [{ kind: 'error' }]]);
   pass(0);
   expect(count(long)).toEqual([]);

@@ -1,7 +1,9 @@
 import { displayText } from '../../base/lossless-text.ts';
 import type { ClientOptions, FencepostClient } from '../../client/client.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
+import type { Call } from '../../client/inspection.ts';
 import type { Lock } from '../../client/lock.ts';
+import type { LockSort } from '../../client/lock-details.ts';
 import type { Output } from '../output.ts';
 
 /* The parts that the actions of the lock commands share. */
@@ -20,6 +22,8 @@ export interface LockOptions {
   readonly allowDaemons?: boolean;
   /** False with `--no-expiry`. */
   readonly expiry?: boolean;
+  readonly sort?: LockSort;
+  readonly count?: number;
 }
 
 /** What the commands entered in an interactive shell have in common. */
@@ -48,6 +52,10 @@ export type Action = (
   args: readonly string[],
   options: LockOptions,
 ) => Promise<number>;
+
+export function callOf({ client }: Pick<Context, 'client'>): Call {
+  return (command, ...args) => client.call(command, ...args);
+}
 
 /** Acquires a lock, and prints its owner and token. */
 export async function acquire(

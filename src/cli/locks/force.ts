@@ -3,6 +3,7 @@ import { FencepostError } from '../../base/errors.ts';
 import { quoted } from '../../client/errors.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import type { Action, Context, LockOptions } from './action.ts';
+import { explainMissing, explainNoMatch } from './hints.ts';
 import { listLocks, lockHeads, lockRows } from './lock-list.ts';
 
 /** One lease. The readers of a lock share a token, and differ in their owners. */
@@ -36,6 +37,7 @@ export const force: Action = async (context, [name], options) => {
   }
   const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
   output.print({ name, isReleased }, text);
+  if (!isReleased) await explainMissing(context, 'force', name);
   return exitCodes.done;
 };
 
@@ -52,6 +54,7 @@ async function forceMatching(
       ? '; in a pattern, write each backslash of a name twice'
       : '';
     output.print([], `no lock matches ${quoted(pattern)}${hint}`);
+    await explainNoMatch(context, pattern);
     return exitCodes.done;
   }
   if (!isJson || !yes) output.printTable(locks, lockHeads, lockRows);

@@ -1,19 +1,22 @@
 import { FencepostError } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { quoted } from '../../client/errors.ts';
+import { inspectLock } from '../../client/inspection.ts';
 import { findEvents, readList } from '../../client/lock-events.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
 import { formatDuration } from '../duration.ts';
-import { exitCodes, reportNotHeld } from '../exit-codes.ts';
+import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';
-import { type Action, acquire, type Context } from './action.ts';
+import { type Action, acquire, type Context, callOf } from './action.ts';
+import { databaseOf, explainMissing } from './hints.ts';
 import { clientOf, eventCells } from './lock-events.ts';
-import { listLocks, lockHeads, lockRows } from './lock-list.ts';
+import { describeLock } from './lock-views.ts';
 
 /* The commands for locks. `lock-commands.ts` defines their arguments and options. */
 
 export { run } from '../run/run.ts';
 export { force } from './force.ts';
+export { locks } from './lock-list.ts';
 export { watch } from './watch.ts';
 
 export const lock: Action = async (context, [name = ''], options) => {
@@ -48,12 +51,14 @@ function ownerOf(name: string, { owners }: Context): string {
   throw new FencepostError('BAD_OPTION', `add the owner: this shell hasn't locked ${quoted(name)}`);
 }
 
-export const get: Action = async ({ client, output }, [name = '']) => {
-  const info = await client.get(name);
+export const get: Action = async (context, [name = '']) => {
+  const { output } = context;
+  const info = await inspectLock(callOf(context), name);
   const result = { name, isAcquired: info !== null, ...info };
   if (info === null) output.print(result, 'free');
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
-  else output.printTable([result], lockHeads, () => lockRows(info));
+  else output.print(result, describeLock(info, databaseOf(context)));
+  if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
 };
 
@@ -62,19 +67,22 @@ function describeOtherKey({ kind, owner }: LockInfo): string {
   return `not a lock: a counter${owner === null ? '' : ` at ${displayText(owner)}`}`;
 }
 
-export const locks: Action = async ({ client, output }, [pattern], { expiry }) => {
-  const found = await listLocks(client, pattern, { noExpiry: expiry === false });
-  output.printTable(found, lockHeads, lockRows);
-  return exitCodes.done;
-};
-
-export const waiters: Action = async ({ client, output }, [name = '']) => {
+export const waiters: Action = async (context, [name = '']) => {
+  const { client, output } = context;
   const found = readList<Waiter>(await client.call('KWAITERS', name, 'COUNT', waiterCountMax));
   output.printTable(found, ['WAITING FOR', 'MODE', 'OWNER', 'CLIENT'], (waiter) => [
     [formatDuration(waiter.waitingMs), waiter.mode, nameCell(waiter.owner), clientOf(waiter)],
   ]);
+  if (found.length === 0) await explainNoWaiters(context, name);
   return exitCodes.done;
 };
+
+/** Most libraries poll, so their clients are blocked without being in the queue. */
+async function explainNoWaiters(context: Context, name: string): Promise<void> {
+  const lock = await inspectLock(callOf(context), name).catch(() => undefined);
+  if (lock === null) await explainMissing(context, 'waiters', name);
+  else if (lock?.refusals) writeError(`the queue is empty, but clients poll. ${lock.blockedText}`);
+}
 
 const waiterCountMax = 10_000;
 
@@ -83,9 +91,11 @@ interface Waiter extends Pick<HolderInfo, 'owner' | 'clientName' | 'clientAddres
   readonly waitingMs: number;
 }
 
-export const history: Action = async ({ client, output }, [name = '']) => {
+export const history: Action = async (context, [name = '']) => {
+  const { client, output } = context;
   const events = await findEvents(client, name);
   const heads = ['TIME', 'EVENT', 'TOKEN', 'OWNER', 'CLIENT', 'DETAILS'];
   output.printTable(events, heads, (event) => [eventCells(event)]);
+  if (events.length === 0) await explainMissing(context, 'history', name);
   return exitCodes.done;
 };

@@ -1,5 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../../base/errors.ts';
+import { lockSorts } from '../../client/lock-details.ts';
 import { quotedInputOption, readArgument, readName } from '../arguments.ts';
 import { type ClientFlags, clientOptions, withClientOptions } from '../connection-options.ts';
 import { parseDuration, parseTtl, ttlMsDefault } from '../duration.ts';
@@ -46,12 +47,16 @@ export function addLockCommands(
     ttlOption().default(undefined).makeOptionMandatory(),
   );
   add('unlock', `<name> ${owner}`, 'Release a lock.');
-  add('get', '<name>', 'Show who holds a lock.');
-  add(
-    'locks',
-    '[pattern]',
-    'List all locks, or those that match a pattern like `report:*`.',
-  ).option('--no-expiry', 'list only locks that never expire');
+  add('get', '<name>', 'Show who holds a lock, whether it is alive, and who is blocked.');
+  add('locks', '[pattern]', 'List all locks, or those that match a pattern like `report:*`.')
+    .option('--no-expiry', 'list only locks that never expire')
+    .addOption(
+      new Option(
+        '--sort <order>',
+        'show the worst locks first, with the state of their holders; `blocked` finds a stuck one',
+      ).choices(lockSorts),
+    )
+    .option('--count <n>', 'with --sort: how many locks to show (default: 50)', parseCount);
   add('waiters', '<name>', 'List the clients that wait for a lock, the next one first.');
   add('history', '<name>', 'Show the latest events of a lock.');
   add('force', '[name]', 'Release a lock without its holder.')

@@ -58,7 +58,7 @@ export const kdoctor: Command = {
   },
 };
 
-function describeGroup(group: Group): Reply {
+export function describeGroup(group: Group): Reply {
   const { worst } = group;
   return map({
     kind: bulk(worst.kind),

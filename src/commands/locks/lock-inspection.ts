@@ -18,6 +18,7 @@ import {
   array,
   bulk,
   bulkOrNull,
+  type ErrorReply,
   error,
   integer,
   map,
@@ -39,6 +40,15 @@ import {
 import type { KeyContext, WaitingCommand } from '../context.ts';
 import { remainingMs, timeReply, toUnixMs } from '../keys/expiry.ts';
 import { scanLeases } from '../keys/keys.ts';
+import { kclients } from './kclients.ts';
+import {
+  type DetailsContext,
+  holdDetailsOf,
+  type LockOrder,
+  lockDetailsOf,
+  lockOrders,
+  sortLeases,
+} from './lock-details.ts';
 
 /*
  * Commands for operators: who holds a lock, who waits for it, and what happened to it. They return
@@ -46,8 +56,9 @@ import { scanLeases } from '../keys/keys.ts';
  */
 
 /**
- * `KGET key [OWNER owner | ACQUIRED]`. With `OWNER`, describes only that holder, or returns nil.
- * With `ACQUIRED`, returns nil for a value that was stored instead of being acquired as a lock.
+ * `KGET key [OWNER owner | ACQUIRED | DETAILS]`. With `OWNER`, describes only that holder, or
+ * returns nil. With `ACQUIRED`, returns nil for a value that was stored instead of being acquired
+ * as a lock. `DETAILS` adds the fields of `lock-details.ts`.
  */
 export const kget: Command = {
   name: 'kget',
@@ -63,22 +74,32 @@ export const kget: Command = {
     optionalChoice('condition', [
       { name: 'owner', type: 'string', token: 'OWNER' },
       word('ACQUIRED'),
+      word('DETAILS'),
     ]),
   ],
   runs: 'keys',
   execute(context, args) {
     const [, key = '', option = 'OWNER', owner] = args;
-    const mustBeAcquired = args.length === 3 && asciiUpper(option) === 'ACQUIRED';
-    if (args.length !== 2 && args.length !== 4 && !mustBeAcquired) return wrongArity('kget');
-    if (asciiUpper(option) !== 'OWNER' && !mustBeAcquired) return SYNTAX_ERROR;
+    const condition = asciiUpper(option);
+    const isAlone = args.length === 3 && (condition === 'ACQUIRED' || condition === 'DETAILS');
+    if (args.length !== 2 && args.length !== 4 && !isAlone) return wrongArity('kget');
+    if (condition !== 'OWNER' && !isAlone) return SYNTAX_ERROR;
+    if (condition === 'DETAILS' && !hasDetails(context)) return NOT_IN_SCRIPTS;
     const lease = context.keyspace.read(context.db, key);
     if (lease === undefined) return NULL;
-    if (mustBeAcquired && lease.type !== 'holders' && !isAcquired(lease)) return NULL;
+    if (condition === 'ACQUIRED' && lease.type !== 'holders' && !isAcquired(lease)) return NULL;
+    if (condition === 'DETAILS') return map(fieldsOf(context, lease, undefined, true));
     if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
     const hold = findHold(lease, owner);
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));
   },
 };
+
+function hasDetails(context: KeyContext): context is DetailsContext {
+  return context.doctor !== undefined;
+}
+
+const NOT_IN_SCRIPTS = error('ERR DETAILS and SORT are not allowed in scripts');
 
 /** Returns the reply to `KLOCK … GET` if the lock is taken. */
 export function describeLock(context: KeyContext, lease: Lease): Reply {
@@ -90,15 +111,18 @@ function fieldsOf(
   context: KeyContext,
   lease: Lease,
   listed: readonly OwnedHold[] = firstHoldersOf(lease, limits.listedHolderCountMax),
+  wantsDetails = false,
 ): Readonly<Record<string, Reply>> {
   const count = holderCountOf(lease);
   const kind = kindOf(lease);
-  const holders = listed.map((holder) => {
+  const details = wantsDetails && hasDetails(context) ? context : undefined;
+  const describe = (hold: Hold): ReturnType<typeof holderFields> => {
     context.meter.step(stepsPerKey);
-    return holderFields(context, holder);
-  });
+    return { ...holderFields(context, hold), ...(details && holdDetailsOf(details, lease, hold)) };
+  };
+  const holders = listed.map(describe);
   // Each lock library has its own format for owners in a collection, so the owner is nil.
-  const [first = holderFields(context, lease)] = holders;
+  const [first = describe(lease)] = holders;
   return {
     owner: first.owner,
     token: first.token,
@@ -108,6 +132,7 @@ function fieldsOf(
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
     ...(count > listed.length && { 'holder-count': integer(count) }),
     ...(kind !== 'lock' && { kind: bulk(kind) }),
+    ...(details && lockDetailsOf(details, lease)),
   };
 }
 
@@ -152,16 +177,25 @@ const klocks: Command = {
     { name: 'count', type: 'integer', token: 'COUNT', optional: true },
     { ...word('NOEXPIRY'), optional: true },
     { ...word('WAITING'), optional: true },
+    { ...word('DETAILS'), optional: true },
+    {
+      name: 'order',
+      type: 'oneof',
+      token: 'SORT',
+      optional: true,
+      arguments: [...lockOrders.keys()].map(word),
+    },
+    { name: 'limit', type: 'integer', token: 'LIMIT', optional: true },
   ],
   runs: 'cursor',
   execute(context, [, ...options]) {
     const cursor = /^[0-9]/.test(options[0] ?? '') ? options.shift() : '0';
-    const { words, others } = splitOptions(options);
-    const scanOptions = ['COUNT', defaultCount, ...others];
-    // A key that clients wait for blocks them, whatever its kind.
-    const step = words.has('WAITING')
-      ? scanLeases(context, cursor ?? '0', scanOptions, waitedLocks(context))
-      : scanLocks(context, cursor ?? '0', scanOptions);
+    const parsed = parseListOptions(options);
+    if ('kind' in parsed) return parsed;
+    const { words, order, limit } = parsed;
+    const details = hasDetails(context) ? context : undefined;
+    if (details === undefined && (order || words.has('DETAILS'))) return NOT_IN_SCRIPTS;
+    const step = findPage(context, cursor ?? '0', parsed);
     if ('kind' in step) return step;
     const mayExpire = !words.has('NOEXPIRY');
     const { permissions } = context.caller.account;
@@ -170,13 +204,31 @@ const klocks: Command = {
         (mayExpire || lease.expiresAtMs === NEVER) &&
         permissions?.allowsReading(lease.key, context.meter) !== false,
     );
-    const locks = leases.map((lease) => {
+    const sorted = order && details ? sortLeases(details, order, leases) : leases;
+    const locks = sorted.slice(0, limit).map((lease) => {
       context.meter.step(stepsPerKey);
-      return map({ key: bulk(lease.key), ...fieldsOf(context, lease) });
+      const fields = fieldsOf(context, lease, undefined, words.has('DETAILS'));
+      return map({ key: bulk(lease.key), ...fields });
     });
     return array([bulk(String(step.position)), array(locks)]);
   },
 };
+
+/** A key that clients wait for or are refused blocks them, whatever its kind. */
+function findPage(
+  context: KeyContext,
+  cursor: ByteString,
+  { words, others, order }: ListOptions,
+): ReturnType<typeof scanLeases> {
+  const options = ['COUNT', defaultCount, ...others];
+  if (words.has('WAITING')) return scanLeases(context, cursor, options, waitedLocks(context));
+  if (order?.keysOf === undefined || !hasDetails(context))
+    return scanLocks(context, cursor, options);
+  const { keyspace, db } = context;
+  const leases = [...order.keysOf(context)].flatMap((key) => keyspace.peek(db, key) ?? []);
+  const all = [...options, 'COUNT', String(limits.scanCountMax)];
+  return scanLeases(context, cursor, all, sortLeases(context, order, leases));
+}
 
 /** Like `scanLeases`, without other keys. Continues after steps that have found only those. */
 function scanLocks(
@@ -198,18 +250,39 @@ function scanLocks(
   }
 }
 
-/** Separates the words of KLOCKS that have no value from its other options. */
-function splitOptions(options: readonly ByteString[]) {
+interface ListOptions {
+  /** The options that have no value. */
+  readonly words: ReadonlySet<ByteString>;
+  /** The options of SCAN. */
+  readonly others: readonly ByteString[];
+  readonly order: LockOrder | undefined;
+  /** The maximum number of locks of one page. */
+  readonly limit: number | undefined;
+}
+
+function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorReply {
   const words = new Set<ByteString>();
   const others: ByteString[] = [];
+  let order: LockOrder | undefined;
+  let limit: number | undefined;
   for (let at = 0; at < options.length; ) {
     const word = asciiUpper(options[at] ?? '');
-    const isAlone = word === 'NOEXPIRY' || word === 'WAITING';
-    if (isAlone) words.add(word);
-    else others.push(...options.slice(at, at + 2));
+    const value = options[at + 1] ?? '';
+    const isAlone = word === 'NOEXPIRY' || word === 'WAITING' || word === 'DETAILS';
+    if (isAlone) {
+      words.add(word);
+    } else if (word === 'SORT') {
+      order = lockOrders.get(asciiUpper(value));
+      if (order === undefined) return SYNTAX_ERROR;
+    } else if (word === 'LIMIT') {
+      limit = Number(parseInteger(value));
+      if (!(limit >= 1)) return Number.isNaN(limit) ? NOT_AN_INTEGER : SYNTAX_ERROR;
+    } else {
+      others.push(...options.slice(at, at + 2));
+    }
     at += isAlone ? 1 : 2;
   }
-  return { words, others };
+  return { words, others, order, limit: limit ?? (order && Number(defaultCount)) };
 }
 
 /** Yields the locks that clients wait for, the longest queue first. */
@@ -422,6 +495,7 @@ const REASON_TOO_LONG = error(`ERR the reason is longer than ${limits.forceReaso
 export const lockInspectionCommands: readonly Command[] = [
   kget,
   klocks,
+  kclients,
   kwaiters,
   kstats,
   khistory,

@@ -118,6 +118,8 @@ export type AdminRequest =
       readonly changes: ReadonlyMap<ByteString, ByteString>;
       readonly mayWait: boolean;
     }
+  /** The arguments are those of KCLIENTS. */
+  | { readonly kind: 'find-connections'; readonly args: readonly ByteString[] }
   | { readonly kind: 'count-subscribers'; readonly channels: readonly ByteString[] }
   /** Starts a backup for the client with this id, or returns its next piece. */
   | { readonly kind: 'backup'; readonly clientId: number; readonly isNext: boolean }

@@ -1,0 +1,110 @@
+import { formatDuration } from '../../base/duration-text.ts';
+import { displayText, encodeText } from '../../base/lossless-text.ts';
+import type { HolderDetails, LockDetails } from '../../client/lock-details.ts';
+import { forceCommand } from '../../doctor/wording.ts';
+import { tokenOf } from '../../keyspace/lease.ts';
+import { escapeControls, formatTable, nameCell } from '../output.ts';
+
+/* Shows who holds a lock, whether that holder is alive, and who is blocked. */
+
+/** A lock with more holders gets a table. */
+const describedHolderCountMax = 3;
+
+/** Returns the text of `fencepost get`. */
+export function describeLock(lock: LockDetails, db: number): string {
+  const { holders, blockedText, findings } = lock;
+  const blocked = [
+    ['blocked', blockedText],
+    ...findings.map(({ kind, message }) => ['doctor', `${kind}: ${message}`]),
+  ];
+  if (holders.length > describedHolderCountMax) {
+    const table = formatTable(['HOLDER', ...holderHeads, 'OWNER'], holders.map(holderRow));
+    return `${table}${formatFields(blocked)}`;
+  }
+  const parts = holders.map((holder) => formatFields(holderFields(lock, holder, db)));
+  return [...parts, formatFields(blocked)].join(holders.length > 1 ? '\n\n' : '\n');
+}
+
+export const detailHeads = [
+  'LOCK',
+  'HOLDER',
+  'CONNECTION',
+  'HELD FOR',
+  'EXTENDED',
+  'EXPIRES IN',
+  'TOKEN',
+  'REFUSED',
+  'WAITING',
+  'DOCTOR',
+];
+
+const holderHeads = detailHeads.slice(2, 7);
+
+/** Returns a row of `fencepost locks --sort` for each holder. */
+export function detailRows(lock: LockDetails): (string | number | null)[][] {
+  const { name, holders, refusals, refusalsKnownMs, waiters, findings } = lock;
+  const refused =
+    refusals === null ? 'unknown' : `${refusals}${refusalsKnownMs === null ? '' : '+'}`;
+  const kinds = [...new Set(findings.map(({ kind }) => kind))].join(',');
+  return holders.map((holder) => [
+    nameCell(name),
+    ...holderRow(holder).slice(0, -1),
+    refused,
+    waiters,
+    kinds,
+  ]);
+}
+
+function holderRow(holder: HolderDetails): (string | number | null)[] {
+  const { clientName, clientAddress, connection, sameNameCount, heldMs, ttlMs } = holder;
+  const hasNamesake = connection !== 'open' && sameNameCount > 0;
+  return [
+    nameCell(clientName || clientAddress),
+    hasNamesake ? `${connection}, but name online` : connection,
+    heldMs === null ? null : formatDuration(heldMs),
+    extendedCell(holder),
+    ttlMs < 0 ? 'never' : formatDuration(ttlMs),
+    holder.token,
+    nameCell(holder.owner),
+  ];
+}
+
+function extendedCell({ extendedMs, extensionsKnownMs }: HolderDetails): string {
+  if (extendedMs !== null) return `${formatDuration(extendedMs)} ago`;
+  if (extensionsKnownMs === null) return 'never';
+  return extensionsKnownMs === 0 ? 'unknown' : `not for ${formatDuration(extensionsKnownMs)}`;
+}
+
+function holderFields(
+  { name, mode }: LockDetails,
+  holder: HolderDetails,
+  db: number,
+): readonly (readonly string[])[] {
+  const { clientName, clientAddress, clientUser, owner, token, heldMs, ttlMs } = holder;
+  const client = [
+    clientName ? displayText(clientName) : 'a client without a name',
+    clientAddress && `at ${clientAddress}`,
+    clientUser && clientUser !== 'default' && `as user ${displayText(clientUser)}`,
+  ];
+  const lease = [
+    `token ${token}`,
+    heldMs !== null && `held for ${formatDuration(heldMs)}`,
+    ttlMs < 0 ? 'never expires' : `expires in ${formatDuration(ttlMs)}`,
+    owner !== null && `owner ${nameCell(owner)}`,
+  ];
+  const bytesOf = (text: string): string => encodeText(text).toString('latin1');
+  const isShared = owner !== null && mode !== 'exclusive';
+  const target = { db, key: bytesOf(name), token: tokenOf(token) };
+  return [
+    ['holder', client.filter(Boolean).join(' ')],
+    ['alive?', holder.connectionText],
+    ['', holder.extensionText],
+    ['lock', `${nameCell(name)} in database ${db}`],
+    ['lease', lease.filter(Boolean).join(', ')],
+    ['to free', forceCommand(target, isShared ? bytesOf(owner) : undefined)],
+  ];
+}
+
+function formatFields(fields: readonly (readonly string[])[]): string {
+  return fields.map(([label = '', text = '']) => label.padEnd(9) + escapeControls(text)).join('\n');
+}

@@ -1,0 +1,177 @@
+import { findErrorKind } from '../base/error-kind.ts';
+import { findDoctorReport } from './doctor-report.ts';
+import { ReplyError } from './errors.ts';
+import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
+import { decodeMap, type HolderInfo, type LockInfo, lockInfoOf } from './lock-info.ts';
+import { blockedTextOf, connectionTextOf, extensionTextOf } from './lock-sentences.ts';
+
+/*
+ * Collects the facts about locks for the command line and the HTTP API. The leader of a lock knows
+ * its refusals and extensions, and KCLIENTS asks all nodes for its holders' connections. A fact
+ * that a server of release 0.4.0 doesn't have is reported as unknown.
+ */
+
+/** Sends a command, and returns its reply as in RESP2. */
+export type Call = (command: string, ...args: readonly (string | number)[]) => Promise<unknown>;
+
+export interface SortOptions {
+  readonly sort: LockSort;
+  readonly count: number;
+  /** Further options of KLOCKS, such as `MATCH`. */
+  readonly filters: readonly (string | number)[];
+}
+
+/** The number of keys that one step of a sort examines. More would delay other clients. */
+const stepKeyCount = 2_000;
+
+/** KCLIENTS accepts 1,000 holders, and a node has room for several such questions. */
+const holdersPerQuestion = 500;
+
+/** Returns null if the lock is free. */
+export async function inspectLock(call: Call, name: string): Promise<LockDetails | null> {
+  const reply = await call('KGET', name, 'DETAILS').catch(ifTooOld(() => call('KGET', name)));
+  const lock = readLock(reply, name);
+  return lock === null ? null : ((await withConnections(call, [lock]))[0] ?? null);
+}
+
+/** Returns one page of KLOCKS. */
+export async function inspectPage(
+  call: Call,
+  args: readonly (string | number)[],
+): Promise<{ readonly cursor: string; readonly locks: readonly LockDetails[] }> {
+  const reply = await call('KLOCKS', ...args, 'DETAILS').catch(
+    ifTooOld(() => call('KLOCKS', ...args)),
+  );
+  const { cursor, locks } = readPage(reply);
+  return { cursor, locks: await withConnections(call, locks) };
+}
+
+/** Returns the first locks of the whole database in this order. Each page is sorted already. */
+export async function inspectFirst(
+  call: Call,
+  { sort, count, filters }: SortOptions,
+): Promise<readonly LockDetails[]> {
+  const sorted = ['COUNT', stepKeyCount, 'SORT', sort, 'LIMIT', count, 'DETAILS'];
+  const unsorted = ['COUNT', stepKeyCount, ...(sort === 'age' ? [] : ['WAITING'])];
+  let first: readonly Ranked[] = [];
+  let cursor = '0';
+  do {
+    const args = [cursor, ...filters];
+    const reply = await call('KLOCKS', ...args, ...sorted).catch(
+      ifTooOld(() => call('KLOCKS', ...args, ...unsorted)),
+    );
+    const page = readPage(reply);
+    // Ages grow while the pages are read, so compare the times at which they began.
+    const elapsedMs = sort === 'age' || sort === 'blocked' ? performance.now() : 0;
+    const ranked = page.locks.map((lock) => ({ lock, rank: rankOf(lock, sort) - elapsedMs }));
+    // A scan may return a key twice.
+    const unique = new Map([...first, ...ranked].map((each) => [each.lock.name, each]));
+    first = [...unique.values()].sort((one, other) => other.rank - one.rank).slice(0, count);
+    cursor = page.cursor;
+  } while (cursor !== '0');
+  return await withConnections(
+    call,
+    first.map(({ lock }) => lock),
+  );
+}
+
+/** Returns the databases that have keys; none if the user may not run INFO. */
+export async function findDatabases(
+  call: Call,
+): Promise<readonly { readonly db: number; readonly keys: number }[]> {
+  const text = String(await call('INFO', 'keyspace').catch(ignoreReplyError));
+  return [...text.matchAll(/^db(\d+):keys=(\d+)/gm)].map(([, db, keys]) => ({
+    db: Number(db),
+    keys: Number(keys),
+  }));
+}
+
+/** A lock with the facts that its leader knows. */
+type LeaderFacts = Omit<LockDetails, 'holders'> & {
+  readonly holders: readonly (HolderInfo & Partial<HolderFacts>)[];
+};
+
+interface Ranked {
+  readonly lock: LeaderFacts;
+  readonly rank: number;
+}
+
+function rankOf({ holders, refusals, blockedMs, waiters }: LeaderFacts, sort: LockSort): number {
+  if (sort === 'waiters') return waiters;
+  if (sort === 'refusals') return refusals ?? 0;
+  if (sort === 'blocked') return blockedMs ?? 0;
+  // A lease without a time comes from an early release.
+  return holders.reduce((most, { heldMs }) => Math.max(most, heldMs ?? Number.MAX_SAFE_INTEGER), 0);
+}
+
+function readPage(reply: unknown): { cursor: string; locks: readonly LeaderFacts[] } {
+  const [cursor = '0', locks = []] = Array.isArray(reply) ? reply : [];
+  return { cursor: String(cursor), locks: locks.flatMap((lock: unknown) => readLock(lock) ?? []) };
+}
+
+function readLock(reply: unknown, name?: string): LeaderFacts | null {
+  const info: LockInfo | null = lockInfoOf(reply, name);
+  if (info === null || !Array.isArray(reply)) return null;
+  const at = reply.findIndex((item, index) => index % 2 === 0 && item === 'findings');
+  const report = ['since-ms', 0, 'omitted', 0, 'findings', at < 0 ? [] : reply[at + 1]];
+  const findings = findDoctorReport(report)?.findings ?? [];
+  const unknown = { refusals: null, refusalsKnownMs: null, blockedMs: null, refusedClients: [] };
+  const { holders, ...lock } = { ...info, ...unknown, ...info, findings };
+  return { ...lock, holders, blockedText: blockedTextOf(lock) };
+}
+
+async function withConnections(
+  call: Call,
+  locks: readonly LeaderFacts[],
+): Promise<readonly LockDetails[]> {
+  const holders = locks.flatMap((lock) => lock.holders).filter((holder) => holder.clientAddress);
+  const sightings = new Map<HolderInfo, unknown>();
+  for (let from = 0; from < holders.length; from += holdersPerQuestion) {
+    const asked = holders.slice(from, from + holdersPerQuestion);
+    const args = asked.flatMap(({ clientAddress, clientName, heldMs }) => [
+      clientAddress ?? '',
+      clientName ?? '',
+      Math.max(0, heldMs ?? 0),
+    ]);
+    const reply = await call('KCLIENTS', ...args).catch(ignoreReplyError);
+    if (!Array.isArray(reply)) break;
+    for (const [at, holder] of asked.entries()) sightings.set(holder, reply[at]);
+  }
+  return locks.map((lock) => ({
+    ...lock,
+    holders: lock.holders.map((holder) => detailsOf(holder, sightings.get(holder))),
+  }));
+}
+
+const UNKNOWN_HOLDER: HolderFacts = {
+  connection: 'unknown',
+  idleMs: null,
+  closedMs: null,
+  sameNameCount: 0,
+  extendedMs: null,
+  extensionsKnownMs: 0,
+};
+
+/** @param sighting the holder's item in the reply to KCLIENTS */
+function detailsOf(holder: HolderInfo, sighting: unknown): HolderDetails {
+  const { overHttp, silentNodes, ...seen } = Array.isArray(sighting) ? decodeMap(sighting) : {};
+  const facts = { ...holder, ...UNKNOWN_HOLDER, ...holder, ...seen };
+  const silentIds = typeof silentNodes === 'string' ? (silentNodes.match(/\d+/g) ?? []) : undefined;
+  const connectionText = connectionTextOf(facts, { isOverHttp: overHttp === 1, silentIds });
+  return { ...facts, connectionText, extensionText: extensionTextOf(facts) };
+}
+
+/** Returns a handler that falls back to an older command if the leader lacks an option. */
+function ifTooOld(fallBack: () => Promise<unknown>): (failure: unknown) => Promise<unknown> {
+  return async (failure) => {
+    const kind = failure instanceof ReplyError ? findErrorKind(failure.message) : undefined;
+    if (kind !== 'wrong-arity' && kind !== 'syntax') throw failure;
+    return await fallBack();
+  };
+}
+
+/** For a fact that the view can do without, for example if the user lacks a permission. */
+export function ignoreReplyError(failure: unknown): undefined {
+  if (!(failure instanceof ReplyError)) throw failure;
+  return undefined;
+}

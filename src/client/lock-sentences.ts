@@ -1,0 +1,81 @@
+import { formatDuration } from '../base/duration-text.ts';
+import { displayText } from '../base/lossless-text.ts';
+import type { HolderFacts, LockFacts, RefusedClient } from './lock-details.ts';
+import type { HolderInfo, LockInfo } from './lock-info.ts';
+
+/* States the facts about a lock for people. The command line and the dashboard show these texts. */
+
+/** Why the state of a connection is unknown. */
+export interface Doubts {
+  readonly isOverHttp: boolean;
+  /** The IDs of the nodes that haven't answered; undefined if no node could be asked. */
+  readonly silentIds: readonly string[] | undefined;
+}
+
+export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
+  const { connection, idleMs, closedMs } = holder;
+  const { isOverHttp, silentIds } = doubts;
+  if (connection === 'open') {
+    return `Its connection is open, and sent its last command ${ago(idleMs ?? 0)}.`;
+  }
+  if (!holder.clientAddress) return "Its connection is unknown, because the lease doesn't name it.";
+  if (isOverHttp)
+    return 'It acquired the lock over HTTP, so no connection shows whether it is alive.';
+  if (silentIds === undefined) {
+    return "Its connection is unknown, because this server or user can't run KCLIENTS.";
+  }
+  const when = closedMs === null ? 'is closed' : `closed ${ago(closedMs)}`;
+  if (connection === 'closed') return `Its connection ${when}. ${namesakesText(holder)}`;
+  const nodes = `${silentIds.length === 1 ? 'node' : 'nodes'} ${silentIds.join(' and ')}`;
+  const seen = closedMs === null ? 'is not open on any node that answers' : `seems to have ${when}`;
+  const doubt = `It is unknown whether it is connected to ${nodes}, which gave no answer.`;
+  return `Its connection ${seen}. ${doubt} ${namesakesText(holder)}`;
+}
+
+function namesakesText({ clientName, sameNameCount }: HolderInfo & HolderFacts): string {
+  if (!clientName)
+    return "The client has no name, so it can't be recognized if it has reconnected.";
+  if (sameNameCount === 0) return 'No client of that name is connected from its host.';
+  return 'But a client of that name is connected from its host, so it may have reconnected.';
+}
+
+export function extensionTextOf({ extendedMs, extensionsKnownMs }: HolderFacts): string {
+  if (extendedMs !== null) return `It last extended the lease ${ago(extendedMs)}.`;
+  if (extensionsKnownMs === null) return 'It has never extended the lease.';
+  if (extensionsKnownMs === 0) return 'It is unknown when it last extended the lease.';
+  const time = formatDuration(extensionsKnownMs);
+  return `It hasn't extended the lease in the last ${time}. Earlier extensions are unknown.`;
+}
+
+export function blockedTextOf(lock: Pick<LockInfo, 'waiters'> & LockFacts): string {
+  const { waiters } = lock;
+  const queue = waiters === 1 ? '1 client waits' : `${waiters} clients wait`;
+  return waiters === 0 ? refusalsText(lock) : `${queue} in the queue. ${refusalsText(lock)}`;
+}
+
+function refusalsText({ refusals, refusalsKnownMs, refusedClients }: LockFacts): string {
+  if (refusals === null) return "Refusals are unknown, because the server doesn't count them.";
+  const isWhole = refusalsKnownMs === null;
+  const period = isWhole ? 'during this lease' : `in the last ${formatDuration(refusalsKnownMs)}`;
+  const gap = isWhole ? '' : ' Earlier refusals are unknown, for example after a failover.';
+  if (refusals === 0) return `No client has been refused ${period}.${gap}`;
+  const lastMs = Math.min(...refusedClients.map((client) => client.lastMs));
+  const namedCount = refusedClients.reduce((sum, { count }) => sum + count, 0);
+  const others = namedCount < refusals ? [`others (${times(refusals - namedCount)})`] : [];
+  const names = [...refusedClients.map(refusedText), ...others].join(', ');
+  const count = `Clients have been refused ${times(refusals)} ${period}, last ${ago(lastMs)}`;
+  return `${count}: ${names}.${gap}`;
+}
+
+function refusedText({ clientName, clientHost, count }: RefusedClient): string {
+  const name = clientName === '' ? clientHost : `${displayText(clientName)} on ${clientHost}`;
+  return `${name} (${times(count)})`;
+}
+
+function times(count: number): string {
+  return count === 1 ? 'once' : `${count} times`;
+}
+
+function ago(ageMs: number): string {
+  return `${formatDuration(ageMs)} ago`;
+}

@@ -1,0 +1,128 @@
+import type { ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import { stepsPerKey } from '../../base/meter.ts';
+import { heldSinceMs } from '../../doctor/activity.ts';
+import type { Doctor } from '../../doctor/doctor.ts';
+import { grantedAtMs } from '../../keyspace/grant.ts';
+import type { Hold } from '../../keyspace/hold.ts';
+import type { Lease } from '../../keyspace/lease.ts';
+import { array, bulk, integer, map, NULL, type Reply } from '../../resp/reply.ts';
+import type { KeyContext } from '../context.ts';
+import { describeGroup } from './kdoctor.ts';
+
+/*
+ * The fields that `DETAILS` adds to KGET and KLOCKS, and the orders of `KLOCKS … SORT`. The facts
+ * come from `doctor/activity.ts`. A field named `…-known-ms` is nil if the facts cover the whole
+ * lease, and otherwise says for how long they have been collected.
+ */
+
+/** The context of a command that no script has called. */
+export type DetailsContext = KeyContext & { readonly doctor: Doctor };
+
+type Fields = Readonly<Record<string, Reply>>;
+
+/** Returns who is blocked by the lock, and the doctor's findings about its key. */
+export function lockDetailsOf(context: DetailsContext, lease: Lease): Fields {
+  const { doctor, keyspace } = context;
+  const { nowMs } = keyspace;
+  const refusals = doctor.refusals.find(lease);
+  const isRecorded = lease.key.length <= limits.lockBytesMax;
+  const knownSinceMs = isRecorded ? (refusals ?? doctor.refusals).knownSinceMs : nowMs;
+  const blockedMs = findBlockedMs(context, lease);
+  const clients = [...(refusals?.clients ?? [])].sort((one, other) => other.count - one.count);
+  const findings = [...doctor.stuck.about(lease, keyspace), ...doctor.groups.about(lease)];
+  return {
+    refusals: integer(refusals?.count ?? 0),
+    'refusals-known-ms': knownReply(knownSinceMs, heldSinceMs(lease), nowMs),
+    'blocked-ms': blockedMs === undefined ? NULL : integer(blockedMs),
+    'refused-clients': array(
+      clients.map(({ name, host, user, count, lastMs }) =>
+        map({
+          'client-name': bulk(name),
+          'client-host': bulk(host),
+          'client-user': bulk(user),
+          count: integer(count),
+          'last-ms': integer(nowMs - lastMs),
+        }),
+      ),
+    ),
+    findings: array(findings.map(describeGroup)),
+  };
+}
+
+/** Returns when a holder has last extended its lease. */
+export function holdDetailsOf(context: DetailsContext, lease: Lease, hold: Hold): Fields {
+  const { extensions } = context.doctor;
+  const { nowMs } = context.keyspace;
+  const lastMs = extensions.findLastMs(lease, hold);
+  const knownSinceMs = lease.key.length <= limits.lockBytesMax ? extensions.knownSinceMs : nowMs;
+  return {
+    'extended-ms': lastMs === undefined ? NULL : integer(Math.max(0, nowMs - lastMs)),
+    'extensions-known-ms': knownReply(knownSinceMs, grantedAtMs(hold), nowMs),
+  };
+}
+
+function knownReply(knownSinceMs: number, grantedMs: number, nowMs: number): Reply {
+  return knownSinceMs <= grantedMs ? NULL : integer(Math.max(0, nowMs - knownSinceMs));
+}
+
+/** Returns the time since the first refusal of this lease, or since the first waiter has come. */
+function findBlockedMs(context: DetailsContext, lease: Lease): number | undefined {
+  const [waiter] = context.waitersOf(lease.db, lease.key);
+  const refusedMs = context.doctor.refusals.find(lease)?.firstMs;
+  const times = [refusedMs, waiter?.ticket.sinceMs].filter((ms) => ms !== undefined);
+  if (times.length === 0) return undefined;
+  // A waiter may have been there before this holder, which isn't to blame for that time.
+  const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
+  return Math.max(0, context.keyspace.nowMs - sinceMs);
+}
+
+/** How KLOCKS sorts. A lock with a higher rank comes first, and one without a rank is omitted. */
+export interface LockOrder {
+  findRank(context: DetailsContext, lease: Lease): number | undefined;
+  /** Returns the only keys that can have a rank. Without this function, all keys are examined. */
+  keysOf?(context: DetailsContext): Iterable<ByteString>;
+}
+
+const refusedKeys = ({ doctor, db }: DetailsContext): Iterable<ByteString> =>
+  doctor.refusals.keysOf(db);
+
+const waitedKeys = (context: DetailsContext): Iterable<ByteString> =>
+  Array.from(context.waitedKeys(context.db), ([key]) => key);
+
+export const lockOrders: ReadonlyMap<string, LockOrder> = new Map<string, LockOrder>([
+  ['AGE', { findRank: (_context, lease) => -heldSinceMs(lease) }],
+  [
+    'REFUSALS',
+    { findRank: ({ doctor }, lease) => doctor.refusals.find(lease)?.count, keysOf: refusedKeys },
+  ],
+  [
+    'BLOCKED',
+    {
+      findRank: findBlockedMs,
+      keysOf: (context) => new Set([...refusedKeys(context), ...waitedKeys(context)]),
+    },
+  ],
+  [
+    'WAITERS',
+    {
+      findRank: (context, { db, key }) => context.waitersOf(db, key).length,
+      keysOf: waitedKeys,
+    },
+  ],
+]);
+
+/** Returns the leases that have a rank, the highest first. */
+export function sortLeases(
+  context: DetailsContext,
+  order: LockOrder,
+  leases: Iterable<Lease>,
+): readonly Lease[] {
+  const ranked: (readonly [number, Lease])[] = [];
+  for (const lease of leases) {
+    context.meter.step(stepsPerKey);
+    const rank = order.findRank(context, lease);
+    if (rank !== undefined) ranked.push([rank, lease]);
+  }
+  return ranked.sort(([one], [other]) => other - one).map(([, lease]) => lease);
+}

@@ -1,0 +1,176 @@
+import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
+import { grantedAtMs, holderTextOf } from '../keyspace/grant.ts';
+import type { Hold } from '../keyspace/hold.ts';
+import { outerHoldersOf } from '../keyspace/holders.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import type { Lease } from '../keyspace/lease.ts';
+import { type Client, clientOf, isSameClient } from './client.ts';
+
+/*
+ * Facts about the current leases, for operators: who has been refused a lock, and when its holders
+ * have last extended it. Unlike findings, they need no proof, because they accuse no client.
+ *
+ * Acquiring a free lock and releasing it record nothing. The memory is bounded and starts empty,
+ * so each table knows since when it is complete. All times are log times.
+ */
+
+/** The refusals of one lease. */
+export interface Refusals {
+  count: number;
+  readonly firstMs: number;
+  lastMs: number;
+  /** Refusals before this time may be missing. */
+  readonly knownSinceMs: number;
+  /** The clients that were refused last. */
+  readonly clients: RefusedClient[];
+}
+
+interface RefusedClient extends Client {
+  count: number;
+  lastMs: number;
+}
+
+interface RefusedLease extends Refusals, Pick<Lease, 'db' | 'key'> {
+  readonly leaseId: number;
+}
+
+/** Counts the refusals of each lease. Only the leader sees them. */
+export class RefusalTable {
+  readonly #countMax: number;
+  readonly #entries = new Map<ByteString, RefusedLease>();
+  /** A lease without an entry hasn't been refused since this time. */
+  knownSinceMs = 0;
+
+  constructor(countMax: number) {
+    this.#countMax = countMax;
+  }
+
+  /** Forgets everything, because another leader may have refused the locks until now. */
+  restart(nowMs: number): void {
+    this.#entries.clear();
+    this.knownSinceMs = nowMs;
+  }
+
+  add(keyspace: Keyspace, lease: Lease, client: Client): void {
+    const { db, key } = lease;
+    const { nowMs } = keyspace;
+    if (key.length > limits.lockBytesMax) return;
+    let entry = this.#find(lease);
+    if (entry === undefined) {
+      if (this.#entries.size >= this.#countMax) this.#makeRoom(keyspace);
+      const { knownSinceMs } = this;
+      const times = { firstMs: nowMs, lastMs: nowMs, knownSinceMs };
+      entry = { db, key, leaseId: leaseIdOf(lease), count: 0, clients: [], ...times };
+      this.#entries.set(idOf(lease), entry);
+    }
+    entry.count += 1;
+    entry.lastMs = nowMs;
+    const refused = refusedClientOf(entry.clients, client);
+    refused.count += 1;
+    refused.lastMs = nowMs;
+  }
+
+  find(lease: Lease): Readonly<Refusals> | undefined {
+    return this.#find(lease);
+  }
+
+  /** Yields the keys of a database that have been refused. Their leases may have ended. */
+  *keysOf(db: number): Iterable<ByteString> {
+    for (const entry of this.#entries.values()) if (entry.db === db) yield entry.key;
+  }
+
+  #find(lease: Lease): RefusedLease | undefined {
+    const entry = this.#entries.get(idOf(lease));
+    return entry?.leaseId === leaseIdOf(lease) ? entry : undefined;
+  }
+
+  /** Frees half of the table: first the leases that have ended, then those refused least often. */
+  #makeRoom(keyspace: Keyspace): void {
+    for (const [id, entry] of this.#entries) {
+      const lease = keyspace.findStored(entry.db, entry.key);
+      if (lease === undefined || leaseIdOf(lease) !== entry.leaseId) this.#entries.delete(id);
+    }
+    const surplusCount = this.#entries.size - this.#countMax / 2;
+    if (surplusCount <= 0) return;
+    const rarest = [...this.#entries.values()].sort((one, other) => one.count - other.count);
+    for (const entry of rarest.slice(0, surplusCount)) {
+      this.#entries.delete(idOf(entry));
+      this.knownSinceMs = Math.max(this.knownSinceMs, entry.lastMs);
+    }
+  }
+}
+
+/** Returns the client's item. A new one replaces that of the client that has been quiet longest. */
+function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClient {
+  const known = clients.find((each) => isSameClient(each, client));
+  if (known !== undefined) return known;
+  if (clients.length >= limits.refusedClientCountMax) {
+    clients.sort((one, other) => other.lastMs - one.lastMs).pop();
+  }
+  const added = { ...clientOf(client), count: 0, lastMs: 0 };
+  clients.push(added);
+  return added;
+}
+
+/** Remembers the last extension of each hold. Every replica sees them, so they outlast a leader. */
+export class ExtensionTable {
+  readonly #countMax: number;
+  #recent = new Map<ByteString, number>();
+  #older = new Map<ByteString, number>();
+  #recentSinceMs = 0;
+  /** The table has all extensions since this time. */
+  knownSinceMs = 0;
+
+  constructor(countMax: number) {
+    this.#countMax = countMax;
+  }
+
+  /** Forgets everything, because this replica hasn't applied the entries until now. */
+  restart(nowMs: number): void {
+    this.#recent.clear();
+    this.#older.clear();
+    this.#recentSinceMs = nowMs;
+    this.knownSinceMs = nowMs;
+  }
+
+  add(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>, atMs: number): void {
+    // Redisson's script creates its hash and then sets the first expiry. That is no extension.
+    if (atMs <= grantedAtMs(hold) || lock.key.length > limits.lockBytesMax) return;
+    if (this.#recent.size >= this.#countMax / 2) {
+      this.#older = this.#recent;
+      this.#recent = new Map();
+      this.knownSinceMs = this.#recentSinceMs;
+      this.#recentSinceMs = atMs;
+    }
+    this.#recent.set(idOfHold(lock, hold), atMs);
+  }
+
+  findLastMs(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): number | undefined {
+    const id = idOfHold(lock, hold);
+    return this.#recent.get(id) ?? this.#older.get(id);
+  }
+}
+
+/** Returns when the lock was acquired by the holder that has had it longest; 0 if unknown. */
+export function heldSinceMs(lease: Lease): number {
+  if (lease.type !== 'holders') return grantedAtMs(lease);
+  // The holders are ordered by their expiry, so the oldest is usually near one of the ends.
+  return Math.min(...outerHoldersOf(lease, comparedHolderCount).map(grantedAtMs));
+}
+
+const comparedHolderCount = 8;
+
+/** A collection gets a new token with each change, so its time of acquisition identifies it. */
+function leaseIdOf(lease: Lease): number {
+  return lease.type === 'string' ? -lease.token : heldSinceMs(lease);
+}
+
+function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
+  return `${db} ${key}`;
+}
+
+/** The holders of one lock differ in their time of acquisition or in their connection. */
+function idOfHold(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): ByteString {
+  return `${grantedAtMs(hold)} ${holderTextOf(hold)} ${idOf(lock)}`;
+}

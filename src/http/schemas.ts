@@ -1,0 +1,14 @@
+import { z } from '@hono/zod-openapi';
+import type { ZodType } from 'zod';
+
+/* Parts of the OpenAPI document that all routes share. */
+
+/** Follows a field of a response; see `jsonText`. */
+export const exactBytes = z
+  .string()
+  .optional()
+  .openapi({ description: "The exact bytes, only if they aren't UTF-8" });
+
+export function json<Schema extends ZodType>(schema: Schema) {
+  return { 'application/json': { schema } };
+}
