@@ -13,7 +13,7 @@ const patterns = [
   ['too-many-clients', /^ERR max number of clients/],
   ['time-limit', /^ERR execution took longer than command-time-limit/],
   ['other-lock-mode', /^ERR this owner already holds the lock in another mode/],
-  ['command-denied', /^NOPERM .* to run /],
+  ['command-denied', /^NOPERM (this user|User \S+) has no permissions to run /],
   ['access-denied', /^NOPERM .* access /],
 ] as const;
 
@@ -22,4 +22,9 @@ export type ErrorKind = (typeof patterns)[number][0];
 /** Distinguishes error replies that have the same code. */
 export function findErrorKind(text: string): ErrorKind | undefined {
   return patterns.find(([, pattern]) => pattern.test(text))?.[0];
+}
+
+/** Returns the user that the refusal of a command names. */
+export function findDeniedUser(text: string): string | undefined {
+  return /^NOPERM User (\S+) has /.exec(text)?.[1];
 }

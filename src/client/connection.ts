@@ -6,6 +6,7 @@ import { assert, FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import type { Words } from './command-keys.ts';
 import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
+import { findLoginUser, withDeniedNames } from './denials.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
 import { encodeRequest } from './request.ts';
 import { findTlsProblem, type Target } from './tls-problems.ts';
@@ -154,6 +155,8 @@ export class Connection {
   readonly #address: string;
   readonly #connector: Connector;
   readonly #tls: TlsOptions | undefined;
+  /** Undefined if the server may have taken the user from the client's certificate. */
+  #user: string | undefined;
   #failure: Error | undefined;
   /** Set if the failure needs no further explanation, or while the client looks for one. */
   #explained: Promise<unknown> | undefined;
@@ -168,6 +171,8 @@ export class Connection {
   constructor(address: string, login: Login, tuning: Tuning = {}) {
     this.#address = address;
     this.#tls = login.tls;
+    const hasCertificate = Boolean(login.tls?.cert ?? login.tls?.pfx ?? login.tls?.secureContext);
+    this.#user = login.username || (hasCertificate && !login.password ? undefined : 'default');
     const opened = openRedis(connectorOptionsOf(address, login, tuning), login, tuning);
     this.#redis = opened.redis;
     this.#connector = opened.connector;
@@ -257,8 +262,10 @@ export class Connection {
   }
 
   /** Like `send`, but returns texts in the reply as buffers. */
-  sendForBytes([command, ...args]: Words): Promise<unknown> {
-    return this.#waitFor(() => this.#redis.callBuffer(String(command), args.map(encodeArgument)));
+  sendForBytes(words: Words): Promise<unknown> {
+    const [command, ...args] = words;
+    const request = () => this.#redis.callBuffer(String(command), args.map(encodeArgument));
+    return this.#waitFor(request, words);
   }
 
   /**
@@ -281,7 +288,7 @@ export class Connection {
       } finally {
         stream.off('data', onData);
       }
-    });
+    }, words);
     return decodeReply(reply);
   }
 
@@ -295,16 +302,22 @@ export class Connection {
     this.#explained ??= Promise.resolve(failureOf(this.#failure));
   }
 
-  async #waitFor(request: () => Promise<unknown>): Promise<unknown> {
+  async #waitFor(request: () => Promise<unknown>, words: Words = []): Promise<unknown> {
     if (this.#pendingCount === 0) this.#silentSinceMs = performance.now();
     this.#pendingCount += 1;
     // ioredis creates the socket after the first command was queued.
     this.#redis.stream?.ref();
     try {
-      return await request();
+      const reply = await request();
+      this.#user = findLoginUser(words) ?? this.#user;
+      return reply;
     } catch (error) {
       const failure = failureOf(this.#failure ?? error);
-      if (this.#hasReplied || failure instanceof ReplyError) throw failure;
+      if (failure instanceof ReplyError) {
+        const send = (question: Words) => this.send(question);
+        throw await withDeniedNames(failure, words, { user: this.#user, send });
+      }
+      if (this.#hasReplied) throw failure;
       this.#explained ??= this.#explain(failure);
       throw await this.#explained;
     } finally {

@@ -1,6 +1,7 @@
 import { Duplex } from 'node:stream';
 import RedisParser from 'redis-parser';
 import { decodeText } from '../base/lossless-text.ts';
+import { withDeniedNames } from '../client/denials.ts';
 import { replyErrorOf } from '../client/errors.ts';
 import { encodeRequest } from '../client/request.ts';
 
@@ -22,6 +23,8 @@ interface ConnectionOptions {
   readonly accept: (stream: Duplex) => void;
   /** Commands that must succeed before any other, for example to log in. */
   readonly setup: readonly (readonly (string | number)[])[];
+  /** The user to name in a refusal; undefined to ask the server. */
+  readonly user?: string | undefined;
   /** Receives messages of the channels that the connection subscribes to. */
   readonly onMessage?: ((message: unknown) => void) | undefined;
 }
@@ -37,11 +40,13 @@ export class Connection {
   /** Resolves when the commands of `setup` have succeeded. */
   readonly ready: Promise<unknown>;
   readonly #stream: Duplex;
+  readonly #user: string | undefined;
   readonly #requests: Request[] = [];
   /** Why the connection can't be used. */
   #failure: Error | undefined;
 
-  constructor({ accept, setup, onMessage }: ConnectionOptions) {
+  constructor({ accept, setup, user, onMessage }: ConnectionOptions) {
+    this.#user = user;
     const parser = new RedisParser({
       returnBuffers: true,
       returnReply: (bytes) => {
@@ -85,7 +90,12 @@ export class Connection {
    */
   async call(...args: readonly (string | number)[]): Promise<unknown> {
     await this.ready;
-    return await this.#send(args);
+    try {
+      return await this.#send(args);
+    } catch (failure) {
+      const send = (question: typeof args) => this.#send(question);
+      throw await withDeniedNames(failure, args, { user: this.#user, send });
+    }
   }
 
   /** Closes the connection, which cancels a command that waits. */

@@ -1,5 +1,6 @@
 import type { Context } from 'hono';
 import { decodeText, isBinary } from '../base/lossless-text.ts';
+import { findLoginUser } from '../client/denials.ts';
 import { Connection } from './connection.ts';
 import { Problem } from './problem.ts';
 import type { Backend, Env } from './types.ts';
@@ -15,12 +16,15 @@ export function connect(
 ): Connection {
   const credentials = credentialsOf(req.header('authorization'));
   const db = req.query('db');
+  // Over TLS, the server may take the user from the client's certificate.
+  const anonymousUser = 'encrypted' in env.incoming.socket ? undefined : 'default';
   const connection = new Connection({
     accept: (stream) => backend.connect(stream, env.incoming.socket),
     setup: [
       ...(credentials === undefined ? [] : [['AUTH', ...credentials]]),
       ...(db === undefined ? [] : [['SELECT', db]]),
     ],
+    user: credentials === undefined ? anonymousUser : findLoginUser(['AUTH', ...credentials]),
     onMessage,
   });
   if (req.method === 'DELETE') return connection;
