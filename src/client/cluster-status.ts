@@ -33,6 +33,31 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
   };
 }
 
+/** A node, as the HTTP API and `cluster status --json` show it. */
+interface NodeSummary {
+  readonly id: number;
+  readonly peerAddress: string;
+  readonly clientAddress: string;
+  readonly state: string;
+  readonly role: string;
+  readonly leads: number;
+  /** Null if the node is unreachable, or if the node that replied runs 0.4.0. */
+  readonly version: string | null;
+}
+
+export function nodeSummaryOf(node: StatusFields): NodeSummary {
+  const { id, peer = '', client = '', state = '', role = '', leads, version = 'unknown' } = node;
+  return {
+    id: Number(id),
+    peerAddress: peer,
+    clientAddress: client,
+    state,
+    role,
+    leads: Number(leads),
+    version: version === 'unknown' ? null : version,
+  };
+}
+
 /** Reads a map, which RESP2 transmits as a list of names and values. */
 function readPairs(reply: unknown): readonly (readonly [string, unknown])[] {
   if (!Array.isArray(reply)) return [];

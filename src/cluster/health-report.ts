@@ -31,6 +31,8 @@ export interface HealthReport {
   readonly interest: Interest;
   /** Set while `--tokens-above now` gives no protection with the node's clock. 0.4.0 ignores it. */
   readonly hasClockWarning?: true;
+  /** The release of Fencepost that the node runs. 0.4.0 neither sends nor reads it. */
+  readonly version?: string;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -47,7 +49,8 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
     writeIds(writer, ids);
   }
   writer.u8(interests.indexOf(report.interest));
-  if (report.hasClockWarning) writer.u8(1);
+  if (report.hasClockWarning || report.version) writer.u8(report.hasClockWarning ? 1 : 0);
+  if (report.version) writer.string(report.version);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -63,6 +66,7 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   const interest = interests[reader.u8()];
   if (interest === undefined) throw new FencepostError('DATA_FORMAT', 'unknown interest of a node');
   const hasClockWarning = !reader.done && reader.u8() > 0;
+  const version = reader.done ? '' : reader.string();
   return {
     disk,
     diskPeakMs,
@@ -70,6 +74,8 @@ export function readHealthReport(reader: ByteReader): HealthReport {
     laggards,
     interest,
     ...(hasClockWarning && { hasClockWarning }),
+    // Other characters could break the lines of FENCEPOST STATUS.
+    ...(/^[\w.+-]{1,64}$/.test(version) && { version }),
   };
 }
 

@@ -1,5 +1,6 @@
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
+import { sharedStateVersion } from '../base/versions.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
 import { type Interest, interests } from '../partition/interest.ts';
 import type { Partition } from '../partition/partition.ts';
@@ -21,6 +22,8 @@ export interface HealthOptions {
   readonly diskTimes: () => DiskTimes;
   /** See `RunningNode.clockWarning`. */
   readonly clockWarning?: (() => string | undefined) | undefined;
+  /** The release of Fencepost that this node runs. */
+  readonly version?: string | undefined;
   readonly log: Log;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
@@ -94,6 +97,18 @@ export class Health {
 
   hasClockWarning(nodeId: number): boolean {
     return this.#findReport(nodeId)?.hasClockWarning === true;
+  }
+
+  /**
+   * Returns the release that a node runs. It is unknown while a link is down, because the node may
+   * be restarting with another release.
+   */
+  findVersion(nodeId: number): string | undefined {
+    if (nodeId === this.#options.nodeId) return this.#options.version;
+    if (this.#linkStateOf(nodeId) !== 'up') return undefined;
+    // 0.4.0 reports no version, but no other release that can connect has its protocol.
+    const protocol = this.helloOf(nodeId)?.protocolVersions.current ?? sharedStateVersion;
+    return protocol < sharedStateVersion ? '0.4.0' : this.#findReport(nodeId)?.version;
   }
 
   /** Whether both links to the replica's node work, and the node still has this incarnation. */
@@ -205,6 +220,7 @@ export class Health {
       laggards,
       interest: this.#interest(),
       ...(this.#options.clockWarning?.() !== undefined && { hasClockWarning: true }),
+      ...(this.#options.version !== undefined && { version: this.#options.version }),
     };
     const { nodeId: self, sendControl, monotonicMs } = this.#options;
     const body = encodeControl({ kind: 'health', nodeId: self, report: this.#own });

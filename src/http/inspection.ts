@@ -1,5 +1,5 @@
 import { createRoute, z } from '@hono/zod-openapi';
-import { clusterStatusOf } from '../client/cluster-status.ts';
+import { clusterStatusOf, nodeSummaryOf } from '../client/cluster-status.ts';
 import { findDatabases, inspectFirst, inspectPage } from '../client/inspection.ts';
 import { lockSorts } from '../client/lock-details.ts';
 import { decodeMap, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
@@ -62,6 +62,7 @@ const Node = z
     state: z.string().openapi({ description: '`up`, or the fault: see docs/operate/monitor.md' }),
     role: z.string(),
     leads: z.int().openapi({ description: 'How many partitions the node leads' }),
+    version: z.string().nullable().openapi({ description: 'Its release; null if unknown' }),
   })
   .openapi('Node');
 
@@ -280,14 +281,7 @@ export function addClusterRoutes(app: App): void {
         state: status.state,
         differingSettings: [...status.differingSettings],
         ...(status.tokenWarning !== undefined && { tokenWarning: status.tokenWarning }),
-        nodes: status.nodes.map(({ id, peer = '', client = '', state = '', role = '', leads }) => ({
-          id: Number(id),
-          peerAddress: peer,
-          clientAddress: client,
-          state,
-          role,
-          leads: Number(leads),
-        })),
+        nodes: status.nodes.map(nodeSummaryOf),
         partitions: status.partitions.map(({ id, leader, term, voters, learners, ...indexes }) => ({
           id: Number(id),
           leader: Number(leader) || null,

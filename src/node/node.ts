@@ -55,6 +55,8 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings;
+  /** The release of Fencepost, which the node reports to its peers. */
+  readonly version?: string;
   readonly onLeftOut?: (notice: LeftOutNotice) => void;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
@@ -253,6 +255,7 @@ export class RunningNode {
         monotonicMs: () => clock.monotonicMs,
         diskTimes: () => this.#engine.diskTimes,
         clockWarning: () => this.clockWarning,
+        version: options.version,
         horizon: loop.turn.horizon,
         beginTurn: () => loop.begin(),
         requestTurnEnd: () => loop.requestEnd(),

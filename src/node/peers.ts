@@ -56,6 +56,7 @@ interface ClusterPartsOptions {
   readonly monotonicMs: () => number;
   readonly diskTimes: ClusterDependencies['diskTimes'];
   readonly clockWarning?: ClusterDependencies['clockWarning'];
+  readonly version?: ClusterDependencies['version'];
   readonly horizon: Horizon;
   readonly beginTurn: () => void;
   readonly requestTurnEnd: () => void;
@@ -117,6 +118,7 @@ export class ClusterParts {
       lastHeardMs: (id) => this.peers.lastHeardMs(id),
       diskTimes: options.diskTimes,
       clockWarning: options.clockWarning,
+      version: options.version,
       onDelay: (id, delayMs) => options.horizon.noteDelay(id, delayMs),
       sendControl: (id, body) => this.peers.sendControl(id, body),
       catchUpWithMeta: options.catchUpWithMeta,

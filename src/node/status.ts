@@ -218,6 +218,7 @@ function nodesOf(
         unreached: cluster.health.unreachedBy(nodeId),
         settings: cluster.settings.of(nodeId),
         hasClockWarning: cluster.health.hasClockWarning(nodeId),
+        version: cluster.health.findVersion(nodeId),
         role,
         requestedRole: requestedRole === role ? undefined : requestedRole,
       };
@@ -275,7 +276,7 @@ const singleNodeId = 1;
  * Describes a single node as a cluster of one that leads every partition. Clients see it as a
  * standalone server.
  */
-export function singleNodeView(status: () => NodeStatus): ClusterView {
+export function singleNodeView(status: () => NodeStatus, version?: string): ClusterView {
   const self: ClusterNode = {
     nodeId: singleNodeId,
     peerAddress: '',
@@ -284,6 +285,7 @@ export function singleNodeView(status: () => NodeStatus): ClusterView {
     state: 'up',
     unreached: [],
     role: 'voter',
+    version,
   };
   return {
     enabled: false,

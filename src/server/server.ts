@@ -24,6 +24,7 @@ import { type InfoSources, infoText, Statistics } from '../telemetry/info.ts';
 import { levelOfRedis } from '../telemetry/logging.ts';
 import { ProcessObserver } from '../telemetry/process-observer.ts';
 import { Slowlog } from '../telemetry/slowlog.ts';
+import { fencepostVersion } from '../telemetry/version.ts';
 import { Discovery } from './discovery.ts';
 import { MissedMessages } from './missed-messages.ts';
 import { Monitors } from './monitors.ts';
@@ -78,7 +79,7 @@ export class Server implements ServerPort {
     const { sessions } = this;
     const status = (): NodeStatus => node.running?.status() ?? emptyStatus;
     this.#node = node;
-    this.#singleNode = singleNodeView(status);
+    this.#singleNode = singleNodeView(status, fencepostVersion);
     const onDropped = (subscribers: Iterable<SessionPort>): void => {
       this.missedMessages.add(subscribers);
       this.observer.messageDropped();

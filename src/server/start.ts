@@ -11,6 +11,7 @@ import type { PartitionListener } from '../partition/partition.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
 import { sampleMs } from '../telemetry/info.ts';
+import { fencepostVersion } from '../telemetry/version.ts';
 import {
   checkPorts,
   listen,
@@ -85,6 +86,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const node: Node = new Node({
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
+    version: fencepostVersion,
     onLeftOut: ({ ageMs, channels }) =>
       closeListeners(server, log, { connectedByMs: clock.wallMs - ageMs, channels }),
     clock,

@@ -30,6 +30,8 @@ export interface ClusterNode {
   readonly settings?: ReadonlyMap<ByteString, ByteString> | undefined;
   /** Whether `--tokens-above now` gives no protection with the member's clock. */
   readonly hasClockWarning?: boolean;
+  /** The release of Fencepost that the member runs; undefined while that is unknown. */
+  readonly version?: string | undefined;
 }
 
 /**

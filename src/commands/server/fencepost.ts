@@ -305,6 +305,7 @@ function nodeLine(node: ClusterNode, port: number, groups: readonly ClusterGroup
     ['role', role],
     ['leads', groups.filter(({ leader }) => leader === nodeId).length],
     ...(wanted === undefined ? [] : [['wanted', wanted] as const]),
+    ['version', node.version ?? 'unknown'],
   ]);
 }
 

@@ -23,6 +23,7 @@ export function nodeOf(nodeId: number, changes: Partial<ClusterNode> = {}): Clus
     state: 'up',
     unreached: [],
     role: 'voter',
+    version: '1.2.3',
     ...changes,
   };
 }

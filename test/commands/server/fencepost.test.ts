@@ -11,7 +11,7 @@ describe('FENCEPOST STATUS', () => {
   test('lists nodes and partitions as name=value pairs', async () => {
     const nodes = [
       nodeOf(1),
-      nodeOf(2, { state: 'down' }),
+      nodeOf(2, { state: 'down', version: undefined }),
       nodeOf(4, { role: 'learner', state: 'one-way' }),
     ];
     const groups = groupsOf([1, 2], { voters: [1, 2], learners: [4], outgoing: [1, 3] });
@@ -26,11 +26,11 @@ describe('FENCEPOST STATUS', () => {
       'ok',
       'nodes',
       'node1',
-      'peer=10.0.0.1:17379,client=10.0.0.1:7001,state=up,role=voter,leads=1',
+      'peer=10.0.0.1:17379,client=10.0.0.1:7001,state=up,role=voter,leads=1,version=1.2.3',
       'node2',
-      'peer=10.0.0.2:17379,client=10.0.0.2:7002,state=down,role=voter,leads=1',
+      'peer=10.0.0.2:17379,client=10.0.0.2:7002,state=down,role=voter,leads=1,version=unknown',
       'node4',
-      'peer=10.0.0.4:17379,client=10.0.0.4:7004,state=one-way,role=learner,leads=0',
+      'peer=10.0.0.4:17379,client=10.0.0.4:7004,state=one-way,role=learner,leads=0,version=1.2.3',
       'partitions',
       'partition0',
       'leader=1,role=leader,term=5,commit=100,applied=99,last=101,slots=,' +
@@ -41,13 +41,13 @@ describe('FENCEPOST STATUS', () => {
     ]);
   });
 
-  test('shows the pending role of a node at the end of its line', async () => {
+  test('shows the pending role of a node before its version', async () => {
     const nodes = [nodeOf(1), nodeOf(3, { requestedRole: 'removed' })];
     const reply = await serverOf(viewOf(groupsOf([1, 1]), { nodes }))
       .connect()
       .ask('FENCEPOST STATUS');
-    expect(reply).toContain('role=voter,leads=2\r\n');
-    expect(reply).toContain('role=voter,leads=0,wanted=removed\r\n');
+    expect(reply).toContain('role=voter,leads=2,version=1.2.3\r\n');
+    expect(reply).toContain('role=voter,leads=0,wanted=removed,version=1.2.3\r\n');
   });
 
   test('returns a map in RESP3, and counts the partitions without a leader', async () => {
