@@ -23,6 +23,13 @@ export function findMilliseconds(text: string): number | undefined {
   return findDuration(/^\d+$/.test(text) ? `${text}ms` : text);
 }
 
+/** Like `parseDuration`, but a plain number such as `0.5` is in seconds, as in flock. */
+export function parseSeconds(text: string): number {
+  const durationMs = findDuration(/^[\d.]+$/.test(text) ? `${text}s` : text);
+  if (durationMs !== undefined) return durationMs;
+  throw new InvalidArgumentError('Write seconds as 10 or 0.5, or a duration as 500ms or 5m.');
+}
+
 /** Like `parseTtl`, but a plain number is in milliseconds, as in Kahuna. */
 export function parseExpires(text: string): number {
   return parseTtl(/^\d+$/.test(text) ? `${text}ms` : text);

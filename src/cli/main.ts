@@ -1,5 +1,4 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
-import { FencepostError } from '../base/errors.ts';
 import { LockTimeoutError } from '../client/errors.ts';
 import { type ChosenSetting, chosenSettings, variableOf } from '../config/config-table.ts';
 import { addPatterns } from '../config/key-patterns.ts';
@@ -26,6 +25,7 @@ import { addImport } from './import/import-command.ts';
 import { addKahunaFlags, isKahunaStyle, kahunaHelp, printNotAcquired } from './kahuna/flags.ts';
 import { addLockCommands, runAction } from './locks/lock-commands.ts';
 import { Output } from './output.ts';
+import { checkUsage } from './usage.ts';
 
 /**
  * Runs the `fencepost` command. The modules of a subcommand are only loaded when it runs.
@@ -46,7 +46,7 @@ export async function main(given: readonly string[]): Promise<number> {
     exitCode = code;
   });
   try {
-    if (!isKahunaStyle(args)) refuseServeFlag(args);
+    if (!isKahunaStyle(args)) checkUsage(program, args);
     await program.parseAsync(args, { from: 'user' });
   } catch (failure) {
     const isHelp = failure instanceof CommanderError && failure.exitCode === 0;
@@ -71,14 +71,6 @@ async function flushOutput(): Promise<void> {
   }
 }
 
-/** @throws FencepostError if a flag of `serve` is used without the subcommand */
-function refuseServeFlag([first = '']: readonly string[]): void {
-  const flag = /^--([^=]+)/.exec(first)?.[1];
-  if (!chosenSettings.some((setting) => setting.flag === flag)) return;
-  const meant = `did you mean 'fencepost serve --${flag}'?`;
-  throw new FencepostError('BAD_OPTION', `unknown option '--${flag}': ${meant}`);
-}
-
 function createProgram(args: readonly string[], exit: (code: number) => void): Command {
   const program = new Command('fencepost')
     .description('A lock server that speaks the Redis protocol.')
@@ -93,17 +85,20 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
   }
   program.addHelpText('after', kahunaHelp);
   addLockCommands(program, exit);
-  addShell(program, exit);
+  addDoctor(program, exit);
+  program.commandsGroup('Run a server or cluster:');
   addServe(program);
-  addDev(program, exit);
-  addRepair(program, exit);
+  addCluster(program, exit);
   addBackup(program);
   addGrow(program);
-  addCall(program, args, exit);
-  addCluster(program, exit);
+  addRepair(program, exit);
+  program.commandsGroup('Move from Redis:');
   addCheck(program, exit);
   addImport(program, exit);
-  addDoctor(program, exit);
+  program.commandsGroup('Explore:');
+  addShell(program, exit);
+  addCall(program, args, exit);
+  addDev(program, exit);
   program
     .command('demo')
     .description('Show in a few seconds why a lock needs a token.')
@@ -111,7 +106,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
       const { demo } = await import('./demo/demo.ts');
       exit(await demo());
     });
-  return program;
+  return program.helpCommand('help [command]', 'Show the options of a command.');
 }
 
 function addShell(program: Command, exit: (code: number) => void): void {
@@ -298,7 +293,7 @@ function addDoctor(program: Command, exit: (code: number) => void): void {
 
 /** The subcommands of `fencepost cluster`, with their arguments, summary and timeout in ms. */
 const clusterActions = [
-  ['status', [], 'Show nodes and leaders. Exit code 2: no leader, 3: degraded.', '5000'],
+  ['status', [], 'Show nodes, versions and leaders. Exit code 2: no leader, 3: degraded.', '5000'],
   ['init', [], 'Create a cluster from the nodes in --peers, unless it exists.', '60000'],
   ['add', ['<node-id>', '<host:port>'], 'Add a node as a learner.', '90000'],
   ['promote', ['<node-id>'], 'Make a learner a voter.', '90000'],
@@ -316,6 +311,7 @@ function addCluster(program: Command, exit: (code: number) => void): void {
   for (const [name, words, summary, timeout] of clusterActions) {
     const command = cluster.command(name).description(summary);
     for (const word of words) command.argument(word);
+    if (name === 'status') command.option('--json', 'print JSON');
     if (name === 'init') {
       const summary = 'after losing all data: start tokens above this one';
       command.option('--tokens-above <token>', summary);
@@ -324,7 +320,7 @@ function addCluster(program: Command, exit: (code: number) => void): void {
       const { changeCluster, initCluster, showCluster } = await import('./operate/cluster.ts');
       const { tokensAbove, ...connection } = command.opts<ClientFlags & { tokensAbove?: string }>();
       const options = serverOptions(connection);
-      if (name === 'status') exit(await showCluster(options));
+      if (name === 'status') exit(await showCluster(options, connection.json));
       else if (name === 'init') exit(await initCluster(tokensAbove, options));
       else exit(await changeCluster([name, ...command.args], options));
     });

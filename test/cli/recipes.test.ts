@@ -95,10 +95,19 @@ async function runCronJob(crontab: string, index: number): Promise<number> {
   const [, line = ''] = [...local.matchAll(/^(?:[\d*]+ ){5}(.*)$/gm)][index] ?? [];
   const command = line.replace(/(?<!\\)%.*/, '').replaceAll('\\%', '%');
   return await promisify(execFile)('/bin/sh', ['-c', command], { cwd: tmpdir(), env }).then(
-    () => 0,
-    (failure) => failure.code,
+    ({ stdout, stderr }) => {
+      mails.push(stdout + stderr);
+      return 0;
+    },
+    ({ code, stdout, stderr }) => {
+      mails.push(stdout + stderr);
+      return code;
+    },
   );
 }
+
+/** The output of each job, which cron would mail unless it is empty. */
+const mails: string[] = [];
 
 test('jobs: a daily job runs once, and a backup only while it holds the lock', async () => {
   const [crontab = ''] = snippetsOf('recipes', 'crontab', 'Run a job once');
@@ -110,6 +119,7 @@ test('jobs: a daily job runs once, and a backup only while it holds the lock', a
   const backup = () => runCronJob(crontab, 1);
   // Without the backslash, the shell gets half a command.
   expect(await runCronJob(crontab.replace('\\%', '%'), 0)).toBe(2);
+  expect(mails.pop()).not.toBe('');
   const codes = await Promise.all([daily(), daily()]);
   expect([...codes, await daily()].sort()).toEqual([0, 75, 75]);
   expect(runsOf('send-invoices.sh')).toBe(1);
@@ -118,6 +128,7 @@ test('jobs: a daily job runs once, and a backup only while it holds the lock', a
     expect(await backup()).toBe(75);
   });
   expect(runsOf('backup.sh')).toBe(2);
+  expect(mails).toEqual(Array(6).fill(''));
 });
 
 test('deploy: migrations run one after the other, and a second deployment is refused', async () => {

@@ -20,6 +20,7 @@ export interface LockOptions {
   readonly match?: string;
   readonly yes?: boolean;
   readonly allowDaemons?: boolean;
+  readonly quiet?: boolean;
   /** False with `--no-expiry`. */
   readonly expiry?: boolean;
   readonly sort?: LockSort;
@@ -61,7 +62,7 @@ export function callOf({ client }: Pick<Context, 'client'>): Call {
 export async function acquire(
   { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
   name: string,
-  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen }: LockOptions,
+  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen, quiet }: LockOptions,
 ): Promise<Lock> {
   try {
     const lock = await client.acquire(name, {
@@ -73,7 +74,8 @@ export async function acquire(
       ...(signal && { signal }),
     });
     const { token, owner } = lock;
-    output?.print({ name, isAcquired: true, token, owner }, `${displayText(owner)} ${token}`);
+    const text = quiet ? undefined : `${displayText(owner)} ${token}`;
+    output?.print({ name, isAcquired: true, token, owner }, text);
     return lock;
   } catch (failure) {
     if (failure instanceof LockTimeoutError) output?.print({ name, isAcquired: false });

@@ -1,10 +1,11 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../../base/errors.ts';
+import { LockTimeoutError } from '../../client/errors.ts';
 import { lockSorts } from '../../client/lock-details.ts';
 import { quotedInputOption, readArgument, readName } from '../arguments.ts';
 import { type ClientFlags, clientOptions, withClientOptions } from '../connection-options.ts';
-import { parseDuration, parseTtl, ttlMsDefault } from '../duration.ts';
-import { writeUsageError } from '../exit-codes.ts';
+import { parseDuration, parseSeconds, parseTtl, ttlMsDefault } from '../duration.ts';
+import { exitCodes, reportFailure, writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
 import type { Action, LockOptions, Shell } from './action.ts';
 
@@ -30,12 +31,15 @@ export function addLockCommands(
   };
   // The shell remembers the owners.
   const owner = shell === undefined ? '<owner>' : '[owner]';
+  program.commandsGroup('Hold a lock:');
   if (shell === undefined) {
     const run = add('run', '<name> <command...>', 'Run a command while holding a lock.')
       .usage('[options] <name> -- <command...>')
       .addOption(ttlOption())
       .option('--allow-daemons', 'release the lock when the command exits; leave other processes');
     withModeOptions(run);
+    const summary = 'exit with this code instead of 75 if others hold the lock';
+    run.option('-E, --conflict-exit-code <code>', summary, parseExitCode);
   }
   withModeOptions(
     add('lock', '<name>', 'Acquire a lock, and print its owner and token.')
@@ -47,6 +51,7 @@ export function addLockCommands(
     ttlOption().default(undefined).makeOptionMandatory(),
   );
   add('unlock', `<name> ${owner}`, 'Release a lock.');
+  program.commandsGroup('Find and free a lock:');
   add('get', '<name>', 'Show who holds a lock, whether it is alive, and who is blocked.');
   add('locks', '[pattern]', 'List all locks, or those that match a pattern like `report:*`.')
     .option('--no-expiry', 'list only locks that never expire')
@@ -76,14 +81,23 @@ export function addLockCommands(
   }
 }
 
+/** The options that `runAction` handles for all actions. */
+interface CommandFlags {
+  readonly quotedInput?: boolean;
+  /** The value of `-w`, in milliseconds. */
+  readonly w?: number;
+  readonly conflictExitCode?: number;
+}
+
 /** Runs an action with the command's arguments and a new client, and returns its exit code. */
 export async function runAction(action: Action, command: Command, shell?: Shell): Promise<number> {
-  const flags = command.opts<LockOptions & ClientFlags & { quotedInput?: boolean }>();
+  const flags = command.opts<LockOptions & ClientFlags & CommandFlags>();
   const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
   const args = readArguments(command.name(), command.args, isQuoted);
   const { owner, reason, match } = flags;
   const options = {
     ...flags,
+    ...(flags.w !== undefined && { wait: flags.w }),
     ...(owner !== undefined && { owner: readArgument(owner, isQuoted) }),
     ...(match !== undefined && { match: readName(match, isQuoted) }),
     ...(reason !== undefined && { reason: readArgument(reason, isQuoted) }),
@@ -98,19 +112,19 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
   const output = new Output(process.stdout, common.isJson);
   try {
     return await action({ ...common, client, output }, args, options);
+  } catch (failure) {
+    if (!(failure instanceof LockTimeoutError)) throw failure;
+    if (!flags.quiet) reportFailure(failure);
+    return flags.conflictExitCode ?? exitCodes.busy;
   } finally {
     // This also stops extending a lock, so it expires unless the user extends or releases it.
     await client.close();
   }
 }
 
-/** Explains an unknown option. */
+/** Explains a missing argument. */
 function withHint(name: ActionName, text: string): string {
-  return name === 'run'
-    ? text
-        .replace(/unknown option \S+/, '$&: write -- before the command')
-        .replace(/missing required argument \S+/, `$&: ${runUsage}`)
-    : text;
+  return name === 'run' ? text.replace(/missing required argument \S+/, `$&: ${runUsage}`) : text;
 }
 
 const runUsage = 'write the name of one lock, then --, then the command';
@@ -137,21 +151,41 @@ function ttlOption(): Option {
   return new Option('--ttl <duration>', summary).argParser(parseTtl).default(ttlMsDefault, '30s');
 }
 
-/** Adds the options for acquiring a lock. */
+/** Adds the options for acquiring a lock. The short ones are those of flock, except for `-q`. */
 function withModeOptions(command: Command): void {
   command
     .option('--wait <duration>', 'how long to wait while others hold the lock', parseDuration, 0)
-    .option('--shared', 'share the lock with other clients that use this option')
+    .addOption(
+      new Option('-w <seconds>', 'like --wait, but a plain number is in seconds')
+        .argParser(parseSeconds)
+        .conflicts('wait'),
+    )
+    .addOption(new Option('-n, --nonblock', "don't wait (the default)").conflicts(['wait', 'w']))
+    .option('-s, --shared', 'share the lock with other clients that use this option')
+    .addOption(
+      new Option('-x, --exclusive', "don't share the lock (the default)").conflicts([
+        'shared',
+        'limit',
+      ]),
+    )
     .addOption(
       new Option('--limit <n>', 'how many clients may hold the lock at the same time')
         .argParser(parseCount)
         .conflicts('shared'),
+    )
+    .addOption(
+      new Option('-q, --quiet', 'print only errors; a busy lock is no error').conflicts('json'),
     );
 }
 
 function parseToken(text: string): number {
   if (/^\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
   throw new InvalidArgumentError('It must be a token, as `fencepost get` shows it.');
+}
+
+function parseExitCode(text: string): number {
+  if (/^\d+$/.test(text) && Number(text) <= 255) return Number(text);
+  throw new InvalidArgumentError('It must be a number from 0 to 255.');
 }
 
 function parseCount(text: string): number {

@@ -8,6 +8,7 @@ import type { FencepostClient } from '../../client/client.ts';
 import { escapeGlob } from '../../client/command-keys.ts';
 import { findMilliseconds } from '../duration.ts';
 import { reportFailure, writeUsageError } from '../exit-codes.ts';
+import { checkUsage } from '../usage.ts';
 import type { Action, Shell } from './action.ts';
 import { addLockCommands } from './lock-commands.ts';
 
@@ -64,7 +65,9 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted }) =>
     interrupted = new AbortController();
     const { signal } = interrupted;
     try {
-      if (words.length > 0) await createProgram(signal).parseAsync(words, { from: 'user' });
+      const program = createProgram(signal);
+      checkUsage(program, words);
+      if (words.length > 0) await program.parseAsync(words, { from: 'user' });
     } catch (failure) {
       if (!signal.aborted) exitCode = reportFailure(failure);
     }

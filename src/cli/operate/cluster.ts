@@ -1,5 +1,5 @@
 import { FencepostError } from '../../base/errors.ts';
-import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
+import { type ClusterStatus, clusterStatusOf, nodeSummaryOf } from '../../client/cluster-status.ts';
 import { hasOnePartition } from '../../commands/server/cluster-view.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';
@@ -10,19 +10,14 @@ import { type CallOptions, sendCommand } from '../send-command.ts';
  *
  * @returns the exit code, which indicates whether a leader or a voter is missing
  */
-export async function showCluster(options: CallOptions): Promise<number> {
+export async function showCluster(options: CallOptions, isJson = false): Promise<number> {
   const answer = await sendCommand(['FENCEPOST', 'STATUS'], options);
   if (!answer.ok) return answer.exitCode;
   const status = clusterStatusOf(answer.reply);
-  const { cluster, node, state, partitions } = status;
-  const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
-  const summary = `${who}: ${state}, as seen by node ${node}`;
-  // Scripts read these tables by their columns, so only a terminal gets the shorter form.
-  const isShort = hasOnePartition(partitions) && options.output.isTTY === true;
-  const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
-  options.output.write(`${summary}\n\n${tables}${waitingLines(partitions)}${warningLines(status)}`);
-  if (state === 'ok') return exitCodes.done;
-  return state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
+  const isTerminal = options.output.isTTY === true;
+  options.output.write(isJson ? statusJson(status) : statusText(status, isTerminal));
+  if (status.state === 'ok') return exitCodes.done;
+  return status.state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
 }
 
 /** The interval at which `cluster init` checks whether the cluster is ready. */
@@ -116,6 +111,50 @@ function outcomeOf([action, first = '', second = '']: readonly string[]): string
   }
 }
 
+/** Has the fields of `/v1/cluster`, and the others that the tables show. */
+function statusJson(status: ClusterStatus): string {
+  const idsOf = (text = '') => (text === '' ? [] : text.split('/').map(Number));
+  const partitions = status.partitions.map((partition) => {
+    const { id, slots, leader, term, commit, applied, last, waiting = null } = partition;
+    const [firstSlot = null, lastSlot = null] = slots ? slots.split('-').map(Number) : [];
+    return {
+      id: Number(id),
+      firstSlot,
+      lastSlot,
+      leader: Number(leader) || null,
+      term: Number(term),
+      commit: Number(commit),
+      applied: Number(applied),
+      lag: Number(last) - Number(applied),
+      voters: idsOf(partition.voters),
+      learners: idsOf(partition.learners),
+      outgoing: idsOf(partition.outgoing),
+      waiting,
+    };
+  });
+  const json = JSON.stringify({
+    ...status,
+    cluster: status.cluster === 'none' ? null : status.cluster,
+    node: Number(status.node),
+    nodes: status.nodes.map((node) => ({
+      ...nodeSummaryOf(node),
+      wantedRole: node.wanted ?? null,
+    })),
+    partitions,
+  });
+  return `${json}\n`;
+}
+
+function statusText(status: ClusterStatus, isTerminal: boolean): string {
+  const { cluster, node, state, partitions } = status;
+  const who = cluster === 'none' ? 'no cluster' : `cluster ${cluster}`;
+  const summary = `${who}: ${state}, as seen by node ${node}`;
+  // Scripts read these tables by their columns, so only a terminal gets the shorter form.
+  const isShort = hasOnePartition(partitions) && isTerminal;
+  const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
+  return `${summary}\n\n${tables}${waitingLines(partitions)}${warningLines(status)}`;
+}
+
 /** The suffix shown after a node's current role while the role is changing. */
 const wantedRoles: ReadonlyMap<string, string> = new Map([
   ['voter', ', to become a voter'],
@@ -124,11 +163,12 @@ const wantedRoles: ReadonlyMap<string, string> = new Map([
 ]);
 
 function nodeTable({ nodes, partitions }: ClusterStatus, isShort: boolean): string {
-  const rows = nodes.map(({ id, peer, client, state, role, wanted = '', leads }) => {
+  const rows = nodes.map(({ id, peer, client, state, role, wanted = '', leads, version }) => {
     const ledCount = isShort ? Number(partitions[1]?.leader === id) : leads;
-    return [id, peer, client, state, `${role}${wantedRoles.get(wanted) ?? ''}`, ledCount];
+    const roles = `${role}${wantedRoles.get(wanted) ?? ''}`;
+    return [id, peer, client, state, roles, ledCount, version ?? 'unknown'];
   });
-  return formatTable(['NODE', 'PEERS AT', 'CLIENTS AT', 'STATE', 'ROLE', 'LEADS'], rows);
+  return formatTable(['NODE', 'PEERS AT', 'CLIENTS AT', 'STATE', 'ROLE', 'LEADS', 'VERSION'], rows);
 }
 
 /** Formats the partitions. Partition 0 has no slots. */

@@ -24,6 +24,7 @@ export class Job {
   #deadline = '';
   #isClosed = false;
   readonly #graceMs: number;
+  readonly #isQuiet: boolean;
   /**
    * Whether the command has its own process group. At a terminal it has none, because only the
    * foreground group can ask for a password.
@@ -35,7 +36,8 @@ export class Job {
   #isInterrupted = false;
 
   /** Starts the guard (`job-guard.ts`). Call `close` at the end. */
-  constructor(ttlMs: number) {
+  constructor(ttlMs: number, isQuiet = false) {
+    this.#isQuiet = isQuiet;
     // The client trusts a lease for 90 % of its time. Use most of the rest to stop.
     this.#graceMs = Math.min(0.08 * ttlMs, stopMsMax);
     this.guarded = this.#startGuard();
@@ -168,7 +170,7 @@ export class Job {
     for (let count = 0; !this.#isInterrupted; count += 1) {
       const pids = this.#processes.list();
       if (pids.length === 0) return;
-      if (count === quickPollCount) {
+      if (count === quickPollCount && !this.#isQuiet) {
         writeError(
           `the command has ended; keeping the lock until its processes do: ${pids.join(' ')}. ` +
             'If they may continue without the lock, use --allow-daemons',

@@ -23,7 +23,7 @@ export const run: Action = async (context, [name = '', ...words], options) => {
   const interrupted = new AbortController();
   let handleSignal = (signal: NodeJS.Signals): void => interrupted.abort(signal);
   for (const signal of forwardedSignals) process.on(signal, () => handleSignal(signal));
-  const job = new Job(options.ttl);
+  const job = new Job(options.ttl, options.quiet);
   try {
     await job.guarded;
     // Standard output belongs to the command.

@@ -74,7 +74,7 @@ describe('fencepost cluster status', () => {
   test('shows nodes and partitions as tables', async () => {
     const nodes = [
       nodeOf(1),
-      nodeOf(2, { state: 'down' }),
+      nodeOf(2, { state: 'down', version: undefined }),
       nodeOf(12, { role: 'learner', clientHost: '', clientPort: 0 }),
     ];
     const groups = groupsOf([1, 2, 2], { voters: [1, 2], learners: [12], outgoing: [1, 2, 3] });
@@ -84,10 +84,10 @@ describe('fencepost cluster status', () => {
       [
         `cluster ${clusterId}: ok, as seen by node 2`,
         '',
-        'NODE  PEERS AT         CLIENTS AT     STATE  ROLE     LEADS',
-        '1     10.0.0.1:17379   10.0.0.1:7001  up     voter    1',
-        '2     10.0.0.2:17379   10.0.0.2:7002  down   voter    2',
-        '12    10.0.0.12:17379  -              up     learner  0',
+        'NODE  PEERS AT         CLIENTS AT     STATE  ROLE     LEADS  VERSION',
+        '1     10.0.0.1:17379   10.0.0.1:7001  up     voter    1      1.2.3',
+        '2     10.0.0.2:17379   10.0.0.2:7002  down   voter    2      unknown',
+        '12    10.0.0.12:17379  -              up     learner  0      1.2.3',
         '',
         'PARTITION  SLOTS       LEADER  TERM  COMMIT  APPLIED  VOTERS',
         `0          -           1       5     100     99       ${voters}`,
@@ -116,6 +116,34 @@ describe('fencepost cluster status', () => {
     expect(code).toBe(exitCode);
   });
 
+  test('with --json, prints all that the tables show, and keeps the exit code', async () => {
+    const nodes = [
+      nodeOf(1, { settings: new Map([['max-ttl', '60']]) }),
+      nodeOf(2, { settings: new Map([['max-ttl', '0']]), requestedRole: 'removed' }),
+      nodeOf(3, { state: 'down', version: undefined }),
+    ];
+    const groups = groupsOf([1, 0], { voters: [1, 2], learners: [3] });
+    const view = { ...viewOf(groups, { nodes }), blockingReasons: () => ['node 3 is down'] };
+    const { code, text } = await run(['status', '--json'], view);
+    expect(text).toMatch(/^[^\n]+\n$/);
+    expect(JSON.parse(text)).toMatchObject({
+      cluster: clusterId,
+      node: 1,
+      state: 'no leader',
+      nodes: [
+        { id: 1, peerAddress: '10.0.0.1:17379', leads: 1, version: '1.2.3', wantedRole: null },
+        { id: 2, clientAddress: '10.0.0.2:7002', role: 'voter', wantedRole: 'removed' },
+        { id: 3, state: 'down', version: null },
+      ],
+      partitions: [
+        { id: 0, firstSlot: null, leader: 1, term: 5, commit: 100, applied: 99, lag: 2 },
+        { firstSlot: 0, lastSlot: 16383, leader: null, voters: [1, 2], waiting: 'node 3 is down' },
+      ],
+      differingSettings: [{ name: 'max-ttl', values: '"60" on node 1, "0" on node 2' }],
+    });
+    expect(code).toBe(2);
+  });
+
   test('shows pending changes', async () => {
     const nodes = [
       nodeOf(1),
@@ -123,10 +151,10 @@ describe('fencepost cluster status', () => {
       nodeOf(3, { requestedRole: 'removed' }),
     ];
     const { text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
-    expect(text).toMatch(/^1 .* up +voter +2$/m);
+    expect(text).toMatch(/^1 .* up +voter +2 +1.2.3$/m);
     expect(text).toMatch(/^1 +0-16383 +1 /m);
-    expect(text).toMatch(/^2 .* up +mixed, to become a voter +0$/m);
-    expect(text).toMatch(/^3 .* up +voter, to be removed +0$/m);
+    expect(text).toMatch(/^2 .* up +mixed, to become a voter +0 +1.2.3$/m);
+    expect(text).toMatch(/^3 .* up +voter, to be removed +0 +1.2.3$/m);
   });
 
   test("shows why a partition can't change its members yet", async () => {

@@ -1,0 +1,199 @@
+import type { Command, Option } from 'commander';
+import { FencepostError } from '../base/errors.ts';
+
+/*
+ * Explains an argument that is in the wrong place, or that has another name here. Commander would
+ * only call it unknown. Commander still reports everything else, such as a typing error.
+ */
+
+/**
+ * The words of other tools, and the commands that do the same here. They are only suggested: a word
+ * such as `release` can mean two commands, and scripts shouldn't depend on a guess.
+ */
+const likelyWords: readonly (readonly [words: string, ...commands: string[]])[] = [
+  ['status info health', 'cluster status', 'get NAME'],
+  ['nodes members', 'cluster status'],
+  ['list ls ps keys', 'locks'],
+  ['show inspect describe who', 'get NAME'],
+  ['acquire take', 'lock NAME'],
+  ['release free', 'unlock NAME OWNER', 'force NAME'],
+  ['rm del delete break kill', 'force NAME'],
+  ['renew refresh', 'extend NAME OWNER'],
+  ['exec flock', 'run NAME -- COMMAND'],
+  ['log logs events', 'history NAME', 'watch'],
+  ['tail monitor', 'watch'],
+  ['start server', 'serve'],
+  ['ping', 'call PING'],
+  ['version', '--version'],
+];
+
+/**
+ * Rejects the first argument for which there is better advice than "unknown".
+ *
+ * @throws FencepostError `BAD_OPTION`
+ */
+export function checkUsage(program: Command, args: readonly string[]): void {
+  const problem = findCommandProblem(program, program, args);
+  if (problem !== undefined) throw new FencepostError('BAD_OPTION', problem);
+}
+
+function findCommandProblem(
+  program: Command,
+  command: Command,
+  args: readonly string[],
+): string | undefined {
+  if (command.commands.length === 0) return findOptionProblem(program, command, args);
+  const [word = '', ...rest] = args;
+  const subcommand = findSubcommand(command, word);
+  if (subcommand !== undefined) return findCommandProblem(program, subcommand, rest);
+  if (!isOption(word)) {
+    const unknown = word === 'help' ? (rest[0] ?? '') : word;
+    return findSubcommand(command, unknown) ? undefined : suggestCommand(program, unknown);
+  }
+  if (args.some(isHelp) || findOption(command, flagOf(word))) return undefined;
+  return explainEarlyOption(program, command, args);
+}
+
+function suggestCommand(program: Command, word: string): string | undefined {
+  const [, ...listed] = likelyWords.find(([words]) => words.split(' ').includes(word)) ?? [];
+  const named = leavesOf(program).filter((leaf) => leaf.name() === word);
+  // The interactive shell has only some of the commands.
+  const meant = [...new Set([...named.map(pathOf), ...listed])].filter((line) => {
+    const [first = ''] = line.split(' ');
+    return findSubcommand(program, first) ?? findOption(program, first);
+  });
+  if (meant.length === 0) return undefined;
+  const isInShell = findSubcommand(program, 'shell') === undefined;
+  const lines = meant.map((line) => `'${isInShell ? '' : 'fencepost '}${line}'`);
+  return `unknown command '${word}': did you mean ${lines.join(' or ')}?`;
+}
+
+/** Explains an option that precedes the subcommand, or that has no subcommand. */
+function explainEarlyOption(
+  program: Command,
+  group: Command,
+  args: readonly string[],
+): string | undefined {
+  const flag = flagOf(args[0] ?? '');
+  const command = args.reduce((found, word) => findSubcommand(found, word) ?? found, group);
+  if (command.commands.length === 0) {
+    if (findOption(command, flag) === undefined) return explainOwners(program, command, flag);
+    return `option '${flag}' precedes the command: write it after '${pathOf(command)}'`;
+  }
+  const owners = ownersOf(command, flag);
+  if (owners.length === 0) return undefined;
+  // Other servers start without a subcommand.
+  if (owners.includes('serve')) {
+    return `unknown option '${flag}': did you mean 'fencepost serve ${flag}'?`;
+  }
+  return `option '${flag}' needs a command before it: ${listOf(owners, 'or')}`;
+}
+
+function findOptionProblem(
+  program: Command,
+  command: Command,
+  args: readonly string[],
+): string | undefined {
+  const separator = args.indexOf('--');
+  const own = separator === -1 ? args : args.slice(0, separator);
+  const isRun = command.name() === 'run';
+  let operandCount = 0;
+  for (let at = 0; at < own.length; at += 1) {
+    const word = own[at] ?? '';
+    if (!isOption(word)) {
+      // The words after the first one belong to the command that `call` sends.
+      if (command.name() === 'call') return undefined;
+      operandCount += 1;
+      continue;
+    }
+    if (isRun && operandCount > 1 && !mayFollowJob(command, word)) {
+      const advice = "write -- before the command, and the options of 'run' before the --";
+      return `option '${flagOf(word)}' follows the command: ${advice}`;
+    }
+    const { unknown, takesNext } = readOption(command, word);
+    if (unknown !== undefined) {
+      return own.some(isHelp) ? undefined : explainOwners(program, command, unknown);
+    }
+    if (takesNext) at += 1;
+  }
+  const job = args[own.length + 1] ?? '';
+  if (!isRun || !isOption(job)) return undefined;
+  return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
+}
+
+/**
+ * In `run NAME rsync -n a b`, `run` must not take the `-n`, or the copy wouldn't be a dry run.
+ * Earlier releases accept their own options there, which are the long ones except for these.
+ */
+function mayFollowJob(run: Command, word: string): boolean {
+  const flag = flagOf(word);
+  const isNew = ['--nonblock', '--exclusive', '--quiet', '--conflict-exit-code'].includes(flag);
+  return isHelp(word) || (findOption(run, flag)?.long === flag && !isNew);
+}
+
+/** Reads a word such as `--ttl`, `--ttl=5s` or `-nq` as Commander does. */
+function readOption(command: Command, word: string): { unknown?: string; takesNext?: boolean } {
+  const flag = flagOf(word);
+  const option = findOption(command, flag);
+  if (option === undefined) return { unknown: flag };
+  if (word === flag) return { takesNext: option.required };
+  return option.required || flag === option.long ? {} : readOption(command, `-${word.slice(2)}`);
+}
+
+/** Names the commands that have an option which this one lacks. */
+function explainOwners(program: Command, command: Command, flag: string): string | undefined {
+  const unknown = `unknown option '${flag}' for '${pathOf(command)}'`;
+  if (command.name() === 'run' && (flag === '-c' || flag === '--command')) {
+    return `${unknown}: to run a line of shell code, write -- sh -c 'CODE'`;
+  }
+  // `--nodes` belongs to `dev`, but elsewhere it is a typing error for `--node`.
+  const isTypo = command.options.some(({ long }) => flag === `${long}s` || long === `${flag}s`);
+  const owners = ownersOf(program, flag);
+  if (owners.length === 0 || isTypo) return undefined;
+  return `${unknown}: it belongs to ${listOf(owners, 'and')}`;
+}
+
+function ownersOf(group: Command, flag: string): readonly string[] {
+  return leavesOf(group)
+    .filter((leaf) => findOption(leaf, flag))
+    .map(pathOf);
+}
+
+const listedCountMax = 4;
+
+function listOf(commands: readonly string[], conjunction: 'and' | 'or'): string {
+  const names = commands.slice(0, listedCountMax).map((name) => `'${name}'`);
+  if (commands.length > names.length) names.push('others');
+  const last = names.pop();
+  return names.length === 0 ? `${last}` : `${names.join(', ')} ${conjunction} ${last}`;
+}
+
+function leavesOf(command: Command): readonly Command[] {
+  return command.commands.length === 0 ? [command] : command.commands.flatMap(leavesOf);
+}
+
+/** Returns the words that select a command, such as `cluster status`. */
+function pathOf(command: Command): string {
+  return command.parent?.parent ? `${pathOf(command.parent)} ${command.name()}` : command.name();
+}
+
+function findSubcommand({ commands }: Command, word: string): Command | undefined {
+  return commands.find((command) => command.name() === word);
+}
+
+function findOption({ options }: Command, flag: string): Option | undefined {
+  return options.find(({ short, long }) => flag === short || flag === long);
+}
+
+/** Omits the option's value, which may be a password. */
+function flagOf(word: string): string {
+  return word.startsWith('--') ? word.replace(/=.*/s, '') : word.slice(0, 2);
+}
+
+function isOption(word: string): boolean {
+  return /^--?[a-z]/i.test(word);
+}
+
+function isHelp(word: string): boolean {
+  return word === '--help' || word === '-h';
+}
