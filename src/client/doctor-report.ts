@@ -1,5 +1,8 @@
 // The dashboard imports these types, so this file must not depend on Node.js.
+import { type FindingGroup, findingFieldList } from '../base/finding-fields.ts';
 import { decodeMap } from './lock-info.ts';
+
+export type { FindingGroup };
 
 /** The locking bugs that a cluster has seen (`KDOCTOR`). Times are Unix times. */
 export interface DoctorReport {
@@ -11,37 +14,19 @@ export interface DoctorReport {
   readonly findings: readonly FindingGroup[];
 }
 
-/** The findings of one kind, client and key pattern. */
-export interface FindingGroup {
-  readonly kind: string;
-  readonly pattern: string;
-  readonly clientName: string;
-  readonly clientHost: string;
-  readonly clientUser: string;
-  readonly count: number;
-  /** How many of the findings prove that two holders worked at once. */
-  readonly overlaps: number;
-  /** How many of them the guard stopped. */
-  readonly guarded: number;
-  /** Whether two holders overlapped, or a lock was taken away. */
-  readonly serious: boolean;
-  readonly firstMs: number;
-  readonly lastMs: number;
-  /** This field and all later ones describe the worst case. */
-  readonly key: string;
-  readonly db: number;
-  readonly timeMs: number;
-  readonly worstMs: number;
-  readonly message: string;
-  readonly remedy: string;
-}
-
 /** Decodes the reply of `KDOCTOR`. Returns undefined for any other reply. */
 export function findDoctorReport(reply: unknown): DoctorReport | undefined {
   if (!Array.isArray(reply)) return undefined;
   const { sinceMs, omitted, findings } = decodeMap(reply);
   if (typeof sinceMs !== 'number' || typeof omitted !== 'number') return undefined;
   if (!Array.isArray(findings)) return undefined;
-  const groups = findings.map((group) => ({ ...group, serious: group.serious === 1 }));
-  return { sinceMs, omitted, findings: groups };
+  return { sinceMs, omitted, findings: findings.map(findingGroupOf) };
+}
+
+/** Converts a group that `decodeMap` has decoded. The reply has 0 and 1 for its flags. */
+export function findingGroupOf(decoded: Readonly<Record<string, unknown>>): FindingGroup {
+  const flags = findingFieldList.filter(([, { type }]) => type === 'flag');
+  const converted = Object.fromEntries(flags.map(([name]) => [name, decoded[name] === 1]));
+  // `as`: the server has encoded the group from the same table.
+  return { ...decoded, ...converted } as FindingGroup;
 }

@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import type { StoredFields } from '../base/finding-fields.ts';
 import { limits } from '../base/limits.ts';
 import { type Client, clientOf } from './client.ts';
 import { messageOf } from './wording.ts';
@@ -16,11 +17,13 @@ export const findingKinds = [
 
 export type FindingKind = (typeof findingKinds)[number];
 
-/** One fault of one client. */
-export interface Finding {
+/** One fault of one client. A `remedy` of its own replaces the general one of its kind. */
+export type Finding = StoredFields & Evidence;
+
+/** The fields that a group sums up or ranks by. Logs and peers rely on these names. */
+export interface Evidence {
   readonly kind: FindingKind;
-  readonly db: number;
-  readonly key: ByteString;
+  /** The client at fault. */
   readonly client: Client;
   /** Unix time. */
   readonly atMs: number;
@@ -36,15 +39,18 @@ export interface Finding {
   readonly isRepeated?: boolean;
   /** Set if the guard would have prevented it, on keys that suit the guard. */
   readonly fitsGuard?: boolean;
-  readonly message: ByteString;
-  /** Replaces the general remedy of its kind. */
-  readonly remedy?: string;
 }
 
-export type FindingFields = Pick<Finding, 'kind' | 'db' | 'key' | 'client' | 'atMs'> &
-  Partial<Omit<Finding, 'message'>>;
+type Defaulted = 'lateMs' | 'isOverlap' | 'isGuarded';
 
-/** @param sentences the message, after the key; they may be empty */
+export type FindingFields = Omit<Finding, Defaulted | 'message'> &
+  Partial<Pick<Finding, Defaulted>>;
+
+/**
+ * Creates a finding. No other code does, apart from the decoder of notes.
+ *
+ * @param sentences the message, after the key; they may be empty
+ */
 export function findingOf(fields: FindingFields, sentences: readonly ByteString[]): Finding {
   const { key, client, lateMs = 0, isPossible } = fields;
   const message = messageOf(key, [isPossible ? 'Possible, not proven:' : '', ...sentences]);

@@ -62,7 +62,7 @@ export class Groups {
       stored.byKey.set(key, sumOf(ofKey, added));
     } else if (stored.keyBytes < limits.findingKeyBytesMax) {
       stored.byKey.set(key, first);
-      stored.keyBytes += key.length + findingBytes;
+      stored.keyBytes += key.length + finding.message.length + findingBytes;
     }
     this.#groups.delete(id);
     this.#groups.set(id, stored);
@@ -117,8 +117,8 @@ export function mergeGroups(groups: readonly Group[]): readonly Group[] {
   );
 }
 
-/** Estimated memory use of a finding, excluding its key. */
-const findingBytes = 512;
+/** Estimated memory use of a finding, excluding its key and its message. */
+const findingBytes = 360;
 
 function idOfGroup(finding: Finding): ByteString {
   return `${sourceOf(finding)} ${patternOf(finding.key)}`;

@@ -1,7 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { type FindingField, findingFieldList } from '../base/finding-fields.ts';
 import type { AppliedEffect, PublishEffect } from '../keyspace/effect.ts';
 import type { Client } from './client.ts';
-import { type Finding, findingKinds } from './finding.ts';
+import { type Evidence, type Finding, findingKinds } from './finding.ts';
 import type { Habits } from './habits.ts';
 
 /*
@@ -133,22 +134,38 @@ function shape(fields: Readonly<Record<string, Check>>): Check {
     value instanceof Object && checks.every(([name, check]) => check(Reflect.get(value, name)));
 }
 
-const subject = { db: number, key: text, client: shape({ host: text, user: text, name: text }) };
+const client = shape({ host: text, user: text, name: text });
+
+const checksByType: Readonly<Record<FindingField['type'], Check>> = {
+  text,
+  bytes: text,
+  integer: number,
+  flag,
+};
+
+const storedChecks = findingFieldList.flatMap(([name, { type, stored }]) => {
+  if (stored === undefined) return [];
+  return [[name, stored === 'optional' ? optional(checksByType[type]) : checksByType[type]]];
+});
+
+const evidenceChecks: Readonly<Record<keyof Evidence, Check>> = {
+  kind: oneOf(findingKinds),
+  client,
+  atMs: number,
+  lateMs: number,
+  isOverlap: flag,
+  isGuarded: flag,
+  isPossible: optional(flag),
+  isRepeated: optional(flag),
+  fitsGuard: optional(flag),
+};
 
 const hasNoteShape = shape({
-  ...subject,
+  db: number,
+  key: text,
+  client,
   isWithheld: flag,
-  finding: optional(
-    shape({
-      ...subject,
-      kind: oneOf(findingKinds),
-      atMs: number,
-      lateMs: number,
-      isOverlap: flag,
-      isGuarded: flag,
-      message: text,
-    }),
-  ),
+  finding: optional(shape({ ...Object.fromEntries(storedChecks), ...evidenceChecks })),
   update: optional(
     shape({
       token: number,

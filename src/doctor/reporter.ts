@@ -13,17 +13,19 @@ import { isExclusive, looksLikeData } from './owners.ts';
 import { mayBeHandover, type Suspicion } from './suspicion.ts';
 import {
   type Action,
-  closeCallSentence,
-  guardedSentence,
-  lateSentence,
-  lossSentence,
-  noExpirySentence,
-  overwriteSentence,
+  closeCallStory,
+  type LateRequest,
+  lateStory,
+  lossStory,
+  noExpiryStory,
+  overwriteStory,
   type RedlockProblem,
-  redlockSentence,
-  successorSentence,
-  surplusSentence,
-  takenSentence,
+  type Rival,
+  redlockRemedy,
+  redlockStory,
+  type Story,
+  surplusStory,
+  takenStory,
 } from './wording.ts';
 
 type Subject = Pick<Lease, 'db' | 'key'>;
@@ -117,15 +119,18 @@ export class Reporter {
     if (!lapse.isReleased) return;
     if (lapse.reported !== 'possible') return;
     const details = { client: lapse.holder, isOverlap: true, isGuarded: true, isRepeated: true };
-    const sentence = surplusSentence(lapse.holder, sender);
-    const finding = this.#finding('late-holder', lease, [sentence], details);
+    const story = surplusStory({ late: lapse.holder, holder: sender });
+    const finding = this.#finding('late-holder', lease, story, details);
     this.#update(lapse, { isReleased: true }, { finding });
   }
 
   /** Reports a SET without NX that has replaced another connection's random owner with its own. */
   overwritten(lease: Lease): void {
-    const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), false);
-    const finding = this.#finding('lock-taken-away', lease, [sentence], { isPossible: true });
+    const story = overwriteStory(
+      { sender: this.#request.sender, holder: findAcquirer(lease) },
+      false,
+    );
+    const finding = this.#finding('lock-taken-away', lease, story, { isPossible: true });
     this.#note(lease, { finding, victim: this.#victim(lease, 'overwritten', 'possible') });
   }
 
@@ -150,9 +155,9 @@ export class Reporter {
     this.#note(lease, { handovers: { kind: 'clients', count: 2 } });
   }
 
-  closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallSentence>[2]): void {
-    const sentence = closeCallSentence(this.#request.sender, change, times);
-    const finding = this.#finding('close-call', lease, [sentence], { lateMs: -times.leftMs });
+  closeCall(lease: Lease, change: Change, times: Parameters<typeof closeCallStory>[2]): void {
+    const story = closeCallStory(this.#request.sender, change, times);
+    const finding = this.#finding('close-call', lease, story, { lateMs: -times.leftMs });
     this.#note(lease, { finding });
   }
 
@@ -162,8 +167,8 @@ export class Reporter {
     const client = findAcquirer(lease);
     if (client === undefined) return;
     state.recent.mark(lease, 'no-expiry');
-    const sentence = noExpirySentence(client, sender);
-    this.#note(lease, { finding: this.#finding('no-expiry', lease, [sentence], { client }) });
+    const story = noExpiryStory({ holder: client, refused: sender });
+    this.#note(lease, { finding: this.#finding('no-expiry', lease, story, { client }) });
   }
 
   redlock(lease: Lease, problem: RedlockProblem): void {
@@ -171,7 +176,9 @@ export class Reporter {
     // node-redlock sends each attempt to all of its addresses.
     if (recent.findMark(lease) === 'no-quorum') return;
     recent.mark(lease, 'no-quorum');
-    const finding = this.#finding('redlock-without-quorum', lease, [redlockSentence(problem)], {});
+    const story = redlockStory(this.#request.sender, problem);
+    const remedy = redlockRemedy(problem);
+    const finding = this.#finding('redlock-without-quorum', lease, story, { remedy });
     this.#note(lease, { finding });
   }
 
@@ -193,9 +200,11 @@ export class Reporter {
   #blockedWithoutLapse(lease: Lease, change: Change): void {
     this.#judgedKeys.add(lease.key);
     if (change !== 'replace') return this.#note(lease, { isBlocked: true });
-    const sentence = overwriteSentence(this.#request.sender, findAcquirer(lease), true);
-    const sentences = [sentence, guardedSentence];
-    const finding = this.#finding('lock-taken-away', lease, sentences, { isGuarded: true });
+    const story = overwriteStory(
+      { sender: this.#request.sender, holder: findAcquirer(lease) },
+      true,
+    );
+    const finding = this.#finding('lock-taken-away', lease, story, { isGuarded: true });
     this.#note(lease, { isBlocked: true, finding });
   }
 
@@ -207,18 +216,18 @@ export class Reporter {
     assert(endedBy !== undefined, 'a lease that has not expired was ended by a client');
     // An operator who uses KFORCE takes the lock away on purpose.
     if (ending === 'forced' || !isNewLoss(suspicion)) return;
-    const { state, keyspace } = this.#request;
+    const { state } = this.#request;
     // In a handover, each lease gets one release. This one has found the key free, and is a second.
     const isSurplus = mayBeHandover(lapse) && current === undefined;
     if (isProven && isSurplus) state.recent.noteSurplus(lease.key);
 
     // The permits of a semaphore are meant to overlap.
-    const hasRival = !lapse.isShared && this.#findSuccessor(lapse, current) !== undefined;
-    const isOverlap = isProven && hasRival;
+    const rival = lapse.isShared ? undefined : this.#findSuccessor(lapse, current);
+    const isOverlap = isProven && rival !== undefined;
     // The guard blocks late holders and overwrites, but no flush and no other DEL.
     const isBlockable = ending === 'suspected' || ending === 'overwritten';
-    const sentence = lossSentence({ ...lapse, ending, endedBy }, action, keyspace.nowMs, isOverlap);
-    const finding = this.#finding('lock-taken-away', lease, [sentence], {
+    const story = lossStory(this.#lateRequest(suspicion, action), rival);
+    const finding = this.#finding('lock-taken-away', lease, story, {
       client: endedBy,
       isOverlap,
       isPossible: !isProven,
@@ -232,56 +241,56 @@ export class Reporter {
   }
 
   /** Returns the current lease, or else the latest one that has begun and ended since the lapse. */
-  #findSuccessor({ lease }: Lapse, current: Lease | undefined): Pick<Lease, 'grant'> | undefined {
-    if (current !== undefined) return current;
+  #findSuccessor({ lease }: Lapse, current: Lease | undefined): Rival | undefined {
+    if (current !== undefined) return { holder: findAcquirer(current), isCurrent: true };
     const known = this.#request.state.lapses.find(lease.key);
     const ended = [known?.lastReleased, known?.lastEnded];
-    return ended.find((each) => each?.db === lease.db && each.token > lease.token);
+    const last = ended.find((each) => each?.db === lease.db && each.token > lease.token);
+    return last && { holder: findAcquirer(last), isCurrent: false };
   }
 
   /** @param current the lease that the request has met */
   #lateFinding(
-    { lapse, isProven }: Suspicion,
+    suspicion: Suspicion,
     action: Action,
     current: Lease | undefined,
     isGuarded = false,
   ): Finding {
-    const { sender, keyspace } = this.#request;
-    const last = this.#findSuccessor(lapse, current);
-    const next = last && { holder: findAcquirer(last), isCurrent: last === current };
+    const { lapse, isProven } = suspicion;
+    const next = this.#findSuccessor(lapse, current);
     // Readers of KLOCK SHARED are meant to overlap, but not with a writer.
     const hasOneHolder = !lapse.isShared || current?.type === 'string';
     const hasRival = next !== undefined && hasOneHolder;
     const isOverlap = isProven && hasRival;
-    const sentences = [
-      lateSentence(sender, action, lapse, keyspace.nowMs),
-      successorSentence(next, isOverlap),
-    ];
-    if (isGuarded) sentences.push(guardedSentence);
-    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
+    const request = this.#lateRequest(suspicion, action);
+    const story = lateStory(request, hasRival ? next : undefined, isGuarded);
+    const lateMs = request.atMs - lapse.lease.expiresAtMs;
     const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven };
-    return this.#finding('late-holder', lapse.lease, sentences, details);
+    return this.#finding('late-holder', lapse.lease, story, details);
   }
 
-  #takenFinding({ lapse, isProven }: Suspicion, current: Lease, change: Change): Finding {
-    const { sender, keyspace } = this.#request;
-    const sentences = [
-      lateSentence(sender, change, lapse, keyspace.nowMs),
-      takenSentence(change, findAcquirer(current), isProven),
-    ];
-    const lateMs = keyspace.nowMs - lapse.lease.expiresAtMs;
+  #takenFinding(suspicion: Suspicion, current: Lease, change: Change): Finding {
+    const { lapse, isProven } = suspicion;
+    const request = { ...this.#lateRequest(suspicion, change), action: change };
+    const story = takenStory(request, findAcquirer(current));
+    const lateMs = request.atMs - lapse.lease.expiresAtMs;
     const details = { lateMs, isOverlap: isProven, isPossible: !isProven, fitsGuard: isProven };
-    return this.#finding('lock-taken-away', current, sentences, details);
+    return this.#finding('lock-taken-away', current, story, details);
+  }
+
+  #lateRequest({ lapse, isProven }: Suspicion, action: Action): LateRequest {
+    const { sender, keyspace } = this.#request;
+    return { sender, action, lapse, atMs: keyspace.nowMs, isProven };
   }
 
   #finding(
     kind: FindingKind,
     { db, key }: Subject,
-    sentences: readonly ByteString[],
+    story: Story,
     details: Partial<FindingFields>,
   ): Finding {
     const { sender, state } = this.#request;
-    return findingOf({ kind, db, key, client: sender, atMs: state.wallMs, ...details }, sentences);
+    return findingOf({ kind, db, key, client: sender, atMs: state.wallMs, ...details }, story);
   }
 
   #noHandover(lease: Lease): Note['handovers'] {

@@ -15,7 +15,7 @@ import { patternIdOf } from './habits.ts';
 import { HoldTimes } from './hold-times.ts';
 import type { StuckFacts } from './note.ts';
 import { isExclusive, looksLikeData } from './owners.ts';
-import { forceCommand, stuckMessage } from './wording.ts';
+import { forceCommand, stuckStory } from './wording.ts';
 
 /*
  * A lock is stuck if other clients want it, and it has been neither released nor extended for much
@@ -267,10 +267,9 @@ export class StuckLocks {
   #findingOf({ lease, holder, isShared, facts, reportedAtMs }: Entry, nowMs: number): Finding {
     const { db, key } = lease;
     const lateMs = nowMs - grantedAtMs(lease);
-    const fields = { db, key, client: holder, atMs: reportedAtMs, lateMs };
-    const message = stuckMessage(key, holder, lateMs, facts);
     const remedy = forceCommand(lease, isShared ? lease.value : undefined);
-    return { ...findingOf({ kind: 'stuck-lock', ...fields }, []), message, remedy };
+    const fields = { db, key, client: holder, atMs: reportedAtMs, lateMs, remedy };
+    return findingOf({ kind: 'stuck-lock', ...fields }, stuckStory(holder, lateMs, facts));
   }
 }
 

@@ -1,15 +1,26 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { isPlainWord, shellWordOf } from '../base/shell-word.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { defaultUserName, type Lease } from '../keyspace/lease.ts';
-import { type Client, hasOwnName, type Sender } from './client.ts';
+import type { Change } from '../keyspace/lock-watcher.ts';
+import { hasOwnName, isSameClient, isSameProcess, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
-import type { Ending, StuckFacts } from './note.ts';
+import type { StuckFacts } from './note.ts';
+
+/*
+ * The message of a finding is a story. Its first sentence says who is at fault and for what,
+ * because a list may show no more than that. The events follow in the order in which they happened,
+ * each with the client that caused it. The last sentence names the victim, if there is one.
+ */
+
+/** The sentences of a message. Empty ones are left out. */
+export type Story = readonly ByteString[];
 
 /** What a request did to a lock, or tried to do. */
-export type Action = 'release' | 'extend' | 'shorten' | 'replace' | 'check';
+export type Action = Change | 'check';
 
 /** Why the requests of a Redlock library got no votes. */
 export type RedlockProblem = 'no-setting' | 'short-owner' | 'same-node';
@@ -49,27 +60,28 @@ export function remedyOf({ kind, isPossible, fitsGuard, remedy }: Finding): stri
 }
 
 /** Returns the message of a finding: its key, and the sentences that aren't empty. */
-export function messageOf(key: ByteString, sentences: readonly ByteString[]): ByteString {
+export function messageOf(key: ByteString, sentences: Story): ByteString {
   return `${shortened(key)}: ${sentences.filter((each) => each !== '').join(' ')}`;
 }
 
-export function stuckMessage(
-  key: ByteString,
-  holder: Client,
+export function stuckStory(
+  client: Sender,
   heldMs: number,
   { closedAtMs, refusalCount, readCount, usualMs }: StuckFacts,
-): ByteString {
-  const closed =
-    closedAtMs === undefined
-      ? ', which may still be connected'
-      : `, whose connection closed at ${timeOf(closedAtMs)}`;
+): Story {
+  const holder = partyOf(client, []);
   const count = refusalCount || readCount;
-  const wanted = refusalCount > 0 ? 'It has been refused' : 'Other clients have checked it';
-  return (
-    `${shortened(key)} has been held for ${durationOf(heldMs)} by ${nameOf(holder)}${closed}. ` +
-    `${wanted} ${count === 1 ? 'once' : `${count} times`} since. Locks like it are usually ` +
-    `released within ${durationOf(Math.max(usualMs, 1))}. Free it only if its work has stopped.`
-  );
+  const wanted = refusalCount > 0 ? 'been refused' : 'checked the lock';
+  return [
+    `${blame(holder, false)} for keeping other clients out: it has held the lock for ` +
+      `${durationOf(heldMs)}.`,
+    closedAtMs === undefined
+      ? 'It may still be connected.'
+      : `Its connection closed at ${timeOf(closedAtMs)}.`,
+    `Other clients have ${wanted} ${count === 1 ? 'once' : `${count} times`}.`,
+    `Locks like this one are usually released within ${durationOf(Math.max(usualMs, 1))}.`,
+    `Free the lock only if the work of ${holder.short} has stopped.`,
+  ];
 }
 
 /** Returns the command that frees this lease and no later one. */
@@ -86,139 +98,334 @@ export function forceCommand(
   return words.filter(Boolean).join(' ');
 }
 
-const verbs: Readonly<Record<Action, string>> = {
-  release: 'released it',
-  extend: 'extended it',
-  shorten: 'changed its expiry',
-  replace: 'set it again',
-  check: 'checked its owner, to release or extend it,',
+/** A request of a client whose lease has ended. */
+export interface LateRequest {
+  readonly sender: Sender;
+  readonly action: Action;
+  readonly lapse: Lapse;
+  /** Log time. */
+  readonly atMs: number;
+  readonly isProven: boolean;
+}
+
+/** An exclusive lease that began after a lapse. Its holder is undefined if it is unknown. */
+export interface Rival {
+  readonly holder: Sender | undefined;
+  readonly isCurrent: boolean;
+}
+
+const attempts: Readonly<Record<Action, string>> = {
+  release: 'tried to release the lock',
+  extend: 'tried to extend the lock',
+  shorten: 'tried to change the expiry of the lock',
+  replace: 'tried to set the key again',
+  check: 'checked the owner in order to release or extend the lock',
 };
 
-export function lateSentence(client: Client, action: Action, lapse: Lapse, atMs: number): string {
-  const { lease, ending, endedBy } = lapse;
-  const lengthMs = lease.expiresAtMs - grantedAtMs(lease);
-  const end =
-    ending === 'expired'
-      ? `its ${durationOf(lengthMs)} lease had expired`
-      : `${nameOf(endedBy)} had ${ending === 'forced' ? 'forced its release' : 'taken it away'}`;
-  return `${nameOf(client)} ${verbs[action]} ${durationOf(atMs - lease.expiresAtMs)} after ${end}.`;
-}
-
-/** A lease that began after a lapse. */
-type Successor = { readonly holder: Client | undefined; readonly isCurrent: boolean };
-
-export function successorSentence(next: Successor | undefined, isOverlap: boolean): string {
-  if (next === undefined) return 'No other lease began meanwhile.';
-  const held = next.isCurrent ? 'has held it since' : 'held it meanwhile';
-  return `${nameOf(next.holder)} ${held}${isOverlap ? ', so both were working' : ''}.`;
-}
-
-export function takenSentence(
-  action: Action,
-  holder: Client | undefined,
-  isOverlap: boolean,
-): string {
-  const verb = action === 'release' || action === 'replace' ? 'ended' : 'changed';
-  return `That ${verb} the lease of ${nameOf(holder)}${isOverlap ? ', so both were working' : ''}.`;
-}
-
-type Loss = Exclude<Ending, 'forced'>;
-
-const losses: Readonly<Record<Loss, string>> = {
-  taken: 'ended it after its own lease had ended,',
-  suspected: 'ended it after a lease of its own had ended,',
-  unowned: 'released it although it had just been refused the lock,',
-  released: 'released it',
-  overwritten: 'overwrote it without NX',
-  flushed: 'flushed its database',
+const changes: Readonly<Record<Change, string>> = {
+  release: 'released the lock',
+  extend: 'extended the lock',
+  shorten: 'changed the expiry of the lock',
+  replace: 'overwrote the lock',
 };
 
-/** Describes a lease that another client has ended, and the request in which its holder noticed. */
-export function lossSentence(
-  { lease, holder, ending, endedBy }: Lapse & { readonly ending: Loss },
-  action: Action,
-  atMs: number,
-  isOverlap: boolean,
-): string {
-  const later = `${verbs[action]} ${durationOf(atMs - lease.expiresAtMs)} later`;
+export const guardedSentence = 'The guard withheld the change.';
+
+/** Tells of a late request that has changed nothing, or that the guard has blocked. */
+export function lateStory(
+  request: LateRequest,
+  rival: Rival | undefined,
+  isGuarded = false,
+): Story {
+  const { lapse, action, isProven } = request;
+  const cast = castOf(request, rival?.holder);
+  const { sender, holder, next } = cast;
+  const isOwn = isSameProcess(request.sender, lapse.holder);
+  const deed = isOwn ? 'outlasting its lease' : `relying on an ended lease of ${holder.full}`;
+  const during = rival === undefined ? '' : ` while ${next.full} held the lock`;
+  const alone = lapse.isShared
+    ? 'The lock is shared, so no overlap is proven.'
+    : 'No other lease began meanwhile.';
+  return [
+    `${blame(sender, isProven)} for ${deed}${during}${earlierBlame(request, cast)}.`,
+    endOf(lapse, cast),
+    rival === undefined ? '' : successionOf(rival, next.short),
+    `${delayOf(request)}, ${sender.short} ${attempts[action]}.`,
+    isGuarded ? guardedSentence : '',
+    kinshipOf(request, cast),
+    rival === undefined ? alone : victimOf(next, isProven, sender),
+  ];
+}
+
+/** Tells of a late request that has ended or changed the lease of `holder`. */
+export function takenStory(
+  request: LateRequest & { readonly action: Change },
+  holder: Sender | undefined,
+): Story {
+  const { lapse, action, isProven } = request;
+  const cast = castOf(request, holder);
+  const { sender, next } = cast;
+  const deed = action === 'release' || action === 'replace' ? 'ending' : 'changing';
+  const verdict = `${blame(sender, isProven)} for ${deed} the lease of ${next.full}`;
+  return [
+    `${verdict}${earlierBlame(request, cast)}.`,
+    endOf(lapse, cast),
+    `Then ${next.short} took the lock.`,
+    `${delayOf(request)}, ${sender.short} ${changes[action]}, which it no longer held.`,
+    kinshipOf(request, cast),
+    victimOf(next, isProven, sender),
+  ];
+}
+
+/** Tells of a lease that another client has ended, and the request in which its holder noticed. */
+export function lossStory(request: LateRequest, rival: Rival | undefined): Story {
+  const { lapse, action, isProven } = request;
+  const cast = castOf(request, rival?.holder);
+  const { sender, holder, ender, next } = cast;
+  const nextName = next.full === ender.full ? next.short : next.full;
+  return [
+    `${blame(ender, isProven)} for ending the lease of ${holder.full}.`,
+    endOf(lapse, cast),
+    rival === undefined ? '' : successionOf(rival, nextName),
+    `${delayOf(request)}, ${sender.short} ${attempts[action]}, unaware of the loss.`,
+    kinshipOf(request, cast),
+    victimOf(holder, isProven, rival && next),
+  ];
+}
+
+/** Tells of a release that the guard has blocked, and that the holder's own has proven late. */
+export function surplusStory(clients: { readonly late: Sender; readonly holder: Sender }): Story {
+  const late = partyOf(clients.late, [clients.holder]);
+  const holder = rivalOf(clients.holder, clients.late);
+  return [
+    `${blame(late, true)} for outlasting its lease while ${holder.full} held the lock.`,
+    `First, the lease of ${late.short} ended.`,
+    `Then ${holder.short} took the lock, and ${late.short} ${attempts.release}.`,
+    guardedSentence,
+    `Later, ${holder.short} released the lock itself.`,
+    victimOf(holder, true, late),
+  ];
+}
+
+/** Without the guard, the key may be a cache, so only a blocked SET is certainly a fault. */
+export function overwriteStory(
+  clients: { readonly sender: Sender; readonly holder: Sender | undefined },
+  isGuarded: boolean,
+): Story {
+  const sender = partyOf(clients.sender, [clients.holder]);
+  const holder = rivalOf(clients.holder, clients.sender);
+  const deed = isGuarded ? 'trying to overwrite' : 'overwriting';
+  return [
+    `${blame(sender, isGuarded)} for ${deed} the lease of ${holder.full}.`,
+    `First, ${holder.short} took the lock.`,
+    `Then ${sender.short} set the key without NX.`,
+    isGuarded ? `${guardedSentence} So ${holder.short} kept the lock.` : victimOf(holder, false),
+  ];
+}
+
+export function noExpiryStory(clients: {
+  readonly holder: Sender;
+  readonly refused: Sender;
+}): Story {
+  const holder = partyOf(clients.holder, [clients.refused]);
+  const refused = rivalOf(clients.refused, clients.holder);
+  return [
+    `${blame(holder, true)} for taking the lock without an expiry.`,
+    `Then ${refused.full} was refused.`,
+    `If ${holder.short} crashes, the lock stays forever.`,
+    victimOf(refused, false),
+  ];
+}
+
+export function closeCallStory(
+  client: Sender,
+  change: Change,
+  { leftMs, lengthMs }: { readonly leftMs: number; readonly lengthMs: number },
+): Story {
+  const holder = partyOf(client, []);
+  return [
+    `${blame(holder, true)} for nearly outlasting its lease.`,
+    `First, ${holder.short} got a lease of ${durationOf(lengthMs)}.`,
+    `Then it ${changes[change]} with only ${durationOf(leftMs)} left.`,
+    'No other client was harmed.',
+  ];
+}
+
+export function outvotedSentence(client: Sender, lateMs: number): ByteString {
+  const holder = partyOf(client, []);
   return (
-    `${nameOf(endedBy)} ${losses[ending]} while ${nameOf(holder)} held it. That holder ${later}, ` +
-    `and its lease was gone.${isOverlap ? ' Another had begun, so both were working.' : ''}`
+    `${blame(holder, false)} for a lock that stays after its release. First, ${holder.short} ` +
+    'used several nodes with one owner. Then a request with that owner should have ended the ' +
+    'lease, but the owner might still have relied on an acquisition through another node. ' +
+    `${durationOf(lateMs)} later, the lock was still held. It can keep other clients out until ` +
+    'it expires.'
   );
 }
 
 export const misfitSentence =
-  "the guard doesn't fit keys like this one, and suspects nobody there: clients regularly " +
-  "release or overwrite each other's leases, or count with them.";
+  "The setting guard-locks may be at fault, rather than a client: the guard doesn't fit keys " +
+  "like this one. First, clients regularly released or overwrote each other's leases, or counted " +
+  'with them. Then the guard stopped suspecting clients of these keys.';
 
-export const guardedSentence = 'The guard withheld the change.';
-
-export function surplusSentence(late: Client, holder: Client): string {
-  const sent = `${nameOf(late)} released it after its lease had ended. ${guardedSentence}`;
-  return `${sent} ${nameOf(holder)} held it, and released it later, so both were working.`;
-}
-
-export function overwriteSentence(
-  client: Client,
-  holder: Client | undefined,
-  isGuarded: boolean,
-): string {
-  const verb = isGuarded ? 'tried to overwrite' : 'overwrote';
-  return `${nameOf(client)} ${verb} it without NX while ${nameOf(holder)} held it.`;
-}
-
-export function noExpirySentence(holder: Client, refused: Client): string {
-  return (
-    `${nameOf(holder)} acquired it without an expiry, and ${nameOf(refused)} was refused. ` +
-    'If the holder crashes, the lock stays forever.'
-  );
-}
-
-export function closeCallSentence(
-  client: Client,
-  action: Action,
-  { leftMs, lengthMs }: { readonly leftMs: number; readonly lengthMs: number },
-): string {
-  const left = `${durationOf(leftMs)} of its ${durationOf(lengthMs)} lease left`;
-  return `${nameOf(client)} ${verbs[action]} with ${left}.`;
-}
-
-export function outvotedSentence(holder: Client, lateMs: number): string {
-  return (
-    `it is still held ${durationOf(lateMs)} after a request with the owner of ${nameOf(holder)} ` +
-    'should have ended it. That owner has used several nodes, and may still rely on an ' +
-    'acquisition through another one, so the lock can stay until it expires.'
-  );
-}
-
-const atSeveralNodes =
-  'clients requested a lock through several nodes with the same owner. If they use a Redlock ' +
-  'library, it gets no lock or may lose it, so';
-
-const redlockWarnings: Readonly<Record<RedlockProblem, string>> = {
-  'no-setting':
-    `${atSeveralNodes} set --unique-owners on all nodes to a pattern for its keys. ` +
-    "Don't do so if different attempts use the same value: they would all get the lock",
-  'short-owner':
-    `${atSeveralNodes} give it random owners: --unique-owners ignores numbers, and values ` +
-    `of fewer than ${limits.uniqueOwnerBytesMin} bytes`,
-  'same-node':
-    'clients requested a lock several times through one node with the same owner, and only one ' +
-    'request can succeed. If they use a Redlock library, list each node only once, and see ' +
-    'whether it needs --unique-owners',
+const redlockFaults: Readonly<Record<RedlockProblem, string>> = {
+  'no-setting': 'through several nodes with one owner, without --unique-owners for this key',
+  'short-owner': 'through several nodes with an owner that --unique-owners ignores',
+  'same-node': 'several times through one node with the same owner',
 };
 
-export function redlockSentence(problem: RedlockProblem): string {
-  return `${redlockWarnings[problem]} (docs/clients.md#redlock-libraries)`;
+export function redlockStory(client: Sender, problem: RedlockProblem): Story {
+  const sender = partyOf(client, []);
+  return [
+    `${blame(sender, false)} for requesting the lock ${redlockFaults[problem]}.`,
+    'First, one request took the lock. Then another one met that lease, and counted as no vote.',
+    `If ${sender.short} uses a Redlock library, it gets no lock or may lose it.`,
+  ];
 }
 
-/** The port distinguishes the programs of a host that have no names. */
-function nameOf(client: (Client & Partial<Sender>) | undefined): ByteString {
-  if (client === undefined) return 'another client';
-  const { user, name } = client;
-  const host = hasOwnName(client) ? client.host : (client.address ?? client.host);
-  const place = user === defaultUserName ? host : `${user}@${host}`;
-  return name === '' ? place : `${name} (${place})`;
+const redlockRemedies: Readonly<Record<RedlockProblem, string>> = {
+  'no-setting':
+    "Set --unique-owners on all nodes to a pattern for the library's keys. Don't do so if " +
+    'different attempts use the same value: they would all get the lock.',
+  'short-owner':
+    'Give the library random owners: --unique-owners ignores numbers, and values of fewer than ' +
+    `${limits.uniqueOwnerBytesMin} bytes.`,
+  'same-node': 'List each node only once, and see whether the library needs --unique-owners.',
+};
+
+export function redlockRemedy(problem: RedlockProblem): string {
+  return `${redlockRemedies[problem]} ${remedies['redlock-without-quorum']}`;
+}
+
+/* The parts that several stories share. */
+
+function blame(party: Party, isProven: boolean): ByteString {
+  return `${party.full} ${isProven ? 'is' : 'may be'} at fault`;
+}
+
+/** A late client may be a victim itself, of the client that ended its lease. */
+function earlierBlame({ sender, lapse }: LateRequest, { ender }: Cast): ByteString {
+  const { endedBy, ending, reported } = lapse;
+  // An operator who uses KFORCE ends the lease on purpose.
+  if (endedBy === undefined || ending === 'forced' || isSameProcess(sender, endedBy)) return '';
+  const verb = reported === 'proven' ? 'was' : 'may have been';
+  return `, but ${ender.full} ${verb} at fault before that`;
+}
+
+/** Tells how a lease has ended. */
+function endOf({ lease, ending }: Lapse, { holder, ender }: Cast): ByteString {
+  const taken = `First, ${holder.short} took the lock. Then`;
+  switch (ending) {
+    case 'expired': {
+      const length = durationOf(lease.expiresAtMs - grantedAtMs(lease));
+      return `First, the ${length} lease of ${holder.short} expired.`;
+    }
+    case 'taken':
+    case 'suspected':
+      return (
+        `First, an earlier lease of ${ender.short} ended. Then ${holder.short} took the lock, ` +
+        `and ${ender.short} took it away.`
+      );
+    case 'unowned':
+      return `${taken} ${ender.short} was refused the lock, and released it anyway.`;
+    case 'released':
+      return `${taken} ${ender.short} released it.`;
+    case 'overwritten':
+      return `${taken} ${ender.short} overwrote it without NX.`;
+    case 'flushed':
+      return `${taken} ${ender.short} flushed the database.`;
+    case 'forced':
+      return `${taken} ${ender.full} forced its release.`;
+    default:
+      assertNever(ending);
+  }
+}
+
+function successionOf({ isCurrent }: Rival, name: ByteString): ByteString {
+  return `Then ${name} ${isCurrent ? 'took the lock' : 'held the lock for a while'}.`;
+}
+
+function delayOf({ lapse, atMs }: LateRequest): string {
+  const end = lapse.ending === 'expired' ? 'the expiry' : 'the lock was taken away';
+  return `${durationOf(atMs - lapse.lease.expiresAtMs)} after ${end}`;
+}
+
+/** Explains why a request is attributed to the lease of another connection. */
+function kinshipOf(request: LateRequest, { sender, holder }: Cast): ByteString {
+  if (isSameProcess(request.sender, request.lapse.holder)) return '';
+  return request.isProven
+    ? `That request named the owner of ${holder.short}.`
+    : `${sender.short} and ${holder.short} may be connections of one program.`;
+}
+
+/** @param other the client that held the lock at the same time as the victim */
+function victimOf(victim: Party, isProven: boolean, other?: Party): ByteString {
+  if (!isProven) return `The victim would be ${victim.short}.`;
+  const overlap =
+    other === undefined ? '' : `, which was working at the same time as ${other.short}`;
+  return `The victim is ${victim.short}${overlap}.`;
+}
+
+/* The names of clients. */
+
+/** The name of a client at its first mention, and at later ones. */
+interface Party {
+  readonly full: ByteString;
+  readonly short: ByteString;
+}
+
+/** The clients of a late request. */
+interface Cast {
+  readonly sender: Party;
+  /** The holder of the lapse, which is usually the sender. */
+  readonly holder: Party;
+  /** The client that ended the lapse. */
+  readonly ender: Party;
+  /** The holder of a later lease. */
+  readonly next: Party;
+}
+
+function castOf({ sender, lapse }: LateRequest, next: Sender | undefined): Cast {
+  // The connections of a named pool are one client to the reader.
+  const holder = isSameProcess(sender, lapse.holder) ? sender : lapse.holder;
+  const all = [sender, holder, lapse.endedBy, next];
+  return {
+    sender: partyOf(sender, all),
+    holder: partyOf(holder, all),
+    ender: rivalOf(lapse.endedBy, holder, all),
+    next: rivalOf(next, sender, all),
+  };
+}
+
+const unknownParty: Party = { full: 'another client', short: 'another client' };
+
+/** The threads of a process may take a lock from each other through one connection. */
+const threadParty: Party = {
+  full: 'another task on the same connection',
+  short: 'the other task',
+};
+
+/** Returns the names of a client that competes with `other` for a lock. */
+function rivalOf(
+  client: Sender | undefined,
+  other: Sender,
+  all: readonly (Sender | undefined)[] = [other],
+): Party {
+  if (client === undefined) return unknownParty;
+  const isThread = client.address === other.address && isSameClient(client, other);
+  return isThread ? threadParty : partyOf(client, all);
+}
+
+/** Returns names that distinguish the client from the others: by name, by host, or else by port. */
+function partyOf(client: Sender, all: readonly (Sender | undefined)[]): Party {
+  const { user, name, host, address } = client;
+  const namesakes = all.filter((other) => other?.name === name && other.address !== address);
+  const isNamed = hasOwnName(client);
+  const needsPort = !isNamed || namesakes.some((other) => other?.host === host);
+  const place = needsPort ? address : host;
+  const login = user === defaultUserName ? place : `${user}@${place}`;
+  const full = name === '' ? login : `${name} (${login})`;
+  if (!isNamed) return { full, short: address };
+  return { full, short: namesakes.length === 0 ? name : `${name} (${place})` };
 }
 
 function shortened(key: ByteString): ByteString {

@@ -1,43 +1,32 @@
 import { createRoute, z } from '@hono/zod-openapi';
+import { type FindingField, type FindingGroup, findingFieldList } from '../base/finding-fields.ts';
 import { findDoctorReport } from '../client/doctor-report.ts';
 import { problemOf, respond } from './problem.ts';
 import { exactBytes, json } from './schemas.ts';
 import type { App } from './types.ts';
 
-const unixMs = (description: string) =>
-  z.int().openapi({ description: `${description}, as a Unix time` });
+const schemasByType: Readonly<Record<FindingField['type'], z.ZodType>> = {
+  text: z.string(),
+  bytes: z.string(),
+  integer: z.int(),
+  flag: z.boolean(),
+};
 
-/** The fields of `FindingGroup`. */
-export const Finding = z
-  .object({
-    kind: z.string().openapi({ example: 'late-holder', description: 'See docs/doctor.md' }),
-    pattern: z.string().openapi({ example: 'report:*' }),
-    patternBase64: exactBytes,
-    clientName: z.string(),
-    clientHost: z.string(),
-    clientUser: z.string(),
-    clientUserBase64: exactBytes,
-    count: z.int(),
-    overlaps: z.int().openapi({ description: 'How many findings prove two holders at once' }),
-    guarded: z.int().openapi({ description: 'How many of them the guard stopped' }),
-    serious: z.boolean().openapi({ description: 'Holders overlapped, or a lock was taken away' }),
-    firstMs: unixMs('The first finding'),
-    lastMs: unixMs('The last finding'),
-    key: z.string().openapi({ description: 'The lock of the worst case' }),
-    keyBase64: exactBytes,
-    db: z.int().openapi({ description: 'The database of that lock' }),
-    timeMs: unixMs('The worst case'),
-    worstMs: z.int().openapi({ description: 'How late or close it was; only for ordering' }),
-    message: z.string().openapi({ description: 'What happened in the worst case' }),
-    messageBase64: exactBytes,
-    remedy: z.string(),
-    remedyBase64: exactBytes,
-  })
-  .openapi('FindingGroup');
+const properties = findingFieldList.flatMap(([name, { type, description, example }]) => {
+  const schema = schemasByType[type].openapi({ description, ...(example && { example }) });
+  return [[name, schema], ...(type === 'bytes' ? [[`${name}Base64`, exactBytes]] : [])];
+});
+
+type Shape = { [Name in keyof FindingGroup]: z.ZodType<FindingGroup[Name]> };
+
+/** The schema of a `FindingGroup`. */
+export const Finding = z.object<Shape>(Object.fromEntries(properties)).openapi('FindingGroup');
 
 const Report = z
   .object({
-    sinceMs: unixMs('Since when the nodes have been watching'),
+    sinceMs: z
+      .int()
+      .openapi({ description: 'Since when the nodes have been watching, as a Unix time' }),
     omitted: z.int().openapi({ description: 'Findings dropped because of too many groups' }),
     findings: z.array(Finding).openapi({ description: 'The most serious group first' }),
   })

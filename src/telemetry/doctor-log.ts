@@ -3,7 +3,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText, escapeInvisible } from '../base/lossless-text.ts';
 import { type DoctorEvent, type Finding, isSerious, patternOf } from '../doctor/finding.ts';
-import { messageOf } from '../doctor/wording.ts';
 import { shortened } from './logging.ts';
 
 type Subject = Pick<Finding, 'db' | 'key' | 'client'>;
@@ -37,13 +36,15 @@ export class DoctorLog {
   }
 
   #writeFinding(finding: Finding): void {
-    const { kind, key, message } = finding;
-    // One warning about Redlock per hour is enough, whichever locks are affected.
-    const suppressed =
-      kind === 'redlock-without-quorum'
-        ? this.#redlockLimiter.admit('', message.slice(messageOf(key, []).length))
-        : this.#admit(`${kind} ${isSerious(finding)} ${finding.isGuarded}`, finding);
-    if (suppressed !== undefined) this.#warn(message, finding, { kind, suppressed });
+    const { kind, message, remedy = '' } = finding;
+    // Each problem of Redlock has its own remedy. One warning per hour is enough, whichever locks
+    // and clients are affected.
+    const isRedlock = kind === 'redlock-without-quorum';
+    const suppressed = isRedlock
+      ? this.#redlockLimiter.admit('', remedy)
+      : this.#admit(`${kind} ${isSerious(finding)} ${finding.isGuarded}`, finding);
+    if (suppressed === undefined) return;
+    this.#warn(isRedlock ? `${message} ${remedy}` : message, finding, { kind, suppressed });
   }
 
   /** Returns what `LineLimiter.admit` returns for the client and the key's pattern. */

@@ -209,10 +209,10 @@ describe('a lock that is held for long', () => {
   const messagesAfter = (step: string) => play(`${usual}; ${step}; 70000`).clinic.messages;
 
   test.each([
-    ['b try k B', 'It has been refused once'],
-    ['b ask k B', 'It has been refused once'],
-    ['b MGET other k', 'Other clients have checked it once'],
-    ['b EXISTS other k', 'Other clients have checked it once'],
+    ['b try k B', 'Other clients have been refused once'],
+    ['b ask k B', 'Other clients have been refused once'],
+    ['b MGET other k', 'Other clients have checked the lock once'],
+    ['b EXISTS other k', 'Other clients have checked the lock once'],
   ])('is wanted after %s', (step, sentence) => {
     expect(messagesAfter(step)).toEqual([expect.stringContaining(sentence)]);
   });

@@ -41,8 +41,10 @@ describe('a late holder', () => {
     clinic.wait(31_000).mailer.say('SET report b NX PX 30000');
     clinic.wait(3_200).billing.eval(RELEASE, 'report a');
     expect(clinic.messages).toEqual([
-      'report: billing (10.0.0.7) released it 4.2 s after its 30 s lease had expired. ' +
-        'mailer (10.0.0.9) has held it since, so both were working.',
+      'report: billing (10.0.0.7) is at fault for outlasting its lease while mailer (10.0.0.9) ' +
+        'held the lock. First, the 30 s lease of billing expired. Then mailer took the lock. ' +
+        '4.2 s after the expiry, billing tried to release the lock. The victim is mailer, which ' +
+        'was working at the same time as billing.',
     ]);
   });
 
@@ -69,7 +71,7 @@ describe('a late holder', () => {
     clinic.mailer.say('DEL k');
     send(clinic.billing);
     expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
-    expect(clinic.messages[0]).toMatch(/mailer \(10\.0\.0\.9\) held it meanwhile, so both/);
+    expect(clinic.messages[0]).toMatch(/Then mailer held the lock for a while.* at the same time/);
   });
 
   test.each(['abc', '111'])('among threads with the owners %s has a release left', (owners) => {
@@ -176,10 +178,8 @@ describe('a lock is taken away', () => {
     clinic.cron.say('SET k c NX PX 30000');
     clinic.wait(100).mailer.say('DEL k');
     expect(clinic.messages).toEqual([
-      'k: billing (10.0.0.7) released it 500 ms after its 1 s lease had expired. ' +
-        'That ended the lease of mailer (10.0.0.9), so both were working.',
-      'k: mailer (10.0.0.9) released it 100 ms after billing (10.0.0.7) had taken it away. ' +
-        'That ended the lease of cron (10.0.0.5), so both were working.',
+      expect.stringMatching(/^k: billing \S+ is at fault for ending the lease of mailer \S+ First/),
+      expect.stringMatching(/^k: mailer \S+ is at fault .* of cron \S+ but billing \S+ was at/),
     ]);
   });
 
@@ -216,7 +216,9 @@ describe('a lock is taken away', () => {
     clinic.wait(1_500);
     holder.say('SET k b NX PX 9000');
     clinic.open().say('DEL k');
-    const message = expect.stringMatching(/^k: Possible, not proven: (?!.*both were working)/);
+    const message = expect.stringMatching(
+      /^k: Possible, not proven: (?!.*(is at fault|same time))/,
+    );
     const remedy = expect.not.stringContaining('--guard-locks');
     expect(clinic.groups()).toMatchObject([{ serious: 0, overlaps: 0, message, remedy }]);
     holder.say('DEL k');
@@ -232,9 +234,11 @@ describe('a lock is taken away', () => {
     clinic.wait(200).mailer.say('DEL k');
     expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
     expect(clinic.messages).toContain(
-      'k: billing (10.0.0.7) released it although it had just been refused the lock, while ' +
-        'mailer (10.0.0.9) held it. That holder released it 200 ms later, and its lease was ' +
-        'gone. Another had begun, so both were working.',
+      'k: billing (10.0.0.7) is at fault for ending the lease of mailer (10.0.0.9). First, ' +
+        'mailer took the lock. Then billing was refused the lock, and released it anyway. Then ' +
+        'cron (10.0.0.5) held the lock for a while. 200 ms after the lock was taken away, mailer ' +
+        'tried to release the lock, unaware of the loss. The victim is mailer, which was working ' +
+        'at the same time as cron.',
     );
   });
 
@@ -323,7 +327,7 @@ describe('a close call', () => {
     expect(clinic.summary()).toEqual([]);
     clinic.wait(950).billing.say('KUNLOCK k a');
     expect(clinic.messages).toEqual([
-      'k: billing (10.0.0.7) released it with 50 ms of its 1 s lease left.',
+      expect.stringContaining('a lease of 1 s. Then it released the lock with only 50 ms left.'),
     ]);
   });
 });

@@ -34,7 +34,7 @@ test.each([
 });
 
 test.each([
-  ...['DEL k', 'UNLINK k', 'GETDEL k', 'DELEX k'].map((line) => [line, 'released it']),
+  ...['DEL k', 'UNLINK k', 'GETDEL k', 'DELEX k'].map((line) => [line, 'tried to release']),
   ...['PEXPIRE k 900', 'EXPIRE k 9', 'PERSIST k', 'GETEX k PX 900', 'GETEX k PERSIST'].map(
     (line) => [line, 'extend'],
   ),

@@ -110,9 +110,9 @@ test('the finding has the facts of all nodes, is counted once, and survives a fa
   plain.acquire(clinic.cron, 'sync:42', 'c');
   const message = expect.stringMatching(
     new RegExp(
-      '^sync:42 has been held for [0-9.]+ s by billing .10.0.0.7., whose connection closed at ' +
-        '..:.. UTC. It has been refused 2 times since. Locks like it are usually released ' +
-        'within 200 ms',
+      '^sync:42: billing .10.0.0.7. may be at fault .* held the lock for [0-9.]+ s. Its ' +
+        'connection closed at ..:.. UTC. Other clients have been refused 2 times. Locks like ' +
+        'this one are usually released within 200 ms',
     ),
   );
   expect(clinic.wait(70_000).messages).toEqual([message]);

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { redlockSentence } from '../../src/doctor/wording.ts';
+import { redlockRemedy } from '../../src/doctor/wording.ts';
 import { plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 
@@ -16,7 +16,7 @@ function reportsOf(cluster: SmallCluster): readonly string[] {
   const problems = ['no-setting', 'short-owner', 'same-node'] as const;
   const events = cluster.nodes.flatMap(({ log }) => log.doctorEvents);
   return events.flatMap(({ finding }) => {
-    const problem = problems.find((each) => finding?.message.endsWith(redlockSentence(each)));
+    const problem = problems.find((each) => finding?.remedy === redlockRemedy(each));
     return problem === undefined ? [] : [`redlock: ${finding?.key} ${problem}`];
   });
 }

@@ -69,10 +69,11 @@ test('each problem of a Redlock library is logged once an hour', () => {
   for (const key of ['first', 'second']) report(key, { kind });
   nowMs = 3_599_999;
   report('late', { kind });
-  report('other', { kind, message: messageOf('other', ['another problem.']) });
+  report('other', { kind, remedy: 'Fix another problem.' });
   nowMs = 3_600_000;
   report('next', { kind });
   expect(keys()).toEqual(['first', 'other', 'next']);
+  expect(lines[1]).toContain('late. Fix another problem.');
 });
 
 test('a key can neither add a line nor control a terminal', () => {

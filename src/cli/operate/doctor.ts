@@ -39,6 +39,10 @@ export async function doctor({ json, since }: DoctorFlags, options: CallOptions)
   return findings.some(({ serious }) => serious) ? exitCodes.unsafe : exitCodes.done;
 }
 
+const noStuckLockHint =
+  'The doctor calls a lock stuck only if it is sure. To list the locks that clients are being ' +
+  'refused, run: fencepost locks --sort blocked';
+
 /** Adds the next step to an error reply. */
 function explained(error: string): string {
   const kind = /kdoctor/i.test(error) ? findErrorKind(error) : undefined;
@@ -67,6 +71,7 @@ function formatReport(report: DoctorReport, hiddenCount: number, nowMs: number):
     omitted > 0 &&
       `The list is incomplete: it omits ${plural(omitted, 'finding')}, because there were too ` +
         'many groups.',
+    !findings.some(({ kind }) => kind === 'stuck-lock') && noStuckLockHint,
   ];
   const groups = findings.map((group) => formatGroup(group, nowMs));
   return [...groups, summary.filter(Boolean).join('\n')].join('\n\n');
@@ -105,7 +110,8 @@ function formatGroup(group: FindingGroup, nowMs: number): string {
 }
 
 function formatClient({ clientName, clientHost, clientUser }: FindingGroup): string {
-  const client = clientName ? `${displayText(clientName)} (${clientHost})` : clientHost;
+  const place = clientHost === '*' ? 'on several hosts' : `(${clientHost})`;
+  const client = `${clientName ? displayText(clientName) : 'without a name'} ${place}`;
   const hasUser = clientUser && clientUser !== 'default';
   return hasUser ? `${client}, user ${displayText(clientUser)}` : client;
 }

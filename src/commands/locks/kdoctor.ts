@@ -1,5 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { assert } from '../../base/errors.ts';
+import { type FindingGroup, findingFieldList } from '../../base/finding-fields.ts';
 import { limits } from '../../base/limits.ts';
 import { decodeReport } from '../../doctor/connection-report.ts';
 import { isSerious, patternOf } from '../../doctor/finding.ts';
@@ -58,25 +59,33 @@ export const kdoctor: Command = {
   },
 };
 
+/** Returns the map that describes a group in a reply. */
 export function describeGroup(group: Group): Reply {
-  const { worst } = group;
-  return map({
-    kind: bulk(worst.kind),
-    pattern: bulk(patternOf(worst.key)),
-    'client-name': bulk(group.hasNames ? patternOf(worst.client.name) : worst.client.name),
-    'client-host': bulk(group.hasHosts ? '*' : worst.client.host),
-    'client-user': bulk(worst.client.user),
-    count: integer(group.count),
-    overlaps: integer(group.overlapCount),
-    guarded: integer(group.guardedCount),
-    serious: integer(Number(isSerious(worst))),
-    'first-ms': integer(group.firstMs),
-    'last-ms': integer(group.lastMs),
-    key: bulk(worst.key),
-    db: integer(worst.db),
-    'time-ms': integer(worst.atMs),
-    'worst-ms': integer(worst.lateMs),
-    message: bulk(worst.message),
-    remedy: bulk(remedyOf(worst)),
+  const shown = shownFieldsOf(group);
+  const entries = findingFieldList.map(([name]) => {
+    const value = shown[name];
+    const dashed = name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+    return [dashed, typeof value === 'string' ? bulk(value) : integer(Number(value))];
   });
+  return map(Object.fromEntries(entries));
+}
+
+function shownFieldsOf(group: Group): FindingGroup {
+  const { worst } = group;
+  return {
+    ...worst,
+    pattern: patternOf(worst.key),
+    clientName: group.hasNames ? patternOf(worst.client.name) : worst.client.name,
+    clientHost: group.hasHosts ? '*' : worst.client.host,
+    clientUser: worst.client.user,
+    count: group.count,
+    overlaps: group.overlapCount,
+    guarded: group.guardedCount,
+    serious: isSerious(worst),
+    firstMs: group.firstMs,
+    lastMs: group.lastMs,
+    timeMs: worst.atMs,
+    worstMs: worst.lateMs,
+    remedy: remedyOf(worst),
+  };
 }

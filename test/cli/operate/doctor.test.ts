@@ -27,7 +27,8 @@ describe('fencepost doctor', () => {
   test('an all-clear says since when the server has been watching', async () => {
     const { code, stdout, stderr } = await doctor();
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' });
-    expect(stdout).toMatch(/^No findings .*\nThe server has been watching since 2\d{3}-.*\.\n$/);
+    expect(stdout).toMatch(/^No findings .*\nThe server has been watching since 2\d{3}-.*\.\n/);
+    expect(stdout).toMatch(/\nThe doctor calls a lock stuck only .* locks --sort blocked\n$/);
   });
 
   test('a late holder without an overlap is shown, and the exit code is 0', async () => {
@@ -96,6 +97,33 @@ test('a report that omits findings says so', async () => {
   const reply = '*6\r\n+since-ms\r\n:0\r\n+omitted\r\n:1200\r\n+findings\r\n*0\r\n';
   const { stdout } = await doctorAt(await serverThatReplies(reply));
   expect(stdout).toContain('The list is incomplete: it omits 1,200 findings');
+});
+
+/** Returns the text of a report with one group. */
+async function reportOf(fields: Readonly<Record<string, string>>): Promise<string> {
+  const texts = Object.entries({ pattern: 'k', 'client-user': 'default', ...fields });
+  const numbers = ['count', 'db', 'first-ms', 'last-ms', 'time-ms'].map((name) => [name, 1]);
+  const pairs = [
+    ...texts.map(([name, text]) => `+${name}\r\n+${text}\r\n`),
+    ...numbers.map(([name, number]) => `+${name}\r\n:${number}\r\n`),
+  ];
+  const start = '*6\r\n+since-ms\r\n:0\r\n+omitted\r\n:0\r\n+findings\r\n*1\r\n';
+  const port = await serverThatReplies(`${start}*${2 * pairs.length}\r\n${pairs.join('')}`);
+  return (await doctorAt(port)).stdout;
+}
+
+test.each([
+  ['billing-*', '*', 'billing-* on several hosts'],
+  ['', '*', 'without a name on several hosts'],
+  ['', '10.0.0.7', 'without a name (10.0.0.7)'],
+])('the client "%s" on the host %s is shown as %s', async (name, host, shown) => {
+  const report = await reportOf({ kind: 'late-holder', 'client-name': name, 'client-host': host });
+  expect(report).toContain(`  client:  ${shown}\n`);
+});
+
+test('a report leads on to the blocked locks, unless it has a stuck lock', async () => {
+  expect(await reportOf({ kind: 'late-holder' })).toMatch(/fencepost locks --sort blocked\n$/);
+  expect(await reportOf({ kind: 'stuck-lock' })).toMatch(/stuck-lock.*watching since [^\n]*\n$/s);
 });
 
 test('a server that sends no report is not taken for an all-clear', async () => {
