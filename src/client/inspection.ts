@@ -1,4 +1,4 @@
-import { findErrorKind } from '../base/error-kind.ts';
+import { isUnknownOption } from '../base/error-kind.ts';
 import { findDoctorReport } from './doctor-report.ts';
 import { ReplyError } from './errors.ts';
 import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
@@ -164,8 +164,7 @@ function detailsOf(holder: HolderInfo, sighting: unknown): HolderDetails {
 /** Returns a handler that falls back to an older command if the leader lacks an option. */
 function ifTooOld(fallBack: () => Promise<unknown>): (failure: unknown) => Promise<unknown> {
   return async (failure) => {
-    const kind = failure instanceof ReplyError ? findErrorKind(failure.message) : undefined;
-    if (kind !== 'wrong-arity' && kind !== 'syntax') throw failure;
+    if (!(failure instanceof ReplyError && isUnknownOption(failure.message))) throw failure;
     return await fallBack();
   };
 }

@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { forceCommand } from '../base/pasted-commands.ts';
 import { grantedAtMs, isAcquired, isForSession } from '../keyspace/grant.ts';
 import { findHold, outerHoldersOf } from '../keyspace/holders.ts';
 import { kindOf } from '../keyspace/key-kind.ts';
@@ -15,7 +16,7 @@ import { patternIdOf } from './habits.ts';
 import { HoldTimes } from './hold-times.ts';
 import type { StuckFacts } from './note.ts';
 import { isExclusive, looksLikeData } from './owners.ts';
-import { forceCommand, stuckStory } from './wording.ts';
+import { stuckStory } from './wording.ts';
 
 /*
  * A lock is stuck if other clients want it, and it has been neither released nor extended for much

@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { isPlainWord, shellWordOf } from '../base/shell-word.ts';
 import { grantedAtMs } from '../keyspace/grant.ts';
 import { defaultUserName, type Lease } from '../keyspace/lease.ts';
 import type { Change } from '../keyspace/lock-watcher.ts';
@@ -82,20 +81,6 @@ export function stuckStory(
     `Locks like this one are usually released within ${durationOf(Math.max(usualMs, 1))}.`,
     `Free the lock only if the work of ${holder.short} has stopped.`,
   ];
-}
-
-/** Returns the command that frees this lease and no later one. */
-export function forceCommand(
-  { db, key, token }: Pick<Lease, 'db' | 'key' | 'token'>,
-  owner: ByteString | undefined,
-): string {
-  const words = [
-    `fencepost force ${shellWordOf(key)} --token ${token}`,
-    owner !== undefined && `--owner ${shellWordOf(owner)}`,
-    db !== 0 && `--db ${db}`,
-    ![key, owner ?? key].every(isPlainWord) && '--quoted-input',
-  ];
-  return words.filter(Boolean).join(' ');
 }
 
 /** A request of a client whose lease has ended. */

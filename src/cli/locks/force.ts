@@ -4,7 +4,8 @@ import { quoted } from '../../client/errors.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import type { Action, Context, LockOptions } from './action.ts';
 import { explainMissing, explainNoMatch } from './hints.ts';
-import { listLocks, lockHeads, lockRows } from './lock-list.ts';
+import { listLocks } from './lock-list.ts';
+import { lockHeads, lockRows } from './lock-views.ts';
 
 /** One lease. The readers of a lock share a token, and differ in their owners. */
 interface Target {

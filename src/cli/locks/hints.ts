@@ -1,5 +1,5 @@
 import { encodeText } from '../../base/lossless-text.ts';
-import { isPlainWord, shellWordOf } from '../../base/shell-word.ts';
+import { isPlainWord, shellWordOf } from '../../base/pasted-commands.ts';
 import { quoted } from '../../client/errors.ts';
 import { findDatabases } from '../../client/inspection.ts';
 import { readSettings } from '../../client/settings.ts';

@@ -2,14 +2,11 @@ import { FencepostError } from '../../base/errors.ts';
 import type { FencepostClient } from '../../client/client.ts';
 import { inspectFirst } from '../../client/inspection.ts';
 import type { LockDetails, LockSort } from '../../client/lock-details.ts';
-import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
-import { formatDuration } from '../duration.ts';
+import type { LockInfo } from '../../client/lock-info.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
-import { nameCell } from '../output.ts';
 import { type Action, type Context, callOf, type LockOptions } from './action.ts';
 import { explainNoMatch, nameOtherDatabases } from './hints.ts';
-import { clientOf } from './lock-events.ts';
-import { detailHeads, detailRows } from './lock-views.ts';
+import { detailHeads, detailRows, lockHeads, lockRows } from './lock-views.ts';
 
 const sortedCountDefault = 50;
 
@@ -59,19 +56,4 @@ export async function listLocks(
   const found: LockInfo[] = [];
   for await (const info of client.list(...filters)) found.push(info);
   return found.sort((left, right) => (left.name < right.name ? -1 : 1));
-}
-
-export const lockHeads = ['LOCK', 'TOKEN', 'HELD FOR', 'EXPIRES IN', 'WAITING', 'OWNER', 'CLIENT'];
-
-/** Returns a row for each holder. */
-export function lockRows({ name, waiters, holders }: LockInfo): (string | number | null)[][] {
-  return holders.map((holder: HolderInfo) => [
-    nameCell(name),
-    holder.token,
-    holder.heldMs === null ? null : formatDuration(holder.heldMs),
-    holder.ttlMs < 0 ? 'never' : formatDuration(holder.ttlMs),
-    waiters,
-    nameCell(holder.owner),
-    clientOf(holder),
-  ]);
 }

@@ -1,9 +1,10 @@
 import { formatDuration } from '../../base/duration-text.ts';
 import { displayText, encodeText } from '../../base/lossless-text.ts';
+import { forceCommand } from '../../base/pasted-commands.ts';
 import type { HolderDetails, LockDetails } from '../../client/lock-details.ts';
-import { forceCommand } from '../../doctor/wording.ts';
-import { tokenOf } from '../../keyspace/lease.ts';
+import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
 import { escapeControls, formatTable, nameCell } from '../output.ts';
+import { clientOf } from './lock-events.ts';
 
 /* Shows who holds a lock, whether that holder is alive, and who is blocked. */
 
@@ -22,7 +23,23 @@ export function describeLock(lock: LockDetails, db: number): string {
     return `${table}${formatFields(blocked)}`;
   }
   const parts = holders.map((holder) => formatFields(holderFields(lock, holder, db)));
-  return [...parts, formatFields(blocked)].join(holders.length > 1 ? '\n\n' : '\n');
+  const table = formatTable(lockHeads, lockRows(lock)).trimEnd();
+  return `${[...parts, formatFields(blocked)].join('\n')}\n\n${table}`;
+}
+
+export const lockHeads = ['LOCK', 'TOKEN', 'HELD FOR', 'EXPIRES IN', 'WAITING', 'OWNER', 'CLIENT'];
+
+/** Returns a row for each holder. */
+export function lockRows({ name, waiters, holders }: LockInfo): (string | number | null)[][] {
+  return holders.map((holder: HolderInfo) => [
+    nameCell(name),
+    holder.token,
+    holder.heldMs === null ? null : formatDuration(holder.heldMs),
+    holder.ttlMs < 0 ? 'never' : formatDuration(holder.ttlMs),
+    waiters,
+    nameCell(holder.owner),
+    clientOf(holder),
+  ]);
 }
 
 export const detailHeads = [
@@ -80,27 +97,19 @@ function holderFields(
   holder: HolderDetails,
   db: number,
 ): readonly (readonly string[])[] {
-  const { clientName, clientAddress, clientUser, owner, token, heldMs, ttlMs } = holder;
+  const { clientName, clientAddress, clientUser, owner, token } = holder;
   const client = [
     clientName ? displayText(clientName) : 'a client without a name',
     clientAddress && `at ${clientAddress}`,
     clientUser && clientUser !== 'default' && `as user ${displayText(clientUser)}`,
   ];
-  const lease = [
-    `token ${token}`,
-    heldMs !== null && `held for ${formatDuration(heldMs)}`,
-    ttlMs < 0 ? 'never expires' : `expires in ${formatDuration(ttlMs)}`,
-    owner !== null && `owner ${nameCell(owner)}`,
-  ];
   const bytesOf = (text: string): string => encodeText(text).toString('latin1');
   const isShared = owner !== null && mode !== 'exclusive';
-  const target = { db, key: bytesOf(name), token: tokenOf(token) };
+  const target = { db, key: bytesOf(name), token };
   return [
     ['holder', client.filter(Boolean).join(' ')],
     ['alive?', holder.connectionText],
     ['', holder.extensionText],
-    ['lock', `${nameCell(name)} in database ${db}`],
-    ['lease', lease.filter(Boolean).join(', ')],
     ['to free', forceCommand(target, isShared ? bytesOf(owner) : undefined)],
   ];
 }

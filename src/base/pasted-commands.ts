@@ -16,3 +16,17 @@ export function shellWordOf(text: ByteString): string {
   const hexOf = (byte: string): string => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`;
   return isPlainWord(text) ? `'${text}'` : `'"${text.replace(unsafe, hexOf)}"'`;
 }
+
+/** Returns the command that frees this lease and no later one. */
+export function forceCommand(
+  { db, key, token }: { readonly db: number; readonly key: ByteString; readonly token: number },
+  owner: ByteString | undefined,
+): string {
+  const words = [
+    `fencepost force ${shellWordOf(key)} --token ${token}`,
+    owner !== undefined && `--owner ${shellWordOf(owner)}`,
+    db !== 0 && `--db ${db}`,
+    ![key, owner ?? key].every(isPlainWord) && '--quoted-input',
+  ];
+  return words.filter(Boolean).join(' ');
+}

@@ -1,0 +1,109 @@
+import { Redis } from 'ioredis';
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
+import { NodeGroup } from '../../harness/node-group.ts';
+import { runMain } from '../../harness/run-main.ts';
+
+let group: NodeGroup;
+const clients: Redis[] = [];
+
+function connect(id: number, connectionName: string, db = 0): Redis {
+  const options = { port: group.portOf(id), host: '127.0.0.1', connectionName, db };
+  const redis = new Redis({ ...options, retryStrategy: () => null }).on('error', () => {});
+  clients.push(redis);
+  return redis;
+}
+
+const take = (redis: Redis, key: string) => redis.set(key, 'owner', 'PX', 3_600_000, 'NX');
+
+const run = (...args: readonly string[]) =>
+  runMain(args, { env: { FENCEPOST_NODES: `127.0.0.1:${group.portOf(1)}` } });
+
+beforeAll(async () => {
+  group = await NodeGroup.start({ partitionCount: 2 });
+  // An operator's choice keeps leadership from moving, which would start the counts again.
+  expect(await group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', '1')).toBe('OK');
+  const [dead, slow, rival] = [
+    connect(2, 'worker-7'),
+    connect(3, 'export-1'),
+    connect(1, 'worker-8'),
+  ];
+  await take(slow, 'export');
+  await take(dead, 'sync');
+  await take(connect(2, 'mailer', 1), 'mail:77');
+  dead.disconnect();
+  await Promise.all(Array.from({ length: 5_000 }, (_, at) => take(rival, `a:${at}`)));
+  await slow.pexpire('export', 3_600_000);
+});
+
+// On a busy machine, an election may still start them again.
+beforeEach(async () => {
+  const rival = connect(1, 'worker-8');
+  for (const key of ['sync', 'sync', 'sync', 'export']) await take(rival, key);
+});
+
+afterAll(async () => {
+  for (const client of clients) client.disconnect();
+  await group?.stop();
+});
+
+test('get names the holder first, and tells a dead one from one on another node', async () => {
+  await expect.poll(async () => (await run('get', 'sync')).stdout).toMatch(/connection closed/);
+  const { stdout, stderr } = await run('get', 'sync');
+  expect([stdout.split('\n')[0], stderr]).toEqual([
+    expect.stringMatching(/^holder +worker-7 /),
+    '',
+  ]);
+  expect(stdout).toMatch(/never extended.*refused \d+ times.*worker-8 on /s);
+  expect((await run('get', 'export')).stdout).toMatch(/connection is open.*last extended/s);
+});
+
+test.each([
+  ['age', ['export', 'sync']],
+  ['refusals', ['sync', 'export']],
+  ['blocked', ['sync', 'export']],
+])('locks --sort %s covers all pages and partitions', async (order, names) => {
+  const { stdout, stderr } = await run('locks', '--sort', order, '--count', '3', '--json');
+  const found = stdout
+    .trimEnd()
+    .split('\n')
+    .map((line) => JSON.parse(line).resource);
+  expect(found.slice(0, 2).sort()).toEqual([...names].sort());
+  if (order === 'refusals') expect(found[0]).toBe('sync');
+  expect(found[2]).toMatch(/^a:/);
+  expect(stderr).toMatch(/showing the first 3 locks.*database 1 has 1 key: add --db 1/s);
+});
+
+test.each([
+  [['get', 'mail:77'], 'free\n', "try: fencepost get 'mail:77' --db 1"],
+  [['force', 'mail:77'], "'mail:77' was free\n", "try: fencepost get 'mail:77' --db 1"],
+  [['force', 'sy*'], "'sy*' was free\n", "try: fencepost force --match 'sy*' --db 0"],
+  [['get', 'sy*'], 'free\n', "try: fencepost locks 'sy*' --db 0"],
+  [['locks', 'mail:*', '--json'], '', "try: fencepost locks 'mail:*' --db 1"],
+  [['get', 'sync', '--db', '1'], 'free\n', "try: fencepost get 'sync' --db 0"],
+  [['waiters', 'sync', '--json'], '', 'the queue is empty, but clients poll'],
+])('%j keeps its output, and says where else to look', async (args, stdout, hint) => {
+  expect(await run(...args)).toEqual({ code: 0, stdout, stderr: expect.stringContaining(hint) });
+});
+
+test('a lock that is free everywhere gets no hint', async () => {
+  expect(await run('get', 'nowhere')).toEqual({ code: 0, stdout: 'free\n', stderr: '' });
+});
+
+test("a holder is never called closed while its node doesn't answer", async () => {
+  await group.inject('frozen', 3);
+  await expect
+    .poll(async () => (await run('get', 'export')).stdout)
+    .toContain('It is unknown whether it is connected to node 3');
+  await group.heal();
+  await expect
+    .poll(async () => (await run('get', 'export')).stdout)
+    .toContain('connection is open');
+});
+
+test('get says that a holder may have reconnected, and its command frees the lock', async () => {
+  await connect(1, 'worker-7').ping();
+  const { stdout } = await run('get', 'sync');
+  expect(stdout).toContain('a client of that name is connected from its host');
+  const [, token = ''] = /fencepost force 'sync' --token (\d+)/.exec(stdout) ?? [];
+  expect((await run('force', 'sync', '--token', token)).stdout).toBe("released 'sync'\n");
+});

@@ -1,0 +1,136 @@
+import { expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { type Client, plainReply } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
+
+function setUp() {
+  const cluster = new SmallCluster().lead(1);
+  const ask = (client: Client, line: string) => {
+    const outcome = client.run(...line.split(' '));
+    cluster.settle();
+    return JSON.parse(JSON.stringify(outcome.isDone ? plainReply(outcome) : null));
+  };
+  const open = (name: string, host = '10.0.0.2') => {
+    const client = cluster.node(2).open(host);
+    ask(client, `CLIENT SETNAME ${name}`);
+    return client;
+  };
+  const [ann, bob, operator] = [open('ann'), open('bob', '10.0.0.3'), open('operator')];
+  const details = (key: string) => ask(operator, `KGET ${key} DETAILS`);
+  const sorted = (options: string) =>
+    ask(operator, `KLOCKS 0 ${options}`)[1].map(({ key }: { key: string }) => key);
+  return { cluster, ask, open, ann, bob, operator, details, sorted };
+}
+
+const hashScript =
+  "if(redis.call('exists',KEYS[1])==0)then\tredis.call('hset',KEYS[1],ARGV[1],1);" +
+  "redis.call('pexpire',KEYS[1],60000);return\t1\tend;return\t0";
+
+test.each([
+  ['SET NX', 'SET a OWNER NX PX 60000'],
+  ['SETNX', 'SETNX a OWNER'],
+  ['KLOCK', 'KLOCK a OWNER 60000'],
+  ['a semaphore', 'KLOCK a OWNER 60000 LIMIT 1'],
+  ['a script with a hash', `EVAL ${hashScript} 1 a OWNER`],
+])('the refusals of %s are counted by client, and only for this lease', (_name, line) => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  const take = (client: Client, owner: string) => ask(client, line.replace('OWNER', owner));
+  take(ann, 'first');
+  expect(details('a')).toMatchObject({ refusals: 0, 'blocked-ms': null });
+  take(bob, 'second');
+  cluster.run(1_000);
+  take(bob, 'third');
+  expect(details('a')).toMatchObject({
+    refusals: 2,
+    'refusals-known-ms': null,
+    'blocked-ms': 1_000,
+    'refused-clients': [
+      { 'client-name': 'bob', 'client-host': '10.0.0.3', count: 2, 'last-ms': 0 },
+    ],
+  });
+  ask(ann, 'DEL a');
+  take(bob, 'fourth');
+  expect(details('a')).toMatchObject({ refusals: 0, 'refused-clients': [] });
+});
+
+test('a script that only reads a stored value is no refusal', () => {
+  const { ask, ann, bob, details } = setUp();
+  ask(ann, 'HSET job state done');
+  ask(bob, "EVAL return(redis.call('hget',KEYS[1],'state')) 1 job");
+  expect(details('job').refusals).toBe(0);
+});
+
+test('each holder has its own last extension, also in another database', () => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  ask(ann, 'KLOCK a one 60000 SHARED');
+  ask(bob, 'KLOCK a two 60000 SHARED');
+  cluster.run(1_000);
+  ask(bob, 'KEXTEND a two 60000');
+  ask(ann, 'SELECT 1');
+  ask(ann, 'KLOCK a one 60000');
+  cluster.run(500);
+  ask(ann, 'KEXTEND a one 60000');
+  expect(details('a').holders).toMatchObject([
+    { owner: 'one', 'extended-ms': null, 'extensions-known-ms': null },
+    { owner: 'two', 'extended-ms': 500 },
+  ]);
+});
+
+test('after a failover, the extension is known, and earlier refusals are called unknown', () => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  ask(ann, 'SET a one NX PX 60000');
+  cluster.run(1_000);
+  ask(ann, 'PEXPIRE a 60000');
+  ask(bob, 'SET a two NX PX 60000');
+  cluster.kill(1);
+  cluster.run(3_000);
+  ask(bob, 'SET a two NX PX 60000');
+  expect(details('a')).toMatchObject({
+    refusals: 1,
+    'refusals-known-ms': expect.any(Number),
+    holders: [{ 'extended-ms': expect.any(Number) }],
+  });
+});
+
+test('a rarely refused lock keeps its count while many others come and go', () => {
+  const { ask, cluster, ann, bob, details } = setUp();
+  ask(ann, 'SET stuck one NX');
+  ask(bob, 'SET stuck two NX');
+  for (let at = 0; at < 1.2 * limits.activeLeaseCountMax; at += 1) {
+    for (const line of [`SET k${at} one NX`, `SET k${at} two NX`, `DEL k${at}`]) ann.say(line);
+    if (at % 200 === 0) cluster.settle();
+  }
+  cluster.settle();
+  expect(details('stuck')).toMatchObject({ refusals: 1, 'refusals-known-ms': null });
+});
+
+test('only the last clients are named, but all refusals are counted', () => {
+  const { ask, open, ann, details } = setUp();
+  ask(ann, 'SET a one NX');
+  for (let at = 0; at < 20; at += 1) ask(open(`worker-${at}`), 'SET a two NX');
+  const { refusals, 'refused-clients': clients } = details('a');
+  expect([refusals, clients.length]).toEqual([20, limits.refusedClientCountMax]);
+});
+
+test('KLOCKS sorts by age, refusals, waiters and the time for which clients are blocked', () => {
+  const { cluster, ask, open, ann, bob, operator, sorted } = setUp();
+  for (const key of ['old', 'early', 'often', 'queue']) {
+    ask(ann, `KLOCK ${key} one 60000`);
+    cluster.run(100);
+  }
+  for (const key of ['early', 'often', 'often', 'often']) {
+    ask(bob, `KLOCK ${key} two 60000`);
+    cluster.run(100);
+  }
+  for (const owner of ['x', 'y']) ask(open(owner), `KLOCK queue ${owner} 60000 WAIT 60000`);
+  expect(sorted('SORT age')).toEqual(['old', 'early', 'often', 'queue']);
+  expect(sorted('SORT age MATCH o* LIMIT 1')).toEqual(['old']);
+  expect(sorted('SORT refusals')).toEqual(['often', 'queue', 'early']);
+  expect(sorted('SORT blocked')).toEqual(['early', 'often', 'queue']);
+  expect(sorted('SORT waiters')).toEqual(['queue']);
+  for (const options of ['SORT', 'SORT name', 'LIMIT 0', 'LIMIT x']) {
+    const answer = operator.say(`KLOCKS 0 ${options}`);
+    cluster.settle();
+    expect(answer.reply.kind).toBe('error');
+  }
+});
