@@ -9,7 +9,13 @@ import { html } from './html.js';
  *   cluster: string | null,
  *   node: number,
  *   state: string,
- *   nodes: { id: number, clientAddress: string, state: string, role: string }[],
+ *   nodes: {
+ *     id: number,
+ *     clientAddress: string,
+ *     state: string,
+ *     role: string,
+ *     version?: string | null,
+ *   }[],
  *   partitions: { id: number, leader: number | null, voters: number[], learners: number[] }[],
  *   differingSettings?: { name: string, values: string }[],
  * }} Cluster
@@ -135,8 +141,14 @@ export function Nodes({ cluster, lags }) {
           </tr>
         </thead>
         <tbody>
-          ${nodes.map(({ id, clientAddress, state, role }) => {
-            const about = [clientAddress, id === self && 'this node'].filter(Boolean).join(', ');
+          ${nodes.map(({ id, clientAddress, state, role, version }) => {
+            const about = [
+              clientAddress,
+              version && `version ${version}`,
+              id === self && 'this node',
+            ]
+              .filter(Boolean)
+              .join(', ');
             const led = partitions.filter(({ leader }) => leader === id);
             const ranges = rangesOf(led.map((partition) => partition.id)) || 'none';
             const leads = partitions[1]?.leader === id ? 'yes' : 'no';

@@ -1,12 +1,16 @@
-import { withExactFields } from './names.js';
+import { lockPath, withExactFields } from './names.js';
 
 /** The server gives up on a partition without a leader after four seconds. */
 const timeoutMs = 6_000;
+
+/** Sorting by age scans every key, which takes seconds for a million. */
+const scanTimeoutMs = 120_000;
 
 const pauseMs = 2_000;
 
 /** The pause after a slow response is this many times as long as the response took. */
 const pausePerResponse = 5;
+const pausePerScan = 20;
 
 /** The server responded with an error. Any other error means that it didn't respond. */
 export class ResponseError extends Error {
@@ -36,13 +40,13 @@ export const shownDb = Number(new URLSearchParams(globalThis.location?.search).g
  * Returns the URL of a resource. `?db=1` in the address of the page selects a database.
  *
  * @param {string} path
+ * @param {number} [db]
  */
-export function urlOf(path) {
+export function urlOf(path, db = shownDb) {
   // `origin` contains no password.
   const url = new URL(path, location.origin + location.pathname);
-  const db = new URLSearchParams(globalThis.location?.search).get('db');
   // `searchParams` would replace the bytes in the query that aren't UTF-8.
-  if (db !== null) url.search += `${url.search && '&'}db=${encodeURIComponent(db)}`;
+  if (db !== 0) url.search += `${url.search && '&'}db=${db}`;
   return url;
 }
 
@@ -50,17 +54,31 @@ export function urlOf(path) {
  * Sends a request to the HTTP port.
  *
  * @param {string} path
- * @param {RequestInit} [options]
+ * @param {RequestInit & { db?: number, isScan?: boolean }} [options]
  * @returns {Promise<any>} the decoded JSON
  * @throws {ResponseError}
  */
-export async function request(path, options) {
-  const signal = AbortSignal.timeout(timeoutMs);
-  const response = await fetch(urlOf(path), { signal, ...options });
+export async function request(path, { db, isScan, ...options } = {}) {
+  const signal = AbortSignal.timeout(isScan ? scanTimeoutMs : timeoutMs);
+  const response = await fetch(urlOf(path, db), { signal, ...options });
   const text = response.status === 204 ? 'null' : await response.text();
   const body = JSON.parse(text, text.includes('Base64"') ? withExactFields : undefined);
   if (!response.ok) throw new ResponseError(response.status, body.detail);
   return body;
+}
+
+/**
+ * Returns a lock, or null if it is free.
+ *
+ * @param {string} name
+ * @param {number} db
+ * @returns {Promise<import('../src/client/lock-details.ts').LockDetails | null>}
+ */
+export function findLock(name, db) {
+  return request(lockPath(name), { db }).catch((error) => {
+    if (error instanceof ResponseError && error.status === 404) return null;
+    throw error;
+  });
 }
 
 /**
@@ -78,14 +96,19 @@ export class Feed {
   #run = 0;
   #load;
   #onChange;
+  #isScan;
+  /** The latest load that scans every key. @type {Promise<unknown> | undefined} */
+  #scan;
 
   /**
    * @param {() => Promise<Data>} load
    * @param {() => void} onChange
+   * @param {() => boolean} [isScan] whether the next load scans every key
    */
-  constructor(load, onChange) {
+  constructor(load, onChange, isScan = () => false) {
     this.#load = load;
     this.#onChange = onChange;
+    this.#isScan = isScan;
   }
 
   /** The time since `data` was received. Without new data, it stops, and so do all times shown. */
@@ -99,18 +122,24 @@ export class Feed {
     const run = this.#run;
     while (run === this.#run) {
       await untilVisible();
+      const isScan = this.#isScan();
+      // Otherwise, each letter of a search would start another scan while the last one still runs.
+      if (isScan) await this.#scan;
+      if (run !== this.#run) return;
       const startMs = performance.now();
-      const { data, error } = await this.#load().then(
+      const loading = this.#load().then(
         (data) => ({ data, error: undefined }),
         (error) => ({ data: this.data, error }),
       );
+      if (isScan) this.#scan = loading;
+      const { data, error } = await loading;
       if (run !== this.#run) return;
       if (error === undefined) this.receivedAtMs = Date.now();
       this.data = data;
       this.error = error;
       this.#onChange();
-      const tookMs = error === undefined ? performance.now() - startMs : 0;
-      await pause(Math.max(pauseMs, pausePerResponse * tookMs));
+      const tookMs = error === undefined || isScan ? performance.now() - startMs : 0;
+      await pause(Math.max(pauseMs, (isScan ? pausePerScan : pausePerResponse) * tookMs));
     }
   }
 

@@ -1,7 +1,8 @@
-import { Feed, isForbidden, request, shownDb } from './feed.js';
-import { clientText, count, plural, time } from './format.js';
+import { lockUrl } from './databases.js';
+import { isForbidden } from './feed.js';
+import { clientText, count, plural, shortText, time } from './format.js';
 import { html } from './html.js';
-import { displayText, encodePercents, escapeInvisible } from './names.js';
+import { displayText, escapeInvisible } from './names.js';
 import { Problem } from './notices.js';
 import { Component } from './packages/preact.js';
 
@@ -9,9 +10,6 @@ import { Component } from './packages/preact.js';
 
 /** How many groups to show at first, so that the locks below stay within reach. */
 const shortLength = 3;
-
-/** The narrow layout of `style.css`. There, one open group would fill the screen. */
-const phone = matchMedia('(max-width: 48rem)');
 
 /** @type {Readonly<Record<string, string | undefined>>} */
 const titles = {
@@ -28,26 +26,13 @@ const titles = {
 /**
  * The locking bugs that the cluster has seen in its clients, the most serious first.
  *
- * @extends {Component<{}>}
+ * @extends {Component<{ feed: import('./feed.js').Feed<DoctorReport> }>}
  */
 export class Findings extends Component {
   state = { showsAll: false };
-  /** @type {Feed<DoctorReport>} */
-  #feed = new Feed(
-    () => request('v1/doctor'),
-    () => this.setState({}),
-  );
-
-  componentDidMount() {
-    void this.#feed.start();
-  }
-
-  componentWillUnmount() {
-    this.#feed.stop();
-  }
 
   render() {
-    const { data, error } = this.#feed;
+    const { data, error } = this.props.feed;
     if (isForbidden(error)) return null;
     return html`
       <section class="doctor">
@@ -61,21 +46,20 @@ export class Findings extends Component {
   /** @param {DoctorReport} report */
   #report({ findings, omitted, sinceMs }) {
     const { showsAll } = this.state;
-    const length = phone.matches ? 0 : shortLength;
-    const shown = showsAll ? findings : findings.slice(0, length);
+    const shown = showsAll ? findings : findings.slice(0, shortLength);
     return html`
-      <ol>${shown.map((group) => html`<${Group} key=${idOf(group)} group=${group} />`)}</ol>
+      <${Groups} groups=${shown} />
       <p class="quiet">
         ${findings.length === 0 && 'No findings for the keys that you may read. '}
         The server has been watching since ${time(sinceMs)}.
         ${omitted > 0 && ` It omits ${plural(omitted, 'finding')}: there were too many groups.`}
       </p>
       ${
-        findings.length > length &&
+        findings.length > shortLength &&
         html`
           <p class="buttons">
             <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
-              ${showsAll ? 'Show less' : `Show ${findings.length > 1 ? `all ${count(findings.length)}` : 'it'}`}
+              ${showsAll ? 'Show less' : `Show all ${count(findings.length)}`}
             </button>
           </p>
         `
@@ -89,6 +73,15 @@ function summaryOf(groups) {
   if (groups.length === 0) return 'locking bugs of clients';
   const seriousCount = groups.filter(({ serious }) => serious).length;
   return `${plural(groups.length, 'group')} of findings, ${seriousCount || 'none'} serious`;
+}
+
+/**
+ * Lists findings. Each takes two lines until the user opens it.
+ *
+ * @param {{ groups: readonly FindingGroup[] }} props
+ */
+export function Groups({ groups }) {
+  return html`<ol>${groups.map((each) => html`<${Group} key=${idOf(each)} group=${each} />`)}</ol>`;
 }
 
 /** @param {FindingGroup} group */
@@ -108,43 +101,28 @@ function Group({ group }) {
   const client = clientText(group.clientName, group.clientHost, group.clientUser);
   return html`
     <li class="finding">
-      <h3>
-        <span class=${`state ${serious ? 'bad' : 'warning'}`}>${titles[kind] ?? kind}</span>
-        ${serious && html` <small class="danger">serious</small>`}
-        ${' '}<span class="name">${displayText(group.pattern)}</span>
-      </h3>
-      <p class="sentence">${escapeInvisible(group.message)}</p>
-      <dl>
-        <div><dt>Client</dt> <dd>${escapeInvisible(client)}</dd></div>
-        <div><dt>Seen</dt> <dd>${counts.filter(Boolean).join(', ')}</dd></div>
-        <div><dt>Remedy</dt> <dd>${escapeInvisible(group.remedy)}</dd></div>
-        <div>
-          <dt>Timeline</dt>
-          <dd>
-            <a class="name" href=${timelineUrl(group)}>${shortText(key)}</a>
-            ${db !== 0 && ` in database ${db}`}, at ${time(group.timeMs)}
-          </dd>
-        </div>
-      </dl>
+      <details>
+        <summary>
+          <h3>
+            <span class=${`state ${serious ? 'bad' : 'warning'}`}>${titles[kind] ?? kind}</span>
+            ${serious && html` <small class="danger">serious</small>`}
+            ${' '}<span class="name">${displayText(group.pattern)}</span>
+          </h3>
+          <span class="sentence">${escapeInvisible(group.message)}</span>
+        </summary>
+        <dl>
+          <div><dt>Client</dt> <dd>${escapeInvisible(client)}</dd></div>
+          <div><dt>Seen</dt> <dd>${counts.filter(Boolean).join(', ')}</dd></div>
+          <div><dt>Remedy</dt> <dd>${escapeInvisible(group.remedy)}</dd></div>
+          <div>
+            <dt>Timeline</dt>
+            <dd>
+              <a class="name" href=${lockUrl(key, db)}>${shortText(key)}</a>
+              ${db !== 0 && ` in database ${db}`}, at ${time(group.timeMs)}
+            </dd>
+          </div>
+        </dl>
+      </details>
     </li>
   `;
-}
-
-/**
- * A key can have 16,000 bytes. The page of the lock shows all of them.
- *
- * @param {string} key
- */
-function shortText(key) {
-  const [start = ''] = /^.{0,200}/su.exec(key) ?? [];
-  return start === key ? displayText(key) : `${displayText(start)}…`;
-}
-
-/**
- * Findings cover all databases, and the page shows one. Another query loads the page again.
- *
- * @param {FindingGroup} group
- */
-function timelineUrl({ key, db }) {
-  return `${db === shownDb ? '' : `?db=${db}`}#/locks/${encodePercents(key)}`;
 }

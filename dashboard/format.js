@@ -71,6 +71,25 @@ export function ownerText(owner) {
   return owner === null ? undefined : displayText(owner);
 }
 
+/**
+ * Names a holder or a waiting client: by its client name, or else by its owner or its address.
+ *
+ * @param {{ owner: string | null, clientName: string | null, clientAddress: string | null }} client
+ */
+export function holderName({ owner, clientName, clientAddress }) {
+  return shortText(clientName || (owner ?? clientAddress ?? 'unknown'));
+}
+
+/**
+ * A key or an owner can have thousands of bytes. The page of the lock shows all of them.
+ *
+ * @param {string} text
+ */
+export function shortText(text) {
+  const [start = ''] = /^.{0,200}/su.exec(text) ?? [];
+  return start === text ? displayText(text) : `${displayText(start)}…`;
+}
+
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
 const calendar = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
 

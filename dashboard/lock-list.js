@@ -1,15 +1,17 @@
-import { Feed, request } from './feed.js';
-import { count, ownerText, plural, wholeSeconds } from './format.js';
+import { OtherDatabases } from './databases.js';
+import { Feed, request, shownDb } from './feed.js';
+import { count } from './format.js';
 import { html } from './html.js';
-import { displayText, encodePercents, patternsOf } from './names.js';
-import { Example, Problem } from './notices.js';
+import { Choices, heldMsOf, LockTable } from './lock-table.js';
+import { encodePercents, patternsOf } from './names.js';
+import { Example, Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
-import { TimeLeft } from './time-left.js';
 
 /**
- * @import { LockInfo } from '../src/client/lock-info.ts'
+ * @import { Row } from './lock-table.js'
  * @typedef {readonly (string | null)[]} Position the cursor of each pattern; null at its end
- * @typedef {{ locks: LockInfo[], next: Position | undefined, examined: number }} Page
+ * @typedef {'all' | keyof typeof measures} Sort
+ * @typedef {{ sort: Sort, locks: Row[], next?: Position | undefined, examined: number }} Page
  */
 
 const pageLength = 20;
@@ -17,32 +19,56 @@ const pageLength = 20;
 /** How many pages a search reads at once. */
 const searchLength = 10;
 
+/** How many locks a sorted list shows. */
+const sortedLength = 50;
+
+const sorts = { all: 'All', age: 'Oldest', refusals: 'Most refused', waiters: 'Most waiting' };
+
+/** The server sorts the locks of each pattern, and the page merges the lists by these values. */
+const measures = {
+  age: heldMsOf,
+  refusals: (/** @type {Row} */ { refusals }) => refusals ?? 0,
+  waiters: (/** @type {Row} */ { waiters }) => waiters,
+};
+
 /**
- * The locks, those with the longest queues first, and then all others in pages.
+ * The locks of one database: all of them in pages, or the first ones in an order.
  *
- * @extends {Component<{}>}
+ * @extends {Component<{ databases: readonly import('./databases.js').Database[] | undefined }>}
  */
 export class LockList extends Component {
-  /** `cursors` are the starts of the pages up to the current one. The first is empty. */
-  state = { search: '', cursors: /** @type {Position[]} */ ([[]]) };
+  state = {
+    search: new URLSearchParams(location.search).get('search') ?? '',
+    sort: /** @type {Sort} */ ('all'),
+    /** The starts of the pages up to the current one. The first is empty. */
+    cursors: /** @type {Position[]} */ ([[]]),
+  };
   /** @type {Feed<Page>} */
   #feed = new Feed(
     () => this.#load(),
     () => this.setState({}),
+    () => this.state.sort === 'age',
   );
 
   /** @returns {Promise<Page>} */
   async #load() {
-    const { search, cursors } = this.state;
+    const { search, sort, cursors } = this.state;
     const queries = patternsOf(search).map((each) => `v1/locks?pattern=${encodePercents(each)}`);
-    /** @type {Map<string, LockInfo>} */
+    /** @type {Map<string, Row>} */
     const found = new Map();
-    /** @param {{ locks: LockInfo[] }} page */
+    /** @param {{ locks: Row[] }} page */
     const add = ({ locks }) => {
-      for (const lock of locks) if (!found.has(lock.name)) found.set(lock.name, lock);
+      for (const lock of locks) {
+        if (lock.kind === undefined) found.set(lock.name, { ...lock, db: shownDb });
+      }
     };
-    for (const query of cursors.length === 1 ? queries : []) {
-      add(await request(`${query}&sort=waiters&count=${pageLength}`));
+    if (sort !== 'all') {
+      const options = { isScan: sort === 'age' };
+      for (const query of queries) {
+        add(await request(`${query}&sort=${sort}&count=${sortedLength}`, options));
+      }
+      const locks = [...found.values()].sort((a, b) => measures[sort](b) - measures[sort](a));
+      return { sort, locks: locks.slice(0, sortedLength), examined: 0 };
     }
     const next = [...(cursors.at(-1) ?? [])];
     const hasMore = () => next.some((cursor) => cursor !== null);
@@ -51,16 +77,14 @@ export class LockList extends Component {
     do {
       for (const [at, query] of queries.entries()) {
         if (next[at] === null) continue;
-        const page = await request(`${query}&count=${length}&cursor=${next[at] ?? 0}`);
-        page.locks.sort((/** @type {LockInfo} */ a, /** @type {LockInfo} */ b) =>
-          a.name < b.name ? -1 : 1,
-        );
+        const page = await request(`${query}&details=true&count=${length}&cursor=${next[at] ?? 0}`);
         add(page);
         next[at] = page.cursor === '0' ? null : page.cursor;
       }
       examined += length;
     } while (hasMore() && found.size < pageLength && examined < searchLength * length);
-    return { locks: [...found.values()], next: hasMore() ? next : undefined, examined };
+    const locks = [...found.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+    return { sort, locks, next: hasMore() ? next : undefined, examined };
   }
 
   componentDidMount() {
@@ -71,18 +95,25 @@ export class LockList extends Component {
     this.#feed.stop();
   }
 
-  /** @param {{ search?: string, cursors: Position[] }} change */
+  /** @param {{ search?: string, sort?: Sort, cursors: Position[] }} change */
   #show(change) {
     this.setState(change, () => void this.#feed.start());
   }
 
   render() {
-    const { search, cursors } = this.state;
-    const { data, error, ageMs } = this.#feed;
+    const { search, sort, cursors } = this.state;
+    const { error } = this.#feed;
+    const data = this.#feed.data?.sort === sort ? this.#feed.data : undefined;
     return html`
-      <section>
+      <section class="list">
         <header>
-          <h2>Locks <small>longest queue first</small></h2>
+          <h2>Locks <small>in database ${shownDb}</small></h2>
+          <${Choices}
+            label="Order"
+            choices=${sorts}
+            value=${sort}
+            onSelect=${(/** @type {Sort} */ sort) => this.#show({ sort, cursors: [[]] })}
+          />
           <input
             type="search"
             aria-label="Search locks by name or pattern"
@@ -94,7 +125,7 @@ export class LockList extends Component {
           />
         </header>
         <${Problem} error=${error} />
-        ${data && (data.locks.length > 0 ? table(data.locks, ageMs) : this.#emptyText(data))}
+        ${data ? this.#page(data) : !error && reading}
         ${
           (cursors.length > 1 || data?.next) &&
           html`
@@ -121,54 +152,35 @@ export class LockList extends Component {
   }
 
   /** @param {Page} page */
-  #emptyText({ next, examined }) {
-    const { search, cursors } = this.state;
-    if (next && search === '') return html`<p>This page has only counters and other data.</p>`;
-    if (next) return html`<p>None of these ${count(examined)} keys matches.</p>`;
-    if (search !== '') return html`<p>No lock that is held now matches “${search}”.</p>`;
-    if (cursors.length > 1) return html`<p>There are no more locks.</p>`;
+  #page(page) {
+    const { sort, locks } = page;
+    if (locks.length === 0) {
+      return html`
+        ${this.#emptyText(page)}
+        <${OtherDatabases} databases=${this.props.databases} search=${this.state.search} />
+      `;
+    }
+    const isCut = sort !== 'all' && locks.length === sortedLength;
     return html`
-      <p>No locks are held. Take one for a minute, and watch it appear here:</p>
+      <${LockTable} locks=${locks} ageMs=${this.#feed.ageMs} />
+      ${isCut && html`<p class="quiet">These are the first ${sortedLength}.</p>`}
+    `;
+  }
+
+  /** @param {Page} page */
+  #emptyText({ sort, next, examined }) {
+    const { search, cursors } = this.state;
+    const where = `in database ${shownDb}`;
+    const noLock = `No lock ${where}${search && ` that matches “${search}”`}`;
+    if (sort === 'refusals') return html`<p>${noLock} is known to have been refused.</p>`;
+    if (sort === 'waiters') return html`<p>${noLock} has a queue.</p>`;
+    if (next && search === '') return html`<p>This page has only counters and other data.</p>`;
+    if (next) return html`<p>None of these ${count(examined)} keys ${where} matches.</p>`;
+    if (search !== '') return html`<p>${noLock} is held now.</p>`;
+    if (cursors.length > 1) return html`<p>There are no more locks ${where}.</p>`;
+    return html`
+      <p>No locks are held ${where}. Take one for a minute, and watch it appear here:</p>
       <${Example} name="report" />
     `;
   }
-}
-
-/**
- * @param {readonly LockInfo[]} locks
- * @param {number} ageMs
- */
-function table(locks, ageMs) {
-  return html`
-    <table class="locks">
-      <thead>
-        <tr>
-          <th scope="col">Name</th>
-          <th scope="col" class="number">Waiting</th>
-          <th scope="col" class="holder">Holder</th>
-          <th scope="col" class="held number">Held for</th>
-          <th scope="col" class="left">Time left</th>
-        </tr>
-      </thead>
-      <tbody>
-        ${locks.map(({ name, holders, holderCount = holders.length, ttlMs, waiters }) => {
-          const [holder] = holders;
-          const owner = ownerText(holder?.clientName || (holder?.owner ?? null)) ?? 'unknown';
-          const heldMs = holder?.heldMs ?? null;
-          const others = holderCount > 1 ? ` and ${plural(holderCount - 1, 'other')}` : '';
-          return html`
-            <tr key=${name}>
-              <th scope="row">
-                <a class="name" href=${`#/locks/${encodePercents(name)}`}>${displayText(name)}</a>
-              </th>
-              <td class="number">${waiters === 0 ? '' : count(waiters)}</td>
-              <td class="holder code">${owner}${others}</td>
-              <td class="held number">${heldMs === null ? '' : wholeSeconds(heldMs + ageMs)}</td>
-              <td><${TimeLeft} ttlMs=${ttlMs} ageMs=${ageMs} /></td>
-            </tr>
-          `;
-        })}
-      </tbody>
-    </table>
-  `;
 }

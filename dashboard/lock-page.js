@@ -1,18 +1,28 @@
-import { Feed, ResponseError, request, shownDb } from './feed.js';
-import { clientText, count, ownerText, plural, wholeSeconds } from './format.js';
+import { lockUrl, OtherDatabases } from './databases.js';
+import { Feed, findLock, ResponseError, request, shownDb } from './feed.js';
+import { Groups } from './findings.js';
+import { clientText, count, holderName, ownerText, plural, wholeSeconds } from './format.js';
 import { html } from './html.js';
-import { base64Of, displayText, lockPath } from './names.js';
+import { Connection, troubleOf } from './lock-table.js';
+import { base64Of, displayText, escapeInvisible, lockPath } from './names.js';
 import { Example, Problem } from './notices.js';
 import { Component, createRef } from './packages/preact.js';
 import { TimeLeft } from './time-left.js';
 import { grantId, grantsOf, Timeline } from './timeline.js';
 
 /**
- * @import { LockInfo, HolderInfo } from '../src/client/lock-info.ts'
+ * @import { HolderDetails, LockDetails } from '../src/client/lock-details.ts'
+ * @import { Database } from './databases.js'
  * @import { HistoryEvent } from '../src/client/lock-events.ts'
- * @typedef {Pick<HolderInfo, 'owner' | 'clientName' | 'clientAddress' | 'clientUser'>} ClientInfo
+ * @typedef {'owner' | 'clientName' | 'clientAddress' | 'clientUser'} ClientField
+ * @typedef {Pick<HolderDetails, ClientField>} ClientInfo
  * @typedef {ClientInfo & { waitingMs: number }} Waiter
- * @typedef {{ lock: LockInfo | null, waiters: Waiter[], events: HistoryEvent[] }} Data
+ * @typedef {{
+ *   lock: LockDetails | null,
+ *   waiters: Waiter[],
+ *   events: HistoryEvent[],
+ *   otherDbs: number[],
+ * }} Data `otherDbs` are the databases that have the key, if this one doesn't
  */
 
 const sharedText = 'Clients that share the lock have the same token.';
@@ -23,9 +33,9 @@ const noResponse = 'The server did not respond, so the lock may or may not be re
 const shortLength = 12;
 
 /**
- * One lock: its holders, the clients that wait for it, and its history.
+ * One lock: its holders, whether they are alive, the clients that it blocks, and its history.
  *
- * @extends {Component<{ name: string }>}
+ * @extends {Component<{ name: string, databases: readonly Database[] | undefined }>}
  */
 export class LockPage extends Component {
   state = {
@@ -33,7 +43,7 @@ export class LockPage extends Component {
     /** Selects holders by their owner or client. */
     search: '',
     /** The holder that the user is about to release. */
-    forced: /** @type {HolderInfo | undefined} */ (undefined),
+    forced: /** @type {HolderDetails | undefined} */ (undefined),
   };
   /** @type {import('preact').RefObject<HTMLElement | null>} */
   #heading = createRef();
@@ -46,14 +56,15 @@ export class LockPage extends Component {
   async #load() {
     const { name } = this.props;
     const [lock, { waiters }, { events }] = await Promise.all([
-      request(lockPath(name)).catch((error) => {
-        if (error instanceof ResponseError && error.status === 404) return null;
-        throw error;
-      }),
+      findLock(name, shownDb),
       request(lockPath(name, '/waiters')),
       request(lockPath(name, '/history')),
     ]);
-    return { lock, waiters, events };
+    const otherDbs = [];
+    for (const { db } of lock === null ? (this.props.databases ?? []) : []) {
+      if (db !== shownDb && (await findLock(name, db)) !== null) otherDbs.push(db);
+    }
+    return { lock, waiters, events, otherDbs };
   }
 
   componentDidMount() {
@@ -67,10 +78,12 @@ export class LockPage extends Component {
 
   render() {
     const { name } = this.props;
-    const { forced } = this.state;
     const { data, error } = this.#feed;
+    const { forced } = this.state;
+    // The dialog follows the connection of its lease, and never moves on to another lease.
+    const holder = forced && data?.lock?.holders.find((each) => grantId(each) === grantId(forced));
     return html`
-      <main>
+      <main class=${data?.lock ? troubleOf(data.lock) : ''}>
         <p><a href="#/">← All locks${shownDb > 0 && ` of database ${shownDb}`}</a></p>
         <h1 class="name" tabindex="-1" ref=${this.#heading}>${displayText(name)}</h1>
         <${Problem} error=${error} />
@@ -78,7 +91,7 @@ export class LockPage extends Component {
         ${
           forced &&
           html`
-            <${ForceDialog} name=${name} holder=${forced} onClose=${this.#closeDialog} />
+            <${ForceDialog} name=${name} holder=${holder ?? forced} onClose=${this.#closeDialog} />
           `
         }
       </main>
@@ -91,34 +104,25 @@ export class LockPage extends Component {
   };
 
   /** @param {Data} data */
-  #sections({ lock, waiters, events }) {
+  #sections({ lock, waiters, events, otherDbs }) {
     if (lock?.kind === 'counter') return html`<${Counter} value=${lock.owner} />`;
     const { ageMs } = this.#feed;
     const holders = lock?.holders ?? [];
-    // The list of waiting clients has a maximum length.
-    const waiterCount = Math.max(lock?.waiters ?? 0, waiters.length);
     const grants = grantsOf(events, holders, ageMs);
     const isShared = new Set(grants.map(({ token }) => token)).size < grants.length;
     const { showsAll } = this.state;
     const shown = showsAll ? grants : grants.slice(0, shortLength);
     return html`
-      <div class="columns">
-        ${this.#holders(holders, ageMs)}
-        <section>
-          <h2>${waiterCount === 0 ? 'Waiting clients' : plural(waiterCount, 'waiting client')}</h2>
-          ${waiters.length === 0 && html`<p class="quiet">No client waits for this lock.</p>`}
-          <ol class="waiters">
-            ${waiters.slice(0, showsAll ? undefined : shortLength).map(
-              (waiter) => html`
-                <li>
-                  <${Client} ...${waiter} />
-                  <span class="number">${wholeSeconds(waiter.waitingMs + ageMs)}</span>
-                </li>
-              `,
-            )}
-          </ol>
-        </section>
-      </div>
+      ${
+        lock === null
+          ? this.#free(otherDbs)
+          : html`
+              <${Groups} groups=${lock.findings} />
+              <div class="columns">
+                ${this.#holders(lock, ageMs)} ${this.#blocked(lock, waiters, ageMs)}
+              </div>
+            `
+      }
       <section>
         <h2>Tokens</h2>
         <p class="quiet">
@@ -145,20 +149,62 @@ export class LockPage extends Component {
     `;
   }
 
+  /** @param {readonly number[]} otherDbs */
+  #free(otherDbs) {
+    const { name, databases } = this.props;
+    return html`
+      <p>The lock is free in database ${shownDb}.</p>
+      ${otherDbs.map(
+        (db) => html`
+          <p class="elsewhere"><a href=${lockUrl(name, db)}>Database ${db} has this key.</a></p>
+        `,
+      )}
+      ${otherDbs.length === 0 && html`<${OtherDatabases} databases=${databases} />`}
+    `;
+  }
+
+  /**
+   * Most libraries poll instead of joining the queue, so refused clients count as blocked too.
+   *
+   * @param {LockDetails} lock
+   * @param {readonly Waiter[]} waiters
+   * @param {number} ageMs
+   */
+  #blocked({ blockedText }, waiters, ageMs) {
+    const waiting = waiters.slice(0, this.state.showsAll ? undefined : shortLength).map(
+      (waiter) => html`
+        <li>
+          <${Client} ...${waiter} />
+          <span class="number">${wholeSeconds(waiter.waitingMs + ageMs)}</span>
+        </li>
+      `,
+    );
+    return html`
+      <section class="blocked">
+        <h2>Blocked clients</h2>
+        <p>${escapeInvisible(blockedText)}</p>
+        ${waiting.length > 0 && html`<ol class="waiters">${waiting}</ol>`}
+      </section>
+    `;
+  }
+
   /**
    * A lock can have thousands of holders, so the page shows the first ones and a search.
    *
-   * @param {readonly HolderInfo[]} holders
+   * @param {LockDetails} lock
    * @param {number} ageMs
    */
-  #holders(holders, ageMs) {
+  #holders({ holders, holderCount = holders.length }, ageMs) {
     const { search } = this.state;
     const found = search === '' ? holders : holders.filter((each) => matches(each, search));
     const rest = found.length - shortLength;
     return html`
       <section>
-        <h2>${holders.length > 1 ? plural(holders.length, 'holder') : 'Holder'}</h2>
-        ${holders.length === 0 && html`<p class="quiet">The lock is free.</p>`}
+        <h2>${holderCount > 1 ? plural(holderCount, 'holder') : 'Holder'}</h2>
+        ${
+          holderCount > holders.length &&
+          html`<p class="quiet">The server lists only the first ${count(holders.length)}.</p>`
+        }
         ${
           (holders.length > shortLength || search !== '') &&
           html`
@@ -180,19 +226,22 @@ export class LockPage extends Component {
   }
 
   /**
-   * @param {HolderInfo} holder
+   * @param {HolderDetails} holder
    * @param {number} ageMs
    */
   #holder(holder, ageMs) {
-    const { token, ttlMs, heldMs } = holder;
+    const { owner, token, ttlMs, heldMs } = holder;
     const held = heldMs === null ? 'unknown' : wholeSeconds(heldMs + ageMs);
     return html`
       <div class="lease" key=${grantId(holder)}>
         <${Client} ...${holder} />
         <dl>
-          <div><dt>Token</dt> <dd class="number">${count(token)}</dd></div>
+          <div><dt>Connection</dt> <dd>${connectionOf(holder)}</dd></div>
+          <div><dt>Extended</dt> <dd>${escapeInvisible(holder.extensionText)}</dd></div>
           <div><dt>Held for</dt> <dd class="number">${held}</dd></div>
           <div><dt>Time left</dt> <dd><${TimeLeft} ttlMs=${ttlMs} ageMs=${ageMs} /></dd></div>
+          <div><dt>Token</dt> <dd class="number">${count(token)}</dd></div>
+          <div><dt>Owner</dt> <dd class="code">${ownerText(owner) ?? 'unknown'}</dd></div>
         </dl>
         <button type="button" class="danger" onClick=${() => this.setState({ forced: holder })}>
           Force release…
@@ -224,17 +273,24 @@ function Counter({ value }) {
   `;
 }
 
-/** @param {ClientInfo} props */
-function Client({ owner, clientName, clientAddress, clientUser }) {
-  const client = clientText(clientName, clientAddress, clientUser);
-  const text = ownerText(owner) ?? 'unknown owner';
-  return html`<span class="client"><b>${text}</b> <small>${client}</small></span>`;
+/** @param {ClientInfo} client */
+function Client(client) {
+  const { clientName, clientAddress, clientUser, owner } = client;
+  // A client without a name and an owner already has its address as its name.
+  const address = clientName || owner !== null ? clientAddress : null;
+  const rest = clientText(null, address, clientUser);
+  return html`<span class="client"><b>${holderName(client)}</b> <small>${rest}</small></span>`;
+}
+
+/** @param {HolderDetails} holder */
+function connectionOf(holder) {
+  return html`<${Connection} holder=${holder} text=${escapeInvisible(holder.connectionText)} />`;
 }
 
 /**
  * Asks for a reason before it releases a lock.
  *
- * @extends {Component<{ name: string, holder: HolderInfo, onClose: () => void }>}
+ * @extends {Component<{ name: string, holder: HolderDetails, onClose: () => void }>}
  */
 class ForceDialog extends Component {
   state = { problem: '' };
@@ -253,6 +309,7 @@ class ForceDialog extends Component {
     // Not a later lease of the same owner, which may work again.
     const condition = owner === null ? undefined : { 'If-Match': `"${token}"` };
     try {
+      if (owner === null) await this.#checkToken();
       await request(lockPath(this.props.name, '/force'), {
         method: 'POST',
         headers: { 'Content-Type': 'application/json', ...condition },
@@ -265,6 +322,13 @@ class ForceDialog extends Component {
     }
   };
 
+  /** `If-Match` needs an owner, so the page itself compares the token of a lease without one. */
+  async #checkToken() {
+    const lock = await findLock(this.props.name, shownDb);
+    if (lock?.token === this.props.holder.token) return;
+    throw new ResponseError(412, 'This lease has ended, so nothing was released.');
+  }
+
   #close = () => this.#element.current?.close();
 
   render() {
@@ -275,10 +339,13 @@ class ForceDialog extends Component {
         <form onSubmit=${this.#submit}>
           <h2 id="force-title">Release this lock?</h2>
           <p>
-            <b class="code">${ownerText(holder.owner) ?? 'The owner'}</b> loses the lock
-            immediately, and the next client gets it. The owner may not notice, and continue to
-            work.
+            <${Client} ...${holder} /> loses the lease with token ${count(holder.token)} at once,
+            and the next client gets the lock. The holder isn’t told, and may continue to work.
           </p>
+          <dl>
+            <div><dt>Connection</dt> <dd>${connectionOf(holder)}</dd></div>
+            <div><dt>Extended</dt> <dd>${escapeInvisible(holder.extensionText)}</dd></div>
+          </dl>
           <label for="reason">Reason</label>
           <input
             id="reason"

@@ -1,4 +1,6 @@
+import { Attention } from './attention.js';
 import { healthOf, Nodes } from './cluster.js';
+import { DatabaseSelector } from './databases.js';
 import { Feed, isForbidden, request } from './feed.js';
 import { Findings } from './findings.js';
 import { html } from './html.js';
@@ -42,6 +44,10 @@ class Page extends Component {
     const name = lockName();
     document.title = name === undefined ? 'Fencepost' : `${displayText(name)} – Fencepost`;
     const { data: cluster } = this.#cluster;
+    const { databases: listed, held = 0 } = this.#stats.data ?? {};
+    // The stats list no databases for a user who may not run INFO.
+    const databases = listed?.length === 0 && held > 0 ? undefined : listed;
+    const hasStats = this.#stats.data !== undefined || this.#stats.error !== undefined;
     const lags = this.#stats.data?.lags ?? [];
     return html`
       <header class="top">
@@ -49,23 +55,59 @@ class Page extends Component {
           <img src="icon.svg" alt="" width="20" height="20" />
           Fencepost
         </a>
+        <${DatabaseSelector} databases=${databases} />
         <p role="status" class=${`health ${level}`}><b>${title}</b> <span>${text}</span></p>
       </header>
       <div class=${isStale ? 'stale' : ''}>
       ${
-        name === undefined
+        // The stats name the databases in which both pages look for locks.
+        hasStats &&
+        (name === undefined
           ? html`
-              <main>
-                <h1 class="hidden">Overview</h1>
-                <${Numbers} samples=${this.#samples} />
-                <${Findings} />
-                <${LockList} />
+              <${Overview} databases=${databases} samples=${this.#samples}>
                 ${cluster && html`<${Nodes} cluster=${cluster} lags=${lags} />`}
-              </main>
+              <//>
             `
-          : html`<${LockPage} key=${name} name=${name} />`
+          : html`<${LockPage} key=${name} name=${name} databases=${databases} />`)
       }
       </div>
+    `;
+  }
+}
+
+/**
+ * @extends {Component<{
+ *   databases: readonly import('./databases.js').Database[] | undefined,
+ *   samples: readonly import('./numbers.js').Sample[],
+ *   children: unknown,
+ * }>}
+ */
+class Overview extends Component {
+  /** @type {Feed<import('../src/client/doctor-report.ts').DoctorReport>} */
+  #doctor = new Feed(
+    () => request('v1/doctor'),
+    () => this.setState({}),
+  );
+
+  componentDidMount() {
+    void this.#doctor.start();
+  }
+
+  componentWillUnmount() {
+    this.#doctor.stop();
+  }
+
+  render() {
+    const { databases, samples, children } = this.props;
+    return html`
+      <main>
+        <h1 class="hidden">Overview</h1>
+        <${Attention} databases=${databases} findings=${this.#doctor.data?.findings ?? []} />
+        <${Numbers} samples=${samples} />
+        <${Findings} feed=${this.#doctor} />
+        <${LockList} databases=${databases} />
+        ${children}
+      </main>
     `;
   }
 }

@@ -2,6 +2,9 @@ import { ResponseError, urlOf } from './feed.js';
 import { html } from './html.js';
 import { lockPath } from './names.js';
 
+/** Stands in for a list until the server has sorted it. */
+export const reading = html`<p class="quiet">Reading…</p>`;
+
 /**
  * Shows a command that acquires a lock.
  *

@@ -1,4 +1,13 @@
-import { clientText, count, duration, ownerText, plural, time, wholeSeconds } from './format.js';
+import {
+  clientText,
+  count,
+  duration,
+  holderName,
+  ownerText,
+  plural,
+  time,
+  wholeSeconds,
+} from './format.js';
 import { html } from './html.js';
 import { displayText } from './names.js';
 
@@ -138,7 +147,7 @@ export function Timeline({ grants }) {
                 ${step && html`<span class="step" style=${step}></span>`}
               </span>
               <span class="end">${endText(grant)}</span>
-              <span class="owner">${ownerText(grant.owner) ?? grant.clientName}</span>
+              <span class="owner">${holderName(grant)}</span>
             </button>
             <${Details} id=${id} grant=${grant} left=${percent(Math.min(to, 0.6) * 0.6)} />
           </li>

@@ -1,17 +1,10 @@
-import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
+import { executablePath } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
-
-const [executablePath = ''] = spawnSync('which', ['chromium', 'google-chrome'], {
-  encoding: 'utf8',
-})
-  .stdout.trim()
-  .split('\n');
-if (executablePath === '') console.warn('skipped: the dashboard needs chromium');
 
 const inDatabase5 = [
   ['AUTH', 'secret'],
@@ -126,12 +119,12 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await client.send('KLOCK', name, 'ann', '60000');
     const granted = waiting.send('KLOCK', name, 'bob', '60000', 'WAIT', '60000');
     await page.locator('table.locks a').click();
-    await see('waiting client');
+    await page.locator('.waiters ::-p-text(bob)').wait();
     await page.locator('::-p-text(Force release)').click();
     await page.locator('dialog input').fill('the worker hangs');
     await page.locator('::-p-text(Release the lock)').click();
     expect(await granted).toBe(2);
-    await see('No client waits');
+    await page.waitForSelector('.waiters', { hidden: true });
     await page.locator('.forced button').hover();
     await see('the worker hangs');
     const tokens = await page.$$eval('.timeline .token', (all) =>
@@ -246,7 +239,6 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
       careless.close();
       await page.goto('about:blank');
       await page.goto(http.url);
-      await page.locator('.doctor button').click();
       const link = await page.waitForFunction(
         `[...document.querySelectorAll('.finding a')].find((link) =>
         link.textContent === ${JSON.stringify(shown)})`,
@@ -274,10 +266,9 @@ describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
     await page.setViewport({ width: 390, height: 844 });
     await page.goto(`${http.url}/?db=5`);
     await see('Show all');
-    expect(await page.$$('.finding')).toHaveLength(0);
-    await page.setViewport({ width: 1_366, height: 844 });
-    await expect.poll(() => page.$$('.finding')).toHaveLength(3);
+    expect(await page.$$('.finding')).toHaveLength(3);
     await page.locator('::-p-text(Show all)').click();
+    await page.locator('.finding:has(a[href$="/jobhz"]) summary').click();
     await page.locator('.finding a[href$="/jobhz"]').click();
     await page.locator('.grant.expired').wait();
     expect(page.url()).toBe(`${http.url}/?db=0#/locks/jobhz`);

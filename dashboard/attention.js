@@ -1,0 +1,154 @@
+import { Feed, findLock, request, shownDb } from './feed.js';
+import { count, duration } from './format.js';
+import { html } from './html.js';
+import {
+  Choices,
+  heldMsOf,
+  isClosed,
+  isStuck,
+  LockTable,
+  mayHaveReconnected,
+} from './lock-table.js';
+import { Problem, reading } from './notices.js';
+import { Component } from './packages/preact.js';
+
+/**
+ * @import { FindingGroup } from '../src/client/doctor-report.ts'
+ * @import { Database } from './databases.js'
+ * @import { Row } from './lock-table.js'
+ * @typedef {{
+ *   databases: readonly Database[] | undefined,
+ *   findings: readonly FindingGroup[],
+ * }} Props
+ */
+
+/** A shorter wait is the ordinary contention for a lock. */
+const blockedMsMin = 10_000;
+
+/** How many locks to read from each database, and to show on request. */
+const longLength = 50;
+
+/** How many locks to show at first. */
+const shortLength = 5;
+
+const views = { blocked: 'Blocking', age: 'Oldest' };
+
+/**
+ * The locks of all databases that keep clients from working. A new leader knows no refusals until
+ * a client tries again, which an hourly job does rarely, so a second view has the oldest locks.
+ *
+ * @extends {Component<Props>}
+ */
+export class Attention extends Component {
+  state = { view: 'blocked', showsAll: false };
+  /** @type {Feed<{ view: string, locks: Row[] }>} */
+  #feed = new Feed(
+    async () => {
+      const { view } = this.state;
+      const locks = view === 'age' ? this.#loadSorted('age', heldMsOf) : this.#loadBlocking();
+      return { view, locks: await locks };
+    },
+    () => this.setState({}),
+    () => this.state.view === 'age',
+  );
+
+  componentDidMount() {
+    void this.#feed.start();
+  }
+
+  componentWillUnmount() {
+    this.#feed.stop();
+  }
+
+  async #loadBlocking() {
+    const locks = await this.#loadSorted('blocked', ({ blockedMs }) => blockedMs ?? 0);
+    // The first locks of a busy database may not include the one that the doctor names.
+    for (const { kind, key, db } of this.props.findings) {
+      if (kind !== 'stuck-lock') continue;
+      if (locks.some((lock) => lock.db === db && lock.name === key)) continue;
+      const lock = await findLock(key, db);
+      if (lock !== null) locks.push({ ...lock, db });
+    }
+    return locks
+      .filter((lock) => isStuck(lock) || (lock.blockedMs ?? 0) >= blockedMsMin)
+      .sort((a, b) => urgencyOf(b) - urgencyOf(a));
+  }
+
+  /**
+   * Merges the first locks of all databases.
+   *
+   * @param {string} sort
+   * @param {(lock: Row) => number} ageOf
+   */
+  async #loadSorted(sort, ageOf) {
+    /** @type {{ row: Row, sinceMs: number }[]} */
+    const found = [];
+    const path = `v1/locks?sort=${sort}&count=${longLength}`;
+    for (const { db } of this.props.databases ?? [{ db: shownDb }]) {
+      const { locks } = await request(path, { db, isScan: sort === 'age' });
+      // Ages grow while the next database is read, so compare the times at which they began.
+      const nowMs = performance.now();
+      for (const lock of locks) found.push({ row: { ...lock, db }, sinceMs: nowMs - ageOf(lock) });
+    }
+    found.sort((a, b) => a.sinceMs - b.sinceMs);
+    return found.map(({ row }) => row).filter(({ kind }) => kind === undefined);
+  }
+
+  /** @param {string} view */
+  #select = (view) => this.setState({ view }, () => void this.#feed.start());
+
+  render() {
+    const { view } = this.state;
+    const { data, error } = this.#feed;
+    const where = this.props.databases === undefined ? `database ${shownDb}` : 'all databases';
+    return html`
+      <section class="attention">
+        <header>
+          <h2>${view === 'age' ? 'Oldest locks' : 'Needs attention'} <small>in ${where}</small></h2>
+          <${Choices} label="View" choices=${views} value=${view} onSelect=${this.#select} />
+        </header>
+        <${Problem} error=${error} />
+        ${data?.view === view ? this.#list(data.locks) : !error && reading}
+      </section>
+    `;
+  }
+
+  /** @param {readonly Row[]} locks */
+  #list(locks) {
+    const { view, showsAll } = this.state;
+    if (locks.length === 0 && view === 'age') return html`<p class="quiet">No locks are held.</p>`;
+    if (locks.length === 0) {
+      return html`
+        <p class="quiet">
+          The server knows of no lock that has blocked clients for ${duration(blockedMsMin)}. It
+          forgets refusals in a failover, so if a job doesn’t run, look at the oldest locks.
+        </p>
+      `;
+    }
+    const shown = locks.slice(0, showsAll ? longLength : shortLength);
+    const more = count(Math.min(locks.length, longLength) - shortLength);
+    return html`
+      <${LockTable} locks=${shown} ageMs=${this.#feed.ageMs} showsDb />
+      ${
+        locks.length > shortLength &&
+        html`
+          <p class="buttons">
+            <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
+              ${showsAll ? 'Show less' : `Show ${more} more`}
+            </button>
+          </p>
+        `
+      }
+    `;
+  }
+}
+
+/**
+ * Ranks the locks whose holders may be dead above those whose holders are only slow.
+ *
+ * @param {Row} lock
+ */
+function urgencyOf(lock) {
+  const isGone = lock.holders.some((holder) => isClosed(holder) && !mayHaveReconnected(holder));
+  return 2 * Number(isGone) + Number(isStuck(lock));
+}
