@@ -1,5 +1,5 @@
 import { isUnknownOption } from '../base/error-kind.ts';
-import { findDoctorReport } from './doctor-report.ts';
+import { findingGroupOf } from './doctor-report.ts';
 import { ReplyError } from './errors.ts';
 import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
 import { decodeMap, type HolderInfo, type LockInfo, lockInfoOf } from './lock-info.ts';
@@ -110,11 +110,12 @@ function readPage(reply: unknown): { cursor: string; locks: readonly LeaderFacts
 }
 
 function readLock(reply: unknown, name?: string): LeaderFacts | null {
-  const info: LockInfo | null = lockInfoOf(reply, name);
-  if (info === null || !Array.isArray(reply)) return null;
-  const at = reply.findIndex((item, index) => index % 2 === 0 && item === 'findings');
-  const report = ['since-ms', 0, 'omitted', 0, 'findings', at < 0 ? [] : reply[at + 1]];
-  const findings = findDoctorReport(report)?.findings ?? [];
+  const info: (LockInfo & { findings?: Record<string, unknown>[] }) | null = lockInfoOf(
+    reply,
+    name,
+  );
+  if (info === null) return null;
+  const findings = (info.findings ?? []).map(findingGroupOf);
   const unknown = { refusals: null, refusalsKnownMs: null, blockedMs: null, refusedClients: [] };
   const { holders, ...lock } = { ...info, ...unknown, ...info, findings };
   return { ...lock, holders, blockedText: blockedTextOf(lock) };
