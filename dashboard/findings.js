@@ -98,7 +98,8 @@ function Group({ group }) {
     guarded > 0 && `${count(guarded)} stopped by the guard`,
     `last at ${time(group.lastMs)}`,
   ];
-  const client = clientText(group.clientName, group.clientHost, group.clientUser);
+  const host = group.clientHost === '*' ? 'several hosts' : group.clientHost;
+  const client = clientText(group.clientName, host, group.clientUser);
   return html`
     <li class="finding">
       <details>

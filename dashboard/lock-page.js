@@ -307,12 +307,10 @@ class ForceDialog extends Component {
     const reason = String(new FormData(event.currentTarget).get('reason')).trim();
     const { owner, token } = this.props.holder;
     // Not a later lease of the same owner, which may work again.
-    const condition = owner === null ? undefined : { 'If-Match': `"${token}"` };
     try {
-      if (owner === null) await this.#checkToken();
       await request(lockPath(this.props.name, '/force'), {
         method: 'POST',
-        headers: { 'Content-Type': 'application/json', ...condition },
+        headers: { 'Content-Type': 'application/json', 'If-Match': `"${token}"` },
         body: JSON.stringify({ reason, ownerBase64: owner === null ? undefined : base64Of(owner) }),
       });
       this.#close();
@@ -321,13 +319,6 @@ class ForceDialog extends Component {
       this.setState({ problem: isResponse ? error.message : noResponse });
     }
   };
-
-  /** `If-Match` needs an owner, so the page itself compares the token of a lease without one. */
-  async #checkToken() {
-    const lock = await findLock(this.props.name, shownDb);
-    if (lock?.token === this.props.holder.token) return;
-    throw new ResponseError(412, 'This lease has ended, so nothing was released.');
-  }
 
   #close = () => this.#element.current?.close();
 
@@ -338,6 +329,7 @@ class ForceDialog extends Component {
       <dialog ref=${this.#element} aria-labelledby="force-title" onClose=${onClose}>
         <form onSubmit=${this.#submit}>
           <h2 id="force-title">Release this lock?</h2>
+          <p class="name">${displayText(this.props.name)}</p>
           <p>
             <${Client} ...${holder} /> loses the lease with token ${count(holder.token)} at once,
             and the next client gets the lock. The holder isn’t told, and may continue to work.

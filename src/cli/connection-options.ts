@@ -72,6 +72,33 @@ export function withClientOptions(command: Command): Command {
   return withConnectionOptions(command).option('--json', 'print JSON');
 }
 
+/** The options that choose a server and log in to it. */
+const serverFlags = /^--(node|url|host|port|user|requirepass-file|tls|cacert|cert|key)$/;
+
+/**
+ * Returns the options for the server that the user has typed, as a suffix for a suggested command,
+ * which would otherwise go to another server. A URL loses its password and its database.
+ */
+export function serverSuffixOf(command: Command): string {
+  const words = command.options.flatMap((option) => {
+    const { long = '', required } = option;
+    const name = option.attributeName();
+    if (!serverFlags.test(long) || command.getOptionValueSource(name) !== 'cli') return [];
+    if (!required) return [long];
+    return [command.getOptionValue(name)].flat().map((value: string) => {
+      const isAddress = long === '--node' || long === '--url';
+      const text = isAddress ? withoutSecrets(value) : value;
+      return `${long} ${/^[\w:./@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`}`;
+    });
+  });
+  return words.map((word) => ` ${word}`).join('');
+}
+
+function withoutSecrets(address: string): string {
+  const [, scheme = '', rest = ''] = /^(\w+:\/\/)?(?:.*@)?(.*)$/s.exec(address) ?? [];
+  return scheme + rest.replace(/[/?].*/s, '');
+}
+
 function parseDatabase(text: string): number {
   if (/^\d{1,9}$/.test(text)) return Number(text);
   throw new InvalidArgumentError('It must be a number.');

@@ -77,6 +77,7 @@ function createProgram(args: readonly string[], exit: (code: number) => void): C
     .version(fencepostVersion)
     .exitOverride()
     .enablePositionalOptions()
+    .addHelpText('after', connectionHelp)
     .addHelpText('after', exitCodesHelp)
     .configureOutput({ outputError: writeUsageError });
   if (isKahunaStyle(args)) {
@@ -326,3 +327,7 @@ function addCluster(program: Command, exit: (code: number) => void): void {
     });
   }
 }
+
+const connectionHelp = `
+Name a server with --node HOST:PORT, or in the variable FENCEPOST_NODES.
+If a job has stopped, look for its stuck lock: fencepost locks --sort blocked`;

@@ -96,7 +96,11 @@ interface Ranked {
   readonly rank: number;
 }
 
-function rankOf({ holders, refusals, blockedMs, waiters }: LeaderFacts, sort: LockSort): number {
+/** A lock with a higher rank comes first. */
+export function rankOf(
+  { holders, refusals, blockedMs, waiters }: LeaderFacts,
+  sort: LockSort,
+): number {
   if (sort === 'waiters') return waiters;
   if (sort === 'refusals') return refusals ?? 0;
   if (sort === 'blocked') return blockedMs ?? 0;
@@ -150,16 +154,25 @@ const UNKNOWN_HOLDER: HolderFacts = {
   closedMs: null,
   sameNameCount: 0,
   extendedMs: null,
+  extendedBy: null,
   extensionsKnownMs: 0,
+  mayHaveOthers: false,
 };
 
 /** @param sighting the holder's item in the reply to KCLIENTS */
 function detailsOf(holder: HolderInfo, sighting: unknown): HolderDetails {
   const { overHttp, silentNodes, ...seen } = Array.isArray(sighting) ? decodeMap(sighting) : {};
-  const facts = { ...holder, ...UNKNOWN_HOLDER, ...holder, ...seen };
+  const known = { ...holder, ...UNKNOWN_HOLDER, ...holder, ...seen };
+  // The age of a lease doesn't grow during a failover, so the close could seem to precede it.
+  const closedMs =
+    known.closedMs === null ? null : Math.min(known.closedMs, holder.heldMs ?? Infinity);
+  const facts = { ...known, closedMs, mayHaveOthers: Boolean(known.mayHaveOthers) };
   const silentIds = typeof silentNodes === 'string' ? (silentNodes.match(/\d+/g) ?? []) : undefined;
   const connectionText = connectionTextOf(facts, { isOverHttp: overHttp === 1, silentIds });
-  return { ...facts, connectionText, extensionText: extensionTextOf(facts) };
+  // The connection of the client that created the key says nothing about the other holders.
+  const isOthers = facts.mayHaveOthers && facts.connection === 'closed';
+  const connection = isOthers ? 'unknown' : facts.connection;
+  return { ...facts, connection, connectionText, extensionText: extensionTextOf(facts) };
 }
 
 /** Returns a handler that falls back to an older command if the leader lacks an option. */

@@ -22,7 +22,11 @@ export interface HolderFacts {
   readonly sameNameCount: number;
   /** The time since the last known extension. */
   readonly extendedMs: number | null;
+  /** The name or host of the client that made that extension, unless it is the holder's. */
+  readonly extendedBy: string | null;
   readonly extensionsKnownMs: number | null;
+  /** Set for a library's semaphore or read lock, of which only the first client is known. */
+  readonly mayHaveOthers: boolean;
 }
 
 export interface HolderDetails extends HolderInfo, HolderFacts {

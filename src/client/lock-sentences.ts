@@ -13,6 +13,13 @@ export interface Doubts {
 }
 
 export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
+  const text = ownConnectionText(holder, doubts);
+  if (!holder.mayHaveOthers) return text;
+  const others = 'Other clients may hold the lock now, as with a semaphore, and forcing frees all';
+  return `This client created the key. ${text} ${others}.`;
+}
+
+function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
   const { connection, idleMs, closedMs } = holder;
   const { isOverHttp, silentIds } = doubts;
   if (connection === 'open') {
@@ -24,7 +31,8 @@ export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubt
   if (silentIds === undefined) {
     return "Its connection is unknown, because this server or user can't run KCLIENTS.";
   }
-  const when = closedMs === null ? 'is closed' : `closed ${ago(closedMs)}`;
+  const when =
+    closedMs === null ? 'is closed, unless the holder uses HTTP' : `closed ${ago(closedMs)}`;
   if (connection === 'closed') return `Its connection ${when}. ${namesakesText(holder)}`;
   const nodes = `${silentIds.length === 1 ? 'node' : 'nodes'} ${silentIds.join(' and ')}`;
   const seen = closedMs === null ? 'is not open on any node that answers' : `seems to have ${when}`;
@@ -39,7 +47,15 @@ function namesakesText({ clientName, sameNameCount }: HolderInfo & HolderFacts):
   return 'But a client of that name is connected from its host, so it may have reconnected.';
 }
 
-export function extensionTextOf({ extendedMs, extensionsKnownMs }: HolderFacts): string {
+export function extensionTextOf({
+  extendedMs,
+  extendedBy,
+  extensionsKnownMs,
+}: HolderFacts): string {
+  if (extendedMs !== null && extendedBy !== null) {
+    const other = `Another client, ${displayText(extendedBy)},`;
+    return `${other} last extended the lease ${ago(extendedMs)}.`;
+  }
   if (extendedMs !== null) return `It last extended the lease ${ago(extendedMs)}.`;
   if (extensionsKnownMs === null) return 'It has never extended the lease.';
   if (extensionsKnownMs === 0) return 'It is unknown when it last extended the lease.';

@@ -32,7 +32,7 @@ interface RefusedClient extends Client {
 }
 
 interface RefusedLease extends Refusals, Pick<Lease, 'db' | 'key'> {
-  readonly leaseId: number;
+  readonly leaseId: ByteString;
 }
 
 /** Counts the refusals of each lease. Only the leader sees them. */
@@ -82,14 +82,14 @@ export class RefusalTable {
 
   #find(lease: Lease): RefusedLease | undefined {
     const entry = this.#entries.get(idOf(lease));
-    return entry?.leaseId === leaseIdOf(lease) ? entry : undefined;
+    return entry !== undefined && isAbout(entry, lease) ? entry : undefined;
   }
 
   /** Frees half of the table: first the leases that have ended, then those refused least often. */
   #makeRoom(keyspace: Keyspace): void {
     for (const [id, entry] of this.#entries) {
       const lease = keyspace.findStored(entry.db, entry.key);
-      if (lease === undefined || leaseIdOf(lease) !== entry.leaseId) this.#entries.delete(id);
+      if (lease === undefined || !isAbout(entry, lease)) this.#entries.delete(id);
     }
     const surplusCount = this.#entries.size - this.#countMax / 2;
     if (surplusCount <= 0) return;
@@ -113,11 +113,17 @@ function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClien
   return added;
 }
 
+export interface Extension {
+  readonly atMs: number;
+  /** Undefined if the holder's own client has extended the lease. */
+  readonly other: Client | undefined;
+}
+
 /** Remembers the last extension of each hold. Every replica sees them, so they outlast a leader. */
 export class ExtensionTable {
   readonly #countMax: number;
-  #recent = new Map<ByteString, number>();
-  #older = new Map<ByteString, number>();
+  #recent = new Map<ByteString, Extension>();
+  #older = new Map<ByteString, Extension>();
   #recentSinceMs = 0;
   /** The table has all extensions since this time. */
   knownSinceMs = 0;
@@ -134,7 +140,8 @@ export class ExtensionTable {
     this.knownSinceMs = nowMs;
   }
 
-  add(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>, atMs: number): void {
+  add(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>, extension: Extension): void {
+    const { atMs } = extension;
     // Redisson's script creates its hash and then sets the first expiry. That is no extension.
     if (atMs <= grantedAtMs(hold) || lock.key.length > limits.lockBytesMax) return;
     if (this.#recent.size >= this.#countMax / 2) {
@@ -143,10 +150,10 @@ export class ExtensionTable {
       this.knownSinceMs = this.#recentSinceMs;
       this.#recentSinceMs = atMs;
     }
-    this.#recent.set(idOfHold(lock, hold), atMs);
+    this.#recent.set(idOfHold(lock, hold), extension);
   }
 
-  findLastMs(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): number | undefined {
+  findLast(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): Extension | undefined {
     const id = idOfHold(lock, hold);
     return this.#recent.get(id) ?? this.#older.get(id);
   }
@@ -161,9 +168,16 @@ export function heldSinceMs(lease: Lease): number {
 
 const comparedHolderCount = 8;
 
+/** Holders come and go, so their count continues while one that has blocked a client is left. */
+function isAbout(entry: RefusedLease, lease: Lease): boolean {
+  if (entry.leaseId !== leaseIdOf(lease)) return false;
+  return lease.type !== 'holders' || heldSinceMs(lease) <= entry.lastMs;
+}
+
 /** A collection gets a new token with each change, so its time of acquisition identifies it. */
-function leaseIdOf(lease: Lease): number {
-  return lease.type === 'string' ? -lease.token : heldSinceMs(lease);
+function leaseIdOf(lease: Lease): ByteString {
+  if (lease.type === 'holders') return lease.type;
+  return `${lease.type} ${lease.type === 'string' ? lease.token : grantedAtMs(lease)}`;
 }
 
 function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {

@@ -17,7 +17,14 @@ import type { Cause } from '../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../keyspace/lock-watcher.ts';
 import { ExtensionTable, RefusalTable } from './activity.ts';
 import type { Call, CommandRunner } from './call.ts';
-import { type Client, clientOf, findAcquirer, type Sender, senderOf } from './client.ts';
+import {
+  type Client,
+  clientOf,
+  findAcquirer,
+  isSameClient,
+  type Sender,
+  senderOf,
+} from './client.ts';
 import { type DoctorState, Examination } from './examination.ts';
 import { type DoctorEvent, type FindingKind, findingOf } from './finding.ts';
 import { Groups } from './groups.ts';
@@ -182,9 +189,16 @@ export class Doctor implements LockWatcher, DoctorState {
     }
   }
 
-  holdExtended(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Lease, 'grant'>, atMs: number): void {
+  holdExtended(
+    lock: Pick<Lease, 'db' | 'key'>,
+    hold: Pick<Lease, 'grant'>,
+    atMs: number,
+    cause: Cause | undefined,
+  ): void {
     try {
-      this.extensions.add(lock, hold, atMs);
+      const sender = cause && senderOfCause(cause);
+      const isOwn = sender === undefined || isSameClient(sender, findAcquirer(hold));
+      this.extensions.add(lock, hold, { atMs, other: isOwn ? undefined : sender });
     } catch (thrown) {
       this.#survive(thrown);
     }

@@ -177,7 +177,7 @@ const force = createRoute({
     204: { description: 'Released' },
     404: problemOf('The lock is free'),
     409: problemOf('Another owner holds the lock, or the key is a counter'),
-    412: problemOf('The owner has another token'),
+    412: problemOf('The lease has another token'),
     default: problemOf('An error'),
   },
 });
@@ -253,12 +253,15 @@ export function addInspectionRoutes(app: App): void {
     const { reason } = c.req.valid('json');
     if (owner !== undefined) {
       await changeLease(c, { name, owner }, ['KFORCE', name, 'OWNER', owner, reason]);
-    } else if (c.req.header('if-match') !== undefined) {
-      throw new Problem(400, 'If-Match needs an owner');
-    } else if ((await c.var.call('KFORCE', name, asReason(reason))) !== 1) {
-      throw new Problem(404, `the lock ${shown(name)} is free`);
+      return c.body(null, 204);
     }
-    return c.body(null, 204);
+    for (const condition of conditionsOf(c.req.header('if-match'))) {
+      const reply = await c.var.call('KFORCE', name, ...condition, asReason(reason));
+      if (reply === 1) return c.body(null, 204);
+    }
+    const isHeld = c.req.header('if-match') !== undefined && (await c.var.call('KGET', name));
+    if (isHeld) throw new Problem(412, `the lock ${shown(name)} has another token`);
+    throw new Problem(404, `the lock ${shown(name)} is free`);
   });
 }
 
@@ -299,6 +302,13 @@ export function addClusterRoutes(app: App): void {
 
 /** The start of the fields `lag-node1`, `lag-node2` and so on. */
 const lagField = 'lagNode';
+
+/** Returns the options of KFORCE for each token of `If-Match`. */
+function conditionsOf(ifMatch = '*'): readonly (readonly string[])[] {
+  const tags = ifMatch.replaceAll('"', '').split(/ *, */);
+  if (tags.includes('*')) return [[]];
+  return tags.filter((tag) => /^[1-9]\d{0,15}$/.test(tag)).map((token) => ['TOKEN', token]);
+}
 
 /** KFORCE would take the reason `owner` for its option. */
 function asReason(reason: string): string {

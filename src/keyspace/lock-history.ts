@@ -182,7 +182,7 @@ export class LockHistory {
       } else if (next.expiresAtMs !== previous.expiresAtMs) {
         this.#push(key, holdOf(previous), 'extended', atMs);
         this.#tellWatcher(previous, next, 'extended', false, atMs);
-        this.#watcher?.holdExtended(next, next, atMs);
+        this.#watcher?.holdExtended(next, next, atMs, this.#cause);
       }
     } else if (next !== undefined) this.#watcher?.leaseGranted(next);
     this.#cause = undefined;
@@ -269,7 +269,7 @@ export class LockHistory {
         this.#tellWatcher(leaseOfHold({ db, key }, owner, hold), undefined, kind, isShared, atMs);
       } else if (kept.expiresAtMs !== hold.expiresAtMs) {
         this.#push(key, { ...hold, db }, 'extended', atMs);
-        this.#watcher?.holdExtended({ db, key }, kept, atMs);
+        this.#watcher?.holdExtended({ db, key }, kept, atMs, this.#cause);
       }
       left.delete(owner);
     }

@@ -30,7 +30,12 @@ export interface LockWatcher {
   leaseGranted(lease: Lease): void;
   leaseChanged(change: LeaseChange): void;
   /** Called when the expiry of a lease changes, or that of one of a lock's holders. */
-  holdExtended(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Lease, 'grant'>, atMs: number): void;
+  holdExtended(
+    lock: Pick<Lease, 'db' | 'key'>,
+    hold: Pick<Lease, 'grant'>,
+    atMs: number,
+    cause: Cause | undefined,
+  ): void;
   /** Called before the keys of a database are deleted. */
   flushing(committed: CommittedState, db: number, atMs: number, cause: Cause | undefined): void;
 }

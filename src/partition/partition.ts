@@ -595,7 +595,8 @@ export class Partition {
       const dueMs = this.#keyspace.committed.nextExpiryMs || Number.POSITIVE_INFINITY;
       const fromMs = Math.min(this.#appliedTimeMs, dueMs - 1);
       this.doctor.recent.noteNewTerm({ fromMs, untilMs: entry.timeMs });
-      this.doctor.refusals.restart(entry.timeMs);
+      // Log time stands still during a failover, so an older lease may have this entry's time.
+      this.doctor.refusals.restart(entry.timeMs + Number(this.#keyspace.committed.lastToken > 0));
     }
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;

@@ -53,6 +53,37 @@ test.each([
   expect(details('a')).toMatchObject({ refusals: 0, 'refused-clients': [] });
 });
 
+test('a starved writer keeps its refusals while the readers come and go', () => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  ask(ann, 'KLOCK a one 60000 SHARED');
+  cluster.run(100);
+  ask(ann, 'KLOCK a two 60000 SHARED');
+  ask(bob, 'KLOCK a writer 60000');
+  cluster.run(100);
+  ask(ann, 'KUNLOCK a one');
+  expect(details('a')).toMatchObject({ refusals: 1, 'blocked-ms': 100 });
+});
+
+test("a rival's EXPIRE is not shown as the holder's sign of life, but that of its pool is", () => {
+  const { cluster, ask, open, ann, bob, details } = setUp();
+  ask(ann, 'SETNX a one');
+  cluster.run(100);
+  ask(bob, 'EXPIRE a 60');
+  expect(details('a').holders).toMatchObject([{ 'extended-ms': 0, 'extended-by': 'bob' }]);
+  ask(open('ann'), 'EXPIRE a 90');
+  expect(details('a').holders).toMatchObject([{ 'extended-ms': 0, 'extended-by': null }]);
+});
+
+test("the creator of a semaphore's key is not taken for its only holder", () => {
+  const { ask, ann, bob, details } = setUp();
+  ask(ann, 'ZADD permits 1 one');
+  ask(bob, 'ZADD permits 2 two');
+  ask(ann, 'ZREM permits one');
+  ask(ann, `EVAL ${hashScript} 1 hash owner`);
+  expect(details('permits').holders).toMatchObject([{ 'may-have-others': 1 }]);
+  expect(details('hash').holders).toMatchObject([{ 'may-have-others': 0 }]);
+});
+
 test('a script that only reads a stored value is no refusal', () => {
   const { ask, ann, bob, details } = setUp();
   ask(ann, 'HSET job state done');

@@ -132,6 +132,37 @@ test('db selects a database', async () => {
   expect((await http.ask('GET', '/v1/locks/a?db=1')).status).toBe(200);
 });
 
+test('If-Match lets force spare a later lease of a lock without an owner', async () => {
+  const take = () =>
+    client.sendAll([
+      ['DEL', 'hash'],
+      ['HSET', 'hash', 'ann', '1'],
+    ]);
+  const force = async (etag: unknown) => {
+    const request = { body: { reason: 'stuck' }, headers: { 'if-match': String(etag) } };
+    return (await http.ask('POST', '/v1/locks/hash/force', request)).status;
+  };
+  await take();
+  const { etag: earlier } = (await http.ask('GET', '/v1/locks/hash')).headers;
+  await take();
+  const { etag } = (await http.ask('GET', '/v1/locks/hash')).headers;
+  expect([await force(earlier), await force('"x"'), await force(etag), await force(etag)]).toEqual([
+    412, 412, 204, 404,
+  ]);
+});
+
+test('a lock says who is blocked, and that a holder over HTTP has no connection', async () => {
+  await http.ask('PUT', '/v1/locks/report', { body: { owner: 'ann', ttlMs: 60_000 } });
+  await client.send('SET', 'report', 'bob', 'NX');
+  const facts = {
+    name: 'report',
+    refusals: 1,
+    holders: [{ connection: 'unknown', connectionText: expect.stringContaining('over HTTP') }],
+  };
+  expect((await http.ask('GET', '/v1/locks/report')).body).toMatchObject(facts);
+  expect((await http.ask('GET', '/v1/locks?sort=refusals')).body).toMatchObject({ locks: [facts] });
+});
+
 test('operators can list locks, read their history, and force their release', async () => {
   for (const name of ['x', 'y', 'other']) await client.send('KLOCK', name, 'ann', '60000');
   const page = await http.ask('GET', '/v1/locks?pattern=%3F');

@@ -43,6 +43,8 @@ export interface Context extends Partial<Shell> {
   readonly connection: ClientOptions;
   readonly isJson: boolean;
   readonly isQuoted: boolean;
+  /** Follows a suggested command; see `serverSuffixOf`. */
+  readonly serverSuffix?: string;
   readonly client: FencepostClient;
   readonly output: Output;
 }

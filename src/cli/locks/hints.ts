@@ -28,10 +28,10 @@ export async function explainMissing(
     const where = `database ${db} has no lock ${quoted(name)}, but database ${other} has`;
     // The operator hasn't seen that lock yet, so show it first.
     const next = command === 'force' ? 'get' : command;
-    writeError(`${where}; try: ${commandLine(next, name, other)}`);
+    writeError(`${where}; try: ${commandLine(context, next, name, other)}`);
   }
   if (others.length > 0 || !/[*?]|\[.+\]/.test(name)) return;
-  const next = commandLine(command === 'force' ? 'force --match' : 'locks', name, db);
+  const next = commandLine(context, command === 'force' ? 'force --match' : 'locks', name, db);
   writeError(`${quoted(name)} was taken as a name in database ${db}; for a pattern, try: ${next}`);
 }
 
@@ -41,12 +41,12 @@ export async function explainNoMatch(context: Context, pattern: string | undefin
   const hasMatch = async (): Promise<boolean> => !(await context.client.list(pattern).next()).done;
   for (const other of await findOtherDatabases(context, hasMatch)) {
     const what = pattern === undefined ? 'locks' : `locks that match ${quoted(pattern)}`;
-    const next = commandLine('locks', pattern, other);
+    const next = commandLine(context, 'locks', pattern, other);
     writeError(`looked only in database ${db}, but database ${other} has ${what}; try: ${next}`);
   }
 }
 
-/** Names the other databases, because a sorted list looks as if it covered everything. */
+/** Names the other databases, because a list looks as if it covered everything. */
 export async function nameOtherDatabases(context: Context): Promise<void> {
   const db = databaseOf(context);
   const all = await findDatabases(callOf(context)).catch(() => []);
@@ -56,9 +56,14 @@ export async function nameOtherDatabases(context: Context): Promise<void> {
   }
 }
 
-export function databaseOf({ connection }: Pick<Context, 'connection'>): number {
+export function databaseOf(context: Context): number {
+  return findChosenDatabase(context) ?? 0;
+}
+
+/** Returns the database that `--db` or a URL names. */
+export function findChosenDatabase({ connection }: Context): number | undefined {
   const { addresses, loginOf } = readSettings(connection, '');
-  return loginOf(addresses[0] ?? '').database ?? 0;
+  return loginOf(addresses[0] ?? '').database;
 }
 
 /** Returns the other databases for which `isFound` returns true while they are selected. */
@@ -85,7 +90,12 @@ async function hasKey({ client }: Context, name: string): Promise<boolean> {
   return (await client.get(name)) !== null;
 }
 
-function commandLine(command: string, name: string | undefined, db: number): string {
+function commandLine(
+  { serverSuffix = '' }: Context,
+  command: string,
+  name: string | undefined,
+  db: number,
+): string {
   const bytes = name === undefined ? undefined : encodeText(name).toString('latin1');
   const words = [
     `fencepost ${command}`,
@@ -93,5 +103,5 @@ function commandLine(command: string, name: string | undefined, db: number): str
     `--db ${db}`,
     bytes !== undefined && !isPlainWord(bytes) && '--quoted-input',
   ];
-  return words.filter(Boolean).join(' ');
+  return words.filter(Boolean).join(' ') + serverSuffix;
 }

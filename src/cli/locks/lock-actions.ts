@@ -57,7 +57,7 @@ export const get: Action = async (context, [name = '']) => {
   const result = { name, isAcquired: info !== null, ...info };
   if (info === null) output.print(result, 'free');
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
-  else output.print(result, describeLock(info, databaseOf(context)));
+  else output.print(result, describeLock(info, databaseOf(context), context.serverSuffix));
   if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
 };

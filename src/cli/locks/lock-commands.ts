@@ -3,7 +3,12 @@ import { FencepostError } from '../../base/errors.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
 import { lockSorts } from '../../client/lock-details.ts';
 import { quotedInputOption, readArgument, readName } from '../arguments.ts';
-import { type ClientFlags, clientOptions, withClientOptions } from '../connection-options.ts';
+import {
+  type ClientFlags,
+  clientOptions,
+  serverSuffixOf,
+  withClientOptions,
+} from '../connection-options.ts';
 import { parseDuration, parseSeconds, parseTtl, ttlMsDefault } from '../duration.ts';
 import { exitCodes, reportFailure, writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
@@ -58,7 +63,7 @@ export function addLockCommands(
     .addOption(
       new Option(
         '--sort <order>',
-        'show the worst locks first, with the state of their holders; `blocked` finds a stuck one',
+        'show the first locks of all databases, with their holders; `blocked` finds a stuck one',
       ).choices(lockSorts),
     )
     .option('--count <n>', 'with --sort: how many locks to show (default: 50)', parseCount);
@@ -107,6 +112,7 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
     connection: clientOptions(flags),
     isJson: flags.json === true,
     isQuoted,
+    serverSuffix: serverSuffixOf(command),
   };
   const client = new FencepostClient(common.connection);
   const output = new Output(process.stdout, common.isJson);

@@ -1,14 +1,17 @@
 import { FencepostError } from '../../base/errors.ts';
 import type { FencepostClient } from '../../client/client.ts';
-import { inspectFirst } from '../../client/inspection.ts';
-import type { LockDetails, LockSort } from '../../client/lock-details.ts';
+import { findDatabases, inspectFirst, rankOf, type SortOptions } from '../../client/inspection.ts';
+import type { LockSort } from '../../client/lock-details.ts';
 import type { LockInfo } from '../../client/lock-info.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { type Action, type Context, callOf, type LockOptions } from './action.ts';
-import { explainNoMatch, nameOtherDatabases } from './hints.ts';
-import { detailHeads, detailRows, lockHeads, lockRows } from './lock-views.ts';
+import { explainNoMatch, findChosenDatabase, nameOtherDatabases } from './hints.ts';
+import { detailHeads, detailRows, lockHeads, lockRows, type SortedLock } from './lock-views.ts';
 
 const sortedCountDefault = 50;
+
+/** The server describes that many locks within its time limit. */
+const sortedCountMax = 1_000;
 
 /** More locks than this don't fit on a screen. */
 const screenLineCount = 30;
@@ -27,25 +30,49 @@ export const locks: Action = async (context, [pattern], options) => {
   return exitCodes.done;
 };
 
-/** The locks that the order omits, because they block no client, follow by age. */
+/** Covers all databases unless the user has chosen one, because a stuck lock may be in any. */
 async function listSorted(
   context: Context,
   pattern: string | undefined,
   sort: LockSort,
   { count = sortedCountDefault, expiry }: LockOptions,
 ): Promise<number> {
+  if (count > sortedCountMax) {
+    throw new FencepostError('BAD_OPTION', `--count can be at most ${sortedCountMax}`);
+  }
   const filters = ['MATCH', pattern ?? '*', ...(expiry === false ? ['NOEXPIRY'] : [])];
+  const chosen = findChosenDatabase(context);
+  const others = chosen === undefined ? await findDatabases(callOf(context)) : [];
+  const dbs = [...new Set([chosen ?? 0, ...others.map(({ db }) => db)])];
   // One more shows whether the list is complete.
-  const find = (order: LockSort): Promise<readonly LockDetails[]> =>
-    inspectFirst(callOf(context), { sort: order, count: count + 1, filters });
-  const first = await find(sort);
-  const names = new Set(first.map(({ name }) => name));
-  const rest = sort === 'age' || first.length > count ? [] : await find('age');
-  const all = [...first, ...rest.filter(({ name }) => !names.has(name))];
-  context.output.printTable(all.slice(0, count), detailHeads, detailRows);
-  if (all.length > count) writeError(`showing the first ${count} locks; --count shows more`);
-  await nameOtherDatabases(context);
+  const find = (order: LockSort): Promise<readonly SortedLock[]> =>
+    findFirst(context, dbs, { sort: order, count: count + 1, filters });
+  let found = await find(sort);
+  const where = `in ${dbs.length === 1 ? 'database' : 'the databases'} ${dbs.join(', ')}`;
+  // After a failover, a job that tries rarely hasn't been refused yet.
+  const showsOldest = found.length === 0 && sort !== 'age';
+  if (showsOldest) found = await find('age');
+  context.output.printTable(found.slice(0, count), detailHeads, detailRows);
+  const lacking = sort === 'waiters' ? 'have a queue' : 'block a client';
+  if (found.length === 0) writeError(`found no lock ${where}`);
+  else if (showsOldest) writeError(`no lock ${where} is known to ${lacking}; these are the oldest`);
+  if (found.length > count) writeError(`showing the first ${count} locks; --count shows more`);
+  if (chosen !== undefined) await nameOtherDatabases(context);
   return exitCodes.done;
+}
+
+async function findFirst(
+  context: Context,
+  dbs: readonly number[],
+  options: SortOptions,
+): Promise<readonly SortedLock[]> {
+  const { sort, count } = options;
+  const found: SortedLock[] = [];
+  for (const db of dbs) {
+    if (dbs.length > 1) await context.client.call('SELECT', db);
+    for (const lock of await inspectFirst(callOf(context), options)) found.push({ ...lock, db });
+  }
+  return found.sort((one, other) => rankOf(other, sort) - rankOf(one, sort)).slice(0, count);
 }
 
 /** Returns the locks that match, sorted by name. */

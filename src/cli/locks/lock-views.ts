@@ -8,11 +8,13 @@ import { clientOf } from './lock-events.ts';
 
 /* Shows who holds a lock, whether that holder is alive, and who is blocked. */
 
+export type SortedLock = LockDetails & { readonly db: number };
+
 /** A lock with more holders gets a table. */
 const describedHolderCountMax = 3;
 
 /** Returns the text of `fencepost get`. */
-export function describeLock(lock: LockDetails, db: number): string {
+export function describeLock(lock: LockDetails, db: number, serverSuffix = ''): string {
   const { holders, blockedText, findings } = lock;
   const blocked = [
     ['blocked', blockedText],
@@ -22,7 +24,9 @@ export function describeLock(lock: LockDetails, db: number): string {
     const table = formatTable(['HOLDER', ...holderHeads, 'OWNER'], holders.map(holderRow));
     return `${table}${formatFields(blocked)}`;
   }
-  const parts = holders.map((holder) => formatFields(holderFields(lock, holder, db)));
+  const parts = holders.map((holder) =>
+    formatFields(holderFields(lock, holder, { db, serverSuffix })),
+  );
   const table = formatTable(lockHeads, lockRows(lock)).trimEnd();
   return `${[...parts, formatFields(blocked)].join('\n')}\n\n${table}`;
 }
@@ -44,6 +48,7 @@ export function lockRows({ name, waiters, holders }: LockInfo): (string | number
 
 export const detailHeads = [
   'LOCK',
+  'DB',
   'HOLDER',
   'CONNECTION',
   'HELD FOR',
@@ -55,16 +60,17 @@ export const detailHeads = [
   'DOCTOR',
 ];
 
-const holderHeads = detailHeads.slice(2, 7);
+const holderHeads = detailHeads.slice(3, 8);
 
 /** Returns a row of `fencepost locks --sort` for each holder. */
-export function detailRows(lock: LockDetails): (string | number | null)[][] {
+export function detailRows(lock: SortedLock): (string | number | null)[][] {
   const { name, holders, refusals, refusalsKnownMs, waiters, findings } = lock;
   const refused =
     refusals === null ? 'unknown' : `${refusals}${refusalsKnownMs === null ? '' : '+'}`;
   const kinds = [...new Set(findings.map(({ kind }) => kind))].join(',');
   return holders.map((holder) => [
     nameCell(name),
+    lock.db,
     ...holderRow(holder).slice(0, -1),
     refused,
     waiters,
@@ -86,8 +92,9 @@ function holderRow(holder: HolderDetails): (string | number | null)[] {
   ];
 }
 
-function extendedCell({ extendedMs, extensionsKnownMs }: HolderDetails): string {
-  if (extendedMs !== null) return `${formatDuration(extendedMs)} ago`;
+function extendedCell({ extendedMs, extendedBy, extensionsKnownMs }: HolderDetails): string {
+  const by = extendedBy === null ? '' : ' by another';
+  if (extendedMs !== null) return `${formatDuration(extendedMs)} ago${by}`;
   if (extensionsKnownMs === null) return 'never';
   return extensionsKnownMs === 0 ? 'unknown' : `not for ${formatDuration(extensionsKnownMs)}`;
 }
@@ -95,7 +102,7 @@ function extendedCell({ extendedMs, extensionsKnownMs }: HolderDetails): string 
 function holderFields(
   { name, mode }: LockDetails,
   holder: HolderDetails,
-  db: number,
+  { db, serverSuffix }: { readonly db: number; readonly serverSuffix: string },
 ): readonly (readonly string[])[] {
   const { clientName, clientAddress, clientUser, owner, token } = holder;
   const client = [
@@ -110,7 +117,7 @@ function holderFields(
     ['holder', client.filter(Boolean).join(' ')],
     ['alive?', holder.connectionText],
     ['', holder.extensionText],
-    ['to free', forceCommand(target, isShared ? bytesOf(owner) : undefined)],
+    ['if dead', forceCommand(target, isShared ? bytesOf(owner) : undefined) + serverSuffix],
   ];
 }
 

@@ -3,10 +3,11 @@ import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { heldSinceMs } from '../../doctor/activity.ts';
 import type { Doctor } from '../../doctor/doctor.ts';
+import { isExclusive } from '../../doctor/owners.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import type { Lease } from '../../keyspace/lease.ts';
-import { array, bulk, integer, map, NULL, type Reply } from '../../resp/reply.ts';
+import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
 import type { KeyContext } from '../context.ts';
 import { describeGroup } from './kdoctor.ts';
 
@@ -54,12 +55,22 @@ export function lockDetailsOf(context: DetailsContext, lease: Lease): Fields {
 export function holdDetailsOf(context: DetailsContext, lease: Lease, hold: Hold): Fields {
   const { extensions } = context.doctor;
   const { nowMs } = context.keyspace;
-  const lastMs = extensions.findLastMs(lease, hold);
+  const last = extensions.findLast(lease, hold);
   const knownSinceMs = lease.key.length <= limits.lockBytesMax ? extensions.knownSinceMs : nowMs;
   return {
-    'extended-ms': lastMs === undefined ? NULL : integer(Math.max(0, nowMs - lastMs)),
+    'extended-ms': last === undefined ? NULL : integer(Math.max(0, nowMs - last.atMs)),
+    'extended-by': bulkOrNull(last?.other && (last.other.name || last.other.host)),
     'extensions-known-ms': knownReply(knownSinceMs, grantedAtMs(hold), nowMs),
+    'may-have-others': integer(Number(mayHaveOthers(lease))),
   };
+}
+
+/**
+ * A collection names only the client that created it. In redis-semaphore's sorted set, that client
+ * may have left long ago, and the only member may be another client's permit.
+ */
+function mayHaveOthers(lease: Lease): boolean {
+  return lease.type !== 'holders' && lease.type !== 'list' && !isExclusive(lease);
 }
 
 function knownReply(knownSinceMs: number, grantedMs: number, nowMs: number): Reply {
@@ -70,11 +81,10 @@ function knownReply(knownSinceMs: number, grantedMs: number, nowMs: number): Rep
 function findBlockedMs(context: DetailsContext, lease: Lease): number | undefined {
   const [waiter] = context.waitersOf(lease.db, lease.key);
   const refusedMs = context.doctor.refusals.find(lease)?.firstMs;
-  const times = [refusedMs, waiter?.ticket.sinceMs].filter((ms) => ms !== undefined);
-  if (times.length === 0) return undefined;
   // A waiter may have been there before this holder, which isn't to blame for that time.
-  const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
-  return Math.max(0, context.keyspace.nowMs - sinceMs);
+  const waitedMs = waiter && Math.max(waiter.ticket.sinceMs, heldSinceMs(lease));
+  const times = [refusedMs, waitedMs].filter((ms) => ms !== undefined);
+  return times.length === 0 ? undefined : Math.max(0, context.keyspace.nowMs - Math.min(...times));
 }
 
 /** How KLOCKS sorts. A lock with a higher rank comes first, and one without a rank is omitted. */

@@ -88,7 +88,7 @@ export const kget: Command = {
     const lease = context.keyspace.read(context.db, key);
     if (lease === undefined) return NULL;
     if (condition === 'ACQUIRED' && lease.type !== 'holders' && !isAcquired(lease)) return NULL;
-    if (condition === 'DETAILS') return map(fieldsOf(context, lease, undefined, true));
+    if (condition === 'DETAILS') return map(fieldsOf(context, lease, holdersOf(lease), true));
     if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
     const hold = findHold(lease, owner);
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));

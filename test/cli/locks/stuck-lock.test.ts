@@ -57,20 +57,38 @@ test('get names the holder first, and tells a dead one from one on another node'
   expect((await run('get', 'export')).stdout).toMatch(/connection is open.*last extended/s);
 });
 
-test.each([
-  ['age', ['export', 'sync']],
-  ['refusals', ['sync', 'export']],
-  ['blocked', ['sync', 'export']],
-])('locks --sort %s covers all pages and partitions', async (order, names) => {
-  const { stdout, stderr } = await run('locks', '--sort', order, '--count', '3', '--json');
-  const found = stdout
+async function sorted(...args: readonly string[]) {
+  const { stdout, stderr } = await run('locks', '--json', '--sort', ...args);
+  const locks = stdout
     .trimEnd()
     .split('\n')
-    .map((line) => JSON.parse(line).resource);
-  expect(found.slice(0, 2).sort()).toEqual([...names].sort());
-  if (order === 'refusals') expect(found[0]).toBe('sync');
-  expect(found[2]).toMatch(/^a:/);
-  expect(stderr).toMatch(/showing the first 3 locks.*database 1 has 1 key: add --db 1/s);
+    .map((line) => JSON.parse(line));
+  return { names: locks.map(({ db, resource }) => `${db} ${resource}`), stderr };
+}
+
+test('locks --sort covers all pages, partitions and databases', async () => {
+  const { names, stderr } = await sorted('age', '--count', '4');
+  expect(names.slice(0, 3).sort()).toEqual(['0 export', '0 sync', '1 mail:77']);
+  expect([names[3], stderr]).toEqual([
+    expect.stringMatching(/^0 a:/),
+    expect.stringMatching(/first 4/),
+  ]);
+  expect(await sorted('refusals')).toEqual({ names: ['0 sync', '0 export'], stderr: '' });
+  expect((await sorted('blocked')).names.sort()).toEqual(['0 export', '0 sync']);
+});
+
+test('locks --sort shows the oldest locks if none blocks a client, and says so', async () => {
+  expect(await sorted('blocked', '--db', '1')).toEqual({
+    names: ['1 mail:77'],
+    stderr: expect.stringMatching(/in database 1 is known to block.*database 0 has 5002 keys/s),
+  });
+});
+
+test('a suggested command goes to the same server, without the password of a URL', async () => {
+  const address = `127.0.0.1:${group.portOf(1)}`;
+  expect((await run('get', 'sync', '--node', address)).stdout).toContain(` --node ${address}\n`);
+  const { stderr } = await run('get', 'sync', '--url', `redis://default:secret@${address}/1`);
+  expect(stderr).toContain(`fencepost get 'sync' --db 0 --url redis://${address}\n`);
 });
 
 test.each([
@@ -83,6 +101,17 @@ test.each([
   [['waiters', 'sync', '--json'], '', 'the queue is empty, but clients poll'],
 ])('%j keeps its output, and says where else to look', async (args, stdout, hint) => {
   expect(await run(...args)).toEqual({ code: 0, stdout, stderr: expect.stringContaining(hint) });
+});
+
+test('a semaphore whose first client has left is not shown as having a closed holder', async () => {
+  const first = connect(2, 'first');
+  await first.zadd('permits', 1, 'one');
+  await connect(3, 'second').zadd('permits', 2, 'two');
+  await first.zrem('permits', 'one');
+  first.disconnect();
+  const holder = async () => JSON.parse((await run('get', 'permits', '--json')).stdout).holders[0];
+  const connectionText = expect.stringMatching(/^This client created the key.*closed.*frees all/);
+  await expect.poll(holder).toMatchObject({ connection: 'unknown', connectionText });
 });
 
 test('a lock that is free everywhere gets no hint', async () => {
