@@ -33,6 +33,8 @@ interface RefusedClient extends Client {
 
 interface RefusedLease extends Refusals, Pick<Lease, 'db' | 'key'> {
   readonly leaseId: ByteString;
+  /** The partition's last token at the last refusal. */
+  lastToken: number;
 }
 
 /** Counts the refusals of each lease. Only the leader sees them. */
@@ -61,11 +63,12 @@ export class RefusalTable {
       if (this.#entries.size >= this.#countMax) this.#makeRoom(keyspace);
       const { knownSinceMs } = this;
       const times = { firstMs: nowMs, lastMs: nowMs, knownSinceMs };
-      entry = { db, key, leaseId: leaseIdOf(lease), count: 0, clients: [], ...times };
+      entry = { db, key, leaseId: leaseIdOf(lease), lastToken: 0, count: 0, clients: [], ...times };
       this.#entries.set(idOf(lease), entry);
     }
     entry.count += 1;
     entry.lastMs = nowMs;
+    entry.lastToken = keyspace.lastToken;
     const refused = refusedClientOf(entry.clients, client);
     refused.count += 1;
     refused.lastMs = nowMs;
@@ -171,7 +174,8 @@ const comparedHolderCount = 8;
 /** Holders come and go, so their count continues while one that has blocked a client is left. */
 function isAbout(entry: RefusedLease, lease: Lease): boolean {
   if (entry.leaseId !== leaseIdOf(lease)) return false;
-  return lease.type !== 'holders' || heldSinceMs(lease) <= entry.lastMs;
+  if (lease.type !== 'holders') return true;
+  return outerHoldersOf(lease, comparedHolderCount).some(({ token }) => token <= entry.lastToken);
 }
 
 /** A collection gets a new token with each change, so its time of acquisition identifies it. */
