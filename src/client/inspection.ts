@@ -75,11 +75,19 @@ export async function inspectFirst(
   );
 }
 
+interface Database {
+  readonly db: number;
+  readonly keys: number;
+}
+
 /** Returns the databases that have keys; none if the user may not run INFO. */
-export async function findDatabases(
-  call: Call,
-): Promise<readonly { readonly db: number; readonly keys: number }[]> {
-  const text = String(await call('INFO', 'keyspace').catch(ignoreReplyError));
+export async function findDatabases(call: Call): Promise<readonly Database[]> {
+  return databasesOf(await call('INFO', 'keyspace').catch(ignoreReplyError));
+}
+
+/** Reads the reply to `INFO keyspace`. */
+export function databasesOf(info: unknown): readonly Database[] {
+  const text = String(info);
   return [...text.matchAll(/^db(\d+):keys=(\d+)/gm)].map(([, db, keys]) => ({
     db: Number(db),
     keys: Number(keys),

@@ -53,8 +53,8 @@ export function extensionTextOf({
   extensionsKnownMs,
 }: HolderFacts): string {
   if (extendedMs !== null && extendedBy !== null) {
-    const other = `Another client, ${displayText(extendedBy)},`;
-    return `${other} last extended the lease ${ago(extendedMs)}.`;
+    const other = `${displayText(extendedBy)}, which may be a rival or the holder's pool`;
+    return `The lease was last extended ${ago(extendedMs)} by another connection, of ${other}.`;
   }
   if (extendedMs !== null) return `It last extended the lease ${ago(extendedMs)}.`;
   if (extensionsKnownMs === null) return 'It has never extended the lease.';

@@ -118,7 +118,7 @@ function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClien
 
 export interface Extension {
   readonly atMs: number;
-  /** Undefined if the holder's own client has extended the lease. */
+  /** Undefined if the holder's connection, or one with its name, has extended the lease. */
   readonly other: Client | undefined;
 }
 

@@ -21,7 +21,7 @@ import {
   type Client,
   clientOf,
   findAcquirer,
-  isSameClient,
+  isSameProcess,
   type Sender,
   senderOf,
 } from './client.ts';
@@ -197,7 +197,7 @@ export class Doctor implements LockWatcher, DoctorState {
   ): void {
     try {
       const sender = cause && senderOfCause(cause);
-      const isOwn = sender === undefined || isSameClient(sender, findAcquirer(hold));
+      const isOwn = sender === undefined || isSameProcess(sender, findAcquirer(hold));
       this.extensions.add(lock, hold, { atMs, other: isOwn ? undefined : sender });
     } catch (thrown) {
       this.#survive(thrown);

@@ -74,6 +74,18 @@ test("a rival's EXPIRE is not shown as the holder's sign of life, but that of it
   expect(details('a').holders).toMatchObject([{ 'extended-ms': 0, 'extended-by': null }]);
 });
 
+test('a busy semaphore blocks for no longer than its oldest holder has held it', () => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  ask(ann, 'KLOCK a 0 60000 LIMIT 2');
+  for (let at = 1; at < 10; at += 1) {
+    ask(ann, `KLOCK a ${at} 60000 LIMIT 2`);
+    ask(bob, 'KLOCK a other 60000 LIMIT 2');
+    cluster.run(100);
+    ask(ann, `KUNLOCK a ${at - 1}`);
+  }
+  expect(details('a')['blocked-ms']).toBe(100);
+});
+
 test("the creator of a semaphore's key is not taken for its only holder", () => {
   const { ask, ann, bob, details } = setUp();
   ask(ann, 'ZADD permits 1 one');

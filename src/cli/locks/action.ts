@@ -33,6 +33,8 @@ export interface Shell {
   readonly isJson: boolean;
   /** Whether names and owners in double quotes have escapes. */
   readonly isQuoted: boolean;
+  /** Follows a suggested command; see `serverSuffixOf`. */
+  readonly serverSuffix?: string | undefined;
   /** The owners of the locks taken in this shell, by the name of the lock. */
   readonly owners: Map<string, string>;
   /** Aborts when the user presses Ctrl-C. */
@@ -43,8 +45,6 @@ export interface Context extends Partial<Shell> {
   readonly connection: ClientOptions;
   readonly isJson: boolean;
   readonly isQuoted: boolean;
-  /** Follows a suggested command; see `serverSuffixOf`. */
-  readonly serverSuffix?: string;
   readonly client: FencepostClient;
   readonly output: Output;
 }

@@ -1,6 +1,12 @@
 import { FencepostError } from '../../base/errors.ts';
 import type { FencepostClient } from '../../client/client.ts';
-import { findDatabases, inspectFirst, rankOf, type SortOptions } from '../../client/inspection.ts';
+import {
+  databasesOf,
+  ignoreReplyError,
+  inspectFirst,
+  rankOf,
+  type SortOptions,
+} from '../../client/inspection.ts';
 import type { LockSort } from '../../client/lock-details.ts';
 import type { LockInfo } from '../../client/lock-info.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
@@ -42,8 +48,8 @@ async function listSorted(
   }
   const filters = ['MATCH', pattern ?? '*', ...(expiry === false ? ['NOEXPIRY'] : [])];
   const chosen = findChosenDatabase(context);
-  const others = chosen === undefined ? await findDatabases(callOf(context)) : [];
-  const dbs = [...new Set([chosen ?? 0, ...others.map(({ db }) => db)])];
+  const all = chosen === undefined ? await findReadableDatabases(context) : undefined;
+  const dbs = all ?? [chosen ?? 0];
   // One more shows whether the list is complete.
   const find = (order: LockSort): Promise<readonly SortedLock[]> =>
     findFirst(context, dbs, { sort: order, count: count + 1, filters });
@@ -58,7 +64,18 @@ async function listSorted(
   else if (showsOldest) writeError(`no lock ${where} is known to ${lacking}; these are the oldest`);
   if (found.length > count) writeError(`showing the first ${count} locks; --count shows more`);
   if (chosen !== undefined) await nameOtherDatabases(context);
+  else if (all === undefined)
+    writeError('looked only in database 0: the others need INFO and SELECT');
   return exitCodes.done;
+}
+
+/** Returns database 0 and all that have keys; undefined if the user may not look at the others. */
+async function findReadableDatabases({ client }: Context): Promise<readonly number[] | undefined> {
+  const info = await client.call('INFO', 'keyspace').catch(ignoreReplyError);
+  if (info === undefined) return undefined;
+  const dbs = [...new Set([0, ...databasesOf(info).map(({ db }) => db)])];
+  const maySelect = dbs.length === 1 || (await client.call('SELECT', 0).catch(ignoreReplyError));
+  return maySelect ? dbs : undefined;
 }
 
 async function findFirst(

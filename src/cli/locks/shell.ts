@@ -25,7 +25,7 @@ const suggestionCountMax = 50;
  *
  * @returns the exit code of the last command
  */
-export const shell: Action = async ({ client, connection, isJson, isQuoted }) => {
+export const shell: Action = async ({ client, connection, isJson, isQuoted, serverSuffix }) => {
   const owners = new Map<string, string>();
   let exitCode = 0;
   let hasExited = false;
@@ -36,7 +36,7 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted }) =>
     const exit = (code: number) => {
       exitCode = code;
     };
-    return createShellProgram(exit, { connection, isJson, isQuoted, owners, signal });
+    return createShellProgram(exit, { connection, isJson, isQuoted, serverSuffix, owners, signal });
   };
   const commandNames = createProgram(AbortSignal.abort()).commands.map((each) => each.name());
   const lines = createInterface({

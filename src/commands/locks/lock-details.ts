@@ -81,10 +81,11 @@ function knownReply(knownSinceMs: number, grantedMs: number, nowMs: number): Rep
 function findBlockedMs(context: DetailsContext, lease: Lease): number | undefined {
   const [waiter] = context.waitersOf(lease.db, lease.key);
   const refusedMs = context.doctor.refusals.find(lease)?.firstMs;
-  // A waiter may have been there before this holder, which isn't to blame for that time.
-  const waitedMs = waiter && Math.max(waiter.ticket.sinceMs, heldSinceMs(lease));
-  const times = [refusedMs, waitedMs].filter((ms) => ms !== undefined);
-  return times.length === 0 ? undefined : Math.max(0, context.keyspace.nowMs - Math.min(...times));
+  const times = [refusedMs, waiter?.ticket.sinceMs].filter((ms) => ms !== undefined);
+  if (times.length === 0) return undefined;
+  // Clients may have been blocked before the present holders came, as at a busy semaphore.
+  const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
+  return Math.max(0, context.keyspace.nowMs - sinceMs);
 }
 
 /** How KLOCKS sorts. A lock with a higher rank comes first, and one without a rank is omitted. */

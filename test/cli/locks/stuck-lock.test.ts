@@ -84,6 +84,16 @@ test('locks --sort shows the oldest locks if none blocks a client, and says so',
   });
 });
 
+test.each(['-info', '-select'])('with %s, locks --sort says where it looked', async (rule) => {
+  const rules = ['reset', 'on', '>secret', '~*', '+@all', rule];
+  expect(await group.ask(1, 'ACL', 'SETUSER', 'ops', ...rules)).toBe('OK');
+  const url = `redis://ops:secret@127.0.0.1:${group.portOf(1)}`;
+  expect(await sorted('refusals', '--url', url)).toEqual({
+    names: ['0 sync', '0 export'],
+    stderr: expect.stringContaining('looked only in database 0'),
+  });
+});
+
 test('a suggested command goes to the same server, without the password of a URL', async () => {
   const address = `127.0.0.1:${group.portOf(1)}`;
   expect((await run('get', 'sync', '--node', address)).stdout).toContain(` --node ${address}\n`);
