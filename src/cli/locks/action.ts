@@ -25,6 +25,8 @@ export interface LockOptions {
   readonly expiry?: boolean;
   readonly sort?: LockSort;
   readonly count?: number;
+  /** Set by the shell's `get-lock`, which prints only the table. */
+  readonly table?: boolean;
 }
 
 /** What the commands entered in an interactive shell have in common. */

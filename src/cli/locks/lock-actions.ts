@@ -10,7 +10,7 @@ import { nameCell } from '../output.ts';
 import { type Action, acquire, type Context, callOf } from './action.ts';
 import { databaseOf, explainMissing } from './hints.ts';
 import { clientOf, eventCells } from './lock-events.ts';
-import { describeLock } from './lock-views.ts';
+import { describeLock, lockHeads, lockRows } from './lock-views.ts';
 
 /* The commands for locks. `lock-commands.ts` defines their arguments and options. */
 
@@ -51,12 +51,13 @@ function ownerOf(name: string, { owners }: Context): string {
   throw new FencepostError('BAD_OPTION', `add the owner: this shell hasn't locked ${quoted(name)}`);
 }
 
-export const get: Action = async (context, [name = '']) => {
+export const get: Action = async (context, [name = ''], { table }) => {
   const { output } = context;
   const info = await inspectLock(callOf(context), name);
   const result = { name, isAcquired: info !== null, ...info };
   if (info === null) output.print(result, 'free');
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
+  else if (table) output.printTable([result], lockHeads, () => lockRows(info));
   else output.print(result, describeLock(info, databaseOf(context), context.serverSuffix));
   if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
@@ -81,7 +82,8 @@ export const waiters: Action = async (context, [name = '']) => {
 async function explainNoWaiters(context: Context, name: string): Promise<void> {
   const lock = await inspectLock(callOf(context), name).catch(() => undefined);
   if (lock === null) await explainMissing(context, 'waiters', name);
-  else if (lock?.refusals) writeError(`the queue is empty, but clients poll. ${lock.blockedText}`);
+  else if (lock?.refusals && lock.waiters === 0)
+    writeError(`the queue is empty, but clients poll. ${lock.blockedText}`);
 }
 
 const waiterCountMax = 10_000;

@@ -57,7 +57,12 @@ export function addLockCommands(
   );
   add('unlock', `<name> ${owner}`, 'Release a lock.');
   program.commandsGroup('Find and free a lock:');
-  add('get', '<name>', 'Show who holds a lock, whether it is alive, and who is blocked.');
+  const get = add(
+    'get',
+    '<name>',
+    'Show who holds a lock, whether it is alive, and who is blocked.',
+  );
+  if (shell !== undefined) get.addOption(new Option('--table').hideHelp());
   add('locks', '[pattern]', 'List all locks, or those that match a pattern like `report:*`.')
     .option('--no-expiry', 'list only locks that never expire')
     .addOption(

@@ -105,6 +105,8 @@ function readWords(line: string, isQuoted: boolean): readonly string[] {
         ([word, double, single]) => double ?? single ?? word,
       );
   const [command = '', name = '', ttl = '', ...others] = words;
+  // Scripts for Kahuna read the row of the table.
+  if (command === 'get-lock') return ['get', '--table', ...words.slice(1)];
   const verb = command.replace(/-lock$/, '');
   const hasTtl = /^(lock|extend)$/.test(verb) && findMilliseconds(ttl) !== undefined;
   if (!hasTtl) return words.length > 0 ? [verb, ...words.slice(1)] : words;

@@ -143,7 +143,11 @@ test('locks --no-expiry lists only locks that never expire', async () => {
 test('--db selects the database of a lock', async () => {
   const inDatabase = ['--db', '3'];
   await print(['lock', name, '--owner', 'me', ...inDatabase]);
-  expect(await print(['get', name])).toBe('free\n');
+  expect(await runMain(['get', name], { env })).toEqual({
+    code: 0,
+    stdout: 'free\n',
+    stderr: expect.stringContaining('but database 3 has'),
+  });
   expect(await print(['locks', name, ...inDatabase])).toContain(' me ');
   expect(await fail('run', name, ...inDatabase, '--', 'true')).toEqual([75, expect.anything()]);
   await print(['extend', name, 'me', '--ttl', '1h', ...inDatabase]);
