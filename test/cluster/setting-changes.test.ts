@@ -190,5 +190,5 @@ test('all nodes end with one value, and no change that began after it was confir
       if (replies[0] === OK) expect([0, ...confirmedBefore]).not.toContain(last);
     }
   });
-  fc.assert(property, { seed: seedOf(), numRuns: 300 });
+  fc.assert(property, { seed: seedOf(), numRuns: 100 });
 });

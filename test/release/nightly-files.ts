@@ -65,6 +65,8 @@ export const nightlyFiles = [
   'test/cli/demo/dev.test.ts',
   'test/cli/locks/binary-names.test.ts',
   'test/http/names.test.ts',
+  // The dashboard's views of a stuck lock: `http/dashboard` and `cli/locks/stuck-lock`.
+  'test/http/dashboard-stuck-lock.test.ts',
   // Slow name lookups: `client/slow-connect` and `transport/dialler`.
   'test/cli/slow-dns.test.ts',
   // The packed archives: `surface` and `client/deprecated` check the exports of the build.

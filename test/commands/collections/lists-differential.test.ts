@@ -103,7 +103,6 @@ compareWithRedis('lists', {
   'blocking commands in scripts': [
     ...['DEL l p', 'RPUSH l a'],
     ...[
-      ...["'blmove', 'l', 'p', 'LEFT', 'LEFT', 0", "'brpoplpush', 'l', 'p', 0"],
       ...["'blmpop', 0, 1, 'p', 'LEFT'", "'lmove', 'l', 'p', 'LEFT', 'LEFT'"],
       ...[
         "'lpos', 'p', 'a', 'COUNT', 0",

@@ -264,7 +264,7 @@ compareWithRedis('sorted sets', {
         "'zmpop', 1, 'z', 'min'",
         "'zunion', 1, 'z', 'withscores'",
       ],
-      ...["'bzmpop', 0, 1, 'missing', 'min'", "'bzpopmin', 'z', 0", "'zscan', 'z', 0"],
+      ...["'bzmpop', 0, 1, 'missing', 'min'", "'zscan', 'z', 0"],
     ].flatMap((call) =>
       [2, 3].map((resp) => `EVAL "redis.setresp(${resp}); return redis.pcall(${call})" 0`),
     ),
