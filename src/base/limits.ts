@@ -439,6 +439,8 @@ export const limits = {
   holderCountMax: 10_000,
   /** Maximum number of holders that `KLOCKS` and `KLOCK … GET` list for one lock. */
   listedHolderCountMax: 1_000,
+  /** The oldest holders of a lock get details. Those of 10,000 would exceed the time limit. */
+  detailedHolderCountMax: 500,
   /** Maximum memory for decoded copies of the large packed collections of earlier releases. */
   unpackedBytesMax: 8 * 1024 * 1024,
   /**

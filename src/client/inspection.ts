@@ -1,4 +1,5 @@
 import { isUnknownOption } from '../base/error-kind.ts';
+import { limits } from '../base/limits.ts';
 import { findingGroupOf } from './doctor-report.ts';
 import { ReplyError } from './errors.ts';
 import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
@@ -137,7 +138,9 @@ async function withConnections(
   call: Call,
   locks: readonly LeaderFacts[],
 ): Promise<readonly LockDetails[]> {
-  const holders = locks.flatMap((lock) => lock.holders).filter((holder) => holder.clientAddress);
+  const holders = locks
+    .flatMap((lock) => lock.holders.slice(0, limits.detailedHolderCountMax))
+    .filter((holder) => holder.clientAddress);
   const sightings = new Map<HolderInfo, unknown>();
   for (let from = 0; from < holders.length; from += holdersPerQuestion) {
     const asked = holders.slice(from, from + holdersPerQuestion);
@@ -152,7 +155,11 @@ async function withConnections(
   }
   return locks.map((lock) => ({
     ...lock,
-    holders: lock.holders.map((holder) => detailsOf(holder, sightings.get(holder))),
+    holders: lock.holders.map((holder, at) =>
+      at < limits.detailedHolderCountMax
+        ? detailsOf(holder, sightings.get(holder))
+        : { ...holder, ...UNKNOWN_HOLDER, ...TOO_MANY },
+    ),
   }));
 }
 
@@ -165,6 +172,11 @@ const UNKNOWN_HOLDER: HolderFacts = {
   extendedBy: null,
   extensionsKnownMs: 0,
   mayHaveOthers: false,
+};
+
+const TOO_MANY = {
+  connectionText: 'Unknown, because the lock has too many holders.',
+  extensionText: 'Unknown.',
 };
 
 /** @param sighting the holder's item in the reply to KCLIENTS */

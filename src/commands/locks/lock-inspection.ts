@@ -116,9 +116,11 @@ function fieldsOf(
   const count = holderCountOf(lease);
   const kind = kindOf(lease);
   const details = wantsDetails && hasDetails(context) ? context : undefined;
-  const describe = (hold: Hold): ReturnType<typeof holderFields> => {
+  const describe = (hold: Hold, at = 0): ReturnType<typeof holderFields> => {
     context.meter.step(stepsPerKey);
-    return { ...holderFields(context, hold), ...(details && holdDetailsOf(details, lease, hold)) };
+    const fields = holderFields(context, hold);
+    if (details === undefined || at >= limits.detailedHolderCountMax) return fields;
+    return { ...fields, ...holdDetailsOf(details, lease, hold) };
   };
   const holders = listed.map(describe);
   // Each lock library has its own format for owners in a collection, so the owner is nil.
