@@ -36,7 +36,10 @@ export class MissedMessages {
     this.#groups.add(sessions);
   }
 
-  /** Closes all listeners now, or only some. Returns their number. */
+  /**
+   * Closes all listeners, or only some, and returns their number. That happens at the next `check`,
+   * so that a tracking client first gets the invalidation of all keys.
+   */
   closeAll(only?: ListenerFilter): number {
     const channels = new Set(only?.channels);
     const listeners = [...this.#registry.all()].filter((session) => {
@@ -45,7 +48,6 @@ export class MissedMessages {
       return [...session.channels].some((channel) => channels.has(channel));
     });
     this.add(listeners);
-    this.check();
     return listeners.length;
   }
 

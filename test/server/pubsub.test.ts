@@ -215,6 +215,7 @@ describe('a message', () => {
     await holder.ask('SUBSCRIBE a');
     expect(await holder.ask('KLOCK report ann 60000 SESSION')).toBe(':1\r\n');
     expect(server.server.missedMessages.closeAll()).toBe(1);
+    server.server.missedMessages.check();
     expect(await holder.ask('KUNLOCK report ann')).toBe(':1\r\n');
     server.server.missedMessages.check();
     expect(await holder.readToEnd()).toBe('');

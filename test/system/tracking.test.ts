@@ -92,4 +92,5 @@ test('a snapshot invalidates all keys of the clients of its node', async () => {
   writer.close();
   group.server(3).signal('SIGCONT');
   expect(invalidatedKeys((await clients[2]?.takeMessages(everything)) ?? [])).toContain(everything);
+  await expect.poll(() => clients[2]?.isOpen).toBe(false);
 });
