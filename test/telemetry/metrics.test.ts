@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { pino } from 'pino';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
-import { metrics } from '../../src/telemetry/metrics.ts';
+import { type MetricInfo, metrics } from '../../src/telemetry/metrics.ts';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
 
@@ -61,6 +61,25 @@ async function changesAfter(...lines: readonly string[]): Promise<Record<string,
   ]);
   return Object.fromEntries(changes.filter(([, change]) => change !== 0));
 }
+
+/** Adds a metric with special characters in its help text and its label until the test ends. */
+function addOddMetric(): void {
+  const text = 'a"b\\c\nd\té';
+  const odd: MetricInfo = { type: 'gauge', help: text, label: 'l', read: () => [[text, Infinity]] };
+  Object.assign(metrics, { odd });
+  onTestFinished(() => void Reflect.deleteProperty(metrics, 'odd'));
+}
+
+test('help texts and labels are escaped as the text format requires', async () => {
+  addOddMetric();
+  expect((await metricsText()).split('\n').slice(-5)).toEqual([
+    '',
+    '# HELP odd a"b\\\\c\\nd\té',
+    '# TYPE odd gauge',
+    'odd{l="a\\"b\\\\c\\nd\té"} +Inf',
+    '',
+  ]);
+});
 
 test('a scrape contains every documented metric, and no other', async () => {
   const text = await metricsText();
@@ -194,7 +213,8 @@ const promtoolIsMissing = spawnSync('promtool', ['--version']).error !== undefin
 if (promtoolIsMissing) console.warn('skipped: promtool is not installed (package prometheus)');
 
 describe.skipIf(promtoolIsMissing)('promtool accepts', () => {
-  test('the metrics', async () => {
+  test('the metrics, also with special characters', async () => {
+    addOddMetric();
     const input = await metricsText();
     expect(execFileSync('promtool', ['check', 'metrics'], { input, encoding: 'utf8' })).toBe('');
   });
