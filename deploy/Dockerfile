@@ -15,8 +15,10 @@ COPY dashboard dashboard
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 # A Kubernetes service named fencepost-http replaces FENCEPOST_HTTP_PORT with its URL.
+# Without the flag, V8 sizes its young generation by the container; see docs/operate/sizing.md.
 RUN printf '%s\n' '#!/bin/sh' \
   'case $FENCEPOST_HTTP_PORT in tcp://*) FENCEPOST_HTTP_PORT=8379 ;; esac' \
+  'export NODE_OPTIONS="--max-semi-space-size=16 $NODE_OPTIONS"' \
   'exec node /opt/fencepost/bin/fencepost.js "$@"' > /usr/local/bin/fencepost \
   && chmod 755 /usr/local/bin/fencepost \
   && install --directory --owner=node --mode=700 /data
