@@ -102,8 +102,9 @@ test('operators see holders, waiting clients and events in aligned columns', asy
     env,
   });
   const waiters = await eventually('a client waits', msMax, async () => {
-    const text = await print(['waiters', name]);
-    return text.includes('next') ? text : undefined;
+    // The client is refused once before it joins the queue, and a hint says so meanwhile.
+    const { stdout } = await runMain(['waiters', name], { env });
+    return stdout.includes('next') ? await print(['waiters', name]) : undefined;
   });
   expect(waiters).toMatch(
     /^WAITING FOR {2}MODE {7}OWNER {2}CLIENT\n\d+m?s +exclusive {2}next {3}\S+/,
