@@ -40,3 +40,15 @@ export const classMutants: readonly Mutant[] = classes.flatMap(({ id }) =>
     .filter(({ classId }) => classId === id)
     .toSorted((left, right) => (left.name < right.name ? -1 : 1)),
 );
+
+/**
+ * The mutants that break a single rule. Random tests of the Raft core alone must catch all mutants
+ * of that core, also those of a class. A rule whose violation they rarely catch has a unit test
+ * instead of a mutant, such as AppendEntries 5 in Figure 3.1.
+ */
+export const ruleMutants: readonly Mutant[] = mutants.flatMap((mutant): readonly Mutant[] => {
+  // Replicas never lose their disks in the tests of the core, which B32 needs.
+  const isInCore = mutant.edits.every(({ file }) => file.startsWith('src/raft/'));
+  if (isInCore && mutant.name !== 'B32') return [{ ...mutant, catcher: 'core' }];
+  return mutant.classId === undefined ? [mutant] : [];
+});

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { runProgram } from '../harness/program.ts';
-import { classMutants, mutants } from './all-mutants.ts';
+import { classMutants, mutants, ruleMutants } from './all-mutants.ts';
 import { classes } from './classes.ts';
 import { Hunters } from './hunters.ts';
 import type { Mutant } from './mutant.ts';
@@ -19,7 +19,7 @@ const print = (text: string): void => {
 const readme = 'test/README.md';
 
 async function run(options: MutantOptions): Promise<boolean> {
-  const chosen = chosenMutants(options.only);
+  const chosen = chosenMutants(options);
   if (chosen.length === 0) throw new RangeError(`there is no mutant ${options.only.join(', ')}`);
   const hunters = new Hunters();
   const outcomes: Outcome[] = [];
@@ -41,16 +41,18 @@ async function run(options: MutantOptions): Promise<boolean> {
   outcomes.sort(
     (left, right) => order.indexOf(left.mutant.name) - order.indexOf(right.mutant.name),
   );
-  if (options.only.length > 0) return outcomes.every(isCaught);
+  if (options.only.length > 0 || options.rules) return outcomes.every(isCaught);
   const table = tableOf(classes, outcomes, seconds);
   print(`\n${table.text}`);
   if (options.write) writeFileSync(readme, withTable(readReadme(), table.text));
   return table.complete;
 }
 
-function chosenMutants(only: readonly string[]): readonly Mutant[] {
-  if (only.length === 0) return classMutants;
-  return mutants.filter(({ name, classId = '' }) => only.includes(name) || only.includes(classId));
+function chosenMutants({ only, rules }: MutantOptions): readonly Mutant[] {
+  if (only.length === 0) return rules ? ruleMutants : classMutants;
+  return (rules ? ruleMutants : mutants).filter(
+    ({ name, classId = '' }) => only.includes(name) || only.includes(classId),
+  );
 }
 
 function readReadme(): string {

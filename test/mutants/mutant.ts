@@ -39,7 +39,7 @@ export interface Mutant {
   readonly name: string;
   /**
    * Its class in `classes.ts`, if `npm run mutants` searches for it. Other mutants break a single
-   * rule, which `breaks` names, and are used only in tests.
+   * rule, which `breaks` names; `--rules` searches for those.
    */
   readonly classId?: string;
   /** The broken behaviour, in a few words. */

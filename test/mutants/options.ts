@@ -4,6 +4,8 @@ import { type Catcher, catchers } from './mutant.ts';
 export interface MutantOptions {
   /** The classes (`B4`) or mutants (`B4a`) to search for; empty for all. */
   readonly only: readonly string[];
+  /** Whether to search for the mutants of single rules, instead of the classes of bugs. */
+  readonly rules: boolean;
   /** Overrides the first seed of every mutant. */
   readonly seed: number | undefined;
   /** CPU time for each mutant. */
@@ -19,9 +21,10 @@ export interface MutantOptions {
 
 export const usage = `usage: npm run mutants -- [options]
   --only B4,B7a  only these classes or mutants
+  --rules        the mutants that break a single rule, instead of the classes of bugs
   --seed N       begin with this seed
   --seeds N      try this many seeds for each mutant
-  --seconds S    processor time for each mutant (150 without --seeds)
+  --seconds S    processor time for each mutant (300 without --seeds)
   --catcher C    instead of its own: ${catchers.join(', ')}
   --jobs N       processes at a time (2)
   --write        write the table into test/README.md
@@ -32,6 +35,7 @@ export function parseOptions(args: readonly string[]): MutantOptions {
     args: [...args],
     options: {
       only: { type: 'string', default: '' },
+      rules: { type: 'boolean', default: false },
       seed: { type: 'string' },
       seeds: { type: 'string' },
       seconds: { type: 'string' },
@@ -41,13 +45,16 @@ export function parseOptions(args: readonly string[]): MutantOptions {
     },
   });
   const only = values.only.split(',').filter((name) => name !== '');
-  if (values.write && only.length > 0)
-    throw new RangeError('--write needs all mutants, so it cannot be combined with --only');
+  if (values.write && (only.length > 0 || values.rules))
+    throw new RangeError(
+      '--write needs all classes, so it cannot be combined with --only or --rules',
+    );
   return {
     only,
+    rules: values.rules,
     seed: values.seed === undefined ? undefined : numberOf(values.seed, 'seed'),
     seeds: numberOf(values.seeds ?? '100000', 'seeds'),
-    seconds: numberOf(values.seconds ?? (values.seeds === undefined ? '150' : '36000'), 'seconds'),
+    seconds: numberOf(values.seconds ?? (values.seeds === undefined ? '300' : '36000'), 'seconds'),
     jobs: Math.max(1, numberOf(values.jobs, 'jobs')),
     catcher: catcherOf(values.catcher),
     write: values.write,
