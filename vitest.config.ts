@@ -26,9 +26,8 @@ const slow = [
 /** Tests that fill collections, scripts or queues up to the product's limits. */
 const large = [
   'test/commands/collections/sets.test.ts',
-  'test/execution/{handover,time-limit}.test.ts',
+  'test/execution/handover.test.ts',
   'test/keyspace/{key-index,lock-history}.test.ts',
-  'test/keyspace/collections/edit.test.ts',
   'test/routing/{session-locks,shares}.test.ts',
   'test/script/{limits,time-limit}.test.ts',
   'test/server/tracking.test.ts',

@@ -18,6 +18,7 @@ export const nightlyFiles = [
   'test/commands/locks/node-redlock.test.ts',
   'compat/sesamecare-redlock/sesamecare-redlock.test.ts',
   'compat/stackexchange-redis/careless.test.ts',
+  'compat/server-call/server-call.test.ts',
   // The negative controls of the libraries' contract, and of the doctor: `cli/operate/doctor`.
   'compat/broken/broken.test.ts',
   'compat/broken/doctor.test.ts',
@@ -33,13 +34,21 @@ export const nightlyFiles = [
   'test/system/pipeline-order.test.ts',
   'test/system/standalone.test.ts',
   'test/system/start.test.ts',
+  'test/system/shared-keys.test.ts',
+  'test/system/paused-follower.test.ts',
   'test/node/stop.test.ts',
   'test/cli/operate/cluster-members.test.ts',
-  // Sick nodes: `system/cut-off-node`, and the simulator with `--partial`.
+  // Sick nodes: `system/paused-leader`, and the tests of `cluster` in virtual time.
   'test/system/sick-disk.test.ts',
-  // Lost and outdated data folders: `system/recovery` and `cli/operate/backup`.
+  'test/system/cut-off-node.test.ts',
+  // Lost, copied and damaged data folders: `system/recovery`, `cli/operate/backup`, `store/damage`
+  // and the tests of `recovery`.
   'test/system/incarnation.test.ts',
   'test/system/rollback.test.ts',
+  'test/system/clock-tokens.test.ts',
+  'test/system/fork.test.ts',
+  'test/system/move.test.ts',
+  'test/faults/damage.test.ts',
   'test/faults/restored-copy.test.ts',
   // Growing a node, TLS between nodes and pasted commands: `system/production`.
   'test/system/grow.test.ts',
@@ -49,19 +58,32 @@ export const nightlyFiles = [
   'test/system/full-stop.test.ts',
   'test/system/release-data.test.ts',
   'test/store/release-data.test.ts',
-  // The same features are tested on one node, or on one transport.
+  // The same features are tested on one node, in virtual time, or on one transport.
   'test/system/client-reports.test.ts',
+  'test/system/ephemeral.test.ts',
+  'test/system/internal-errors.test.ts',
   'test/system/key-events.test.ts',
   'test/system/memory.test.ts',
+  'test/system/missed-messages.test.ts',
+  'test/system/sentinel.test.ts',
   'test/system/session-locks.test.ts',
+  'test/system/settings.test.ts',
   'test/system/strangers.test.ts',
   'test/system/tracking.test.ts',
+  'test/system/users.test.ts',
+  'test/faults/garbage.test.ts',
+  'test/faults/stop.test.ts',
+  'test/faults/wall-clock.test.ts',
+  'test/http/doctor.test.ts',
   'test/http/tls.test.ts',
   // Further cases of `import`, `run`, local clusters and binary names.
   'compat/redlock5/migration.test.ts',
   'test/cli/import/topologies.test.ts',
   'test/cli/recipes.test.ts',
   'test/cli/run/windows.test.ts',
+  'test/cli/run/flock-options.test.ts',
+  'test/cli/demo/demo.test.ts',
+  'test/cli/kahuna/kahuna.test.ts',
   'test/cli/demo/dev.test.ts',
   'test/cli/locks/binary-names.test.ts',
   'test/http/names.test.ts',
@@ -79,8 +101,11 @@ export const nightlyFiles = [
   'test/commands/collections/sets-differential.test.ts',
   'test/commands/collections/sorted-sets-differential.test.ts',
   'test/commands/collections/waiting-differential.test.ts',
-  // Random runs, in addition to the simulator and `commands/locks/vote-model`.
+  'test/commands/keys/long-double-differential.test.ts',
+  // Random runs, in addition to the simulator and `commands/locks/ballot`.
   'test/comparison/comparison.test.ts',
+  'test/commands/locks/vote-model.test.ts',
+  'test/sim/run.test.ts',
   'test/fuzz/fuzz.test.ts',
   'test/raft/any-message.test.ts',
   'test/raft/randomized.test.ts',
@@ -88,6 +113,10 @@ export const nightlyFiles = [
   'test/script/known-scripts.test.ts',
   'test/server/fuzz.test.ts',
   'test/server/tracking-races.test.ts',
+  // Values up to the limits: `script/time-limit`, `script/limits` and the tests of each type.
+  'test/execution/time-limit.test.ts',
+  'test/keyspace/collections/edit.test.ts',
+  'test/script/lua/substring-memory.test.ts',
   // Measurements and long waits in real time: `faults/pause` and the tests in virtual time.
   'test/system/idle.test.ts',
   'test/faults/dead-machine.test.ts',
