@@ -19,7 +19,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        node: [20, 22, 24, 26, current]
+        # The oldest supported version, the image's, and the newest. The nightly run adds the others.
+        node: [20, 26, current]
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
     container:
       image: node:${{ matrix.node }}-bookworm
@@ -43,6 +44,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm test

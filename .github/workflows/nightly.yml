@@ -19,24 +19,23 @@ jobs:
         # test/release/levels.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
           - tests
-          - fixed-sim
-          - slow
-          - mutants
-          - faults
-          - clients
           - node
+          - slow
+          - compat
+          - budget
+          - fixed-sim
+          - mutants
           - seeds
           - timing
-          - sim
-          - fuzz
           - chaos
           - porcupine
           - operator
-          - compat
-          - newest-node
+          - soak
+          - sim
+          - fuzz
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -46,27 +45,25 @@ jobs:
           persist-credentials: false
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory '*'
-      - run: .ci/install-tools python3-redis
-      - if: matrix.stage == 'slow'
-        run: .ci/install-tools postgresql mariadb-server
-      - if: contains(fromJSON('["clients", "compat", "timing"]'), matrix.stage)
-        run: >-
-          .ci/install-tools default-jdk-headless maven python3-venv ruby-redis php-cli php-redis
-          php-predis php-symfony-lock php-symfony-semaphore php-illuminate-cache php-illuminate-redis
-          php-laravel-framework php-symfony-framework-bundle php-symfony-yaml php-symfony-messenger
-          php-symfony-redis-messenger ruby-railties ruby-activejob ruby-sidekiq
-      - if: contains(fromJSON('["clients", "compat", "timing"]'), matrix.stage)
+      - run: .ci/install-tools --nightly
+      - if: contains(fromJSON('["compat", "timing"]'), matrix.stage)
         uses: actions/setup-dotnet@v5
         with:
           dotnet-version: 8.0.x
-      - if: contains(fromJSON('["clients", "compat", "timing", "faults", "porcupine"]'), matrix.stage)
+      - if: contains(fromJSON('["compat", "timing", "porcupine"]'), matrix.stage)
         uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
-      - if: endsWith(matrix.stage, 'node')
-        uses: mamba-org/setup-micromamba@v2
+      - if: contains(fromJSON('["compat", "timing", "node"]'), matrix.stage)
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      # Debian 12's Rust is too old for the client libraries.
+      - if: contains(fromJSON('["compat", "timing"]'), matrix.stage)
+        run: |
+          micromamba create --yes --quiet -p /opt/rust -c conda-forge rust
+          echo /opt/rust/bin >> "$GITHUB_PATH"
       - run: npm ci
-      - run: npm run test:nightly -- ${{ matrix.stage }}
+      # Each stage has a machine of its own, so the searches can be longer than in one call.
+      - run: npm run test:nightly -- ${{ matrix.stage }} --minutes 30

@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - name: Check that the tag names the version in package.json
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: npm ci
@@ -31,7 +31,7 @@ jobs:
       - run: docker build -t "fencepost:${GITHUB_REF_NAME#v}" -f deploy/Dockerfile .
       - run: docker run --rm "fencepost:${GITHUB_REF_NAME#v}" --version
       - run: docker save -o "fencepost-image-${GITHUB_REF_NAME#v}.tar" "fencepost:${GITHUB_REF_NAME#v}"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: fencepost-${{ github.ref_name }}
           path: |

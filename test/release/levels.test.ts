@@ -19,11 +19,8 @@ test('the nightly level runs every test file, without filtering its tests', asyn
 });
 
 test('it runs every client library under all faults', async () => {
-  const steps = stepsOf().filter(
-    ({ command, env }) =>
-      command.includes('--config=compat/vitest.config.ts') && env?.COMPAT_ALL_FAULTS !== '0',
-  );
-  expect((await filesMissedBy(steps)).filter((path) => path.startsWith('compat/'))).toEqual([]);
+  const missed = await filesMissedBy(stepsOf('compat'));
+  expect(missed.filter((path) => path.startsWith('compat/'))).toEqual([]);
 });
 
 test('it enforces the bounds on real time in every file that has one', async () => {

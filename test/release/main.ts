@@ -8,5 +8,5 @@ await runProgram({
   name: 'test:nightly',
   usage,
   parseOptions,
-  run: async (options) => runStages(options, (line) => process.stdout.write(`${line}\n`)),
+  run: (options) => runStages(options, (line) => process.stdout.write(`${line}\n`)),
 });

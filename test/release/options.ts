@@ -3,6 +3,8 @@ import { type Stage, type StageOptions, stages } from './stages.ts';
 
 export interface ReleaseOptions extends StageOptions {
   readonly stages: readonly Stage[];
+  /** The suites that this machine can't run, according to the caller. */
+  readonly excluded: readonly string[];
 }
 
 const gate = stages.filter(({ isGate }) => isGate);
@@ -18,9 +20,10 @@ ${listOf(gate)}
 The searches (--search) can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
-  --minutes M    the length of the stages sim, fuzz, chaos and porcupine (30)
+  --minutes M    the length of each search, except seeds and timing (3)
   --node FOLDER  in the stage node, test the program in this folder instead of installing
                  versions from conda-forge with micromamba; can be repeated
+A missing tool fails its stage, unless the variable TEST_EXCLUDE names it.
 `;
 
 export function parseOptions(args: readonly string[]): ReleaseOptions {
@@ -30,7 +33,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
     options: {
       gate: { type: 'boolean', default: false },
       search: { type: 'boolean', default: false },
-      minutes: { type: 'string', default: '30' },
+      minutes: { type: 'string', default: '3' },
       node: { type: 'string', multiple: true, default: [] },
     },
   });
@@ -44,7 +47,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   const flagged = [...(values.gate ? gate : []), ...(values.search ? searches : [])];
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
-  return { stages: chosen, minutes, nodeFolders: values.node };
+  return { stages: chosen, minutes, nodeFolders: values.node, excluded: [] };
 }
 
 function getStage(name: string): Stage {

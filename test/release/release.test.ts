@@ -1,8 +1,10 @@
-import { readFileSync } from 'node:fs';
-import { afterEach, describe, expect, test, vi } from 'vitest';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { parseOptions } from './options.ts';
 import { runStages } from './run.ts';
-import { findTimedTests, nodeVersions, stages } from './stages.ts';
+import { findTimedTests, majorOf, nodeVersions, type Stage, stages } from './stages.ts';
 
 const namesOf = (...args: string[]) => parseOptions(args).stages.map(({ name }) => name);
 
@@ -10,7 +12,7 @@ const stepsOf = (name: string) =>
   parseOptions([name]).stages.flatMap(({ steps }) => steps(parseOptions([])));
 
 test('all stages run, unless some are named', () => {
-  const gate = ['tests', 'fixed-sim', 'slow', 'mutants', 'faults', 'clients', 'node'];
+  const gate = ['tests', 'node', 'slow', 'compat', 'budget', 'fixed-sim', 'mutants'];
   expect(namesOf()).toEqual(stages.map(({ name }) => name));
   expect(namesOf('--gate')).toEqual(gate);
   expect([...gate, ...namesOf('--search')]).toEqual(namesOf());
@@ -28,9 +30,18 @@ test('the steps of the gate differ from each other, and do not depend on --minut
   expect(commandsOf('--minutes', '1')).toEqual([...new Set(commandsOf())]);
 });
 
-test("the gate tests the Dockerfile's version of Node.js", () => {
-  const inImage = /node:(\d+)/.exec(readFileSync('deploy/Dockerfile', 'utf8'))?.[1];
-  expect(nodeVersions.map((version) => version.split('.')[0])).toContain(inImage);
+test("the workflows run on the Dockerfile's version of Node.js, and one job on 20", () => {
+  const read = (path: string) => readFileSync(path, 'utf8');
+  const inImage = Number(/node:(\d+)/.exec(read('deploy/Dockerfile'))?.[1]);
+  const versionsIn = (workflow: string) =>
+    [...read(`.github/workflows/${workflow}.yml`).matchAll(/node(?::|-version: )(\d+)/g)].map(
+      ([, version]) => Number(version),
+    );
+  for (const workflow of ['commit', 'nightly', 'release']) {
+    expect(new Set(versionsIn(workflow))).toEqual(new Set([inImage]));
+  }
+  expect(read('.github/workflows/commit.yml')).toContain(`node: [20, ${inImage}, current]`);
+  expect(nodeVersions.map(majorOf)).toEqual(expect.arrayContaining([20, inImage]));
 });
 
 test('the stage timing finds the tests that bound real durations', () => {
@@ -48,28 +59,56 @@ test('the stage timing also enforces the bounds of the client libraries', () => 
 describe('a run', () => {
   afterEach(() => void vi.unstubAllEnvs());
 
-  function run(isGate: boolean, ...commands: (readonly string[])[]) {
-    const lines: string[] = [];
+  function stage(given: Partial<Stage>, ...commands: (readonly string[])[]): Stage {
     const steps = () => commands.map((command) => ({ command }));
-    const options = { ...parseOptions([]), stages: [{ name: 'a', summary: '', isGate, steps }] };
-    const hasPassed = runStages(options, (line) => lines.push(line));
-    return { hasPassed, summary: lines.slice(lines.indexOf('') + 1) };
+    return { name: 'a', summary: '', isGate: true, pace: 'alone', steps, ...given };
   }
 
-  test('continues after a step that fails or cannot start, and names these steps', () => {
-    expect(run(true, ['false'], ['true'], ['no-such-program'])).toEqual({
-      hasPassed: false,
-      summary: [
-        expect.stringMatching(/^a: FAILED in \d+ s$/),
-        '  failed: false',
-        '  failed: no-such-program',
-      ],
-    });
+  async function run(...some: readonly Stage[]) {
+    const lines: string[] = [];
+    const options = { ...parseOptions([]), stages: some };
+    const hasPassed = await runStages(options, (line) => lines.push(line));
+    return { hasPassed, summary: lines.slice(lines.indexOf('') + 1, -1) };
+  }
+
+  test.for(['alone', 'waits', 'computes'] as const)(
+    'continues after a step that fails or cannot start, and names these steps (%s)',
+    async (pace) => {
+      vi.stubEnv('TEST_EXCLUDE', '');
+      expect(await run(stage({ pace }, ['false'], ['true'], ['no-such-program']))).toEqual({
+        hasPassed: false,
+        summary: [
+          expect.stringMatching(/^a: FAILED in \d+ s$/),
+          '  failed: false',
+          '  failed: no-such-program',
+        ],
+      });
+    },
+  );
+
+  test('computes while it waits, but not while a stage needs the machine', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'fencepost-stages-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const shell = (script: string) => ['sh', '-ec', `cd '${folder}'; ${script}`];
+    const meet = (own: string, other: string) =>
+      shell(`test -e alone; touch ${own}; until test -e ${other}; do sleep 0.05; done`);
+    const { hasPassed } = await run(
+      stage({ pace: 'computes' }, meet('computes', 'waits')),
+      stage({ pace: 'waits' }, meet('waits', 'computes')),
+      stage({ pace: 'alone' }, shell('touch alone')),
+    );
+    expect(hasPassed).toBe(true);
   });
 
-  test('passes the variables that change the tests to searches, but not to the gate', () => {
+  test('passes the variables that change the tests to searches, but not to the gate', async () => {
     vi.stubEnv('FENCEPOST_SEED', '7');
     const hasSeed = ['sh', '-c', 'test "$FENCEPOST_SEED" = 7'];
-    expect([run(true, hasSeed).hasPassed, run(false, hasSeed).hasPassed]).toEqual([false, true]);
+    expect((await run(stage({ isGate: true }, hasSeed))).hasPassed).toBe(false);
+    expect((await run(stage({ isGate: false }, hasSeed))).hasPassed).toBe(true);
+  });
+
+  test.for([true, false])('sets CI, so that a missing tool fails (gate: %s)', async (isGate) => {
+    vi.stubEnv('CI', '');
+    expect((await run(stage({ isGate }, ['sh', '-c', 'test -n "$CI"']))).hasPassed).toBe(true);
   });
 });

@@ -1,38 +1,89 @@
-import { spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import type { ReleaseOptions } from './options.ts';
 import type { Stage, Step } from './stages.ts';
 
 type Print = (line: string) => void;
 
-/** Runs every step of the stages, even after a failure. Returns whether all of them passed. */
-export function runStages(options: ReleaseOptions, print: Print): boolean {
-  const results = options.stages.map((stage) => {
-    const startMs = performance.now();
-    const failed = stage.steps(options).filter((step) => !runStep(stage, step, print));
-    return { name: stage.name, failed, seconds: Math.round((performance.now() - startMs) / 1_000) };
-  });
-  print('');
-  for (const { name, failed, seconds } of results) {
-    print(`${name}: ${failed.length === 0 ? 'passed' : 'FAILED'} in ${seconds} s`);
-    for (const { command } of failed) print(`  failed: ${command.join(' ')}`);
-  }
-  return results.every(({ failed }) => failed.length === 0);
-}
-
-function runStep({ isGate }: Stage, step: Step, print: Print): boolean {
-  const [file = '', ...args] = step.command;
-  print(`\n== ${step.command.join(' ')}`);
-  const env = { ...(isGate ? gateEnvironment() : process.env), ...step.env };
-  const { status, error } = spawnSync(file, args, { stdio: 'inherit', env });
-  if (error !== undefined) print(`cannot start ${file}: ${error.message}`);
-  return status === 0;
+interface StageResult {
+  readonly stage: Stage;
+  readonly failed: readonly Step[];
+  readonly seconds: number;
 }
 
 /**
- * Removes the variables that change the seeds, lengths or targets of tests. With `CI`, tests that
- * need the git history fail without it, instead of being skipped.
+ * Runs every step of the stages, even after a failure. Returns whether all of them passed.
+ *
+ * The stages that need the machine run first, one at a time. Then the stages that mostly wait run,
+ * and those that only compute use the time that the former leave idle.
  */
+export async function runStages(options: ReleaseOptions, print: Print): Promise<boolean> {
+  const startMs = performance.now();
+  const runAll = async (pace: Stage['pace']): Promise<readonly StageResult[]> => {
+    const results: StageResult[] = [];
+    for (const stage of options.stages.filter((each) => each.pace === pace)) {
+      results.push(await runStage(stage, options, print));
+    }
+    return results;
+  };
+  const alone = await runAll('alone');
+  const together = await Promise.all([runAll('waits'), runAll('computes')]);
+  const results = [...alone, ...together.flat()];
+  print('');
+  for (const result of results) for (const line of describe(result)) print(line);
+  for (const name of options.excluded) print(`NOT TESTED, because TEST_EXCLUDE names it: ${name}`);
+  print(`${secondsSince(startMs)} s in total, on Node.js ${process.versions.node}`);
+  return results.every(({ failed }) => failed.length === 0);
+}
+
+async function runStage(stage: Stage, options: ReleaseOptions, print: Print): Promise<StageResult> {
+  const startMs = performance.now();
+  const failed: Step[] = [];
+  for (const step of stage.steps(options)) {
+    if (!(await runStep(stage, step, print))) failed.push(step);
+  }
+  return { stage, failed, seconds: secondsSince(startMs) };
+}
+
+/** A stage that computes has the lowest priority, and prints a step's output in one piece. */
+function runStep({ name, isGate, pace }: Stage, step: Step, print: Print): Promise<boolean> {
+  const isBackground = pace === 'computes';
+  const [file = '', ...args] = [...(isBackground ? ['nice', '-n', '19'] : []), ...step.command];
+  const heading = `\n== ${name}: ${step.command.join(' ')}`;
+  if (!isBackground) print(heading);
+  // With `CI`, a test fails if something that it needs is missing, instead of being skipped.
+  const env = { ...(isGate ? gateEnvironment() : process.env), CI: 'true', ...step.env };
+  const output = isBackground ? 'pipe' : 'inherit';
+  const startMs = performance.now();
+  const child = spawn(file, args, { stdio: ['ignore', output, output], env });
+  const chunks: Buffer[] = [];
+  for (const stream of [child.stdout, child.stderr]) stream?.on('data', (it) => chunks.push(it));
+  child.on('error', (error) => print(`cannot start ${file}: ${error.message}`));
+  return new Promise((resolve) => {
+    child.on('close', (code) => {
+      if (isBackground) print(`${heading}\n${Buffer.concat(chunks)}`);
+      print(`== ${name}: the step ${verdictOf(code === 0)} in ${secondsSince(startMs)} s`);
+      resolve(code === 0);
+    });
+  });
+}
+
+/** Removes the variables that change the seeds, lengths or targets of tests. */
 function gateEnvironment(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !/^(FENCEPOST|COMPAT)_/.test(name));
-  return { ...Object.fromEntries(kept), CI: 'true' };
+  return Object.fromEntries(kept);
+}
+
+function describe({ stage, failed, seconds }: StageResult): readonly string[] {
+  return [
+    `${stage.name}: ${verdictOf(failed.length === 0)} in ${seconds} s`,
+    ...failed.map(({ command }) => `  failed: ${command.join(' ')}`),
+  ];
+}
+
+function verdictOf(hasPassed: boolean): string {
+  return hasPassed ? 'passed' : 'FAILED';
+}
+
+function secondsSince(startMs: number): number {
+  return Math.round((performance.now() - startMs) / 1_000);
 }

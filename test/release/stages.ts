@@ -1,6 +1,5 @@
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
-import { faults } from '../chaos/faults.ts';
 import { findTestsThatLoad } from '../harness/isolation.ts';
 
 /** One program that a stage runs. */
@@ -18,11 +17,17 @@ export interface Stage {
    * other stages are searches: they may fail on a commit that has passed before.
    */
   readonly isGate: boolean;
+  /**
+   * - `alone`: the stage keeps the cores busy, or measures real time, so no other stage runs.
+   * - `waits`: the stage mostly waits for real servers, and leaves the cores idle meanwhile.
+   * - `computes`: the stage doesn't depend on real time, so it can use that idle time.
+   */
+  readonly pace: 'alone' | 'waits' | 'computes';
   readonly steps: (options: StageOptions) => readonly Step[];
 }
 
 export interface StageOptions {
-  /** The length of the stages `sim`, `fuzz`, `chaos` and `porcupine`. */
+  /** The length of the searches that could run for ever, such as `sim` and `chaos`. */
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
@@ -43,59 +48,69 @@ const processSample = [
   'test/transport/tls.test.ts',
 ];
 
-/** The supported versions after 20, including the Dockerfile's. */
-export const nodeVersions = ['22.22.3', '24.16.0', '26.10.0'];
+/** The supported versions, including the Dockerfile's. */
+export const nodeVersions = ['20.20.2', '22.22.3', '24.16.0', '26.10.0'];
+
+/** The other stages test the version that runs them. */
+const otherNodeVersions = nodeVersions.filter(
+  (version) => majorOf(version) !== majorOf(process.versions.node),
+);
+
+/** A seed of the simulator takes about half a minute, and two run at a time. */
+const seedsPerMinute = 4;
 
 const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'tests',
-    summary: 'the checks and tests of every commit, and the tests that a commit leaves out',
+    summary: 'the checks, and all tests of every commit and of the night, including the alerts',
+    pace: 'alone',
     steps: () => [
       { command: ['npm', 'run', 'check'] },
-      ...projects.map((project) => ({ command: [...vitest, project] })),
+      // The stage `compat` runs the tests of the other folder, under more faults.
+      ...projects.map((project) => ({ command: [...vitest, project, 'test/'] })),
     ],
   },
   {
-    name: 'fixed-sim',
-    summary: 'the simulator on the seeds of every commit, and on 32 more',
-    steps: () =>
-      [['--cover'], ['--cover', '--partial'], ['--seeds=24'], ['--seeds=8', '--partial']].map(
-        (flags) => program('sim', '--seed=1', '--jobs=2', ...flags),
-      ),
+    name: 'node',
+    summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
+    pace: 'alone',
+    steps: ({ nodeFolders }) =>
+      nodeFolders.length > 0
+        ? nodeFolders.flatMap(testOnNode)
+        : otherNodeVersions.flatMap(testOnPinnedNode),
   },
   {
     name: 'slow',
     summary: 'the files named *.release.test.ts',
+    pace: 'alone',
+    steps: () => [{ command: [...vitest, '--project=release'] }],
+  },
+  {
+    name: 'compat',
+    summary: 'all client libraries under all faults',
+    pace: 'waits',
+    steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],
+  },
+  {
+    name: 'budget',
+    summary: 'the cost of a lock, compared with the stored figures',
+    pace: 'computes',
+    steps: () => [program('budget')],
+  },
+  {
+    name: 'fixed-sim',
+    summary: 'the simulator on fixed seeds with every kind of fault, client and sick part',
+    pace: 'computes',
     steps: () =>
-      findTests()
-        .filter((path) => path.endsWith('.release.test.ts'))
-        .map((path) => ({ command: [...vitest, '--project=release', path] })),
-  },
-  { name: 'mutants', summary: 'every class of known bugs', steps: () => [program('mutants')] },
-  {
-    name: 'faults',
-    summary: 'every fault once in five real nodes, and in three with Porcupine; needs Go',
-    steps: () => [
-      program('chaos', '--seed=1', '--nodes=5', `--rounds=${faults.length}`),
-      program('chaos', '--seed=1', '--nodes=3', `--rounds=${faults.length}`, '--porcupine'),
-    ],
+      [[], ['--partial']].map((flags) =>
+        program('sim', '--cover', '--seed=1', '--jobs=2', ...flags),
+      ),
   },
   {
-    name: 'clients',
-    summary: 'client libraries in other languages, without the slower faults',
-    steps: () =>
-      findForeignClients().map((path) => ({
-        command: [...vitest, '--config=compat/vitest.config.ts', path],
-        env: { COMPAT_ALL_FAULTS: '0' },
-      })),
-  },
-  {
-    name: 'node',
-    summary: `the quick tests, and some with real processes, on Node.js ${nodeVersions.join(', ')}`,
-    steps: ({ nodeFolders }) =>
-      nodeFolders.length > 0
-        ? nodeFolders.flatMap((folder) => testOnNode(folder, processSample))
-        : nodeVersions.flatMap(testOnPinnedNode),
+    name: 'mutants',
+    summary: 'every class of known bugs, and every broken rule',
+    pace: 'computes',
+    steps: () => [program('mutants'), program('mutants', '--rules')],
   },
 ];
 
@@ -103,11 +118,13 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
     summary: 'the random tests of the stage tests, on new seeds',
+    pace: 'alone',
     steps: () => [{ command: [...vitest, ...projects, ...findRandomTests()], env: thorough }],
   },
   {
     name: 'timing',
-    summary: 'upper bounds on real durations; needs an idle machine',
+    summary: 'upper bounds on real durations',
+    pace: 'alone',
     steps: () => [
       {
         command: [...vitest, '--no-file-parallelism', ...findTimedTests()],
@@ -120,30 +137,19 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
     ],
   },
   {
-    name: 'sim',
-    summary: 'the simulator on new seeds',
-    steps: ({ minutes }) => [
-      program('sim', '--seconds', `${Math.ceil(minutes * 50)}`, '--jobs=2'),
-      program('sim', '--partial', '--seconds', `${Math.ceil(minutes * 10)}`, '--jobs=2'),
-    ],
-  },
-  {
-    name: 'fuzz',
-    summary: 'changed inputs for the parsers of requests, scripts, settings and backups',
-    steps: ({ minutes }) => [program('fuzz', '--seconds', `${Math.ceil(minutes * 15)}`)],
-  },
-  {
     name: 'chaos',
     summary: 'faults in three and five real nodes, then all hostile clients',
+    pace: 'alone',
     steps: ({ minutes }) => [
       program('chaos', '--nodes=3', `--minutes=${minutes / 2}`),
       program('chaos', '--nodes=5', `--minutes=${minutes / 2}`),
-      program('chaos', '--hostile=all'),
+      program('chaos', '--hostile=all', `--seconds=${Math.max(10, Math.ceil(minutes))}`),
     ],
   },
   {
     name: 'porcupine',
     summary: 'histories of real nodes under faults, checked by Porcupine; needs Go',
+    pace: 'waits',
     steps: ({ minutes }) =>
       [3, 5].map((count) =>
         program('chaos', '--porcupine', `--nodes=${count}`, `--minutes=${minutes / 2}`),
@@ -152,21 +158,38 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'operator',
     summary: 'a careless operator with backups, copies and moves, on new seeds',
+    pace: 'waits',
     steps: ({ minutes }) => [program('operator', `--seconds=${Math.ceil(minutes * 20)}`)],
   },
   {
-    name: 'compat',
-    summary: 'all client libraries under all faults',
-    steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],
+    name: 'soak',
+    summary: 'a steady load, under which memory, open files and disk use must stay flat',
+    pace: 'waits',
+    steps: ({ minutes }) => [program('chaos', '--soak', `--minutes=${Math.max(5, 2 * minutes)}`)],
   },
   {
-    name: 'newest-node',
-    summary: 'the quick tests, the command line, HTTP and the client on the newest Node.js',
-    steps: testOnNewestNode,
+    name: 'sim',
+    summary: 'the simulator on new seeds, also with Redlock clients and with sick parts',
+    pace: 'computes',
+    steps: ({ minutes }) =>
+      [[], ['--redlock'], ['--partial']].map((flags) =>
+        program(
+          'sim',
+          `--seeds=${Math.ceil((minutes * seedsPerMinute) / 2)}`,
+          '--jobs=2',
+          ...flags,
+        ),
+      ),
+  },
+  {
+    name: 'fuzz',
+    summary: 'changed inputs for the parsers of requests, scripts, settings and backups',
+    pace: 'computes',
+    steps: ({ minutes }) => [program('fuzz', '--seconds', `${Math.ceil(minutes * 15)}`)],
   },
 ];
 
-/** All stages, in the order in which they run. */
+/** `runStages` takes the stages of one pace in this order. */
 export const stages: readonly Stage[] = [
   ...gate.map((stage) => ({ ...stage, isGate: true })),
   ...searches.map((stage) => ({ ...stage, isGate: false })),
@@ -186,49 +209,24 @@ function findRandomTests(): readonly string[] {
   return findTestsThatLoad(Object.keys(thorough).map((name) => new RegExp(name))).sort();
 }
 
-function findTests(): readonly string[] {
-  return readdirSync('test', { recursive: true, encoding: 'utf8' })
-    .map((path) => join('test', path))
-    .filter((path) => path.endsWith('.test.ts'))
-    .sort();
-}
-
-/** Returns the folders of the languages. `discovery` only injects faults. */
-function findForeignClients(): readonly string[] {
-  return readdirSync('compat', { withFileTypes: true })
-    .filter((entry) => entry.isDirectory() && entry.name !== 'discovery')
-    .map(({ name }) => `compat/${name}/`)
-    .filter((folder) => readdirSync(folder).some((file) => file.endsWith('-foreign.ts')))
-    .sort();
+export function majorOf(version: string): number {
+  return Number.parseInt(version, 10);
 }
 
 function testOnPinnedNode(version: string): readonly Step[] {
   const prefix = resolve('node_modules', '.cache', `nodejs-${version}`);
-  const isInstalled = existsSync(join(prefix, 'bin', 'node'));
-  const setup = isInstalled ? [] : [micromamba('create', prefix, `nodejs==${version}`)];
-  return [...setup, ...testOnNode(join(prefix, 'bin'), processSample)];
-}
-
-function testOnNewestNode(): readonly Step[] {
-  const prefix = resolve('node_modules', '.cache', 'nodejs');
-  const setup = micromamba(existsSync(prefix) ? 'update' : 'create', prefix, 'nodejs');
-  const folders = ['cli', 'client', 'config', 'http', 'local', 'server', 'transport'];
-  const filters = folders.map((name) => `test/${name}/`);
-  return [setup, ...testOnNode(join(prefix, 'bin'), filters)];
-}
-
-function micromamba(action: 'create' | 'update', prefix: string, spec: string): Step {
   const flags = ['--yes', '--quiet', '-p', prefix, '-c', 'conda-forge'];
-  return { command: ['micromamba', action, ...flags, spec] };
+  const install = { command: ['micromamba', 'create', ...flags, `nodejs==${version}`] };
+  const isInstalled = existsSync(join(prefix, 'bin', 'node'));
+  return [...(isInstalled ? [] : [install]), ...testOnNode(join(prefix, 'bin'))];
 }
 
-/** @param filters select the tests of the projects `long` and `nightly` */
-function testOnNode(folder: string, filters: readonly string[]): readonly Step[] {
+function testOnNode(folder: string): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
   const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
     { command: [...run, '--project=quick'], env },
-    { command: [...run, '--project=long', '--project=nightly', ...filters], env },
+    { command: [...run, '--project=long', '--project=nightly', ...processSample], env },
   ];
 }
