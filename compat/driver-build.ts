@@ -1,10 +1,12 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { findFailure, lacks, type Probe, type Requirement } from '../test/harness/requirements.ts';
 
 export interface DriverSource {
   /** The language, for messages. */
   readonly language: string;
+  readonly requirement: Requirement;
   /** Downloads the packages. */
   readonly fetch: readonly string[];
   readonly build: readonly string[];
@@ -14,27 +16,28 @@ export interface DriverSource {
  * Compiles the driver program in the folder of the test, and returns whether it can run. It can't
  * if the toolchain or a package is not available. A program that doesn't compile fails its test.
  */
-export function buildDriver({ language, fetch, build }: DriverSource, testUrl: string): boolean {
+export function buildDriver(source: DriverSource, testUrl: string): boolean {
+  const { language, requirement, fetch, build } = source;
   const cwd = fileURLToPath(new URL('.', testUrl));
-  const run = ([program = '', ...args]: readonly string[]) =>
-    spawnSync(program, args, { cwd, encoding: 'utf8' });
-  const fetched = run(fetch);
-  if (fetched.status !== 0) {
-    const reason =
-      fetched.error === undefined
-        ? `its packages are not available: ${lastLine(fetched.stderr)}`
-        : `the command ${fetch[0]} is not installed`;
-    console.warn(`The ${language} clients are skipped: ${reason}`);
-    test.skipIf(true)(`the ${language} driver program compiles`, () => {});
-    return false;
-  }
-  const built = run(build);
-  test(`the ${language} driver program compiles`, () => {
+  const name = `the ${language} driver program compiles`;
+  const advice = `the ${language} clients need their toolchain and their packages`;
+  if (!canDescribe(name, requirement, () => findFailure(fetch, advice, cwd))) return false;
+  const [program = '', ...args] = build;
+  const built = spawnSync(program, args, { cwd, encoding: 'utf8' });
+  test(name, () => {
     expect(built.status, built.stderr).toBe(0);
   });
   return built.status === 0;
 }
 
-function lastLine(text: string): string {
-  return text.trim().split('\n').at(-1)?.trim() ?? '';
+/** Applies `lacks` to suites that can't even be listed without their tools. */
+export function canDescribe(name: string, requirement: Requirement, probe: Probe): boolean {
+  if (!lacks(requirement, probe)) return true;
+  reportSkipped(name);
+  return false;
+}
+
+/** Shows such suites as one skipped test, because Vitest fails a file that has no tests. */
+export function reportSkipped(name: string): void {
+  test(name, ({ skip }) => skip());
 }

@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
@@ -19,8 +18,6 @@ export interface BalancerOptions {
   /** The limit for idle clients. */
   readonly idleTime?: string;
 }
-
-export const hasHaproxy: boolean = spawnSync('haproxy', ['-v']).status === 0;
 
 /** Starts HAProxy with the documented file. The nodes must serve HTTP on their spare ports. */
 export async function startHaproxy(

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
+import { lacks } from '../test/harness/requirements.ts';
 import {
-  redisIsMissing,
   type ServerKind,
   type ServerOptions,
   type ServerProcess,
@@ -26,9 +26,10 @@ export async function startTarget(args: readonly string[] = []): Promise<ServerP
   return await startServer({ kind: targetKind, args: [...targetArgs, ...args] });
 }
 
-/** For tests that run with Redis as their control every time, provided that it is installed. */
-export const targetAndControl: readonly ServerKind[] =
-  targetKind === 'redis' || redisIsMissing ? [targetKind] : ['redis', targetKind];
+/** Returns the servers for tests that run with Redis as their control every time. */
+export function targetAndControl(): readonly ServerKind[] {
+  return targetKind === 'redis' || lacks('redis') ? [targetKind] : ['redis', targetKind];
+}
 
 /** Runs `use` with a new server, and checks its log with `expectNoHiddenErrors`. */
 export async function withServer<Result>(

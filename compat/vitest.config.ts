@@ -2,7 +2,7 @@ import { defineConfig } from 'vitest/config';
 
 /*
  * The configuration of `npm run compat`. In addition to the clients that `npm run test:all`
- * covers, it tests clients in other languages, which are skipped if their tools are not installed.
+ * covers, it tests clients in other languages, which need their own tools (compat/README.md).
  */
 export default defineConfig({
   test: {

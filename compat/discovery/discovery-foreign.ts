@@ -8,6 +8,7 @@ import { eventually } from '../../test/harness/eventually.ts';
 import { canCutLinks } from '../../test/harness/loopback.ts';
 import { type NodeFault, NodeGroup } from '../../test/harness/node-group.ts';
 import { expectRealTimeBelow } from '../../test/harness/real-time.ts';
+import type { Requirement } from '../../test/harness/requirements.ts';
 import { startServer } from '../../test/harness/server-process.ts';
 import { buildDriver } from '../driver-build.ts';
 import { targetKind } from '../target.ts';
@@ -179,26 +180,26 @@ class Worker {
 function buildLibraries(): readonly Library[] {
   const both = ['sentinel', 'cluster'] as const;
   const built = [...nodeLibraries()];
-  const build = (language: string, fetch: string, compile: string): boolean =>
+  const build = (language: Requirement, fetch: string, compile: string): boolean =>
     buildDriver(
-      { language, fetch: ['sh', '-c', fetch], build: ['sh', '-c', compile] },
+      { language, requirement: language, fetch: ['sh', '-c', fetch], build: ['sh', '-c', compile] },
       import.meta.url,
     );
   const venv = '../python/environments/discovery';
   const pip = `${venv}/bin/pip install --quiet --constraint ../python/redis-py-8.txt redis`;
   if (
-    build('Python', `python3 -m venv ${venv} && ${pip}`, `${venv}/bin/python -c 'import redis'`)
+    build('python', `python3 -m venv ${venv} && ${pip}`, `${venv}/bin/python -c 'import redis'`)
   ) {
     const command = [`${venv}/bin/python`, 'worker.py'];
     built.push({ name: 'redis-py', command, modes: both });
   }
-  if (build('Go', 'go -C ../go mod download', 'go -C ../go build -o bin/discovery ./discovery')) {
+  if (build('go', 'go -C ../go mod download', 'go -C ../go build -o bin/discovery ./discovery')) {
     built.push({ name: 'go-redis', command: ['../go/bin/discovery'], modes: ['sentinel'] });
   }
   const target = '../java/target/discovery';
   const maven = 'mvn --batch-mode --quiet --file ../java dependency:build-classpath';
   const fetch = `${maven} -Dmdep.outputFile=target/discovery/classpath`;
-  if (build('Java', fetch, `javac -cp "$(cat ${target}/classpath)" -d ${target} Worker.java`)) {
+  if (build('java', fetch, `javac -cp "$(cat ${target}/classpath)" -d ${target} Worker.java`)) {
     const classpath = `${target}:${readFileSync(`${folder}${target}/classpath`, 'utf8').trim()}`;
     const java = [
       'java',

@@ -1,7 +1,7 @@
-import { expect, test } from 'vitest';
 import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
+import { canDescribe } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { targetKind } from '../target.ts';
 import { buildDotnet, type DotnetLibrary, dotnetClient } from './dotnet-client.ts';
@@ -12,14 +12,7 @@ const olderVersion = '7.2.0';
 const announceOlder = ['--redis-version', olderVersion];
 
 export function describeDotnet(library: DotnetLibrary, testUrl: string): void {
-  const build = buildDotnet(library);
-  test.skipIf(build.kind === 'skipped')(`${library.id} builds`, () => {
-    expect(build.kind).toBe('built');
-  });
-  if (build.kind === 'skipped') {
-    console.warn(`${library.id} is skipped: ${build.reason}`);
-    return;
-  }
+  if (!canDescribe(library.id, 'dotnet', () => buildDotnet(library))) return;
   describeVersions(library, dotnetClient(library), testUrl);
   if (library.otherProtocol !== undefined) {
     describeVersions(library, dotnetClient(library, library.otherProtocol), testUrl);

@@ -4,11 +4,6 @@ import { fileURLToPath } from 'node:url';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
 
-/*
- * Builds the .NET driver program for a library. The tests are skipped if `dotnet`, the SDK or a
- * package is not available, and fail if the program doesn't compile.
- */
-
 export interface DotnetLibrary {
   /** The name of the library in LockDriver.csproj. */
   readonly id: string;
@@ -25,28 +20,27 @@ export interface DotnetLibrary {
   storedKey?(name: string): string;
 }
 
-export type DotnetBuild =
-  | { readonly kind: 'built' }
-  | { readonly kind: 'skipped'; readonly reason: string };
-
 const folder = fileURLToPath(new URL('.', import.meta.url));
 /** The driver program uses C# 12. */
 const sdkVersionMin = 8;
 
-export function buildDotnet({ id }: DotnetLibrary): DotnetBuild {
+/**
+ * Builds the driver program for a library. Returns a reason if the SDK or a package is missing.
+ *
+ * @throws Error if the program doesn't compile
+ */
+export function buildDotnet({ id }: DotnetLibrary): string | undefined {
   const sdk = spawnSync('dotnet', ['--version'], { encoding: 'utf8', cwd: folder });
-  if (sdk.error !== undefined) {
-    return { kind: 'skipped', reason: 'the dotnet command is not installed' };
-  }
+  if (sdk.error !== undefined) return 'the dotnet command is not installed';
   if (sdk.status !== 0 || Number.parseInt(sdk.stdout, 10) < sdkVersionMin) {
-    return { kind: 'skipped', reason: `dotnet has no SDK of version ${sdkVersionMin} or later` };
+    return `dotnet has no SDK of version ${sdkVersionMin} or later`;
   }
   const args = ['build', folder, '--nologo', '-v', 'q', `-p:LockLibrary=${id}`];
   const build = spawnSync('dotnet', args, { encoding: 'utf8' });
-  if (build.status === 0) return { kind: 'built' };
+  if (build.status === 0) return undefined;
   const missing = /error (NU\d+: .*?)(?: \[|\r?\n)/.exec(build.stdout)?.[1];
   if (missing === undefined) throw new Error(`${id} does not build:\n${build.stdout}`);
-  return { kind: 'skipped', reason: `its packages cannot be restored: ${missing}` };
+  return `NuGet cannot restore the packages of ${id}: ${missing}`;
 }
 
 /** @param resp the protocol version, unless it is the default one */

@@ -1,10 +1,7 @@
-import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
-import { expect, test } from 'vitest';
-import { redisIsMissing } from '../../test/harness/server-process.ts';
-import { buildDriver } from '../driver-build.ts';
-import { hasHaproxy } from '../haproxy.ts';
+import { findFailure, lacks } from '../../test/harness/requirements.ts';
+import { buildDriver, canDescribe, reportSkipped } from '../driver-build.ts';
 import { describePhp } from '../php/php-client.ts';
 import { prepareEnvironment } from '../python/environment.ts';
 import { targetKind } from '../target.ts';
@@ -13,19 +10,16 @@ import { describeSection } from './page-suite.ts';
 
 /* Runs the code of docs/frameworks.md with the real frameworks. */
 
-const canRun = targetKind === 'fencepost' && hasHaproxy && !redisIsMissing;
-test.skipIf(!canRun)('Fencepost is the target, and haproxy and redis-server are installed', () => {
-  expect(canRun).toBe(true);
-});
-if (canRun) {
+const isSkipped = targetKind !== 'fencepost' || lacks('haproxy') || lacks('redis');
+if (isSkipped) {
+  reportSkipped('docs/frameworks.md');
+} else {
   describeLaravel(extractSection('Laravel'));
   describeSymfony(extractSection('Symfony'));
   describeRails(extractSection('Rails with Sidekiq'));
   describeDjango(extractSection('Django with Celery'));
   describeSpring(extractSection('Spring'));
   describeNest(extractSection('NestJS'));
-} else {
-  console.warn('docs/frameworks.md is skipped: it needs Fencepost, haproxy and redis-server');
 }
 
 function describeLaravel(section: Section): void {
@@ -57,11 +51,9 @@ function describeSymfony(section: Section): void {
 }
 
 function describeRails(section: Section): void {
-  const { status } = spawnSync('ruby', ['-e', 'gem "railties"; gem "activejob"; gem "sidekiq"']);
-  test.skipIf(status !== 0)('Rails and Sidekiq are installed', () => expect(status).toBe(0));
-  if (status !== 0) {
-    return console.warn('Rails is skipped (Debian: ruby-railties ruby-activejob ruby-sidekiq)');
-  }
+  const gems = ['ruby', '-e', 'gem "railties"; gem "activejob"; gem "sidekiq"'];
+  const advice = 'Debian: ruby-railties ruby-activejob ruby-sidekiq';
+  if (!canDescribe('Rails', 'ruby', () => findFailure(gems, advice))) return;
   describeSection(section, {
     command: ['ruby', `${section.folder}application.rb`],
     locks: [{ kind: 'pool' }, { kind: 'cache', isGuarded: true }],
@@ -84,6 +76,7 @@ function describeSpring(section: Section): void {
   writeFileSync(`${folder}dist/Application.java`, read('Application.java') + read('dist/1.java'));
   const source = {
     language: 'Spring Boot',
+    requirement: 'java' as const,
     fetch: ['mvn', '-B', '-q', 'dependency:build-classpath', '-Dmdep.outputFile=dist/classpath'],
     build: ['javac', '-cp', '@dist/classpath', '-d', 'dist', 'dist/Application.java'],
   };
@@ -99,6 +92,7 @@ function describeNest(section: Section): void {
   const flags = ['--ignoreConfig', '--noCheck', '--experimentalDecorators', '--module', 'nodenext'];
   const source = {
     language: 'NestJS',
+    requirement: 'nestjs' as const,
     fetch: ['npm', '--prefix', section.folder, 'ci', '--engine-strict=false'],
     build: ['../../../node_modules/.bin/tsc', ...flags, 'dist/1.ts'],
   };

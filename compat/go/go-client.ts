@@ -10,7 +10,8 @@ const manifest = readFileSync(new URL('./go.mod', import.meta.url), 'utf8');
 /** Compiles the driver program, and returns whether it can run. */
 export function buildGoDriver(): boolean {
   const build = ['go', 'build', '-o', program, '.'];
-  return buildDriver({ language: 'Go', fetch: ['go', 'mod', 'download'], build }, import.meta.url);
+  const fetch = ['go', 'mod', 'download'];
+  return buildDriver({ language: 'Go', requirement: 'go', fetch, build }, import.meta.url);
 }
 
 /** @param name the name of the library in main.go */

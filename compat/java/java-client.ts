@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { expect, test } from 'vitest';
+import { canDescribe } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
 
@@ -23,12 +23,7 @@ export const redisson317ClasspathFile = `${folder}target/classpath-redisson-3.17
 
 /** Compiles the driver program, and returns whether it can run. */
 export function buildJavaDriver(): boolean {
-  const skipped = build();
-  test.skipIf(skipped !== undefined)('the Java project builds', () => {
-    expect(skipped).toBeUndefined();
-  });
-  if (skipped !== undefined) console.warn(`the Java clients are skipped: ${skipped}`);
-  return skipped === undefined;
+  return canDescribe('the Java clients', 'java', build);
 }
 
 export function javaClient(

@@ -224,7 +224,7 @@ function describeRedisson(): void {
 }
 
 function describeRedissonAtScale(): void {
-  describe.each(targetAndControl)('Redisson at scale on %s', { timeout: junitMsMax }, (kind) => {
+  describe.each(targetAndControl())('Redisson at scale on %s', { timeout: junitMsMax }, (kind) => {
     const run = (method: string, properties: Properties, args: readonly string[] = []) =>
       withServer({ kind, args }, ({ port }) =>
         runJunit(`RedissonScaleTest#${method}`, { ports: port, ...properties }),

@@ -1,19 +1,12 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import {
-  afterAll,
-  beforeAll,
-  describe,
-  expect,
-  onTestFinished,
-  type TestContext,
-  test,
-} from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import { lacks } from '../../test/harness/requirements.ts';
 import { countUnreadConnections } from '../../test/harness/socket-owner.ts';
 import { numberFromEnvironment, seedOf } from '../../test/seed.ts';
 import { runsAllFaults } from '../cluster-suite.ts';
-import { type Balancer, hasHaproxy, startHaproxy, usesAllNodes } from '../haproxy.ts';
+import { type Balancer, startHaproxy, usesAllNodes } from '../haproxy.ts';
 import { targetArgs, targetKind } from '../target.ts';
 import { type Contender, Contest, findContenders } from './contenders.ts';
 import { violationsOf } from './jobs.ts';
@@ -45,8 +38,7 @@ const columns = ['pauses', 'in flight', 'jobs', 'failed', 'overlaps', 'locks lef
 type Figures = Record<(typeof columns)[number], number>;
 
 const isWanted = targetKind === 'fencepost' && runsAllFaults && process.platform === 'linux';
-if (isWanted && !hasHaproxy) console.warn('The pauses are skipped: haproxy is not installed');
-const contenders = isWanted && hasHaproxy ? findContenders(libraries) : [];
+const contenders = isWanted && !lacks('haproxy') ? findContenders(libraries) : [];
 const figures: Record<string, Figures> = {};
 /** Each library has its own, so that the nodes' connections show which library they belong to. */
 const balancers = new Map<Contender, Balancer>();
@@ -77,18 +69,16 @@ describe.skipIf(contenders.length === 0)('contended locks behind HAProxy', () =>
 
   for (const pause of pauses) {
     const name = `never have two holders with ${pause.role} frozen for ${pause.seconds} s`;
-    test(`${name} (pause ${pause.number})`, (context) => survive(pause, context), pauseMsMax);
+    test(`${name} (pause ${pause.number})`, () => survive(pause), pauseMsMax);
   }
 
+  // On a busy machine, a node may read all commands before one of its pauses, but not before all.
   test('have had commands of every library in a frozen node', () => {
     expect(contenders.filter(({ name }) => (figures[name]?.pauses ?? 0) === 0)).toEqual([]);
   });
 });
 
-async function survive(
-  { number, role, seconds }: (typeof pauses)[number],
-  { skip }: TestContext,
-): Promise<void> {
+async function survive({ number, role, seconds }: (typeof pauses)[number]): Promise<void> {
   // New connections are spread over all nodes again.
   await expect.poll(() => [...balancers.values()].every(usesAllNodes)).toBe(true);
   const contests = contenders.map((each, at) => new Contest(each, `lock:${number}:${at}:`, prng));
@@ -123,9 +113,6 @@ async function survive(
   }
   expect(overlaps.join('\n'), `node ${victim} froze at ${frozenAtMs}`).toBe('');
   expect(group.running.filter((id) => group.server(id).hasCrashed)).toEqual([]);
-  // On a busy machine, the node may have read all commands before it froze, or failed its check.
-  const missed = contenders.filter((_, at) => inFlight[at] === 0).map(({ name }) => name);
-  skip(missed.length > 0, `the frozen node had no unread command of ${missed.join(', ')}`);
 }
 
 function describeIfIdle({ contender, heldCount, jobs }: Contest): readonly string[] {

@@ -2,8 +2,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { findingsIn } from '../../test/harness/findings.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import { lacks } from '../../test/harness/requirements.ts';
 import { runsAllFaults } from '../cluster-suite.ts';
-import { type Balancer, hasHaproxy, startHaproxy } from '../haproxy.ts';
+import { type Balancer, startHaproxy } from '../haproxy.ts';
 import type { Endpoint } from '../lock-client.ts';
 import { openObserver } from '../lock-observer.ts';
 import { targetArgs, targetKind } from '../target.ts';
@@ -47,8 +48,8 @@ const columns = [
 ] as const;
 type Figures = Record<(typeof columns)[number], number>;
 
-if (!hasHaproxy) console.warn('The faults behind HAProxy are skipped: haproxy is not installed');
 const isWanted = targetKind === 'fencepost' && runsAllFaults;
+const hasHaproxy = isWanted && !lacks('haproxy');
 const setups = (isWanted ? findSetups() : []).filter(
   ({ addresses }) => hasHaproxy || addresses === 'list',
 );

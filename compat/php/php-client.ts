@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { expect, test } from 'vitest';
+import { canDescribe } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
 
@@ -31,14 +31,11 @@ export function describePhp(
   describeLocks: (clientOf: (lock: PhpLock) => LockClient) => void,
 ): void {
   const needed = [...debianPackages, 'php-cli', 'php-redis', 'php-predis'];
-  const missing = needed.filter((one) => findDebianVersion(one) === undefined);
-  test.skipIf(missing.length > 0)(`${name} is installed`, () => {
-    expect(missing).toEqual([]);
-  });
-  if (missing.length > 0) {
-    console.warn(`${name} is skipped because it is not installed (Debian: ${missing.join(' ')})`);
-    return;
-  }
+  const findProblem = (): string | undefined => {
+    const missing = needed.filter((one) => findDebianVersion(one) === undefined);
+    return missing.length === 0 ? undefined : `${name} lacks Debian's ${missing.join(' ')}`;
+  };
+  if (!canDescribe(name, 'php', findProblem)) return;
   const version = findDebianVersion(debianPackages[0]) ?? 'unknown';
   describeLocks(({ id, connection, isCluster = false, args = [], ...lock }) =>
     drivenClient({

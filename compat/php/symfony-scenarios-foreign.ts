@@ -12,7 +12,7 @@ const program = fileURLToPath(new URL('./symfony_scenarios.php', import.meta.url
 const debianPackages = ['php-symfony-semaphore', 'php-symfony-lock'] as const;
 
 describePhp({ name: 'Symfony Semaphore', debianPackages }, () => {
-  describe.each(targetAndControl)('Symfony on %s', (kind) => {
+  describe.each(targetAndControl())('Symfony on %s', (kind) => {
     test('a semaphore grants 1,000 permits, and again after a release or expiry', async () => {
       expect(JSON.parse(await run('semaphore', kind))).toEqual({
         granted: 1_000,

@@ -1,7 +1,7 @@
-import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { expect, test } from 'vitest';
+import { findFailure } from '../../test/harness/requirements.ts';
+import { canDescribe } from '../driver-build.ts';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 
@@ -23,14 +23,10 @@ export function prepareEnvironment(
   const file = `${folder}${name}.txt`;
   const create = ['python3', '-m', 'venv', path];
   const install = [python, '-m', 'pip', 'install', '--quiet', '--requirement', file];
-  const steps = existsSync(`${path}/bin/pip`) ? [install] : [create, install];
-  const failed = steps.find(
-    ([program = '', ...args]) => spawnSync(program, args, { stdio: 'ignore' }).status !== 0,
-  );
-  test.skipIf(failed !== undefined)(`the packages in ${name}.txt are installed`, () => {
-    expect(failed).toBeUndefined();
-  });
-  if (failed === undefined) return { python, protocol, requirements: readFileSync(file, 'utf8') };
-  console.warn(`the packages in ${name}.txt are skipped because this failed: ${failed.join(' ')}`);
-  return undefined;
+  const advice = 'it needs PyPI, and python3-venv on Debian';
+  const prepare = (): string | undefined =>
+    (existsSync(`${path}/bin/pip`) ? undefined : findFailure(create, advice)) ??
+    findFailure(install, advice);
+  if (!canDescribe(`the packages in ${name}.txt`, 'python', prepare)) return undefined;
+  return { python, protocol, requirements: readFileSync(file, 'utf8') };
 }

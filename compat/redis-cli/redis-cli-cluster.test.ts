@@ -1,11 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import { lacks } from '../../test/harness/requirements.ts';
 import { targetKind } from '../target.ts';
-import { findRedisCli, runRedisCli } from './run-redis-cli.ts';
+import { runRedisCli } from './run-redis-cli.ts';
 
 /* Tests the cluster mode (`-c`) and the cluster check of redis-cli with three nodes. */
 
-const missing = findRedisCli() === undefined || targetKind !== 'fencepost';
+const missing = targetKind !== 'fencepost' || lacks('redis-cli');
 
 describe.skipIf(missing)('redis-cli on a cluster', () => {
   let group: NodeGroup;

@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { stripVTControlCharacters } from 'node:util';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
+import { lacks } from '../../test/harness/requirements.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
 import { listCommands } from '../command-listing.ts';
 import { startRecordingProxy } from '../recording-proxy.ts';
@@ -10,15 +11,10 @@ import { findRedisCli, runInteractive, runRedisCli, startRedisCli } from './run-
 
 /* Tests the modes of redis-cli, which send different commands. */
 
-const version = findRedisCli();
-if (version === undefined) {
-  console.warn('redis-cli is skipped because it is not installed (Debian: redis-tools)');
-}
-
 const releaseScript =
   "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
 
-describe.skipIf(version === undefined)(version ?? 'redis-cli', () => {
+describe.skipIf(lacks('redis-cli'))(findRedisCli() ?? 'redis-cli', () => {
   let server: ServerProcess;
 
   beforeAll(async () => {

@@ -2,12 +2,13 @@ import { Redis } from 'ioredis5';
 import Redlock from 'redlock4';
 import { expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
-import { hasHaproxy, startHaproxy } from '../haproxy.ts';
+import { lacks } from '../../test/harness/requirements.ts';
+import { startHaproxy } from '../haproxy.ts';
 import { targetKind } from '../target.ts';
 
 const ttlMs = 600_000;
 
-test.skipIf(!hasHaproxy || targetKind !== 'fencepost').for([
+test.skipIf(targetKind !== 'fencepost' || lacks('haproxy')).for([
   ['leader', '1'],
   ['follower', '3'],
 ] as const)(

@@ -3,12 +3,9 @@ import { Redis } from 'ioredis5';
 import Redlock, { ExecutionError } from 'redlock5';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { elapse } from '../../test/harness/elapse.ts';
+import { lacks } from '../../test/harness/requirements.ts';
 import { runFencepost } from '../../test/harness/run-command.ts';
-import {
-  redisIsMissing,
-  type ServerProcess,
-  startServer,
-} from '../../test/harness/server-process.ts';
+import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
 
 /*
  * Runs the code of docs/migrate.md in rolling deployments, from three Redis servers to Fencepost.
@@ -52,9 +49,7 @@ class Resources {
   }
 }
 
-if (redisIsMissing) console.warn('docs/migrate.md is skipped: redis-server is not installed');
-
-describe.skipIf(redisIsMissing)('docs/migrate.md', () => {
+describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
   let servers: readonly ServerProcess[] = [];
   let urls: readonly string[] = [];
   const connections: Redis[] = [];

@@ -20,6 +20,7 @@ const manifest = readFileSync(new URL('./Cargo.toml', import.meta.url), 'utf8');
 const isBuilt = buildDriver(
   {
     language: 'Rust',
+    requirement: 'rust',
     fetch: ['cargo', 'fetch', '--locked'],
     build: ['cargo', 'build', '--release', '--locked', '--offline'],
   },

@@ -4,7 +4,7 @@ import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
-import { findRedisVersion } from '../harness/server-process.ts';
+import { findRedisVersion } from '../harness/requirements.ts';
 import { table } from '../harness/text-table.ts';
 import { runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';

@@ -4,12 +4,14 @@ export type Unit = (typeof units)[number];
 /** The executed blocks of JavaScript and the allocated bytes of one pair, on all nodes together. */
 export type Cost = Readonly<Record<Unit, number>>;
 
-/** The content of `budget.json`. */
-export interface Budget {
-  /** The version of Node.js and the architecture. Others compile the code differently. */
-  readonly runtime: string;
-  readonly costs: Readonly<Record<string, Cost>>;
-}
+/** The cost of each load. */
+export type Costs = Readonly<Record<string, Cost>>;
+
+/**
+ * The content of `budget.json`: the costs for each major version of Node.js and each architecture,
+ * because they compile the code differently.
+ */
+export type Budget = Readonly<Record<string, Costs>>;
 
 const growthPercentMax: Cost = { blocks: 3, bytes: 5 };
 

@@ -5,8 +5,9 @@ import { fileURLToPath } from 'node:url';
 import { parseArgs, promisify } from 'node:util';
 import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
+import { lacks } from '../harness/requirements.ts';
 import { table } from '../harness/text-table.ts';
-import { type Budget, type Cost, exceededUnits, type Unit, units } from './budget.ts';
+import { type Budget, type Cost, type Costs, exceededUnits, type Unit, units } from './budget.ts';
 import type { Counts, Parts } from './counter.ts';
 import { control } from './loads.ts';
 
@@ -14,7 +15,7 @@ import { control } from './loads.ts';
 
 const usage = `npm run budget -- [options]
 
-  --write   store the costs of this build as the budget
+  --write   store the costs of this build as the budget for this version of Node.js
   --files   also print the blocks of each file
 `;
 
@@ -37,7 +38,7 @@ const v8Flags: Readonly<Record<Unit, readonly string[]>> = {
 };
 
 const budgetFile = join(repositoryFolder(), 'test', 'budget', 'budget.json');
-const runtime = `Node.js ${process.versions.node} on ${process.arch}`;
+const runtime = `Node.js ${Number.parseInt(process.versions.node, 10)} on ${process.arch}`;
 
 function parseOptions(args: readonly string[]): Options {
   const flag = { type: 'boolean', default: false } as const;
@@ -45,11 +46,10 @@ function parseOptions(args: readonly string[]): Options {
 }
 
 async function run({ write, files }: Options): Promise<boolean> {
-  const stored: Budget = JSON.parse(await readFile(budgetFile, 'utf8'));
-  if (stored.runtime !== runtime && !write) {
-    print(`skipped: the budget is for ${stored.runtime}, and this is ${runtime}`);
-    return true;
-  }
+  const budget: Budget = JSON.parse(await readFile(budgetFile, 'utf8'));
+  const advice = `budget.json has no figures for ${runtime} (npm run budget -- --write adds them)`;
+  if (!write && lacks('budget', () => (runtime in budget ? undefined : advice))) return true;
+  const stored = budget[runtime] ?? {};
   const [blocks, bytes] = await Promise.all([count('blocks'), count('bytes')]);
   const costs: Record<string, Cost> = {};
   for (const [name, parts] of Object.entries(blocks.loads)) {
@@ -64,7 +64,7 @@ async function run({ write, files }: Options): Promise<boolean> {
     return false;
   }
   if (!write) return check(costs, stored);
-  await writeFile(budgetFile, `${JSON.stringify({ runtime, costs }, null, 2)}\n`);
+  await writeFile(budgetFile, `${JSON.stringify({ ...budget, [runtime]: costs }, null, 2)}\n`);
   return true;
 }
 
@@ -88,20 +88,20 @@ function fileTable({ loads }: Counts): string {
   return table([['blocks', ...Object.keys(loads)], ...lines]);
 }
 
-function costTable(costs: Budget['costs'], stored: Budget): string {
+function costTable(costs: Costs, stored: Costs): string {
   const lines = Object.entries(costs).map(([name, cost]) => [
     name,
     ...units.flatMap((unit) => {
-      const budget = stored.costs[name]?.[unit];
+      const budget = stored[name]?.[unit];
       return [`${cost[unit]}`, budget ? `${((100 * cost[unit]) / budget).toFixed(1)} %` : '-'];
     }),
   ]);
   return table([['per pair', ...units.flatMap((unit) => [unit, 'of budget'])], ...lines]);
 }
 
-function check(costs: Budget['costs'], stored: Budget): boolean {
+function check(costs: Costs, stored: Costs): boolean {
   const failures = Object.entries(costs).flatMap(([name, cost]) =>
-    exceededUnits(cost, stored.costs[name]).map((unit) => `FAILED: too many ${unit} for ${name}`),
+    exceededUnits(cost, stored[name]).map((unit) => `FAILED: too many ${unit} for ${name}`),
   );
   if (failures.length === 0) return true;
   print(failures.join('\n'));

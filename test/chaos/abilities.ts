@@ -1,5 +1,5 @@
 import { messageOf } from '../../src/base/errors.ts';
-import { findFakeTimeLibrary } from '../harness/fake-time.ts';
+import { findSkipReason, lacks } from '../harness/requirements.ts';
 import { runTool, tryTool } from './run-tool.ts';
 
 /** The features that this machine supports. If a feature is unavailable, the string says why. */
@@ -15,18 +15,25 @@ export interface Capabilities {
   readonly wallClock: true | string;
 }
 
-export function findAbilities(): Capabilities {
-  return { namespaces: namespaces(), ownDisks: ownDisks(), wallClock: wallClock() };
+/** @throws Error if `CI` is set, and a feature is neither available nor excluded */
+export function findAbilities({ loopback = false } = {}): Capabilities {
+  return {
+    namespaces: loopback
+      ? 'disabled by --loopback'
+      : (findSkipReason('namespaces', findNamespaceProblem) ?? true),
+    ownDisks: findSkipReason('loop-devices', findDiskProblem) ?? true,
+    wallClock: lacks('faketime') ? 'libfaketime is missing or excluded' : true,
+  };
 }
 
 /** Tries to create a namespace, a table and a bridge, and removes them again. */
-function namespaces(): true | string {
+function findNamespaceProblem(): string | undefined {
   const name = `fpx${process.pid}`;
   try {
     runTool(['ip', 'netns', 'add', name]);
     runTool(['ip', 'netns', 'exec', name, 'nft', 'add', 'table', 'inet', 'chaos']);
     runTool(['ip', 'link', 'add', name, 'type', 'bridge']);
-    return true;
+    return undefined;
   } catch (failure) {
     return messageOf(failure);
   } finally {
@@ -35,15 +42,11 @@ function namespaces(): true | string {
   }
 }
 
-function ownDisks(): true | string {
+function findDiskProblem(): string | undefined {
   if (process.getuid?.() !== 0) return 'only root may mount a file system';
   const missing = ['mkfs.ext4', 'losetup', 'perl', 'fsfreeze'].find(
     (tool) => !tryTool(['which', tool]),
   );
   if (missing !== undefined) return `${missing} is not installed`;
-  return tryTool(['losetup', '--find']) ? true : 'there are no loop devices';
-}
-
-function wallClock(): true | string {
-  return findFakeTimeLibrary() === undefined ? 'libfaketime is not installed' : true;
+  return tryTool(['losetup', '--find']) ? undefined : 'there are no loop devices';
 }

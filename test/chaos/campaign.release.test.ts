@@ -14,7 +14,7 @@ import { concludeFrom, describeVerdict } from './verdict.ts';
 
 /*
  * Runs `npm run chaos` with every fault, and a negative control, which must report violations.
- * Faults that the machine doesn't support are skipped.
+ * A fault that the machine doesn't support follows the rule in `harness/requirements.ts`.
  */
 
 const seconds = numberFromEnvironment('FENCEPOST_CHAOS_SECONDS', 70);

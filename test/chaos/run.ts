@@ -96,8 +96,7 @@ export async function runSoak(options: SoakOptions, tell: Tell): Promise<SoakRes
 const nothing = { ownDisks: false, wallClock: false, slowLinks: false, cutLinks: false };
 
 function abilitiesFor({ loopback }: ClusterChoice, tell: Tell): Capabilities {
-  const found = findAbilities();
-  const abilities = loopback ? { ...found, namespaces: 'disabled by --loopback' } : found;
+  const abilities = findAbilities({ loopback });
   if (abilities.namespaces !== true) tell(`no network namespaces: ${abilities.namespaces}`);
   return abilities;
 }

@@ -1,16 +1,16 @@
-import { execFile, spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { expect, test } from 'vitest';
+import { lacks } from '../harness/requirements.ts';
 import { startServer } from '../harness/server-process.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
-const isInstalled = (tool: string): boolean => spawnSync(tool, ['--version']).status === 0;
-const redisCliIsMissing = !isInstalled('redis-cli');
-const sqliteIsMissing = !isInstalled('sqlite3');
+const redisCliIsMissing = lacks('redis-cli');
+const sqliteIsMissing = lacks('sqlite');
 
 interface Step {
   readonly command: string;

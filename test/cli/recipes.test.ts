@@ -11,15 +11,15 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { FencepostClient } from '../../src/index.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
+import { lacks } from '../harness/requirements.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /* Runs the snippets of docs/use. */
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
-const curlIsMissing = spawnSync('curl', ['--version']).status !== 0;
-const sqliteIsMissing = spawnSync('sqlite3', ['--version']).status !== 0;
-const pythonModules = 'import boto3, confluent_kafka, moto, redis';
-const pythonIsMissing = spawnSync('python3', ['-c', pythonModules]).status !== 0;
+const curlIsMissing = lacks('curl');
+const sqliteIsMissing = lacks('sqlite');
+const pythonIsMissing = lacks('cloud-sdks');
 
 let server: ServerProcess;
 let httpPort: number;

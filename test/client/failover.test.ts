@@ -1,7 +1,8 @@
 import { execFileSync } from 'node:child_process';
-import { afterAll, afterEach, beforeAll, beforeEach, expect, type TestContext, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
+import { type TooSlow, untilInTime } from '../harness/in-time.ts';
 import { LinkProxy } from '../harness/link-proxy.ts';
 import { fencepostCommand, productEnvironment } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
@@ -38,18 +39,21 @@ afterAll(async () => {
   await server.stop();
 });
 
-beforeEach(() => {
+beforeEach(openClients);
+afterEach(closeClients);
+
+function openClients(): void {
   client = new FencepostClient({ nodes: proxies.map(({ port }) => `127.0.0.1:${port}`) });
   witness = new FencepostClient({ nodes: [`${server.host}:${server.port}`] });
   keyCount += 1;
   key = `lock-${keyCount}`;
-});
+}
 
-afterEach(async () => {
+async function closeClients(): Promise<void> {
   await client.close();
   await witness.close();
   for (const proxy of proxies) cut(proxy, 'nothing');
-});
+}
 
 /** A client sends no commands before it has the replies to its login, so let it connect first. */
 function cut(proxy: LinkProxy, cut: 'requests' | 'replies' | 'nothing'): void {
@@ -71,13 +75,22 @@ function callBlocking(...words: readonly string[]): string {
 
 /**
  * Runs checks that need a responsive machine. If they fail after this process, the server or its
- * disk has stalled for `stallMs`, the test is skipped. A separate connection measures that.
+ * disk has stalled for `stallMs`, they start again with new clients and a new key.
  */
-async function unlessStalled(
-  { skip }: TestContext,
+function withoutStalls(stallMs: number, check: () => Promise<void>): Promise<void> {
+  return untilInTime(async () => {
+    const result = await checkWithPulse(stallMs, check);
+    await closeClients();
+    openClients();
+    return result;
+  });
+}
+
+/** Measures stalls on a separate connection. */
+async function checkWithPulse(
   stallMs: number,
   check: () => Promise<void>,
-): Promise<void> {
+): Promise<TooSlow | undefined> {
   const pulse = `${key}:pulse`;
   await witness.call('SET', pulse, 'a', 'PX', 600_000);
   let longestMs = 0;
@@ -91,10 +104,11 @@ async function unlessStalled(
   const timer = setInterval(() => void beat(), 25);
   try {
     await check();
+    return undefined;
   } catch (failure) {
     await beat();
-    skip(longestMs >= stallMs, `the machine stalled for ${Math.round(longestMs)} ms`);
-    throw failure;
+    if (longestMs < stallMs) throw failure;
+    return { tooSlow: `after a stall of ${Math.round(longestMs)} ms: ${failure}` };
   } finally {
     clearInterval(timer);
   }
@@ -130,47 +144,53 @@ test('a client that is cancelled before it gets the reply releases the lock', as
   await expect.poll(() => witness.get(key)).toBeNull();
 });
 
-test('a client that was suspended during a grant ignores the expired lease', {
-  tags: 'nightly',
-}, async ({ skip }) => {
-  const first = Number(await witness.call('KLOCK', key, 'first', 600_000));
-  const waiting = client.acquire(key, { ttlMs: 1_000, waitMs: 100_000 });
-  await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
-  expect(callBlocking('KUNLOCK', key, 'first')).toBe('(integer) 1\n');
-  const endMs = performance.now() + 60_000;
-  while (callBlocking('EXISTS', key) !== '(integer) 0\n') {
-    expect(performance.now(), 'the lease expires').toBeLessThan(endMs);
-  }
-  const resumedMs = performance.now();
-  const { token, trustedMs } = await waiting;
-  const isSlow = performance.now() - resumedMs >= 900;
-  expect(token).toBeGreaterThan(first + 1);
-  skip(isSlow, 'the machine was so slow that the next lease may have expired too');
-  expect(token).toBe(first + 2);
-  expect(trustedMs).toBeGreaterThan(0);
-});
-
 test(
-  'a client whose waiting connection is dead gets the lock elsewhere',
-  { tags: 'nightly' },
-  (context) =>
-    unlessStalled(context, 300, async () => {
-      const first = await witness.acquire(key, { ttlMs: 10_000 });
-      const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
+  'a client that was suspended during a grant ignores the expired lease',
+  {
+    tags: 'nightly',
+  },
+  () =>
+    untilInTime(async (attempt) => {
+      key = `suspended-${attempt}`;
+      const first = Number(await witness.call('KLOCK', key, 'first', 600_000));
+      const waiting = client.acquire(key, { ttlMs: 1_000, waitMs: 100_000 });
       await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
-      cut(proxies[0], 'replies');
-      await first.release();
-      const second = await waiting;
-      expect(second.token).toBe(first.token + 1);
-      expect(second.trustedMs).toBeGreaterThan(2_000);
+      expect(callBlocking('KUNLOCK', key, 'first')).toBe('(integer) 1\n');
+      const endMs = performance.now() + 60_000;
+      while (callBlocking('EXISTS', key) !== '(integer) 0\n') {
+        expect(performance.now(), 'the lease expires').toBeLessThan(endMs);
+      }
+      const resumedMs = performance.now();
+      const { token, trustedMs } = await waiting;
+      const isSlow = performance.now() - resumedMs >= 900;
+      expect(token).toBeGreaterThan(first + 1);
+      if (isSlow && (token > first + 2 || trustedMs <= 0)) {
+        return { tooSlow: 'the next lease expired too' };
+      }
+      expect(token).toBe(first + 2);
+      expect(trustedMs).toBeGreaterThan(0);
+      return undefined;
     }),
+);
+
+test('a client whose waiting connection is dead gets the lock elsewhere', { tags: 'nightly' }, () =>
+  withoutStalls(300, async () => {
+    const first = await witness.acquire(key, { ttlMs: 10_000 });
+    const waiting = client.acquire(key, { ttlMs: 3_000, waitMs: 20_000 });
+    await expect.poll(async () => (await witness.get(key))?.waiters).toBe(1);
+    cut(proxies[0], 'replies');
+    await first.release();
+    const second = await waiting;
+    expect(second.token).toBe(first.token + 1);
+    expect(second.trustedMs).toBeGreaterThan(2_000);
+  }),
 );
 
 test(
   'a lock is kept if extensions fail through one node, and lost if through all',
   { tags: 'nightly' },
-  (context) =>
-    unlessStalled(context, 150, async () => {
+  () =>
+    withoutStalls(150, async () => {
       const lock = await client.acquire(key, { ttlMs: 1_500 });
       cut(proxies[0], 'requests');
       expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();

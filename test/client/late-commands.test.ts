@@ -3,6 +3,7 @@ import { createServer, type Socket } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { FencepostClient } from '../../src/index.ts';
 import { addressOf } from '../../src/server/listener.ts';
+import { untilInTime } from '../harness/in-time.ts';
 
 const late =
   '-LATE the command was delayed, and its key has been written since; nothing was written\r\n';
@@ -64,12 +65,14 @@ test('call does not repeat a write after LATE', async () => {
   expect(socketsOf('DEL')).toHaveLength(1);
 });
 
-test('call closes the connection of a write that has timed out', async ({ skip }) => {
-  const { client, socketsOf } = await openScene({ DEL: [noReply] }, 500);
-  await expect(client.call('DEL', 'job')).rejects.toMatchObject({ code: 'NO_REPLY' });
-  skip(socketsOf('DEL').length === 0, 'the machine was too slow to send the command in time');
-  await expect.poll(() => socketsOf('DEL')[0]?.readableEnded).toBe(true);
-});
+test('call closes the connection of a write that has timed out', () =>
+  untilInTime(async (attempt) => {
+    const { client, socketsOf } = await openScene({ DEL: [noReply] }, attempt * 500);
+    await expect(client.call('DEL', 'job')).rejects.toMatchObject({ code: 'NO_REPLY' });
+    if (socketsOf('DEL').length === 0) return { tooSlow: 'the call timed out before it was sent' };
+    await expect.poll(() => socketsOf('DEL')[0]?.readableEnded).toBe(true);
+    return undefined;
+  }));
 
 test.each(['KLOCK', 'KUNLOCK'])(
   'the release of a chosen owner closes a connection that still has its %s',

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
 import { runScript } from './request-script.ts';
 
 /**
@@ -18,7 +19,7 @@ export function compareWithRedis(
   cases: Readonly<Record<string, readonly string[]>>,
   more: (askBoth: AskBoth) => void = () => {},
 ): void {
-  describe.skipIf(redisIsMissing)(`${title} compared with redis-server 7.0`, () => {
+  describe.skipIf(lacks('redis-7.0'))(`${title} compared with redis-server 7.0`, () => {
     let fencepost: ServerProcess;
     let redis: ServerProcess;
 

@@ -4,7 +4,8 @@ import { Prng } from '../../src/base/prng.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
 import { Connection } from '../harness/connection.ts';
 import { replyEnd, sortedItems } from '../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 import { OnePartition } from './one-partition.ts';
 import { RandomCommands, randomKeys } from './random-commands.ts';
@@ -20,9 +21,7 @@ const commandsPerSequence = 400;
 const clockToleranceMs = 3_000;
 const patternSymbols = [...'abcABC', ...'**?[]^-\\', '\xe4', '\x00', '\n'];
 
-if (redisIsMissing) console.log('skipped: redis-server is not installed (apt install redis)');
-
-describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('compared with redis-server 7.0', () => {
   let server: ServerProcess;
   let redis: Connection;
 

@@ -6,12 +6,14 @@ import { expect, onTestFinished, test } from 'vitest';
 import { TestAuthority } from '../harness/certificates.ts';
 import { eventually } from '../harness/eventually.ts';
 import { fencepostCommand } from '../harness/product.ts';
+import { findFailure, lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
 const fencepost = [process.execPath, fencepostCommand];
 const env = { PATH: `${process.env.PATH}:/usr/sbin:/sbin` };
-const probe = spawnSync('unshare', ['-rn', 'sh', '-c', 'ip link set lo up && nsenter -V'], { env });
-if (probe.status !== 0) console.warn('skipped: a dead machine needs network namespaces');
+const probe = ['env', `PATH=${env.PATH}`, 'unshare', '-rn', 'sh', '-c'];
+const findProblem = () =>
+  findFailure([...probe, 'ip link set lo up && nsenter -V'], 'it needs iproute2 and unshare');
 
 /** The address of the clients, which exists only in the namespace of the server. */
 const machine = '10.9.0.2';
@@ -28,7 +30,7 @@ const dieAndUnlock = `
   const unlocks = 'KUNLOCK taken first\\r\\nKUNLOCK taken second\\r\\n';
   require('net').connect(7379, '127.0.0.1').resume().end(unlocks);`;
 
-test.runIf(probe.status === 0)(
+test.skipIf(process.platform !== 'linux' || lacks('namespaces', findProblem))(
   'tcp-keepalive ends the locks and waits of a dead machine, also with replies in flight',
   async () => {
     const authority = new TestAuthority();

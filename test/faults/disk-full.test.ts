@@ -3,13 +3,14 @@ import { existsSync } from 'node:fs';
 import { appendFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { readKeys, startLoadOn } from '../chaos/workload.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { Connection } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
+import { findFailure, lacks } from '../harness/requirements.ts';
 import { startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 
@@ -19,10 +20,7 @@ const smallSize = 'size=64m';
 const largeSize = 'size=512m';
 
 let folder = '';
-const mounted = mountSmallDisk();
-beforeAll(() => {
-  if (!mounted) process.stderr.write("skipped: can't mount a tmpfs\n");
-});
+const mounted = process.platform === 'linux' && !lacks('mounts', mountSmallDisk);
 afterAll(async () => {
   if (mounted) spawnSync('umount', [folder]);
   if (folder !== '') await rm(folder, { recursive: true, force: true });
@@ -95,10 +93,9 @@ describe.skipIf(!mounted)('a disk without space for a checkpoint', () => {
   });
 });
 
-function mountSmallDisk(): boolean {
-  if (process.platform !== 'linux' || process.getuid?.() !== 0) return false;
+/** Returns a reason if it fails. */
+function mountSmallDisk(): string | undefined {
   const made = spawnSync('mktemp', ['-d', join(tmpdir(), 'fencepost-full-XXXXXX')]);
   folder = made.stdout.toString('utf8').trim();
-  const mount = spawnSync('mount', ['-t', 'tmpfs', '-o', smallSize, 'tmpfs', folder]);
-  return mount.status === 0;
+  return findFailure(['mount', '-t', 'tmpfs', '-o', smallSize, 'tmpfs', folder], 'it needs root');
 }

@@ -30,7 +30,7 @@ const transactionCount = 8;
 const commandCount = 20_000;
 const attemptsMax = 4;
 
-test("a lease requested during a long turn doesn't count from its start", async ({ skip }) => {
+test("a lease requested during a long turn doesn't count from its start", async () => {
   let duringTurn = 0;
   for (let attempt = 0; attempt < attemptsMax && duringTurn < 2; attempt += 1) {
     const heavies = await open();
@@ -59,7 +59,7 @@ test("a lease requested during a long turn doesn't count from its start", async 
     await Promise.all(early);
     for (const connection of [...heavies, ...holders]) connection.close();
   }
-  skip(duringTurn === 0, 'in every attempt, the turn ended before the requests were sent');
+  expect(duringTurn, 'attempts whose requests were sent during the turn').toBeGreaterThan(0);
 }, 300_000);
 
 async function open(): Promise<readonly Connection[]> {

@@ -1,7 +1,8 @@
-import { afterAll, beforeAll, expect, type TestContext, test } from 'vitest';
+import { afterAll, beforeAll, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
-import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
+import { untilInTime } from '../harness/in-time.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 const leaseCount = 100_000;
@@ -20,24 +21,29 @@ afterAll(async () => {
   await server.stop();
 });
 
-test("100,000 leases that expire within one second don't block the event loop", async ({
-  skip,
-}) => {
+test("100,000 leases that expire within one second don't block the event loop", async () => {
   const stalls: number[] = [];
   while (stalls.length < attemptsMax && Math.min(...stalls) >= stallMsMax) {
-    stalls.push(await worstPingWhileLeasesEnd(skip));
+    const client = await Connection.open(server.port);
+    await untilInTime(async (attempt) => {
+      const firstEndMs = Date.now() + attempt * leadMs;
+      if (!(await acquireAll(client, firstEndMs))) {
+        return { tooSlow: 'the first lease expired before the last one was acquired' };
+      }
+      stalls.push(await worstPingWhileLeasesEnd(client, firstEndMs));
+      return undefined;
+    });
+    client.close();
   }
   process.stderr.write(
     `mass expiry: slowest PING ${stalls.map((ms) => ms.toFixed(1)).join()} ms\n`,
   );
   expectRealTimeBelow(Math.min(...stalls), stallMsMax);
-  skip(!checksRealTime, 'all leases expired, but only the stage timing bounds the stall');
-}, 120_000);
+}, 300_000);
 
-/** Acquires all leases. Returns the latency of the slowest PING until all of them have expired. */
-async function worstPingWhileLeasesEnd(skip: TestContext['skip']): Promise<number> {
-  const client = await Connection.open(server.port);
-  const firstEndMs = Date.now() + leadMs;
+/** Acquires all leases. Returns false if that took until the first one expired. */
+async function acquireAll(client: Connection, firstEndMs: number): Promise<boolean> {
+  await client.send('FLUSHALL');
   for (let start = 0; start < leaseCount; start += batchSize) {
     const requests = Array.from({ length: batchSize }, (_, at) => {
       const endMs = firstEndMs + ((start + at) % 1_000);
@@ -47,10 +53,13 @@ async function worstPingWhileLeasesEnd(skip: TestContext['skip']): Promise<numbe
     expect(replies.every((reply) => reply === 'OK')).toBe(true);
   }
   const heldCount = await client.send('DBSIZE');
-  const isLate = Date.now() >= firstEndMs;
-  if (isLate) client.close();
-  skip(isLate, 'the machine was too slow to acquire all leases before the first one expired');
+  if (Date.now() >= firstEndMs) return false;
   expect(heldCount).toBe(leaseCount);
+  return true;
+}
+
+/** Returns the latency of the slowest PING until all leases have expired. */
+async function worstPingWhileLeasesEnd(client: Connection, firstEndMs: number): Promise<number> {
   await elapse(firstEndMs - Date.now() - 200);
   let worstMs = 0;
   let count: unknown = leaseCount;
@@ -61,6 +70,5 @@ async function worstPingWhileLeasesEnd(skip: TestContext['skip']): Promise<numbe
     count = await client.send('DBSIZE');
     await elapse(2);
   }
-  client.close();
   return worstMs;
 }

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
 import { Connection, type PlainReply } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
+import { untilInTime } from '../harness/in-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /*
@@ -21,18 +22,17 @@ afterAll(async () => {
 const ttlMs = 1_500;
 const pauseMs = 2_000;
 const holderCount = 20;
+const lateRenewals = { tooSlow: 'the renewals were sent after the leases had expired' };
 
 test.for<[string, (key: string) => string[]]>([
   ['KEXTEND', (key: string) => ['KEXTEND', key, 'holder', '60000']],
   ['PEXPIRE', (key: string) => ['PEXPIRE', key, '60000']],
   ['KLOCK by its owner', (key: string) => ['KLOCK', key, 'holder', '60000']],
-])(
-  'a renewal with %s during a pause prevents the expiry',
-  { tags: 'nightly' },
-  async ([name, renewal], { skip }) => {
+])('a renewal with %s during a pause prevents the expiry', { tags: 'nightly' }, ([name, renewal]) =>
+  untilInTime(async (attempt) => {
     const rivals = await open(holderCount);
     const holders = await open(holderCount);
-    const keys = holders.map((_, number) => `${name}:${number}`);
+    const keys = holders.map((_, number) => `${name}:${attempt}:${number}`);
     const startMs = monotonicMs();
     const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${ttlMs}`]);
     server.signal('SIGSTOP');
@@ -44,30 +44,36 @@ test.for<[string, (key: string) => string[]]>([
     const expected = name === 'PEXPIRE' ? keys.map(() => 1) : tokens;
     const [renewals, attempts] = await Promise.all([renewed, tried]);
     for (const client of [...rivals, ...holders]) client.close();
-    skip(!isInTime, 'the machine was too slow to send the renewals in time');
+    if (!isInTime) return lateRenewals;
     expect(renewals).toEqual(expected);
     expect(attempts).toEqual(keys.map(() => null));
-  },
+    return undefined;
+  }),
 );
 
-test('renewals that take several turns after a pause prevent the expiry', async ({ skip }) => {
-  const client = await Connection.open(server.port);
-  const keys = Array.from({ length: 3_000 }, (_, number) => `many:${number}`);
-  const startMs = monotonicMs();
-  await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${2 * ttlMs}`]));
-  server.signal('SIGSTOP');
-  const renewed = client.sendAll(keys.map((key) => ['PEXPIRE', key, '60000']));
-  const isInTime = monotonicMs() - startMs < 2 * ttlMs;
-  await elapse(2 * pauseMs);
-  server.signal('SIGCONT');
-  const resumedMs = monotonicMs();
-  const lostCount = (await renewed).filter((reply) => reply !== 1).length;
-  client.close();
-  skip(!isInTime, 'the machine was too slow to send the renewals in time');
-  const isSlow = monotonicMs() - resumedMs >= timing.expiryDelayMsMax / 2;
-  skip(isSlow && lostCount > 0, 'the renewals may have taken longer than the server waits');
-  expect(lostCount).toBe(0);
-});
+test('renewals that take several turns after a pause prevent the expiry', () =>
+  untilInTime(async (attempt) => {
+    const client = await Connection.open(server.port);
+    const keys = Array.from({ length: 3_000 }, (_, number) => `many:${attempt}:${number}`);
+    const startMs = monotonicMs();
+    await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${2 * ttlMs}`]));
+    server.signal('SIGSTOP');
+    const renewed = client.sendAll(keys.map((key) => ['PEXPIRE', key, '60000']));
+    const isInTime = monotonicMs() - startMs < 2 * ttlMs;
+    await elapse(2 * pauseMs);
+    server.signal('SIGCONT');
+    const resumedMs = monotonicMs();
+    const lostCount = (await renewed).filter((reply) => reply !== 1).length;
+    client.close();
+    if (!isInTime) return lateRenewals;
+    // The server delays expiries only for a limited time, so a starved one may lose leases.
+    const replyMs = Math.round(monotonicMs() - resumedMs);
+    if (lostCount > 0 && replyMs >= timing.expiryDelayMsMax / 2) {
+      return { tooSlow: `the renewals took ${replyMs} ms, and ${lostCount} leases expired` };
+    }
+    expect(lostCount).toBe(0);
+    return undefined;
+  }));
 
 test("a lease that wasn't renewed expires after the pause", { tags: 'nightly' }, async () => {
   const [client] = await open(1);

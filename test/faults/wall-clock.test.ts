@@ -4,13 +4,15 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
-import { fakeTimeEnvironment, findFakeTimeLibrary, setFakeTime } from '../harness/fake-time.ts';
+import { fakeTimeEnvironment, setFakeTime } from '../harness/fake-time.ts';
+import { untilInTime } from '../harness/in-time.ts';
 import { parseHolder } from '../harness/lease-commands.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { lacks } from '../harness/requirements.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
-/** The Debian package `faketime`. It changes only the wall clock, not the monotonic clock. */
-const library = findFakeTimeLibrary();
+/* libfaketime changes only the wall clock, not the monotonic clock. */
+
 const hourSeconds = 3_600;
 /** The server counts in whole milliseconds, and follows the wall clock with a small error. */
 const slackMs = 50;
@@ -18,51 +20,52 @@ const slackMs = 50;
 let folder = '';
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), 'fencepost-clock-'));
-  if (library === undefined) process.stderr.write('skipped: libfaketime is not installed\n');
 });
 afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-describe.skipIf(library === undefined)('a wall clock that jumps', () => {
+describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   test.for<[string, number]>([
     ['one hour forward', hourSeconds],
     ['one hour back', -hourSeconds],
-  ])("jumping %s doesn't change any lease", async ([, offsetSeconds], { skip }) => {
-    await setFakeTime(offsetFile(), 0);
-    const server = await startUnderFakeTime();
-    const client = await Connection.open(server.port);
-    try {
-      const long = await client.send('KLOCK', 'long', 'a', '60000');
-      const plainSentAtMs = monotonicMs();
-      await client.send('SET', 'plain', 'a', 'NX', 'PX', '60000');
-      const plain = { earliestMs: plainSentAtMs + 60_000, latestMs: monotonicMs() + 60_000 };
-      const shortSentAtMs = monotonicMs();
-      await client.send('SET', 'short', 'a', 'NX', 'PX', '1500');
-      const before = await wallMs(client);
-      await setFakeTime(offsetFile(), offsetSeconds);
-      expect((await wallMs(client)) - before).toBeCloseTo(offsetSeconds * 1_000, -4);
-      let isShortSeen = false;
-      for (let look = 0; look < 5; look += 1) {
-        await elapse(100);
-        await expectExpiry(client, 'plain', plain);
-        const seen = parseHolder(await client.send('KGET', 'long'));
-        expect(seen).toMatchObject({ owner: 'a', token: long });
-        expect(await client.send('SET', 'long', 'b', 'NX', 'PX', '10')).toBeNull();
-        const short = await client.send('GET', 'short');
-        if (monotonicMs() >= shortSentAtMs + 1_500) continue;
-        expect(short).toBe('a');
-        isShortSeen = true;
+  ])("jumping %s doesn't change any lease", ([, offsetSeconds]) =>
+    untilInTime(async () => {
+      await setFakeTime(offsetFile(), 0);
+      const server = await startUnderFakeTime();
+      const client = await Connection.open(server.port);
+      try {
+        const long = await client.send('KLOCK', 'long', 'a', '60000');
+        const plainSentAtMs = monotonicMs();
+        await client.send('SET', 'plain', 'a', 'NX', 'PX', '60000');
+        const plain = { earliestMs: plainSentAtMs + 60_000, latestMs: monotonicMs() + 60_000 };
+        const shortSentAtMs = monotonicMs();
+        await client.send('SET', 'short', 'a', 'NX', 'PX', '1500');
+        const before = await wallMs(client);
+        await setFakeTime(offsetFile(), offsetSeconds);
+        expect((await wallMs(client)) - before).toBeCloseTo(offsetSeconds * 1_000, -4);
+        let isShortSeen = false;
+        for (let look = 0; look < 5; look += 1) {
+          await elapse(100);
+          await expectExpiry(client, 'plain', plain);
+          const seen = parseHolder(await client.send('KGET', 'long'));
+          expect(seen).toMatchObject({ owner: 'a', token: long });
+          expect(await client.send('SET', 'long', 'b', 'NX', 'PX', '10')).toBeNull();
+          const short = await client.send('GET', 'short');
+          if (monotonicMs() >= shortSentAtMs + 1_500) continue;
+          expect(short).toBe('a');
+          isShortSeen = true;
+        }
+        const endedAtMs = await waitUntilFree(client, 'short');
+        expect(endedAtMs - shortSentAtMs).toBeGreaterThanOrEqual(1_500);
+        expectRealTimeBelow(endedAtMs - shortSentAtMs, 2_300);
+        return isShortSeen ? undefined : { tooSlow: 'the short lease expired before it was read' };
+      } finally {
+        client.close();
+        await server.stop();
       }
-      const endedAtMs = await waitUntilFree(client, 'short');
-      expect(endedAtMs - shortSentAtMs).toBeGreaterThanOrEqual(1_500);
-      expectRealTimeBelow(endedAtMs - shortSentAtMs, 2_300);
-      skip(!isShortSeen, 'the machine was too slow to read the short lease before its expiry');
-    } finally {
-      client.close();
-      await server.stop();
-    }
-  });
+    }),
+  );
 
   test.each([
     ['one hour ahead', hourSeconds],

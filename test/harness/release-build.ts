@@ -1,9 +1,10 @@
-import { execFile, spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { repositoryFolder } from './product.ts';
+import { findFailure, lacks } from './requirements.ts';
 
 /** The commits of the earlier releases. CHANGELOG.md maps them to versions. */
 export const releases = {
@@ -19,14 +20,14 @@ export type Release = keyof typeof releases;
 /** The release from which a cluster upgrades to this build one node at a time. */
 export const lastRelease = '70d69a75' satisfies Release;
 
-/** Returns false in a shallow clone, and in a copy of the files without their history. */
-export function isInHistory(release: Release): boolean {
-  const args = ['cat-file', '-e', `${releases[release]}^{commit}`];
-  return spawnSync('git', args, { cwd: repositoryFolder() }).status === 0;
+/** Returns whether a test of a release must be skipped, as in a shallow clone. See `lacks`. */
+export function lacksRelease(release: Release): boolean {
+  return lacks('git-history', () => findHistoryProblem(release));
 }
 
-export function missingHistoryText(release: Release): string {
-  return `the git history doesn't contain release ${release}; run "git fetch --unshallow"`;
+function findHistoryProblem(release: Release): string | undefined {
+  const command = ['git', 'cat-file', '-e', `${releases[release]}^{commit}`];
+  return findFailure(command, 'run "git fetch --unshallow"', repositoryFolder());
 }
 
 /**
@@ -38,7 +39,8 @@ export async function buildRelease(release: Release): Promise<string> {
   const cache = join(repository, 'node_modules', '.cache', 'fencepost-releases');
   const folder = join(cache, release);
   if (!existsSync(folder)) {
-    if (!isInHistory(release)) throw new Error(missingHistoryText(release));
+    const problem = findHistoryProblem(release);
+    if (problem !== undefined) throw new Error(problem);
     await mkdir(cache, { recursive: true });
     // An interrupted build must not look complete.
     const draft = await mkdtemp(join(cache, 'draft-'));

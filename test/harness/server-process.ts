@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -49,14 +48,6 @@ const answerMsMax = 2_000;
 const pollMs = 5;
 /** The number of attempts, because another process can take the free port first. */
 const startTriesMax = 3;
-
-/** Returns the version of redis-server, or undefined if it is not installed. */
-export function findRedisVersion(): string | undefined {
-  const { stdout } = spawnSync('redis-server', ['--version'], { encoding: 'utf8' });
-  return /v=(\S+)/.exec(stdout ?? '')?.[1];
-}
-
-export const redisIsMissing = findRedisVersion() === undefined;
 
 export async function startServer(options: ServerOptions = {}): Promise<ServerProcess> {
   const ownFolder = options.dataFolder === undefined;

@@ -1,11 +1,12 @@
 import { execFile } from 'node:child_process';
-import { existsSync, readdirSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { eventually } from './eventually.ts';
 import { findFreePort } from './free-port.ts';
+import { findMissingFile, lacks } from './requirements.ts';
 import { RunningProcess } from './running-process.ts';
 
 /* Starts PostgreSQL and MariaDB from Debian's packages, on loopback and in a temporary folder. */
@@ -19,7 +20,16 @@ export interface SqlServer {
   stop(): Promise<void>;
 }
 
-/** @throws Error if the server isn't installed */
+const postgresVersions = '/usr/lib/postgresql';
+const mariadbServer = '/usr/sbin/mariadbd';
+
+/** Returns whether the tests of a server must be skipped. See `lacks`. */
+export function lacksSqlServer(kind: Kind): boolean {
+  return kind === 'PostgreSQL'
+    ? lacks('postgresql', () => findMissingFile(postgresVersions, 'postgresql'))
+    : lacks('mariadb', () => findMissingFile(mariadbServer, 'mariadb-server'));
+}
+
 export async function startSqlServer(kind: Kind): Promise<SqlServer> {
   const folder = await mkdtemp(join(tmpdir(), 'fencepost-sql-'));
   await chmod(folder, 0o777);
@@ -49,9 +59,7 @@ const asUser =
     : [];
 
 function postgresCommands(data: string, port: number) {
-  const versions = '/usr/lib/postgresql';
-  if (!existsSync(versions)) throw new Error('this test needs the package postgresql');
-  const bin = join(versions, readdirSync(versions).at(-1) ?? '', 'bin');
+  const bin = join(postgresVersions, readdirSync(postgresVersions).at(-1) ?? '', 'bin');
   const address = ['-h', '127.0.0.1', '-p', String(port)];
   return {
     create: [`${bin}/initdb`, '-D', data, '-U', 'postgres', '--auth=trust', '--no-sync'],
@@ -65,12 +73,16 @@ function postgresCommands(data: string, port: number) {
 }
 
 function mariadbCommands(data: string, port: number) {
-  const server = '/usr/sbin/mariadbd';
-  if (!existsSync(server)) throw new Error('this test needs the package mariadb-server');
   const options = ['--no-defaults', `--datadir=${data}`];
   return {
     create: ['mariadb-install-db', ...options, '--auth-root-authentication-method=normal'],
-    serve: [server, ...options, `--socket=${data}/s`, '--bind-address=127.0.0.1', `--port=${port}`],
+    serve: [
+      mariadbServer,
+      ...options,
+      `--socket=${data}/s`,
+      '--bind-address=127.0.0.1',
+      `--port=${port}`,
+    ],
     query: (statements: readonly string[]) => [
       ...['mariadb', '--no-defaults', '-BN', '-uroot', '-h127.0.0.1', `-P${port}`, 'test', '-e'],
       statements.map((each) => (isUpdate(each) ? `${each} SELECT ROW_COUNT();` : each)).join(' '),

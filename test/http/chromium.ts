@@ -1,4 +1,5 @@
 import { spawnSync } from 'node:child_process';
+import { lacks } from '../harness/requirements.ts';
 
 /** The browser for the tests of the dashboard. Empty if none is installed. */
 export const [executablePath = ''] = spawnSync('which', ['chromium', 'google-chrome'], {
@@ -6,4 +7,7 @@ export const [executablePath = ''] = spawnSync('which', ['chromium', 'google-chr
 })
   .stdout.trim()
   .split('\n');
-if (executablePath === '') console.warn('skipped: the dashboard needs chromium');
+
+export function lacksChromium(): boolean {
+  return lacks('chromium', () => (executablePath ? undefined : 'no browser (Debian: chromium)'));
+}

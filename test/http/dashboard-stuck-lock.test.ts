@@ -5,7 +5,7 @@ import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
-import { executablePath } from './chromium.ts';
+import { executablePath, lacksChromium } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
 
 const laptop = { width: 1_366, height: 768 };
@@ -16,7 +16,7 @@ const take = (key: string, owner: string) => ['SET', key, owner, 'NX', 'PX', '36
 /** A name with markup, a byte that isn't UTF-8, and more letters than fit on a line. */
 const oddName = `<img src=x>\xff${'w'.repeat(300)}`;
 
-describe.skipIf(executablePath === '')('an operator looks for a stuck lock in Chromium', () => {
+describe.skipIf(lacksChromium())('an operator looks for a stuck lock in Chromium', () => {
   let dataFolder: string;
   let http: HttpServer;
   let browser: Browser;

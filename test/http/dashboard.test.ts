@@ -3,7 +3,7 @@ import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
-import { executablePath } from './chromium.ts';
+import { executablePath, lacksChromium } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
 
 const inDatabase5 = [
@@ -48,7 +48,7 @@ test.runIf(process.platform === 'linux')('the files of the page come from memory
   expect(readBytes() - before).toBeLessThan(sentBytes / 2);
 });
 
-describe.skipIf(executablePath === '')('the dashboard in Chromium', () => {
+describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
   let browser: Browser;
   let page: Page;
   let client: Connection;

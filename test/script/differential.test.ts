@@ -2,7 +2,8 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { formatGeneral } from '../../src/script/lua/number-text.ts';
 import { Connection } from '../harness/connection.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
 import { seedOf } from '../seed.ts';
 import { errorsScripts } from './corpus/errors.ts';
 import { jsonScripts } from './corpus/json.ts';
@@ -20,8 +21,6 @@ import { ourAnswer, redisAnswer, type ScriptCase } from './differential.ts';
 import { generateScript } from './generate.ts';
 import { messagePackScript, structScript } from './generate-binary.ts';
 import { generateTokens } from './generate-tokens.ts';
-
-if (redisIsMissing) console.log('skipped: comparing scripts needs redis-server');
 
 const seed = seedOf(20_000);
 const count = Number(process.env.FENCEPOST_SCRIPT_COUNT ?? 3_000);
@@ -54,7 +53,7 @@ function withoutZeroSigns(text: string): string {
   return withoutLastDigits(withExponents(text).replace(/-(0(?![\d.ex])|inf)/g, '$1'));
 }
 
-describe.skipIf(redisIsMissing)(
+describe.skipIf(lacks('redis-7.0'))(
   'scripts return the same replies and leave the same keys as in redis-server',
   () => {
     let server: ServerProcess;

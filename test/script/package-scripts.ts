@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { parseAst } from 'vitest/node';
 import type { KnownScript } from '../../src/script/known-scripts.ts';
+import { findMissingFile, lacks } from '../harness/requirements.ts';
 
 /** A known script with its source, which the tests read from the library's package. */
 export interface SourcedScript extends KnownScript {
@@ -22,7 +23,9 @@ const packages = [
 ];
 const pythonPackages = '/usr/lib/python3/dist-packages';
 /** Whether Debian's python3-redis 4.3.4 is installed, the only version with known scripts. */
-export const hasRedisPy = existsSync(`${pythonPackages}/redis-4.3.4.egg-info`);
+export const hasRedisPy = !lacks('python', () =>
+  findMissingFile(`${pythonPackages}/redis-4.3.4.egg-info`, 'python3-redis'),
+);
 
 /** Returns all strings that may be scripts, keyed by their SHA-1 in lowercase hex. */
 export function collectTexts(): ReadonlyMap<string, string> {

@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { EventListener } from '../harness/event-listener.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 const args = ['--notify-keyspace-events', 'KEA'];
 
@@ -55,7 +56,7 @@ const cases: Readonly<Record<string, readonly (string | readonly string[])[]>> =
   'a flush': [acquire, 'FLUSHALL'],
 };
 
-describe.skipIf(redisIsMissing)('keyspace notifications compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('keyspace notifications compared with redis-server 7.0', () => {
   let servers: readonly ServerProcess[] = [];
   let listeners: readonly EventListener[] = [];
   let clients: readonly Connection[] = [];

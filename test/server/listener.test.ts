@@ -1,12 +1,12 @@
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
-import { networkInterfaces } from 'node:os';
 import { duplexPair } from 'node:stream';
 import { afterEach, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { ConnectionBudget } from '../../src/server/connection-budget.ts';
 import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
+import { findOutsideAddress, lacks } from '../harness/requirements.ts';
 import { TestServer } from './test-server.ts';
 
 const listeners: Listener[] = [];
@@ -181,24 +181,19 @@ describe('a listener', () => {
 });
 
 describe('protected mode', () => {
-  const outside = Object.values(networkInterfaces())
-    .flatMap((addresses) => addresses ?? [])
-    .find(({ internal, family }) => !internal && family === 'IPv4')?.address;
+  const outside = findOutsideAddress();
 
-  test.skipIf(outside === undefined)(
-    'accepts only local clients while no password is set',
-    async () => {
-      const server = new TestServer();
-      const listener = await listen(server, {}, ['*']);
-      const local = dial(listener);
-      expect(await exchange(local, 'PING')).toBe('+PONG\r\n');
-      expect(await readToEnd(dial(listener, outside))).toMatch(/^-DENIED .+\r\n$/);
-      expect(server.events).toContain('refused: protected mode');
-      local.destroy();
-    },
-  );
+  test.skipIf(lacks('network'))('accepts only local clients while no password is set', async () => {
+    const server = new TestServer();
+    const listener = await listen(server, {}, ['*']);
+    const local = dial(listener);
+    expect(await exchange(local, 'PING')).toBe('+PONG\r\n');
+    expect(await readToEnd(dial(listener, outside))).toMatch(/^-DENIED .+\r\n$/);
+    expect(server.events).toContain('refused: protected mode');
+    local.destroy();
+  });
 
-  test.skipIf(outside === undefined).each([{ passwordRequired: true }, { protectedMode: false }])(
+  test.skipIf(lacks('network')).each([{ passwordRequired: true }, { protectedMode: false }])(
     'accepts remote clients with %j',
     async (settings) => {
       const listener = await listen(new TestServer(), settings, ['*']);

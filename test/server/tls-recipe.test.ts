@@ -10,6 +10,7 @@ import { text } from 'node:stream/consumers';
 import { expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../harness/free-port.ts';
 import { commandIn, repositoryFolder } from '../harness/product.ts';
+import { lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
 const read = (path: string): string => readFileSync(join(repositoryFolder(), path), 'utf8');
@@ -18,8 +19,7 @@ const blocks = [...read('docs/operate/tls.md').matchAll(/```sh\n(.*?)```/gs)].ma
 );
 const blocksWith = (start: string): string => blocks.filter((x) => x.startsWith(start)).join('');
 
-const shells = ['sh', 'zsh'].filter((shell) => spawnSync(shell, ['-c', ':']).status === 0);
-if (!shells.includes('zsh')) console.warn('skipped: zsh is not installed');
+const shells = lacks('zsh') ? ['sh'] : ['sh', 'zsh'];
 
 function createCertificates(shell: string): string {
   const cwd = mkdtempSync(join(tmpdir(), 'fencepost-recipe-'));

@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { everything, invalidatedKeys } from '../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /** The clients of one server. `me` tracks keys, and `other` changes them. */
 interface Clients {
@@ -96,7 +97,7 @@ const cases: Readonly<Record<string, readonly Step[]>> = {
   ],
 };
 
-describe.skipIf(redisIsMissing)('CLIENT TRACKING compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('CLIENT TRACKING compared with redis-server 7.0', () => {
   let servers: readonly ServerProcess[] = [];
 
   beforeAll(async () => {

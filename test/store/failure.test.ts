@@ -7,6 +7,7 @@ import { Prng } from '../../src/base/prng.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { type Disk, nodeDisk } from '../../src/store/platform.ts';
 import type { StoreMode } from '../../src/store/types.ts';
+import { findFailure, lacks } from '../harness/requirements.ts';
 import { FailingDisk } from './failing-disk.ts';
 import { append, appended, openStore, segmentPath, summarize } from './sample-log.ts';
 import { temporaryFolder } from './temporary-folder.ts';
@@ -210,15 +211,12 @@ describe('a full file system', () => {
 
   /** Mounts an 8 MiB tmpfs if this process has permission. */
   function mountSmall(): string | undefined {
+    if (process.platform !== 'linux') return undefined;
     const place = fs.mkdtempSync('/tmp/fencepost-small-');
-    try {
-      execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=8m', 'tmpfs', place], { stdio: 'ignore' });
-      return place;
-    } catch {
-      fs.rmdirSync(place);
-      console.log('skipped: this process may not mount a small file system to fill');
-      return undefined;
-    }
+    const command = ['mount', '-t', 'tmpfs', '-o', 'size=8m', 'tmpfs', place];
+    if (!lacks('mounts', () => findFailure(command, 'it needs root'))) return place;
+    fs.rmdirSync(place);
+    return undefined;
   }
 });
 

@@ -3,8 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { askOnce } from '../harness/connection.ts';
-import { fakeTimeEnvironment, findFakeTimeLibrary, setFakeTime } from '../harness/fake-time.ts';
+import { fakeTimeEnvironment, setFakeTime } from '../harness/fake-time.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { lacks } from '../harness/requirements.ts';
 import { runFencepost } from '../harness/run-command.ts';
 import { type ServerOptions, type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -79,7 +80,7 @@ test('the log and the status say when tokens are ahead of the clock', async () =
   });
 });
 
-describe.skipIf(findFakeTimeLibrary() === undefined)('a wall clock that jumps', () => {
+describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   test('raises the very next token, never lowers one, and is ignored if absurd', async () => {
     const clockFile = join(await temporaryFolder(), 'clock');
     await setFakeTime(clockFile, 0);
@@ -120,7 +121,7 @@ test('a cluster that loses all folders continues above its tokens', async () => 
   });
 });
 
-test.skipIf(findFakeTimeLibrary() === undefined)(
+test.skipIf(lacks('faketime'))(
   'every node reports a slow clock of a follower, whose copy leaves tokens on the right clock',
   async () => {
     const group = await startGroup(now);

@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,12 +10,11 @@ import { findFreePort } from '../harness/free-port.ts';
 import { canCutLinks } from '../harness/loopback.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
 const host = '127.0.0.1';
-const hasHaproxy = spawnSync('haproxy', ['-v']).status === 0;
-if (!hasHaproxy)
-  console.warn('the test of deploy/haproxy.cfg is skipped: haproxy is not installed');
+const hasHaproxy = canCutLinks && !lacks('haproxy');
 
 /* The leader loses its peers once, while clients still reach it. The tests look at the result. */
 describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {

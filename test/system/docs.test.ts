@@ -1,4 +1,4 @@
-import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process';
+import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,10 +8,11 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
 import { reservePorts } from '../harness/free-port.ts';
 import { askRaftInfo } from '../harness/raft-info.ts';
+import { lacks } from '../harness/requirements.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const page = readFileSync(join(root, 'docs/operate/cluster.md'), 'utf8');
-const redisCliIsMissing = spawnSync('redis-cli', ['--version']).status !== 0;
+const redisCliIsMissing = lacks('redis-cli');
 const groupCount = 2;
 
 /** Returns the code blocks in one language from the section with this heading. */

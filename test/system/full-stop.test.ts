@@ -1,11 +1,12 @@
 import { expect, test } from 'vitest';
+import { type TooSlow, untilInTime } from '../harness/in-time.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, isInHistory, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
 import { expectContents, open, type Stored, unpack } from '../store/release-checks.ts';
 import { day, type Sample, samples } from '../store/release-samples.ts';
 import { settleMsMax } from '../store/stored-site.ts';
 
-const options = { timeout: 300_000, skip: !isInHistory('ca9a0cd4') };
+const options = { timeout: 300_000, skip: lacksRelease('ca9a0cd4') };
 
 const clusters = samples.filter(
   ({ release, nodeCount, signal }) =>
@@ -21,19 +22,10 @@ const refusedClusters = samples.filter(
 test.for(clusters)(
   'a full stop keeps the uncommitted tail of $release',
   options,
-  async (sample, { skip }) => {
+  async (sample) => {
     const stored = await startWith(sample);
     const { site } = stored;
-    await site.lead(
-      1,
-      Array.from({ length: sample.partitionCount + 1 }, (_, id) => id),
-    );
-    const connection = await site.group.connect(1);
-    // The samples don't use this database.
-    await connection.send('SELECT', '7');
-    for (const id of [2, 3]) site.group.server(id).signal('SIGSTOP');
-    const reply = await connection.send('KLOCK', 'tail', 'owner', day);
-    skip(!String(reply).includes('UNCERTAIN'), `node 1 stepped down before the write: ${reply}`);
+    await untilInTime(() => appendWithoutMajority(stored, sample));
     await site.endAll('SIGKILL');
 
     site.useBuild(repositoryFolder());
@@ -67,6 +59,27 @@ test.for(refusedClusters)(
     await open(stored);
   },
 );
+
+/** Leaves nodes 2 and 3 frozen, and a lease in the log of node 1 that only node 1 has. */
+async function appendWithoutMajority(
+  { site }: Stored,
+  { partitionCount }: Sample,
+): Promise<TooSlow | undefined> {
+  await site.lead(
+    1,
+    Array.from({ length: partitionCount + 1 }, (_, id) => id),
+  );
+  const connection = await site.group.connect(1);
+  // The samples don't use this database.
+  await connection.send('SELECT', '7');
+  for (const id of [2, 3]) site.group.server(id).signal('SIGSTOP');
+  const reply = String(await connection.send('KLOCK', 'tail', 'owner', day));
+  connection.close();
+  expect(reply, 'the reply without a majority').toMatch(/UNCERTAIN|CLUSTERDOWN/);
+  if (reply.includes('UNCERTAIN')) return undefined;
+  for (const id of [2, 3]) site.group.server(id).signal('SIGCONT');
+  return { tooSlow: `node 1 stepped down before the write: ${reply}` };
+}
 
 async function startWith(sample: Sample): Promise<Stored> {
   const stored = await unpack(sample);

@@ -7,6 +7,7 @@ import { timing } from '../../src/base/timing.ts';
 import type { PlainReply } from '../harness/connection.ts';
 import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
+import { untilInTime } from '../harness/in-time.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { mutants } from '../mutants/all-mutants.ts';
@@ -67,20 +68,23 @@ async function pauseLeader(three: NodeGroup, key: string): Promise<Round> {
   return { token, replies: answered, replyMs };
 }
 
-test("a resumed leader doesn't confirm a lock that has a new owner", async ({ skip }) => {
-  group = await NodeGroup.start({ partitionCount: 1 });
-  let hasTimedOut = false;
-  for (const key of ['lock:1', 'lock:2', 'lock:3']) {
-    const { replies, replyMs } = await pauseLeader(group, key);
-    for (const [at, expected] of [null, null, 'other'].entries()) {
-      // Only a node that doesn't reach the new leader in time may reply with an error.
-      const isError = /UNCERTAIN |CLUSTERDOWN /.test(String(replies[at]));
-      if (isError && replyMs >= limits.leaderWaitMs - timing.tickMs) hasTimedOut = true;
-      else expect(replies[at], `reply ${at} after ${replyMs} ms`).toBe(expected);
-    }
+test("a resumed leader doesn't confirm a lock that has a new owner", async () => {
+  const three = await NodeGroup.start({ partitionCount: 1 });
+  group = three;
+  for (const round of [1, 2, 3]) {
+    await untilInTime(async (attempt) => {
+      const { replies, replyMs } = await pauseLeader(three, `lock:${round}:${attempt}`);
+      let hasTimedOut = false;
+      for (const [at, expected] of [null, null, 'other'].entries()) {
+        // Only a node that doesn't reach the new leader in time may reply with an error.
+        const isError = /UNCERTAIN |CLUSTERDOWN /.test(String(replies[at]));
+        if (isError && replyMs >= limits.leaderWaitMs - timing.tickMs) hasTimedOut = true;
+        else expect(replies[at], `reply ${at} after ${replyMs} ms`).toBe(expected);
+      }
+      return hasTimedOut ? { tooSlow: `the resumed node replied ${replies}` } : undefined;
+    });
   }
-  skip(hasTimedOut, 'the machine was too slow for the resumed node to reach the new leader');
-}, 120_000);
+}, 240_000);
 
 test('negative control: without majority checks, the leader confirms the lock', {
   tags: 'nightly',

@@ -11,9 +11,10 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { reservePorts } from '../harness/free-port.ts';
-import { buildRelease, isInHistory, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
+import { lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
-import { redisIsMissing, startServer } from '../harness/server-process.ts';
+import { startServer } from '../harness/server-process.ts';
 
 /*
  * Runs docs/operate/production.md. The machines are loopback addresses with a folder each. The
@@ -242,7 +243,7 @@ async function migrate(application: Application, FENCEPOST_URL: string): Promise
 }
 
 test
-  .skipIf(!isLinux || redisIsMissing || !isInHistory(lastRelease))
+  .skipIf(!isLinux || lacks('redis') || lacksRelease(lastRelease))
   .for(['single node', 'cluster'])(
   'an application runs through its migration, grow, TLS, users, and an upgrade of the %s',
   { tags: 'nightly', timeout: 480_000 },

@@ -6,13 +6,7 @@ import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { checksRealTime } from '../harness/real-time.ts';
-import {
-  buildRelease,
-  isInHistory,
-  lastRelease,
-  missingHistoryText,
-  type Release,
-} from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastRelease, type Release } from '../harness/release-build.ts';
 import { ListLocks, listVoteRecords, uniqueOwners } from './list-locks.ts';
 import { MixedLoad } from './mixed-load.ts';
 
@@ -45,7 +39,7 @@ export async function upgradeUnderLoad(
   release: keyof typeof stepsFrom,
   { skip }: TestContext,
 ): Promise<void> {
-  if (process.env.CI !== 'true') skip(!isInHistory(release), missingHistoryText(release));
+  skip(lacksRelease(release));
   const oldBuild = await buildRelease(lastRelease);
   const { group, load, stored } = await startUnderLoad(release);
   // The first release with votes stored them in another form, which must survive both upgrades.
@@ -100,7 +94,7 @@ export async function upgradeUnderLoad(
 
 /** Replaces each node of the last release once. The cluster must keep its data and its clients. */
 export async function upgradeOnce({ skip }: TestContext): Promise<void> {
-  if (process.env.CI !== 'true') skip(!isInHistory(lastRelease), missingHistoryText(lastRelease));
+  skip(lacksRelease(lastRelease));
   const { group, load, stored } = await startUnderLoad(lastRelease);
   for (const id of ids) await restart(group, load, { id, build: repositoryFolder() });
   await awaitVersion(group, protocolVersions.current);

@@ -6,11 +6,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
 import { Connection } from '../harness/connection.ts';
-import {
-  redisIsMissing,
-  type ServerProcess,
-  startServer as startProcess,
-} from '../harness/server-process.ts';
+import { lacks } from '../harness/requirements.ts';
+import { type ServerProcess, startServer as startProcess } from '../harness/server-process.ts';
 
 const counted = [
   'expired_keys',
@@ -115,54 +112,57 @@ const cases: Readonly<Record<string, readonly Line[]>> = {
   ],
 };
 
-describe.skipIf(redisIsMissing)('INFO stats reports the same counts as redis-server 7.0', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
-  let own: RunningServer;
-  let redis: ServerProcess;
-  const connections: Connection[] = [];
+describe.skipIf(lacks('redis-7.0'))(
+  'INFO stats reports the same counts as redis-server 7.0',
+  () => {
+    const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
+    let own: RunningServer;
+    let redis: ServerProcess;
+    const connections: Connection[] = [];
 
-  beforeAll(async () => {
-    own = await startServer({
-      config: new Config(new Map(Object.entries({ dir: folder, port: '0' }))),
-      log: pino({ level: 'silent' }),
-      readFile: () => '',
-      onShutdown: () => {},
-      onFailure: () => {},
+    beforeAll(async () => {
+      own = await startServer({
+        config: new Config(new Map(Object.entries({ dir: folder, port: '0' }))),
+        log: pino({ level: 'silent' }),
+        readFile: () => '',
+        onShutdown: () => {},
+        onFailure: () => {},
+      });
+      redis = await startProcess({ kind: 'redis' });
+      for (const port of [own.addresses[0]?.port ?? 0, redis.port]) {
+        connections.push(await Connection.open(port));
+      }
     });
-    redis = await startProcess({ kind: 'redis' });
-    for (const port of [own.addresses[0]?.port ?? 0, redis.port]) {
-      connections.push(await Connection.open(port));
-    }
-  });
 
-  afterAll(async () => {
-    for (const connection of connections) connection.close();
-    await Promise.all([own?.stop(), redis?.stop()]);
-    rmSync(folder, { recursive: true });
-  });
+    afterAll(async () => {
+      for (const connection of connections) connection.close();
+      await Promise.all([own?.stop(), redis?.stop()]);
+      rmSync(folder, { recursive: true });
+    });
 
-  test.for(Object.entries(cases))('%s', async ([, lines]) => {
-    const [ours, theirs] = await Promise.all(connections.map((each) => countsAfter(each, lines)));
-    expect(ours).toEqual(theirs);
-  });
+    test.for(Object.entries(cases))('%s', async ([, lines]) => {
+      const [ours, theirs] = await Promise.all(connections.map((each) => countsAfter(each, lines)));
+      expect(ours).toEqual(theirs);
+    });
 
-  test('the cases above include hits, misses, expired keys and errors', async () => {
-    const lines = Object.values(cases).flat();
-    const [ours] = await Promise.all(connections.map((each) => countsAfter(each, lines)));
-    const { keyspace_hits, keyspace_misses, expired_keys, total_error_replies } = ours ?? {};
-    expect(keyspace_hits).toBeGreaterThan(20);
-    expect(keyspace_misses).toBeGreaterThan(20);
-    expect(expired_keys).toBeGreaterThanOrEqual(4);
-    expect(total_error_replies).toBeGreaterThan(5);
-  });
+    test('the cases above include hits, misses, expired keys and errors', async () => {
+      const lines = Object.values(cases).flat();
+      const [ours] = await Promise.all(connections.map((each) => countsAfter(each, lines)));
+      const { keyspace_hits, keyspace_misses, expired_keys, total_error_replies } = ours ?? {};
+      expect(keyspace_hits).toBeGreaterThan(20);
+      expect(keyspace_misses).toBeGreaterThan(20);
+      expect(expired_keys).toBeGreaterThanOrEqual(4);
+      expect(total_error_replies).toBeGreaterThan(5);
+    });
 
-  test('CONFIG RESETSTAT sets all counters to zero', async () => {
-    for (const connection of connections) {
-      const counts = await countsAfter(connection, ['GET none', 'CONFIG RESETSTAT']);
-      expect(counts).toEqual(Object.fromEntries(counted.map((name) => [name, 0])));
-    }
-  });
-});
+    test('CONFIG RESETSTAT sets all counters to zero', async () => {
+      for (const connection of connections) {
+        const counts = await countsAfter(connection, ['GET none', 'CONFIG RESETSTAT']);
+        expect(counts).toEqual(Object.fromEntries(counted.map((name) => [name, 0])));
+      }
+    });
+  },
+);
 
 /** Resets the server, runs the commands, and returns the counters. */
 async function countsAfter(

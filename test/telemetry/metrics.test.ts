@@ -1,15 +1,16 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { pino } from 'pino';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
 import { type RunningServer, startServer } from '../../src/server/start.ts';
 import { type MetricInfo, metrics } from '../../src/telemetry/metrics.ts';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
+import { lacks } from '../harness/requirements.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'fencepost-'));
 const settings = { dir: folder, port: '0', loglevel: 'silent' };
@@ -209,10 +210,9 @@ test('the dashboard and the alerts use only existing metrics', () => {
   expect([...used].filter((name) => !known.includes(name))).toEqual([]);
 });
 
-const promtoolIsMissing = spawnSync('promtool', ['--version']).error !== undefined;
-if (promtoolIsMissing) console.warn('skipped: promtool is not installed (package prometheus)');
+describe('promtool accepts', { tags: 'nightly' }, () => {
+  beforeEach(({ skip }) => skip(lacks('promtool')));
 
-describe.skipIf(promtoolIsMissing)('promtool accepts', () => {
   test('the metrics, also with special characters', async () => {
     addOddMetric();
     const input = await metricsText();

@@ -1,3 +1,5 @@
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { onTestFinished } from 'vitest';
 import { Connection } from '../../harness/connection.ts';
 import type { CommandResult } from '../../harness/run-command.ts';
@@ -49,6 +51,32 @@ export async function openForTest(options: ServerOptions = {}): Promise<OpenServ
   const opened = await openServer(options);
   onTestFinished(() => closeServer(opened));
   return opened;
+}
+
+/**
+ * Returns the address of a proxy that reports an expiry for one field of every hash, as Redis does
+ * after `HEXPIRE`. That command needs Redis 7.4, and the tests also run with 7.0.
+ */
+export async function withExpiringField({ server }: OpenServer, field: string): Promise<string> {
+  const script = `local times = {}
+    for at = 3, #ARGV do times[at - 2] = ARGV[at] == '${field}' and 900000 or -1 end
+    return times`;
+  const asScript = (_: string, count: string): string =>
+    `*${Number(count) + 2}\r\n$4\r\nEVAL\r\n$${script.length}\r\n${script}\r\n$1\r\n1`;
+  // The line of INFO keeps its length, because the reply starts with that.
+  const asExpiring = (figures: string): string => ',subexpiry=1'.padEnd(figures.length, '0');
+  const proxy = createServer((client) => {
+    const redis = connect(server.port, '127.0.0.1');
+    client.on('data', (bytes) => {
+      redis.write(String(bytes).replace(/\*(\d+)\r\n\$5\r\nHPTTL/gi, asScript));
+    });
+    redis.on('data', (bytes) => client.write(String(bytes).replace(/,expires=.*/g, asExpiring)));
+    client.on('error', () => {}).on('close', () => redis.destroy());
+    redis.on('error', () => {}).on('close', () => client.destroy());
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void proxy.close());
+  return `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
 }
 
 /** Sends commands whose words are separated by spaces. */

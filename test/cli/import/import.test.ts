@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { TestAuthority } from '../../harness/certificates.ts';
 import { findFreePort } from '../../harness/free-port.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';
-import { redisIsMissing } from '../../harness/server-process.ts';
 import {
   closeServer,
   numbered,
@@ -14,18 +14,23 @@ import {
   openServer,
   runImport,
   say,
+  withExpiringField,
 } from './import-run.ts';
 
-if (redisIsMissing) console.warn('fencepost import is skipped: redis-server is not installed');
+/** On an overloaded machine, one part of a large collection can take longer than the default. */
+const patient = ['--command-time-limit', '1000'];
 
-describe.skipIf(redisIsMissing)('fencepost import', () => {
+describe.skipIf(lacks('redis'))('fencepost import', () => {
   let redis: OpenServer;
   let fencepost: OpenServer;
   const run = (...args: readonly string[]) =>
     runImport(redis.address, '--node', fencepost.address, ...args);
 
   beforeAll(async () => {
-    [redis, fencepost] = await Promise.all([openServer({ kind: 'redis' }), openServer()]);
+    [redis, fencepost] = await Promise.all([
+      openServer({ kind: 'redis' }),
+      openServer({ args: patient }),
+    ]);
   });
   beforeEach(() =>
     Promise.all([say(redis, 'FLUSHALL'), say(fencepost, 'FLUSHALL')]).then(() => {}),
@@ -245,15 +250,11 @@ describe.skipIf(redisIsMissing)('fencepost import', () => {
     expect(await say(fencepost, 'KEYS *')).toEqual([['fine']]);
   });
 
-  test('skips a hash whose fields expire', async ({ skip }) => {
-    const replies = await say(
-      redis,
-      'HSET plain a 1',
-      'HSET h a 1 b 2',
-      'HEXPIRE h 900 FIELDS 1 b',
-    );
-    skip(replies.at(-1) instanceof Error, 'this redis-server has no HEXPIRE');
-    expect((await run()).listed).toEqual({ h: 'unsupported' });
+  test('skips a hash whose fields expire', async () => {
+    await say(redis, 'HSET plain a 1', 'HSET h a 1 b 2');
+    const address = await withExpiringField(redis, 'b');
+    const { listed } = await runImport(address, '--node', fencepost.address);
+    expect(listed).toEqual({ h: 'unsupported' });
     expect(await say(fencepost, 'KEYS *')).toEqual([['plain']]);
   });
 

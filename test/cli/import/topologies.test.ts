@@ -5,16 +5,15 @@ import { TestAuthority } from '../../harness/certificates.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { fencepostCommand } from '../../harness/product.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { runMain } from '../../harness/run-main.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
-import { isServing, redisIsMissing } from '../../harness/server-process.ts';
+import { isServing } from '../../harness/server-process.ts';
 import { numbered, openForTest, runImport, say } from './import-run.ts';
-
-if (redisIsMissing) console.warn('import from clusters is skipped: redis-server is not installed');
 
 const failure = (code: number, text: string) => ({ code, stderr: expect.stringContaining(text) });
 
-describe.skipIf(redisIsMissing)('check and import with several servers', () => {
+describe.skipIf(lacks('redis'))('check and import with several servers', () => {
   test('both refuse a replica and a Sentinel, and name the master', async () => {
     const master = await openForTest({ kind: 'redis' });
     const port = String(master.server.port);

@@ -6,6 +6,7 @@ import { forceCommand } from '../../../src/base/pasted-commands.ts';
 import { exitCodes } from '../../../src/cli/exit-codes.ts';
 import { tokenOf } from '../../../src/keyspace/lease.ts';
 import { fencepostCommand } from '../../harness/product.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { runMain } from '../../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
@@ -83,9 +84,7 @@ test.each([[[]], [['k', '--match', '*']], [['--match', '']], [['k', '--token', '
   },
 );
 
-const hasTerminal = spawnSync('script', ['-qec', 'true', '/dev/null']).status === 0;
-
-test.runIf(hasTerminal).each([
+test.skipIf(lacks('script')).each([
   ['y', ['job:2', 'job:3']],
   ['', ['job:1', 'job:2', 'job:3']],
 ])('after the answer %j, --match leaves the leases that it has not shown', async (answer, left) => {

@@ -11,10 +11,11 @@ import { formatTable } from '../../../src/cli/output.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand } from '../../harness/product.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { type RunOptions, runFencepost } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const msMax = 20_000;
 
@@ -228,7 +229,7 @@ test('the shell accepts the commands of Kahuna, and releases its locks at the en
   expect(await print(['get', name])).toBe('free\n');
 });
 
-test('after Ctrl-D, the shell leaves the terminal on a new line', () => {
+test.skipIf(lacks('script'))('after Ctrl-D, the shell leaves the terminal on a new line', () => {
   const command = `'${process.execPath}' '${fencepostCommand}' shell; echo after`;
   const options = { input: '\x04', env: { ...process.env, ...env } };
   const { stdout } = spawnSync('script', ['-qec', command, '/dev/null'], options);
@@ -268,7 +269,7 @@ test.for([
   expect(await fail(...args)).toEqual([64, expect.stringContaining(reason)]);
 });
 
-test.skipIf(redisIsMissing)('a command says that the server may be Redis', async () => {
+test.skipIf(lacks('redis'))('a command says that the server may be Redis', async () => {
   const redis = await startServer({ kind: 'redis' });
   const { stderr } = await runMain(['get', name, '--node', `127.0.0.1:${redis.port}`]);
   await redis.stop();

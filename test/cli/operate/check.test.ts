@@ -7,13 +7,12 @@ import { redisCommands } from '../../../src/commands/redis-names.ts';
 import { TestAuthority } from '../../harness/certificates.ts';
 import { Connection } from '../../harness/connection.ts';
 import { findFreePort } from '../../harness/free-port.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
-if (redisIsMissing) console.warn('fencepost check is skipped: redis-server is not installed');
-
-describe.skipIf(redisIsMissing)('fencepost check', () => {
+describe.skipIf(lacks('redis'))('fencepost check', () => {
   const password = 'hunter2/@%ä';
   const encoded = encodeURIComponent(password);
   let authority: TestAuthority;

@@ -3,8 +3,9 @@ import { createServer } from 'node:net';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../../harness/free-port.ts';
 import { CarelessClients } from '../../harness/locking-bugs.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { runMain } from '../../harness/run-main.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const doctorAt = (port: number, ...flags: readonly string[]) =>
   runMain(['doctor', '--port', String(port), ...flags]);
@@ -133,7 +134,7 @@ test('a server that sends no report is not taken for an all-clear', async () => 
   expect(await doctorAt(await findFreePort())).toMatchObject({ code: 69, stdout: '' });
 });
 
-test.skipIf(redisIsMissing)('Redis has no doctor', async () => {
+test.skipIf(lacks('redis'))('Redis has no doctor', async () => {
   const redis = await startServer({ kind: 'redis' });
   onTestFinished(async () => void (await redis.stop()));
   const stderr = expect.stringContaining('the server has no doctor');

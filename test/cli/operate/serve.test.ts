@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
-import { networkInterfaces, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Script } from 'node:vm';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
@@ -12,6 +12,7 @@ import { askOnce } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand, productEnvironment } from '../../harness/product.ts';
+import { findOutsideAddress, lacks } from '../../harness/requirements.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import {
   type ServerOptions,
@@ -315,11 +316,9 @@ describe('a running server', () => {
     socket.destroy();
   });
 
-  const outside = Object.values(networkInterfaces())
-    .flatMap((each) => each ?? [])
-    .find(({ family, internal }) => family === 'IPv4' && !internal)?.address;
+  const outside = findOutsideAddress();
 
-  test.skipIf(outside === undefined)(
+  test.skipIf(lacks('network'))(
     'accepts only local clients if protected mode is on and no password is set',
     async () => {
       const port = await findFreePort();

@@ -2,17 +2,16 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { fencepostCommand } from '../../harness/product.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const msMax = 30_000;
 const folder = mkdtempSync(join(tmpdir(), 'fencepost-job-'));
-const hasTerminal = spawnSync('script', ['-qec', 'true', '/dev/null']).status === 0;
-const hasPerl = spawnSync('perl', ['-e', '1']).status === 0;
 let server: ServerProcess;
 let client: Connection;
 let count = 0;
@@ -69,8 +68,8 @@ async function expectEndedAtNextGrant(job: { name: string; worker: number }): Pr
 describe.skipIf(process.platform !== 'linux').each([
   ['without a terminal', false],
   ['in a terminal', true],
-])('%s', { tags: 'nightly' }, (_name, isTerminal) => {
-  const terminal = isTerminal && hasTerminal;
+])('%s', { tags: 'nightly' }, (_name, terminal) => {
+  beforeEach(({ skip }) => skip(terminal && lacks('script')));
 
   test.each(['WORK &', 'setsid -f WORK;'])('a failed command stops %s', async (started) => {
     await expectEndedAtNextGrant(await start(`${started} $READY; exit 3`, { terminal }));
@@ -80,7 +79,7 @@ describe.skipIf(process.platform !== 'linux').each([
   test.for(['env -i WORK &', 'env -i setsid -f WORK;', `setsid -f ${titled};`])(
     'an orphan without the variable is found: %s',
     async (started, { skip }) => {
-      skip(started.includes('perl') && !hasPerl);
+      skip(started.includes('perl') && lacks('perl'));
       const script = `trap "" HUP; ${started} $READY; exit 3`;
       await expectEndedAtNextGrant(await start(script, { terminal }));
     },

@@ -3,7 +3,8 @@ import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
 import { Connection } from '../../harness/connection.ts';
 import { sortedItems } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { replyBytes } from '../../script/reply-bytes.ts';
 import { seedOf } from '../../seed.ts';
 import { OnePartition } from '../one-partition.ts';
@@ -83,7 +84,7 @@ interface Comparison {
  * and so must the types, contents and expiries of all keys at the end.
  */
 export function compareCollections(title: string, { shapes, readAll }: Comparison): void {
-  describe.skipIf(redisIsMissing)(`random commands for ${title}`, () => {
+  describe.skipIf(lacks('redis-7.0'))(`random commands for ${title}`, () => {
     const seed = seedOf();
     let server: ServerProcess;
     let redis: Connection;

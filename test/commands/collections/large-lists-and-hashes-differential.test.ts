@@ -3,7 +3,8 @@ import { Prng } from '../../../src/base/prng.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { Connection } from '../../harness/connection.ts';
 import { replyItems } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { compareReplies } from './collection-comparison.ts';
 
@@ -75,7 +76,7 @@ function hashRequests(prng: Prng): readonly Request[] {
   ];
 }
 
-describe.skipIf(redisIsMissing)('compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('compared with redis-server 7.0', () => {
   let server: ServerProcess;
   let redis: Connection;
 

@@ -2,7 +2,8 @@ import { afterAll, beforeAll, describe, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
 import { Connection } from '../../harness/connection.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { compareReplies } from './collection-comparison.ts';
 
@@ -62,7 +63,7 @@ function requestsOf(prng: Prng): readonly (readonly ByteString[])[] {
   ].map((line) => line.split(' '));
 }
 
-describe.skipIf(redisIsMissing)('sets and sorted sets with thousands of members', () => {
+describe.skipIf(lacks('redis-7.0'))('sets and sorted sets with thousands of members', () => {
   const seed = seedOf();
   let server: ServerProcess;
   let redis: Connection;

@@ -5,7 +5,8 @@ import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Connection } from '../../harness/connection.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { replyEnd } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { requestOf } from '../request-script.ts';
 
 /**
@@ -259,7 +260,7 @@ async function play(port: number, protocol: 2 | 3, steps: readonly string[]): Pr
   return observed.join('\n\n');
 }
 
-describe.skipIf(redisIsMissing)('waiting compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('waiting compared with redis-server 7.0', () => {
   let fencepost: ServerProcess;
   let redis: ServerProcess;
 

@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../../harness/connection.ts';
 import { monitorLines, withoutTimes } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { runScript } from '../request-script.ts';
 
 const release = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end";
@@ -58,7 +59,7 @@ const ownCases: Readonly<Record<string, readonly string[]>> = {
   'without replies': ['MONITOR', 'CLIENT REPLY OFF', 'PING', 'CLIENT REPLY ON', 'RESET'],
 };
 
-describe.skipIf(redisIsMissing)('MONITOR compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('MONITOR compared with redis-server 7.0', () => {
   let servers: readonly ServerProcess[] = [];
 
   beforeAll(async () => {

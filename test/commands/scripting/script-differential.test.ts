@@ -3,7 +3,8 @@ import type { ByteString } from '../../../src/base/byte-string.ts';
 import { Prng } from '../../../src/base/prng.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
 import { Connection } from '../../harness/connection.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';
 import { OnePartition } from '../one-partition.ts';
 import { type LockScript, lockScripts } from './lock-scripts.ts';
@@ -22,9 +23,7 @@ const allScripts = [...lockScripts, ...failingScripts, ...otherScripts];
 const keys = ['a', 'b', 'lock:{x}'];
 const owners = ['me', 'you', 'me', '', '\x00\xff\r\n'];
 
-if (redisIsMissing) console.log('skipped: redis-server is not installed (apt install redis)');
-
-describe.skipIf(redisIsMissing)('scripts compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('scripts compared with redis-server 7.0', () => {
   let server: ServerProcess;
   let redis: Connection;
 

@@ -5,7 +5,8 @@ import {
   slotRangeOf,
 } from '../../../src/commands/server/cluster-view.ts';
 import { Connection } from '../../harness/connection.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
 
 /*
@@ -63,7 +64,7 @@ const forOneNode = [
 
 const around = ['SET a 1', 'READONLY', 'READWRITE', 'ASKING', 'READONLY x', 'INFO cluster'];
 
-describe.skipIf(redisIsMissing)('compared with redis-server in cluster mode', () => {
+describe.skipIf(lacks('redis-7.0'))('compared with redis-server in cluster mode', () => {
   const servers: ServerProcess[] = [];
   const connections: Connection[] = [];
 

@@ -10,7 +10,8 @@ import { categories } from '../../../src/commands/users/categories.ts';
 import { bulks, encodeReply, error, NULL, type Reply } from '../../../src/resp/reply.ts';
 import { Connection } from '../../harness/connection.ts';
 import { type PlainReply, parseReply } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const every: readonly Command[] = createCommandTable(allCommands).all.flatMap((command) => [
   command,
@@ -88,7 +89,7 @@ function replies(...requests: readonly (readonly string[])[]): readonly (Reply |
 
 const names = every.map(({ name }) => name);
 
-describe.skipIf(redisIsMissing)('COMMAND compared with redis-server 7.0', () => {
+describe.skipIf(lacks('redis-7.0'))('COMMAND compared with redis-server 7.0', () => {
   let server: ServerProcess;
   let redis: Connection;
 

@@ -3,7 +3,8 @@ import { limits } from '../../../src/base/limits.ts';
 import { allCommands } from '../../../src/commands/table.ts';
 import { Connection } from '../../harness/connection.ts';
 import { replyItems } from '../../harness/replies.ts';
-import { redisIsMissing, type ServerProcess, startServer } from '../../harness/server-process.ts';
+import { lacks } from '../../harness/requirements.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { runScript } from '../request-script.ts';
 
 /* Tests the server commands whose replies differ from those of redis-server 7.0. */
@@ -72,14 +73,17 @@ describe('CLIENT', () => {
     expect(await ask(`CLIENT SETINFO lib-name ${name}n`)).toBe(tooLong('lib-name'));
   });
 
-  test.skipIf(redisIsMissing)('INFO has all fields from Redis 7.0, in the same order', async () => {
-    const redis = await startServer({ kind: 'redis' });
-    const theirs = namesIn(await runScript(redis.port, ['CLIENT INFO']));
-    await redis.stop();
-    const own = namesIn(await ask('CLIENT INFO'));
-    expect(theirs.length).toBeGreaterThan(25);
-    expect(own.filter((name) => theirs.includes(name))).toEqual(theirs);
-  });
+  test.skipIf(lacks('redis-7.0'))(
+    'INFO has all fields from Redis 7.0, in the same order',
+    async () => {
+      const redis = await startServer({ kind: 'redis' });
+      const theirs = namesIn(await runScript(redis.port, ['CLIENT INFO']));
+      await redis.stop();
+      const own = namesIn(await ask('CLIENT INFO'));
+      expect(theirs.length).toBeGreaterThan(25);
+      expect(own.filter((name) => theirs.includes(name))).toEqual(theirs);
+    },
+  );
 });
 
 describe('COMMAND', () => {
