@@ -67,8 +67,8 @@ export interface HeldLock {
   /** Returns false if the lock was lost, or undefined if the library doesn't report it. */
   release(): Promise<boolean | undefined>;
   /**
-   * Asks the first server for the token, with the line that docs/clients.md gives for a Redlock
-   * library. Returns undefined if the lock was lost.
+   * Asks the first server for the token, with the line that docs/reference/libraries.md gives for
+   * a Redlock library. Returns undefined if the lock was lost.
    */
   readToken?(): Promise<number | undefined>;
   /** Promotes a reader or demotes a writer, if the library can. Returns false if it is refused. */

@@ -1,7 +1,7 @@
 /*
  * The worker for Node.js libraries; discovery-foreign.ts describes its interface. It first gets the
- * name of a package, which `:remedy` may follow. That adds what docs/clients.md recommends against
- * the faults that the library misses by default.
+ * name of a package, which `:remedy` may follow. That adds the remedy of
+ * docs/reference/libraries.md for the faults that the library misses by default.
  */
 import { randomUUID } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';

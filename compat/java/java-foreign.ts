@@ -205,7 +205,7 @@ function describeRedisson(): void {
         junitMsMax,
       );
 
-      // With several partitions, Redisson loses subscriptions; see docs/clients.md.
+      // With several partitions, Redisson loses subscriptions; see docs/reference/libraries.md.
       test.each([
         { how: 'with one address of a cluster', cluster: false },
         { how: 'in cluster mode', cluster: true },

@@ -74,14 +74,14 @@ describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
       }
     }
     const env = { REDIS_URL: changesPort ? fencepostUrl : redisUrl, FENCEPOST_URL: fencepostUrl };
-    const body = `${clients.code}${code}`.replace(/^import .*|^export /gm, '');
+    const body = forLocalServer(`${clients.code}${code}`);
     const run = new Function('Redis', 'Redlock', 'process', `${body}\nreturn withLock;`);
     return run(connect, ListedRedlock, { env });
   }
 
   async function importCounters(): Promise<void> {
     const [, line = ''] = /^fencepost (import .*)$/m.exec(page) ?? [];
-    const filled = line.replace('$FENCEPOST_URL', `${urls[0]}`).replace('$REDIS_URL', `${urls[1]}`);
+    const filled = `${line.replace('$REDIS_URL', `${urls[1]}`)} --url ${urls[0]}`;
     expect(await runFencepost(filled.replace(/['"]/g, '').split(' '))).toMatchObject({ code: 0 });
   }
 
@@ -151,7 +151,7 @@ describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
     const [fencepost, redis] = [connect(urls[0]), connect(urls[1])];
     await fencepost.mset('token:low', 9042, 'token:high', 5, 'token:new', 7, 'other', 1);
     await redis.mset('token:low', 900, 'token:high', 10);
-    const body = blocks.at(-1)?.code.replace(/^import .*/gm, '');
+    const body = forLocalServer(blocks.at(-1)?.code ?? '');
     const run = new Function('Redis', 'process', `return (async () => {${body}})();`);
     await run(connect, { env: { FENCEPOST_URL: urls[0], REDIS_URL: urls[1] } });
     const values = await redis.mget('token:low', 'token:high', 'token:new', 'other');
@@ -174,6 +174,11 @@ describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
     expect(probed.overlaps).toBeGreaterThan(0);
   });
 });
+
+/** Makes a module the body of a function, and leaves out the option `tls`, as the page says. */
+function forLocalServer(code: string): string {
+  return code.replace(/^import .*|^export |, \{ tls: .*? \} \}/gm, '');
+}
 
 /** Competes for one lock. Returns a function that stops the worker after its current attempt. */
 function startWorker(withLock: WithLock, resources: Resources) {

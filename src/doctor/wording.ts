@@ -38,10 +38,10 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'in SET key owner NX PX 30000.',
   'stuck-lock': 'If its holder has stopped, free the lock with fencepost force.',
   'redlock-without-quorum':
-    'Give the library one address, or see docs/clients.md#redlock-libraries for a list of nodes.',
+    'Give the library one address, or see docs/use/redlock.md for a list of nodes.',
   'outvoted-release':
     'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
-    'library a list of all nodes, or see docs/clients.md#a-lock-that-stays.',
+    'library a list of all nodes, or see docs/use/redlock.md.',
   'close-call': 'Give the lease more time, or extend it earlier.',
   'guard-does-not-fit':
     'If the program means to use these keys so, leave them out of the guarded patterns. ' +

@@ -3,8 +3,8 @@ import { copyOf, type Delivery, lagSince, mayHaveWritten, type Owner } from './m
 
 /*
  * The cases in which the server can't tell a list from one address, and chooses safety. The manual
- * lists them in docs/clients.md#a-lock-that-stays. They depend only on the requests that the nodes
- * have read, and each leaves out what the server can know.
+ * lists them in docs/design/votes.md#a-lock-that-stays. They depend only on the requests that the
+ * nodes have read, and each leaves out what the server can know.
  */
 
 const severalNodes = 'one address has acquired through several nodes';

@@ -251,7 +251,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     ['locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
     [
-      'owner that counts as [unique](../clients.md#redlock-libraries)',
+      'owner that counts as [unique](../use/redlock.md)',
       `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes and no ` +
         `number, among the last ${count(limits.ownerArgumentCountMax)} arguments, for a key ` +
         `of up to ${count(limits.uniqueKeyBytesMax)} bytes`,

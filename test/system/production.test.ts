@@ -167,15 +167,17 @@ class Application {
     const [clients, ...versions] = [...migration.matchAll(/^```js\n(.*?)^```$/gms)];
     const code = `${clients?.[1]}${versions[version]?.[1]}`.replace(/^import .*|^export /gm, '');
     const connections: Redis[] = [];
-    function connect(url: string): Redis {
-      const options = url.startsWith('rediss:') && tls !== undefined ? { tls } : {};
+    function connect(url: string, written: Pick<RedisOptions, 'tls'> = {}): Redis {
+      // For a server without TLS, the page says to leave that option out.
+      const options = url.startsWith('rediss:') ? written : {};
       const connection = new Redis(url, options).on('error', () => {});
       connections.push(connection);
       return connection;
     }
     const { default: Redlock } = createRequire(join(root, 'compat/package.json'))('redlock5');
-    const load = new Function('Redis', 'Redlock', 'process', `${code}\nreturn withLock;`);
-    const withLock: WithLock = load(connect, Redlock, { env });
+    const variables = { Redis: connect, Redlock, process: { env }, readFileSync: () => tls?.ca };
+    const load = new Function(...Object.keys(variables), `${code}\nreturn withLock;`);
+    const withLock: WithLock = load(...Object.values(variables));
     let isRunning = true;
     const done = (async () => {
       for (; isRunning; await elapse(20)) {
@@ -232,7 +234,9 @@ async function migrate(application: Application, FENCEPOST_URL: string): Promise
   const env = { REDIS_URL: `redis://127.0.0.1:${redis.port}`, FENCEPOST_URL };
   const run = (name: string) => {
     const [line] = new RegExp(`^fencepost ${name} .*`, 'm').exec(migration) ?? [];
-    return paste(`REDIS_URL='${env.REDIS_URL}' FENCEPOST_URL='${FENCEPOST_URL}'\n${line}`);
+    return paste(
+      `REDIS_URL='${env.REDIS_URL}'\nexport FENCEPOST_NODES='${FENCEPOST_URL}'\n${line}`,
+    );
   };
   await application.deploy(0, env);
   await run('check');
