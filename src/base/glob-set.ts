@@ -41,8 +41,11 @@ export class GlobSet {
   readonly #start: State;
   readonly #matchesEmpty: boolean;
   #bytes = 0;
+  #onFull: (() => void) | undefined;
 
-  constructor(patterns: readonly ByteString[]) {
+  /** @param onFull called once, for the first name that is compared with each pattern */
+  constructor(patterns: readonly ByteString[], onFull?: () => void) {
+    this.#onFull = onFull;
     const anchored = new Set<Position>();
     let id = 0;
     this.#globs = patterns.map((pattern) => new Glob(pattern));
@@ -72,6 +75,8 @@ export class GlobSet {
 
   /** Abandons no match, so the result doesn't depend on which states are known. */
   #matchesAnyGlob(name: ByteString, meter: Meter | undefined): boolean {
+    this.#onFull?.();
+    this.#onFull = undefined;
     return this.#globs.some((glob) => glob.matches(name, meter, Number.POSITIVE_INFINITY));
   }
 

@@ -20,13 +20,18 @@ export function splitPatterns(text: string): readonly string[] {
   return text.match(/(?:\\.|\S)+/gs) ?? [];
 }
 
-/** Returns a function that tests keys against the patterns; undefined if there are none. */
+/**
+ * Returns a function that tests keys against the patterns; undefined if there are none.
+ *
+ * @param onSlow called once if matching becomes slow, which also depends on the keys; see `GlobSet`
+ */
 export function findMatcher(
   text: string,
+  onSlow?: () => void,
 ): ((key: ByteString, meter?: Meter) => boolean) | undefined {
   const patterns = splitPatterns(text).map(byteStringOfText);
   if (patterns.length === 0) return undefined;
-  const globs = new GlobSet(patterns);
+  const globs = new GlobSet(patterns, onSlow);
   return (key, meter) => globs.matches(key, meter);
 }
 

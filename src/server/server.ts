@@ -96,10 +96,10 @@ export class Server implements ServerPort {
       this.isEphemeral = config.text('durability') === 'ephemeral';
     });
     config.onChange('unique-owners', () => {
-      this.uniqueOwners = findMatcher(config.text('unique-owners'));
+      this.uniqueOwners = findSettingMatcher('unique-owners', options);
     });
     config.onChange('guard-locks', () => {
-      this.guardedLocks = findMatcher(config.text('guard-locks'));
+      this.guardedLocks = findSettingMatcher('guard-locks', options);
     });
     this.users = createUsers(config);
     const monotonicMs = (): number => performance.now();
@@ -219,4 +219,15 @@ function administerWaiting(waiting: WaitingNode, request: AdminRequest): Reply {
   if (request.kind !== 'init') return noClusterReply(waiting);
   waiting.requestCluster(request.tokensAbove);
   return error(`TRYAGAIN ${waiting.reasonToWait()}; ${waiting.advice}`);
+}
+
+/** Returns the matcher for the patterns of a setting, which logs a warning if it becomes slow. */
+function findSettingMatcher(
+  setting: 'guard-locks' | 'unique-owners',
+  { config, log }: ServerOptions,
+): ReturnType<typeof findMatcher> {
+  const message =
+    `${setting} has too many or too complex patterns, which slows down every lock: ` +
+    "use fewer patterns, or prefixes with one star at the end, such as 'lock:*'";
+  return findMatcher(config.text(setting), () => log.warn({ setting }, message));
 }
