@@ -1,4 +1,4 @@
-# Three nodes on one machine, to try out a cluster. docs/operate/deploy.md explains how to start it.
+# Three nodes on one machine, to try out a cluster. See docs/operate/containers.md.
 
 name: fencepost
 

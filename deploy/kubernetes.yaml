@@ -1,4 +1,4 @@
-# A cluster of three nodes, for Kubernetes 1.28 or newer. docs/operate/deploy.md explains how to
+# A cluster of three nodes, for Kubernetes 1.28 or newer. docs/operate/containers.md shows how to
 # create its secret and start it.
 
 # For clients: the nodes that are ready.

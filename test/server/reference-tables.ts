@@ -115,7 +115,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['key, channel, pattern, or element of a hash or set', bytes(limits.keyBytesMax), refused],
     [
       'key in a command that only reads, extends or deletes it, ' +
-        '[for data of an earlier release](../operate/upgrade.md#long-keys)',
+        '[for data of an earlier release](old-upgrades.md#long-keys)',
       `${bytes(limits.storedKeyBytesMax)}; ` +
         `a connection can watch ${count(limits.watchedLongKeyCountMax)} such keys`,
       refused,

@@ -14,25 +14,30 @@ import { lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
 const read = (path: string): string => readFileSync(join(repositoryFolder(), path), 'utf8');
-const blocks = [...read('docs/operate/tls.md').matchAll(/```sh\n(.*?)```/gs)].map(
-  ([, x = '']) => x,
-);
+const blocksIn = (path: string): readonly string[] =>
+  [...read(path).matchAll(/```sh\n(.*?)```/gs)].map(([, x = '']) => x);
+const blocks = blocksIn('docs/operate/tls.md');
 const blocksWith = (start: string): string => blocks.filter((x) => x.startsWith(start)).join('');
 
+const serverCertificate = 'fencepost/node.crt';
 const shells = lacks('zsh') ? ['sh'] : ['sh', 'zsh'];
 
 function createCertificates(shell: string): string {
   const cwd = mkdtempSync(join(tmpdir(), 'fencepost-recipe-'));
   onTestFinished(() => rmSync(cwd, { recursive: true }));
-  execFileSync(shell, ['-ec', blocksWith('openssl')], { cwd, stdio: 'pipe' });
+  // tls.md refers to the recipe in production.md, and names the addresses of a local server.
+  const recipe = blocksIn('docs/operate/production.md').find((x) => x.includes('-x509')) ?? '';
+  const [names = ''] = /(?<=`)subjectAltName=[^`]+/.exec(read('docs/operate/tls.md')) ?? [];
+  const script = recipe.replace(/subjectAltName=[^"]+/, names) + blocksWith('openssl req -newkey');
+  execFileSync(shell, ['-ec', script], { cwd, stdio: 'pipe' });
   return cwd;
 }
 
 test.each(shells)('the certificates from %s pass the strict checks of Python 3.13', (shell) => {
   const cwd = createCertificates(shell);
-  const args = ['verify', '-x509_strict', '-CAfile', 'ca.crt', 'server.crt', 'client.crt'];
+  const args = ['verify', '-x509_strict', '-CAfile', 'ca.crt', serverCertificate, 'client.crt'];
   const output = execFileSync('openssl', args, { cwd, encoding: 'utf8' });
-  expect(output).toBe('server.crt: OK\nclient.crt: OK\n');
+  expect(output).toBe(`${serverCertificate}: OK\nclient.crt: OK\n`);
 });
 
 test("the page's server grants a lock, reports its expiry and is healthy", async () => {
@@ -53,7 +58,7 @@ test("the page's server grants a lock, reports its expiry and is healthy", async
     await expect.poll(() => server.output, { timeout: 60_000 }).toContain('ready on');
     const [lock = 'false'] = /^fencepost lock .*/m.exec(blocks.join('')) ?? [];
     expect([statusOf(lock), statusOf(healthCheck)]).toEqual([0, 0]);
-    const [ca, cert, key, own = ''] = ['ca.crt', 'client.crt', 'client.key', 'server.crt'].map(
+    const [ca, cert, key, own = ''] = ['ca.crt', 'client.crt', 'client.key', serverCertificate].map(
       (name) => readFileSync(join(cwd, name)),
     );
     const request = get(`https://127.0.0.1:${httpPort}/metrics`, { ca, cert, key, agent: false });

@@ -18,10 +18,10 @@ const groupCount = 2;
 /** Returns the code blocks in one language from the section with this heading. */
 function blocksOf(heading: string, language: string): readonly string[] {
   const start = page.indexOf(heading);
-  const end = page.indexOf('\n## ', start + heading.length);
   expect(start, heading).toBeGreaterThan(0);
+  const [section = ''] = page.slice(start).split('\n## ');
   const fence = new RegExp(`\`\`\`${language}\\n(.*?)\`\`\``, 'gs');
-  return [...page.slice(start, end).matchAll(fence)].map(([, block = '']) => block);
+  return [...section.matchAll(fence)].map(([, block = '']) => block);
 }
 
 /** A script that was pasted into a shell. It runs until `stop` is called. */
@@ -62,8 +62,8 @@ beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), 'fencepost-cluster-page-'));
   symlinkSync(join(root, 'bin/fencepost.js'), join(folder, 'fencepost'));
   // The page uses consecutive ports.
-  firstPort = await reservePorts(4);
-  firstPeerPort = await reservePorts(4);
+  firstPort = await reservePorts(3);
+  firstPeerPort = await reservePorts(3);
 });
 
 afterAll(async () => {
@@ -126,21 +126,6 @@ describe('docs/operate/cluster.md', () => {
       const typed = here(command).replace('redis-cli', 'redis-cli --no-raw');
       expect(await shell(typed), command).toBe(output.join('\n'));
     }
-  });
-
-  test('the pasted commands add a fourth node, and remove it again', async () => {
-    const [script = ''] = blocksOf('## Add a node', 'sh');
-    const [peers = ''] = /^PEERS=.*$/m.exec(start) ?? [];
-    const adding = new Pasted(here(`${peers}\n${script}`));
-    pasted.push(adding);
-    await eventually('node 4 votes', 20_000, () =>
-      adding.output.includes('node 4 is a voter') ? true : undefined,
-    );
-    const status = await shell('fencepost cluster status');
-    expect(status.match(/ 1\/2\/3\/4$/gm)).toHaveLength(groupCount);
-    const [remove = ''] = blocksOf('## Remove a node', 'sh');
-    expect(await shell(remove)).toContain('not a member');
-    await adding.stop();
   });
 
   test('the same commands start the nodes again', async () => {

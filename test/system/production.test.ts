@@ -9,6 +9,7 @@ import { promisify } from 'node:util';
 import { Redis, type RedisOptions } from 'ioredis';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { protocolVersions } from '../../src/base/versions.ts';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { reservePorts } from '../harness/free-port.ts';
 import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
@@ -17,12 +18,13 @@ import { RunningProcess } from '../harness/running-process.ts';
 import { startServer } from '../harness/server-process.ts';
 
 /*
- * Runs docs/operate/production.md. The machines are loopback addresses with a folder each. The
- * checkout replaces the installed archive, and the test starts the unit's command as systemd would.
+ * Runs docs/operate/production.md, and the guides that continue with its cluster. The machines are
+ * loopback addresses with a folder each. The checkout replaces the installed archive, and the test
+ * starts the unit's command as systemd would. Each paste is a new shell, which has no login unless
+ * the page loads one.
  */
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
-const page = fs.readFileSync(join(root, 'docs/operate/production.md'), 'utf8');
 const unit = fs.readFileSync(join(root, 'deploy/fencepost.service'), 'utf8');
 const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-production-'));
 const nodes: RunningProcess[] = [];
@@ -36,7 +38,8 @@ beforeAll(async () => {
   fs.symlinkSync(join(root, 'bin/fencepost.js'), join(bin, 'fencepost'));
   fs.symlinkSync(root, join(folder, 'node_modules/fencepost'));
   const sudo = '[ "$1" != -u ] || shift 2; exec "$@"';
-  for (const [name, script] of Object.entries({ sudo, chown: '', systemctl: '' })) {
+  const scripts = { sudo, chown: '', npm: '', scp: '', systemctl: '' };
+  for (const [name, script] of Object.entries(scripts)) {
     fs.writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   }
 });
@@ -46,9 +49,12 @@ afterAll(async () => {
   fs.rmSync(folder, { recursive: true, force: true });
 });
 
-function blocksOf(step: number | string): readonly string[] {
+/** Returns the code blocks under a heading, or under a step's number, of a page for operators. */
+function blocksOf(step: number | string, page = 'production'): readonly string[] {
+  const text = fs.readFileSync(join(root, `docs/operate/${page}.md`), 'utf8');
   const start = typeof step === 'string' ? step : `${step}. `;
-  const section = page.split(/^## /m).find((each) => each.startsWith(start)) ?? '';
+  const section = text.split(/^## /m).find((each) => each.startsWith(start));
+  if (section === undefined) throw new Error(`${page}.md has no heading "${start}"`);
   return [...section.matchAll(/```\w+\n(.*?)```/gs)].map(([, block = '']) => block);
 }
 
@@ -78,6 +84,41 @@ function startUnit(machine: number, build = root): RunningProcess {
   return new RunningProcess({ command, env });
 }
 
+/** Pastes the block of step 2 that configures a machine. */
+async function configure(id: number): Promise<void> {
+  const block = blocksOf(2).find((each) => each.startsWith('id=')) ?? '';
+  for (const path of ['/etc/systemd/system', '/var/lib']) {
+    fs.mkdirSync(here(path, id), { recursive: true });
+  }
+  await paste(here(block.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`), id));
+}
+
+/**
+ * Follows upgrade.md from the point at which the workstation has the new archive.
+ *
+ * @param restart replaces systemctl, and then pastes the page's loop
+ * @param port the port for TLS, which is 7380 in a cluster that has grown
+ */
+async function pasteUpgrade(
+  restart: (id: number, wait: string) => Promise<void>,
+  port = '7379',
+): Promise<void> {
+  const stepOf = (step: number) =>
+    blocksOf(step, 'upgrade').map((it) => it.replace(':7379', `:${port}`));
+  await paste(here(blocksOf(1, 'upgrade').join('')));
+  expect(await paste(here(stepOf(2).join('')))).toMatch(/: ok, .*^saved \d+ bytes/ms);
+  const [install = '', wait = ''] = stepOf(3);
+  for (const id of [1, 2, 3]) {
+    await paste(here(install, id));
+    await restart(id, here(wait.replace('10.0.0.1', `10.0.0.${id}`)));
+  }
+  const check = () => paste(stepOf(5).join(''));
+  await expect
+    .poll(check, { timeout: 30_000 })
+    .toContain(`cluster_protocol_version:${protocolVersions.current}`);
+  expect((await check()).split(` ${fencepostVersion}\n`)).toHaveLength(4);
+}
+
 function scrape(target: string, ca: string, auth?: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const options = { ca: fs.readFileSync(join(folder, ca)), agent: false, ...(auth && { auth }) };
@@ -88,16 +129,15 @@ function scrape(target: string, ca: string, auth?: string): Promise<string> {
 }
 
 async function runApplication(): Promise<number> {
-  fs.writeFileSync(join(folder, 'app.mjs'), here(blocksOf(4).join('')));
-  return Number(/^token (\d+)$/m.exec(await paste(`"${process.execPath}" app.mjs`))?.[1]);
+  const [program = '', run = ''] = blocksOf(4);
+  fs.writeFileSync(join(folder, 'app.mjs'), here(program));
+  return Number(/^token (\d+)$/m.exec(await paste(run))?.[1]);
 }
 
 test.skipIf(!isLinux)('the pasted steps create a cluster with TLS and users', async () => {
   await paste(here(blocksOf(1).join('')));
-  const [, start = ''] = blocksOf(2);
   for (const id of [1, 2, 3]) {
-    fs.mkdirSync(here('/etc/systemd/system', id), { recursive: true });
-    await paste(here(start.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`), id));
+    await configure(id);
     nodes.push(startUnit(id));
   }
   const output = await paste(here(blocksOf(3).join('')));
@@ -110,7 +150,8 @@ test.skipIf(!isLinux)('the pasted steps create a cluster with TLS and users', as
 });
 
 test.skipIf(!isLinux)('Prometheus can scrape every node, but only with its login', async () => {
-  const yaml = here(blocksOf(5).join(''));
+  const [check = '', yaml = ''] = blocksOf(5).map((block) => here(block));
+  expect(await paste(check)).toBe('fencepost_voters 3\n');
   const field = (name: string) => new RegExp(`${name}: ([\\w.]+)`).exec(yaml)?.[1] ?? '';
   const password = fs.readFileSync(join(folder, field('password_file')), 'utf8').trim();
   const targets = yaml.match(/127[\d.]+:\d+/g) ?? [];
@@ -130,7 +171,6 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
 });
 
 const migration = fs.readFileSync(join(root, 'docs/migrate.md'), 'utf8');
-const upgrade = fs.readFileSync(join(root, 'docs/operate/upgrade.md'), 'utf8');
 
 type WithLock = (name: string, work: (token: number) => Promise<void>) => Promise<void>;
 
@@ -217,13 +257,11 @@ async function prepareMachines(password: string): Promise<void> {
   await Promise.all(nodes.map((node) => node.end('SIGKILL')));
   fs.mkdirSync(join(folder, 'fencepost'), { recursive: true });
   fs.writeFileSync(join(folder, 'fencepost/password'), `${password}\n`);
-  const [settings = ''] = blocksOf('Keep the data');
+  const [settings = ''] = blocksOf(1, 'grow');
   await paste(here(blocksOf(1).join('')).replace('mkdir', 'mkdir -p') + here(settings));
   for (const id of [1, 2, 3]) {
     fs.rmSync(join(folder, `machine-${id}`), { recursive: true, force: true });
-    fs.mkdirSync(here('/etc/systemd/system', id), { recursive: true });
-    fs.mkdirSync(here('/var/lib', id), { recursive: true });
-    await paste(here(blocksOf(2)[1]?.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`) ?? '', id));
+    await configure(id);
   }
 }
 
@@ -252,8 +290,11 @@ test
   'an application runs through its migration, grow, TLS, users, and an upgrade of the %s',
   { tags: 'nightly', timeout: 480_000 },
   async (upgraded) => {
-    const [, grow = '', wait = ''] = blocksOf('Keep the data');
-    const [open = '', load = '', close = '', turnOff = ''] = blocksOf('Add TLS');
+    const [grow = '', wait = ''] = [...blocksOf(3, 'grow'), ...blocksOf(4, 'grow')];
+    const [open = '', status = '', load = '', close = '', turnOff = ''] = blocksOf(
+      'Add TLS',
+      'grow',
+    );
     const password = 'a $ecret|&';
     let build = `${await buildRelease(lastRelease)}/`;
     await prepareMachines(password);
@@ -292,18 +333,17 @@ test
       for (const id of [1, 2, 3]) await paste(here(script, id)).then(() => restart(id, status));
     };
     await restart(1, here(wait), here(grow));
-    await restartAll(open, here(wait));
-    await paste(here(`${wait}${load}`));
+    await restartAll(open, status);
+    await paste(here(load));
     const read = (name: string) => fs.readFileSync(join(folder, name), 'utf8').trim();
     const FENCEPOST_URL = here(`rediss://app:${read('app.password')}@10.0.0.1:7380`);
     await application.deploy(2, { REDIS_URL, FENCEPOST_URL }, { ca: read('ca.crt') });
-    const login = here(turnOff.replace(/^fencepost call.*/m, ''));
-    const status = `${login}${/^until .*/m.exec(upgrade)?.[0]}\n`;
     await restartAll(close, status);
-    await paste(here(turnOff));
+    expect(await paste(turnOff)).toContain('user default off');
     if (upgraded === 'cluster') {
       build = root;
-      await restartAll('', status);
+      installCommand(build);
+      await pasteUpgrade(restart, '7380');
     }
     await application.untilUsed();
     await application.stop();
@@ -313,8 +353,7 @@ test
     expect(problems).toEqual([]);
     // ioredis waits up to 5 s before it reconnects. A lost lease would pause the jobs for 30 s.
     expect(pauseMs).toBeLessThan(restartMs + 10_000);
-    expect(await paste(`${status}fencepost call ACL LIST`)).toContain('user default off');
-    expect(await paste(`${login}fencepost call INFO`)).toContain(
+    expect(await paste(`${status}fencepost call INFO`)).toContain(
       `cluster_protocol_version:${protocolVersions.current}`,
     );
   },
