@@ -19,6 +19,7 @@ afterAll(async () => {
   await server.stop();
 });
 
+/** Each further attempt gets longer leases and a longer pause. */
 const ttlMs = 1_500;
 const pauseMs = 2_000;
 const holderCount = 20;
@@ -33,13 +34,14 @@ test.for<[string, (key: string) => string[]]>([
     const rivals = await open(holderCount);
     const holders = await open(holderCount);
     const keys = holders.map((_, number) => `${name}:${attempt}:${number}`);
+    const leaseMs = attempt * ttlMs;
     const startMs = monotonicMs();
-    const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${ttlMs}`]);
+    const tokens = await sendEach(holders, keys, (key) => ['KLOCK', key, 'holder', `${leaseMs}`]);
     server.signal('SIGSTOP');
     const renewed = sendEach(holders, keys, renewal);
-    const isInTime = monotonicMs() - startMs < ttlMs;
+    const isInTime = monotonicMs() - startMs < leaseMs;
     const tried = sendEach(rivals, keys, (key) => ['SET', key, 'rival', 'NX', 'PX', '60000']);
-    await elapse(pauseMs);
+    await elapse(attempt * pauseMs);
     server.signal('SIGCONT');
     const expected = name === 'PEXPIRE' ? keys.map(() => 1) : tokens;
     const [renewals, attempts] = await Promise.all([renewed, tried]);
@@ -55,12 +57,13 @@ test('renewals that take several turns after a pause prevent the expiry', () =>
   untilInTime(async (attempt) => {
     const client = await Connection.open(server.port);
     const keys = Array.from({ length: 3_000 }, (_, number) => `many:${attempt}:${number}`);
+    const leaseMs = 2 * attempt * ttlMs;
     const startMs = monotonicMs();
-    await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${2 * ttlMs}`]));
+    await client.sendAll(keys.map((key) => ['SET', key, 'holder', 'PX', `${leaseMs}`]));
     server.signal('SIGSTOP');
     const renewed = client.sendAll(keys.map((key) => ['PEXPIRE', key, '60000']));
-    const isInTime = monotonicMs() - startMs < 2 * ttlMs;
-    await elapse(2 * pauseMs);
+    const isInTime = monotonicMs() - startMs < leaseMs;
+    await elapse(2 * attempt * pauseMs);
     server.signal('SIGCONT');
     const resumedMs = monotonicMs();
     const lostCount = (await renewed).filter((reply) => reply !== 1).length;

@@ -67,6 +67,15 @@ test.each([
   expect([result.status, result.stderr.includes('maven')]).toEqual([status, status !== 0]);
 });
 
+test.each([0, 1])('.ci/install-tools --nightly exits with %i if pip does', (status) => {
+  const script = join(repositoryFolder(), '.ci', 'install-tools');
+  const PATH = pathWith({ id: 'echo 0', 'apt-get': 'echo "$@" >&2', python3: `exit ${status}` });
+  const result = spawnSync('bash', [script, '--nightly'], { env: { PATH }, encoding: 'utf8' });
+  expect(result.stderr).toContain(' prometheus ');
+  expect(result.stderr).not.toContain('--nightly');
+  expect(result.status).toBe(status);
+});
+
 test('test/README.md describes every name', () => {
   const page = readFileSync(join(repositoryFolder(), 'test', 'README.md'), 'utf8');
   expect(requirementNames.filter((name) => !page.includes(`\`${name}\``))).toEqual([]);
