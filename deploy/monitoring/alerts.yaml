@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. `page` means that clients are affected now; `ticket` can wait until morning.
+# docs/reference/alerts.md is generated from this file.
 groups:
   - name: fencepost
     rules:
@@ -10,9 +11,11 @@ groups:
           severity: page
         annotations:
           summary: 'no node answers'
+          description: >-
+            Prometheus can't reach any node.
           runbook: >-
-            Start the nodes, or repair the network between them and Prometheus. If they don't stay up, their
-            logs say why: docs/operate/recover.md.
+            Start the nodes, or repair the network between them and Prometheus. If the nodes keep stopping,
+            their logs say why. See docs/operate/recover.md.
 
       - alert: FencepostNodeDown
         expr: up{job="fencepost"} == 0
@@ -21,9 +24,12 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} does not answer'
+          description: >-
+            Prometheus can't reach one of the nodes.
           runbook: >-
-            Read its log, then start it again. A cluster serves clients as long as a majority of its nodes
-            runs; a single node does not.
+            Read the node's log, and then start the node again. A cluster keeps serving clients as long as a
+            majority of its nodes is running. If you have only a single node, your clients get no locks until it
+            is back.
 
       - alert: FencepostNoLeader
         expr: fencepost_partitions_with_leader < fencepost_partitions or fencepost_partitions == 0
@@ -32,9 +38,11 @@ groups:
           severity: page
         annotations:
           summary: '{{ $labels.instance }} cannot serve all locks'
+          description: >-
+            A node can't reach a working leader, so its clients can't take or release some or all locks.
           runbook: >-
-            This node reaches no leader that commits entries. Run "fencepost cluster status" on it and on another
-            node, and see docs/operate/troubleshoot.md, "A node is sick". If a majority is lost for good, see
+            Run `fencepost cluster status` against this node and against another node, and look up the message
+            in docs/operate/troubleshoot.md#a-node-is-sick. If a majority of the nodes is lost for good, follow
             docs/operate/recover.md.
 
       - alert: FencepostVoterUnreachable
@@ -47,9 +55,11 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} sees {{ with $labels.node }}node {{ . }}{{ else }}a voter{{ end }} as sick'
+          description: >-
+            One node sees another node as sick. Locks still work, but the next failure may stop the cluster.
           runbook: >-
-            The next failure may stop the cluster. "fencepost cluster status" names the node, disk or link:
-            docs/operate/troubleshoot.md, "A node is sick".
+            Run `fencepost cluster status`, which names the sick node, disk or link. Then look up its message in
+            docs/operate/troubleshoot.md#a-node-is-sick.
 
       - alert: FencepostSettingsDiffer
         # `for` leaves time for a rolling restart that changes a setting.
@@ -59,9 +69,12 @@ groups:
           severity: ticket
         annotations:
           summary: 'the nodes differ in the setting {{ $labels.setting }}'
+          description: >-
+            The nodes have different values for a setting that they must share. Each leader applies its own
+            value, so locks may behave differently after a failover.
           runbook: >-
-            Each leader applies its own value, so locks behave differently after a failover. "fencepost cluster
-            status" shows the values: docs/reference/settings.md, "Settings that all nodes share".
+            Run `fencepost cluster status` to see the values, and give all nodes the same one. See
+            docs/reference/settings.md#settings-that-all-nodes-share.
 
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.
@@ -72,8 +85,10 @@ groups:
           severity: page
         annotations:
           summary: 'clients get the error {{ $labels.code }}'
+          description: >-
+            Clients keep getting the error `CLUSTERDOWN`, `UNCERTAIN` or `OOM`.
           runbook: >-
-            docs/operate/troubleshoot.md has a section for each of these errors.
+            Look up the error in docs/operate/troubleshoot.md, which has a section for each of the three.
 
       - alert: FencepostLeaderChanges
         expr: >-
@@ -84,9 +99,10 @@ groups:
           severity: ticket
         annotations:
           summary: 'leaders change again and again'
+          description: >-
+            The cluster keeps electing new leaders. Each change delays clients by about a second.
           runbook: >-
-            Each change delays clients by about a second. Look for a node with a slow disk, a slow network or a
-            busy event loop.
+            Look for a node with a slow disk, a slow network or a busy CPU.
 
       - alert: FencepostSlowDisk
         # A sync that hangs never reaches the histogram.
@@ -98,9 +114,11 @@ groups:
           severity: ticket
         annotations:
           summary: 'the disk of {{ $labels.instance }} hangs, or needs more than 250 ms for 1 % of the syncs'
+          description: >-
+            The disk of a node hangs, or needs more than 250 ms for 1 % of its writes. Every lock waits for the
+            disks of a majority, so one slow disk goes unnoticed only while the other nodes are healthy.
           runbook: >-
-            Every grant and release waits for the syncs of a majority, so a cluster hides one slow disk only while
-            the other nodes are healthy. Move other load off this disk, and check it for errors.
+            Move other load off this disk, and check the disk for errors.
 
       - alert: FencepostSlowNetwork
         expr: >-
@@ -110,8 +128,10 @@ groups:
           severity: ticket
         annotations:
           summary: 'messages from {{ $labels.instance }} to node {{ $labels.peer }} are slow'
+          description: >-
+            At least 1 % of the round trips between two nodes take more than 150 ms.
           runbook: >-
-            Check the network between the two nodes, and the CPU use of both.
+            Check the network between the two nodes, and the CPU use of both nodes.
 
       - alert: FencepostEventLoopBlocked
         expr: >-
@@ -121,9 +141,12 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} was repeatedly busy or paused for more than 250 ms'
+          description: >-
+            A node was busy or paused for more than 250 ms, more than three times in ten minutes. A leader that
+            is blocked for 500 ms may be replaced.
           runbook: >-
-            After 500 ms, it may lose its leadership. The log names the command that blocked it. If it names
-            none, the machine is overloaded.
+            Search the node's log for a command that blocked the node. If the log names no command, the machine
+            is overloaded.
 
       - alert: FencepostMemoryNearlyFull
         expr: fencepost_memory_used_bytes > 0.8 * fencepost_memory_max_bytes
@@ -132,10 +155,12 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} uses more than 80 % of its memory limit'
+          description: >-
+            A node uses more than 80 % of its memory limit. At 100 %, the cluster grants only small locks.
           runbook: >-
-            At 100 %, only small locks are granted. Look for locks without an expiry, but keep the counters. Or raise the
-            limit on all nodes: the heap if fencepost_memory_heap_used_bytes is near its maximum, otherwise
-            maxmemory. See docs/operate/troubleshoot.md, "Commands return OOM".
+            Delete old locks that have no expiry, but keep the counters. Or raise `maxmemory` on all nodes. If
+            `fencepost_memory_heap_used_bytes` is near its maximum, enlarge the heap instead. See
+            docs/operate/troubleshoot.md#commands-return-oom.
 
       - alert: FencepostCertificateExpiresSoon
         expr: (fencepost_tls_certificate_warning_timestamp_seconds > 0) < time()
@@ -144,9 +169,11 @@ groups:
           severity: ticket
         annotations:
           summary: 'the TLS certificate of {{ $labels.instance }} expires soon'
+          description: >-
+            The TLS certificate of a node, or the certificate of its authority, will expire soon.
           runbook: >-
-            Replace it, or the authority if that expires first: docs/operate/tls.md. If you have already done so,
-            the log says why the new files were refused.
+            Replace the certificate as described in docs/operate/tls.md. If you have already replaced it, the
+            node's log says why the new files were refused.
 
       # Prometheus can't scrape a node whose certificate has expired, so this uses its last value.
       - alert: FencepostCertificateExpired
@@ -155,8 +182,10 @@ groups:
           severity: page
         annotations:
           summary: 'the TLS certificate of {{ $labels.instance }} has expired'
+          description: >-
+            The TLS certificate of a node has expired, so new connections to that node fail.
           runbook: >-
-            New connections fail. Replace the certificate, which needs no restart: docs/operate/tls.md.
+            Replace the certificate as described in docs/operate/tls.md. The node needs no restart.
 
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds > 600
@@ -165,9 +194,11 @@ groups:
           severity: ticket
         annotations:
           summary: 'a client has waited for a lock for more than 10 minutes'
+          description: >-
+            A client has been waiting for a lock for more than ten minutes.
           runbook: >-
-            "KLOCKS WAITING" lists the locks that clients wait for, with their holders. If a holder hangs, stop
-            it, then release the lock with KFORCE: docs/operate/locks.md.
+            Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder hangs, stop it,
+            and then free the lock as described in docs/operate/stuck-lock.md.
 
       - alert: FencepostLocksExpire
         expr: >-
@@ -178,9 +209,12 @@ groups:
           severity: ticket
         annotations:
           summary: 'more than 20 % of the locks expire instead of being released'
+          description: >-
+            More than 20 % of the locks expire instead of being released. Their holders crash, hang, or work for
+            longer than their leases last.
           runbook: >-
-            Their holders crash, hang, or work longer than their time to live. KHISTORY shows who they are. If
-            your clients let locks expire on purpose, remove this rule.
+            Run `fencepost history` for an affected lock to see who its holders were. If your clients let locks
+            expire on purpose, remove this rule.
 
       - alert: FencepostStuckLock
         expr: sum by (job) (fencepost_locks_stuck) > 0
@@ -188,9 +222,11 @@ groups:
           severity: ticket
         annotations:
           summary: 'clients want a lock that has been held for much longer than usual'
+          description: >-
+            Clients are asking for a lock that has been held for much longer than usual.
           runbook: >-
-            "fencepost doctor" names the lock and its holder. If that holder has stopped, paste the remedy to free
-            the lock: docs/doctor.md#stuck-locks.
+            Run `fencepost doctor`, which names the lock and its holder. If the holder has stopped, free the
+            lock as described in docs/operate/stuck-lock.md.
 
       - alert: FencepostTwoHolders
         expr: sum by (job) (increase(fencepost_doctor_serious_findings_total[15m])) > 0
@@ -198,9 +234,12 @@ groups:
           severity: page
         annotations:
           summary: 'two clients worked under one lock at once, or a client took away the lock of another'
+          description: >-
+            Two clients worked under the same lock at the same time, or one client took a lock away from
+            another.
           runbook: >-
-            "fencepost doctor --since 1h" names the client, the lock and the remedy: docs/doctor.md. Check the
-            data that the lock protects.
+            Run `fencepost doctor --since 1h`, which names the client, the lock and the remedy. Then check the
+            data that the lock protects. See docs/doctor.md.
 
       # A command's series starts with its first call, which `increase` doesn't see.
       - alert: FencepostMissingCommand
@@ -211,9 +250,11 @@ groups:
           severity: ticket
         annotations:
           summary: 'a client of {{ $labels.instance }} called {{ $labels.command }}, which Fencepost lacks'
+          description: >-
+            A client has called a Redis command that Fencepost lacks. The client's library may hide the error,
+            and never acquire or release its lock.
           runbook: >-
-            Its library may hide the error, and never grant or release a lock. The log names the client:
-            docs/migrate.md, "Missing commands".
+            Find the client in the node's log, and look up the command in docs/migrate.md#missing-commands.
 
       - alert: FencepostRollbacks
         expr: increase(fencepost_rollbacks_total[15m]) > 0
@@ -221,11 +262,13 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} rolled back scripts or transactions (limit: {{ $labels.limit }})'
+          description: >-
+            A script or transaction has exceeded a limit, and was rolled back. If a script that extends a lock
+            keeps failing, the lock expires while its holder is working.
           runbook: >-
-            If a script that extends a lock keeps failing, the lock expires while its holder works. The log names
-            the client, the script and its key. For "time", split the script. A higher command-time-limit also
-            works, but a long script blocks its node, and can cause an election. The other limits are in
-            docs/reference/limits.md.
+            Find the client, the script and its key in the node's log. If the limit is `time`, split the script.
+            You can also raise `command-time-limit`, but a long script blocks its node and can cause a failover.
+            The other limits are listed in docs/reference/limits.md.
 
       - alert: FencepostInternalError
         expr: increase(fencepost_internal_errors_total[15m]) > 0
@@ -233,9 +276,12 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} hit a bug in Fencepost (source: {{ $labels.source }})'
+          description: >-
+            A node has hit a bug in Fencepost. The node keeps running, and the request that failed has changed
+            nothing.
           runbook: >-
-            The node continues, and a request that failed has changed nothing. Please report the stack in its log:
-            docs/operate/monitor.md, "Internal errors".
+            Please report the stack trace from the node's log, as described in
+            docs/operate/monitor.md#internal-errors.
 
       # Leaves out the refusals for which one of the three rules above fires.
       - alert: FencepostRefusedCommands
@@ -247,9 +293,13 @@ groups:
           severity: ticket
         annotations:
           summary: '{{ $labels.instance }} refused commands that Redis would have run (reason: {{ $labels.reason }})'
+          description: >-
+            A node has refused commands that Redis would have run. A library may mistake the error for a held
+            lock, and skip or drop its job.
           runbook: >-
-            A library may take the error for a held lock, and skip or drop its job. The log names the client and the
-            key: docs/operate/monitor.md, "Refused commands". For "max_ttl", raise max-ttl on all nodes, or set it to 0.
+            Find the client and the key in the node's log, and look up the reason in
+            docs/reference/errors.md#reasons-for-refusals. If the reason is `max_ttl`, raise `max-ttl` on all
+            nodes, or set it to 0.
 
       - alert: FencepostAuditEventsLost
         expr: increase(fencepost_audit_events_lost_total[15m]) > 0
@@ -257,6 +307,8 @@ groups:
           severity: ticket
         annotations:
           summary: 'events are missing in the audit log of {{ $labels.instance }}'
+          description: >-
+            A node could not write some events to its audit log. Locks still work.
           runbook: >-
-            Locks still work. The log of the server says why it could not write the file. In a cluster, the other
-            nodes write the same events.
+            Read the node's log, which says why the file could not be written. In a cluster, you can take the
+            missing events from the audit logs of the other nodes.

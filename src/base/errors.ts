@@ -13,7 +13,7 @@ export interface ErrorInfo {
  */
 export const errorCodes = {
   BAD_OPTION: {
-    cause: 'A setting, or a file that it names, is invalid or contradicts the data folder.',
+    cause: 'A setting is invalid, names an invalid file, or contradicts the data folder.',
     remedy: 'Correct the setting named in the message.',
   },
   ADDRESS_IN_USE: {
@@ -21,7 +21,8 @@ export const errorCodes = {
     remedy: 'Stop that process, or choose another `--port` or `--peer-port`.',
   },
   ADDRESS_UNAVAILABLE: {
-    cause: "The address can't be resolved or isn't local, or the port requires privileges.",
+    cause:
+      'The address is unknown or belongs to another machine, or the port needs root privileges.',
     remedy: 'Correct `--host`, `--peer-host` or `--peers`, or choose a port above 1023.',
   },
   DATA_FOLDER_IN_USE: {
@@ -29,23 +30,29 @@ export const errorCodes = {
     remedy: 'Stop that process, or choose another folder with `--data`.',
   },
   DATA_FOLDER_UNUSABLE: {
-    cause: "The data folder is incomplete, can't be read or written, or was deleted.",
+    cause: "The data folder is incomplete or was deleted, or the server can't read or write it.",
     remedy: 'Check its path and permissions, and follow the advice in the message.',
   },
   DATA_DAMAGED: {
-    cause: 'Acknowledged data in the log or the state is missing or corrupt.',
-    remedy: 'On a single node, run `fencepost repair`. A cluster node copies its data from peers.',
+    cause: 'Data that the server had stored is missing or corrupt.',
+    remedy:
+      'Run `fencepost repair` on a single node, or let a cluster node copy the data from the ' +
+      'other nodes.',
   },
   DATA_ROLLED_BACK: {
-    cause: 'A cluster node lacks data that it had acknowledged, as after a restored snapshot.',
-    remedy: 'None: the node sets its data aside, and copies that of its peers.',
+    cause:
+      'A cluster node has lost changes that it had confirmed, for example because its disk was ' +
+      'restored from a snapshot.',
+    remedy: 'No action is needed, because the node copies the data from the other nodes.',
   },
   DATA_FORMAT: {
-    cause: "The data was written by a version whose format this version can't read.",
+    cause:
+      'The data was written by another version of Fencepost, in a format that this version ' +
+      "can't read.",
     remedy: 'Start the version that wrote the data.',
   },
   DISK_FAILED: {
-    cause: 'A write or sync of the log failed.',
+    cause: 'The server could not write its log to the disk.',
     remedy: 'Check the disk and the kernel log, then restart the server.',
   },
   DISK_FULL: {
@@ -53,15 +60,17 @@ export const errorCodes = {
     remedy: 'Free up some space, then restart the server.',
   },
   TOO_MANY_OPEN_FILES: {
-    cause: 'The limit of open files is too low for a server, or the system has reached its own.',
+    cause:
+      'The process may open too few files, or the whole machine has run out of file ' +
+      'descriptors.',
     remedy: "Raise `ulimit -n` (`LimitNOFILE` in systemd) or the system's `fs.file-max`.",
   },
   NOT_LEADER: {
-    cause: 'A replica was asked for a snapshot, but it no longer leads its partition.',
-    remedy: 'No action is needed: the new leader sends the snapshot.',
+    cause: 'A node was asked for a snapshot of a partition that it no longer leads.',
+    remedy: 'No action is needed, because the new leader sends the snapshot.',
   },
   PEER_PROTOCOL: {
-    cause: 'A connection between nodes carried invalid data.',
+    cause: 'The node has received invalid data on a connection between nodes.',
     remedy: 'Check that only Fencepost nodes connect to the peer port, and compare their versions.',
   },
   PEER_REFUSED: {
@@ -69,20 +78,22 @@ export const errorCodes = {
     remedy: 'On both nodes, compare the settings named in the message.',
   },
   NOT_ACCEPTED: {
-    cause: 'No majority of the nodes can accept the data of this one. The server exits with 64.',
-    remedy: 'Decide which data should continue, and move the other folders aside.',
+    cause: "Too many of the other nodes refuse this node's data, so the server exits with code 64.",
+    remedy:
+      'Decide which node has the data that you want to keep, and move the data folders of the ' +
+      'others aside.',
   },
   NODE_REMOVED: {
-    cause: 'The cluster has removed this node. The server exits with code 0.',
+    cause: 'This node was removed from its cluster, so the server exits with code 0.',
     remedy: 'Disable its service, so that it is not started again.',
   },
   PEER_SECRET_MISSING: {
-    cause: 'A node has peers on other machines, but no cluster secret.',
+    cause: 'The cluster has nodes on other machines, but this node has no cluster secret.',
     remedy: 'Start every node with the same `--cluster-secret-file`.',
   },
   NO_REPLY: {
     cause: '`FencepostClient` got no reply in time.',
-    remedy: 'Check that the server is running, and the address that the client uses.',
+    remedy: 'Check that the server is running, and that the client has the right address.',
   },
 } as const satisfies Record<string, ErrorInfo>;
 

@@ -41,7 +41,7 @@ export function readName(argument: string, isQuoted?: boolean): string {
 }
 
 export function quotedInputOption(): Option {
-  const summary = String.raw`read names and owners in double quotes with escapes, such as "\xff"`;
+  const summary = String.raw`accept quoted names and owners with escapes, such as "\xff"`;
   return new Option('--quoted-input', summary);
 }
 

@@ -33,7 +33,7 @@ export function withConnectionOptions(
   const option = (flags: string, summary: string, variable?: string) =>
     new Option(flags, usesVariables && variable ? `${summary} (${variable})` : summary);
   const fileOption = (name: string, summary: string) => {
-    const file = new Option(`--${name} <file>`, `use TLS, with ${summary}`);
+    const file = new Option(`--${name} <file>`, `connect with TLS, and ${summary}`);
     return usesVariables ? file.env(`FENCEPOST_${name.toUpperCase()}`) : file;
   };
   const addNodes = (text: string, others: readonly string[] = []) => [
@@ -43,25 +43,32 @@ export function withConnectionOptions(
   const options = [
     option(
       '--node <host:port>',
-      'a node, or its URL; repeat it for each',
+      'the address or URL of a node; repeat the option for more nodes',
       'FENCEPOST_NODES',
     ).argParser(addNodes),
     option(
       '--url <url>',
-      'host:port, redis://[user:password@]host:port[/db], or rediss:// for TLS',
+      'the server as `redis://[user:password@]host:port[/db]`, or with `rediss://` for TLS',
     ),
-    option('--host <address>', 'address of the server', 'FENCEPOST_HOST, default 127.0.0.1'),
-    option('--port <number>', 'port of the server', 'FENCEPOST_PORT, default 7379'),
-    option('--db <number>', 'database of the locks and keys').argParser(parseDatabase),
-    option('--user <name>', 'user to log in as', 'FENCEPOST_USER'),
-    option('--requirepass-file <file>', 'file with the password', 'FENCEPOST_REQUIREPASS_FILE'),
+    option('--host <address>', 'the address of the server', 'FENCEPOST_HOST, default 127.0.0.1'),
+    option('--port <number>', 'the port of the server', 'FENCEPOST_PORT, default 7379'),
+    option('--db <number>', 'the number of the database, which is 0 by default').argParser(
+      parseDatabase,
+    ),
+    option('--user <name>', 'the user to log in as', 'FENCEPOST_USER'),
+    option(
+      '--requirepass-file <file>',
+      'a file that contains the password',
+      'FENCEPOST_REQUIREPASS_FILE',
+    ),
     option('--tls', 'connect with TLS', 'FENCEPOST_TLS=yes').preset('yes'),
-    fileOption('cacert', 'the authority that issued the certificates'),
-    fileOption('cert', 'this certificate to log in'),
-    fileOption('key', 'this key of the certificate'),
-    option('--timeout <duration>', 'how long to wait for a reply; ms without a unit').default(
-      timeout,
-    ),
+    fileOption('cacert', 'trust the certificate authority in this file'),
+    fileOption('cert', 'present this client certificate'),
+    fileOption('key', 'use this private key for the client certificate'),
+    option(
+      '--timeout <duration>',
+      'how long to wait for a reply, in ms unless you add a unit',
+    ).default(timeout),
   ];
   for (const each of options) command.addOption(each);
   return command;
@@ -69,7 +76,7 @@ export function withConnectionOptions(
 
 /** Adds the options of commands that use `FencepostClient`, which needs only one working node. */
 export function withClientOptions(command: Command): Command {
-  return withConnectionOptions(command).option('--json', 'print JSON');
+  return withConnectionOptions(command).option('--json', 'print the result as JSON');
 }
 
 /** The options that choose a server and log in to it. */

@@ -71,7 +71,8 @@ async function flushOutput(): Promise<void> {
   }
 }
 
-function createProgram(args: readonly string[], exit: (code: number) => void): Command {
+/** Returns the definitions of all commands. The manual lists their options. */
+export function createProgram(args: readonly string[], exit: (code: number) => void): Command {
   const program = new Command('fencepost')
     .description('A lock server that speaks the Redis protocol.')
     .version(fencepostVersion)
@@ -174,8 +175,13 @@ function addDev(program: Command, exit: (code: number) => void): void {
   program
     .command('dev')
     .description('Run a temporary server or cluster on this machine until Ctrl-C.')
-    .option('--nodes <count>', 'the number of nodes', parseWholeNumber, 1)
-    .option('--port <number>', 'the port of the first node; 0: free ports', parseWholeNumber, 7379)
+    .option('--nodes <count>', 'how many nodes to start', parseWholeNumber, 1)
+    .option(
+      '--port <number>',
+      'the port of the first node, or 0 for free ports',
+      parseWholeNumber,
+      7379,
+    )
     .action(async (options: { nodes: number; port: number }) => {
       const { dev } = await import('./demo/dev.ts');
       exit(await dev(options));
@@ -192,10 +198,10 @@ function addRepair(program: Command, exit: (code: number) => void): void {
     .command('repair')
     .description('Show the damage in a data folder, and truncate its log after confirmation.')
     .requiredOption('--data <folder>', 'the data folder of a stopped server')
-    .option('--yes', 'truncate without confirmation')
+    .option('--yes', 'truncate the log without asking')
     .option(
       '--restored',
-      'the folder is a restored backup: skip fencing tokens; the restore command is safer',
+      'treat the folder as a restored copy, and skip the tokens that it may have missed',
     )
     .action(async ({ data, ...flags }: { data: string; yes?: boolean; restored?: boolean }) => {
       const { repair } = await import('./operate/repair.ts');
@@ -207,8 +213,8 @@ function addRepair(program: Command, exit: (code: number) => void): void {
 function addBackup(program: Command): void {
   const backup = program
     .command('backup <file>')
-    .description('Copy all data of a running server or cluster to a file; `-` for standard output.')
-    .option('--check', 'verify the file and show what it contains');
+    .description('Copy all data of a running server or cluster to a file (`-` is standard output).')
+    .option('--check', 'verify an existing backup and show what it contains');
   withClientOptions(backup).action(async (file: string, flags: ClientFlags & { check?: true }) => {
     const commands = await import('./operate/backup.ts');
     const output = new Output(process.stdout, flags.json === true);
@@ -272,7 +278,7 @@ function addCheck(program: Command, exit: (code: number) => void): void {
     .argument('[url]', 'redis://[user:password@]host[:port], rediss:// for TLS, or host:port')
     .addHelpText('after', '\nThe password can also be in the variable REDISCLI_AUTH.');
   withConnectionOptions(command, { timeout: '5000', usesVariables: false })
-    .option('--json', 'print JSON')
+    .option('--json', 'print the result as JSON')
     .action(async (url: string | undefined, flags: ClientFlags) => {
       const { check } = await import('./operate/check.ts');
       exit(await check(url, flags, new Output(process.stdout, flags.json === true)));
@@ -282,10 +288,10 @@ function addCheck(program: Command, exit: (code: number) => void): void {
 function addDoctor(program: Command, exit: (code: number) => void): void {
   const command = program
     .command('doctor')
-    .description('Show the locking bugs of clients. Exit code 6: a finding is serious.')
-    .option('--since <duration>', 'hide groups that were last seen earlier', parsePeriod);
+    .description('Show the locking bugs of clients.')
+    .option('--since <duration>', 'show only the bugs that occurred within this time', parsePeriod);
   withConnectionOptions(command, { timeout: '10000' })
-    .option('--json', 'print JSON')
+    .option('--json', 'print the result as JSON')
     .action(async (flags: ClientFlags & { since?: number }) => {
       const { doctor } = await import('./operate/doctor.ts');
       exit(await doctor(flags, serverOptions(flags)));
@@ -294,15 +300,15 @@ function addDoctor(program: Command, exit: (code: number) => void): void {
 
 /** The subcommands of `fencepost cluster`, with their arguments, summary and timeout in ms. */
 const clusterActions = [
-  ['status', [], 'Show nodes, versions and leaders. Exit code 2: no leader, 3: degraded.', '5000'],
+  ['status', [], 'Show the health, versions and leaders of the nodes.', '5000'],
   ['init', [], 'Create a cluster from the nodes in --peers, unless it exists.', '60000'],
-  ['add', ['<node-id>', '<host:port>'], 'Add a node as a learner.', '90000'],
-  ['promote', ['<node-id>'], 'Make a learner a voter.', '90000'],
+  ['add', ['<node-id>', '<host:port>'], 'Add a node to the cluster as a learner.', '90000'],
+  ['promote', ['<node-id>'], 'Turn a learner into a voter.', '90000'],
   ['remove', ['<node-id>'], 'Remove a node from the cluster.', '90000'],
   [
     'transfer',
     ['<partition>', '<node-id>'],
-    'Make a node the leader of one partition or `all`.',
+    'Make a node the leader of one partition, or of `all` partitions.',
     '90000',
   ],
 ] as const;
@@ -312,9 +318,9 @@ function addCluster(program: Command, exit: (code: number) => void): void {
   for (const [name, words, summary, timeout] of clusterActions) {
     const command = cluster.command(name).description(summary);
     for (const word of words) command.argument(word);
-    if (name === 'status') command.option('--json', 'print JSON');
+    if (name === 'status') command.option('--json', 'print the result as JSON');
     if (name === 'init') {
-      const summary = 'after losing all data: start tokens above this one';
+      const summary = 'start the tokens above this number, after a loss of all data';
       command.option('--tokens-above <token>', summary);
     }
     withConnectionOptions(command, { timeout }).action(async () => {

@@ -20,7 +20,7 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'File with further settings, in the syntax of `redis.conf`',
+    summary: 'A file with further settings, in the syntax of `redis.conf`',
   },
   {
     name: 'bind',
@@ -31,7 +31,9 @@ const configurable = [
     requirement: 'argument must name at least one address',
     initial: '127.0.0.1',
     changes: 'start',
-    summary: 'Addresses to listen on, separated by spaces or commas; `*` for all IPv4 addresses',
+    summary:
+      'The addresses on which the server listens, separated by spaces or commas. `*` stands for ' +
+      'all IPv4 addresses',
   },
   {
     name: 'port',
@@ -42,7 +44,9 @@ const configurable = [
     max: 65_535,
     initial: '7379',
     changes: 'start',
-    summary: 'TCP port for clients; 0 picks a free port, or turns it off if `--tls-port` is set',
+    summary:
+      "The port for clients that don't use TLS. With 0, the server picks a free port, unless " +
+      '`--tls-port` is set, in which case it accepts only TLS',
   },
   {
     name: 'tls-port',
@@ -53,7 +57,7 @@ const configurable = [
     max: 65_535,
     initial: '0',
     changes: 'start',
-    summary: 'Port for clients that use TLS; 0: none',
+    summary: "The port for clients that use TLS. With 0, the server doesn't open this port",
   },
   {
     name: 'tls-cert-file',
@@ -62,7 +66,8 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: "PEM file with the server's certificate; loaded again when it changes",
+    summary:
+      "A PEM file with the server's certificate. The server reloads the file when it changes",
   },
   {
     name: 'tls-key-file',
@@ -71,7 +76,7 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'PEM file with the key of the certificate',
+    summary: "A PEM file with the private key of the server's certificate",
   },
   {
     name: 'tls-ca-cert-file',
@@ -80,7 +85,8 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'PEM file with the certificate authorities of clients and other nodes',
+    summary:
+      'A PEM file with the authorities that issue the certificates of clients and other nodes',
   },
   {
     name: 'tls-auth-clients',
@@ -90,7 +96,7 @@ const configurable = [
     choices: ['yes', 'no', 'optional'],
     initial: 'yes',
     changes: 'start',
-    summary: 'Whether clients that use TLS need a certificate',
+    summary: 'Whether clients that use TLS must present a certificate',
   },
   {
     name: 'tls-auth-clients-user',
@@ -100,7 +106,9 @@ const configurable = [
     choices: ['off', 'CN'],
     initial: 'off',
     changes: 'live',
-    summary: '`CN`: a client certificate logs in the user named by its common name',
+    summary:
+      'With `CN`, a client that presents a certificate is logged in as the user in the ' +
+      "certificate's common name",
   },
   {
     name: 'tls-cluster',
@@ -110,7 +118,9 @@ const configurable = [
     choices: ['yes', 'no', 'optional'],
     initial: 'no',
     changes: 'start',
-    summary: 'Whether nodes use TLS between them; `optional` while you change it node by node',
+    summary:
+      'Whether the nodes use TLS to talk to each other. Use `optional` while you switch a ' +
+      'running cluster node by node',
   },
   {
     name: 'http-port',
@@ -122,8 +132,8 @@ const configurable = [
     initial: '-1',
     changes: 'start',
     summary:
-      'TCP port for HTTP on the same addresses; 0 turns it off. -1 means `--port` plus 1000, ' +
-      'only for clients on this machine',
+      'The port for HTTP, on the same addresses as the port for clients. With 0, HTTP is off. ' +
+      'With -1, the server uses `--port` plus 1000, and accepts HTTP only from its own machine',
   },
   {
     name: 'dir',
@@ -134,7 +144,9 @@ const configurable = [
     requirement: 'argument must name a folder',
     initial: './data',
     changes: 'start',
-    summary: 'Data folder; created if it does not exist',
+    summary:
+      'The folder in which the server stores its data. The server creates the folder if ' +
+      'necessary',
   },
   {
     name: 'partitions',
@@ -145,7 +157,9 @@ const configurable = [
     max: 256,
     initial: '0',
     changes: 'start',
-    summary: 'Number of partitions, fixed at the first start; 0: the existing number, or 1',
+    summary:
+      "The number of partitions, which can't be changed after the first start. With 0, an " +
+      'existing data folder keeps its number, and a new one gets one partition',
   },
   {
     name: 'node-id',
@@ -156,7 +170,7 @@ const configurable = [
     max: 1_000_000,
     initial: '0',
     changes: 'start',
-    summary: 'ID of this node in its cluster; 0: a single node',
+    summary: 'The number of this node in its cluster. With 0, the server runs as a single node',
   },
   {
     name: 'peers',
@@ -167,7 +181,9 @@ const configurable = [
     requirement: "argument must be a list such as '1=10.0.0.1:17379,2=10.0.0.2:17379'",
     initial: '',
     changes: 'start',
-    summary: 'Peer addresses of all nodes, `1=host:17379,2=…`',
+    summary:
+      'The number of each node, and the address at which the other nodes reach it, as in ' +
+      '`1=host:17379,2=…`',
   },
   {
     name: 'peer-port',
@@ -178,7 +194,9 @@ const configurable = [
     max: 65_535,
     initial: '0',
     changes: 'start',
-    summary: 'Port for connections from other nodes; 0: the port listed in `--peers`',
+    summary:
+      'The port for connections from other nodes. With 0, the node uses its own port in ' +
+      '`--peers`',
   },
   {
     name: 'peer-bind',
@@ -188,8 +206,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'Address to listen on for other nodes; `::`: all, with IPv4 and IPv6; ' +
-      'empty: the host listed in `--peers`',
+      'The address on which the node listens for other nodes. `::` stands for all IPv4 and IPv6 ' +
+      'addresses. By default, the node uses its own host in `--peers`',
   },
   {
     name: 'cluster-secret-file',
@@ -198,7 +216,9 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'File with the secret shared by all nodes; required unless all are on loopback',
+    summary:
+      'A file with the secret that all nodes share. A cluster needs a secret unless all its ' +
+      'nodes have loopback addresses',
   },
   {
     name: 'join',
@@ -207,7 +227,9 @@ const configurable = [
     kind: 'yes-no',
     initial: 'no',
     changes: 'start',
-    summary: 'With an empty data folder, only join the cluster of `--peers`; never help create one',
+    summary:
+      'With `yes`, a node with an empty data folder only joins an existing cluster, and never ' +
+      'helps to create a new one',
   },
   {
     name: 'moved',
@@ -216,7 +238,9 @@ const configurable = [
     kind: 'yes-no',
     initial: 'no',
     changes: 'start',
-    summary: 'The nodes have moved: `--peers` replaces the addresses that the data folder stores',
+    summary:
+      'Set this to `yes` after the nodes have moved. The addresses in `--peers` then replace ' +
+      'the addresses that are stored in the data folder',
   },
   {
     name: 'tokens-above',
@@ -229,8 +253,9 @@ const configurable = [
     initial: '0',
     changes: 'start',
     summary:
-      '`now`: keep tokens above the clock, so that no loss of data repeats one; they then have ' +
-      'up to 14 digits. A number: start the tokens of a new single node, or a restore, above it',
+      'With `now`, tokens follow the clock, so they keep growing even if all data is lost. ' +
+      'These tokens have up to 14 digits. With a number, a new single node or a restored backup ' +
+      'starts its tokens above that number',
   },
   {
     name: 'announce',
@@ -242,7 +267,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'Address announced to cluster and Sentinel clients; empty: the address this node listens on',
+      'The address that this node gives to Redis Cluster and Sentinel clients. By default, the ' +
+      'node gives the address on which it listens',
   },
   {
     name: 'cluster-enabled',
@@ -253,8 +279,9 @@ const configurable = [
     initial: 'auto',
     changes: 'start',
     summary:
-      'Whether clients see the nodes as a Redis Cluster. `no`: as a standalone Redis, for use ' +
-      'behind a load balancer. `auto`: yes, except for StackExchange.Redis',
+      'Whether clients see the nodes as a Redis Cluster. Behind a load balancer, use `no`, so ' +
+      'that each node looks like a standalone Redis. `auto` means `yes` for all clients except ' +
+      'StackExchange.Redis',
   },
   {
     name: 'sentinel-port',
@@ -265,7 +292,9 @@ const configurable = [
     max: 65_535,
     initial: '0',
     changes: 'start',
-    summary: 'Port on which Sentinel clients find the nodes without a password; 0: none',
+    summary:
+      'A port on which Sentinel clients can find the nodes without a password. With 0, the ' +
+      "server doesn't open this port",
   },
   {
     name: 'sentinel-masters',
@@ -275,7 +304,8 @@ const configurable = [
     initial: 'mymaster',
     changes: 'live',
     summary:
-      'Names that `SENTINEL MASTERS` lists, separated by commas; redis-py needs its name here',
+      'The names that `SENTINEL MASTERS` lists, separated by commas. If you use redis-py, list ' +
+      'the master name that your program asks for',
   },
   {
     name: 'requirepass',
@@ -284,7 +314,9 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'live',
-    summary: 'Password that clients must send with AUTH or HELLO; empty: no password',
+    summary:
+      'The password that clients must send with `AUTH` or `HELLO`. By default, clients need no ' +
+      'password',
   },
   {
     name: 'requirepass-file',
@@ -293,7 +325,9 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'File whose first line is the password; keeps it out of process listings',
+    summary:
+      'A file whose first line is the password. Unlike `--requirepass`, this keeps the password ' +
+      'out of the list of processes',
   },
   {
     name: 'aclfile',
@@ -302,7 +336,9 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'File with users, read by ACL LOAD and when a new server or cluster has none',
+    summary:
+      'A file that defines the users. The server reads it for `ACL LOAD`, and when a new server ' +
+      'or cluster has no users yet',
   },
   {
     name: 'aclfile-at-start',
@@ -311,7 +347,9 @@ const configurable = [
     kind: 'yes-no',
     initial: 'no',
     changes: 'start',
-    summary: 'Run ACL LOAD when the node starts, for example after losing a password',
+    summary:
+      'With `yes`, the node runs `ACL LOAD` when it starts. Use this if you have lost the ' +
+      "administrator's password",
   },
   {
     name: 'protected-mode',
@@ -320,7 +358,8 @@ const configurable = [
     kind: 'yes-no',
     initial: 'yes',
     changes: 'live',
-    summary: 'If no password is set, accept only connections from this machine',
+    summary:
+      'With `yes`, a server that has no password accepts connections only from its own machine',
   },
   {
     name: 'maxclients',
@@ -331,7 +370,9 @@ const configurable = [
     max: 1_000_000,
     initial: String(limits.sessionCountMax),
     changes: 'live',
-    summary: 'Maximum number of client connections; eight more are reserved for local clients',
+    summary:
+      'The maximum number of client connections. The server reserves eight more for clients on ' +
+      'its own machine',
   },
   {
     name: 'maxmemory',
@@ -343,8 +384,8 @@ const configurable = [
     initial: '0',
     changes: 'live',
     summary:
-      'Memory limit for data, such as `2gb`; above it, only small locks with an expiry are ' +
-      "granted. 0 means 40 % of the machine's or container's memory",
+      'The memory limit for data, such as `2gb`. Above the limit, the server grants only small ' +
+      "locks that expire. With 0, the limit is 40 % of the machine's or container's memory",
   },
   {
     name: 'timeout',
@@ -356,8 +397,9 @@ const configurable = [
     initial: '0',
     changes: 'live',
     summary:
-      'Close connections that have been idle for this long, unless they wait, subscribe or hold ' +
-      'a lock with SESSION; 0: never',
+      'The server closes a connection that has been idle for this long, unless the connection ' +
+      'is waiting, has subscribed, or holds a lock with `SESSION`. With 0, idle connections ' +
+      'stay open',
   },
   {
     name: 'tcp-keepalive',
@@ -368,7 +410,9 @@ const configurable = [
     max: int32Max,
     initial: '300',
     changes: 'live',
-    summary: 'Send TCP keepalive probes on connections idle for this long; 0: never',
+    summary:
+      'The server sends TCP keepalive probes on a connection that has been idle for this long. ' +
+      'With 0, it sends no probes',
   },
   {
     name: 'command-time-limit',
@@ -380,8 +424,8 @@ const configurable = [
     initial: '100',
     changes: 'live',
     summary:
-      'CPU time after which a command, script or transaction is rolled back. ' +
-      'Values above the default can cause elections',
+      'The server rolls back a command, script or transaction that uses more CPU time than ' +
+      'this. With a higher limit than the default, a slow script can cause a failover',
   },
   {
     name: 'lease-guard',
@@ -393,8 +437,8 @@ const configurable = [
     initial: 'auto',
     changes: 'start',
     summary:
-      'Margin for clock drift that the server adds to every lease, such as 0.5. `auto`: 1 % up ' +
-      'to 100 ms, or 0.1 % if that is more',
+      'The margin that the server adds to every lease in case its clock runs fast, such as 0.5 ' +
+      'for 0.5 %. With `auto`, the margin is 1 % up to 100 ms, or 0.1 % if that is more',
   },
   {
     name: 'max-ttl',
@@ -406,8 +450,9 @@ const configurable = [
     initial: '0',
     changes: 'live',
     summary:
-      'Maximum time to live of a key. Keys without an expiry get this one. Longer times are ' +
-      'refused, which a library may take for a held lock. 0: no limit',
+      'The longest time to live that a key may have. A key without an expiry gets this time to ' +
+      'live. A command that asks for more gets an error, which a library may mistake for a held ' +
+      'lock. With 0, there is no limit',
   },
   {
     name: 'unique-owners',
@@ -417,8 +462,9 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      'Keys, such as `lock:*`, for which every acquisition has a new random value, so that a ' +
-      'Redlock library can use several nodes. Repeat it for each pattern',
+      'A pattern, such as `lock:*`, for the keys that get a new random owner in every attempt. ' +
+      'A Redlock library can then lock these keys through several nodes. Repeat the option for ' +
+      'each pattern',
   },
   {
     name: 'guard-locks',
@@ -428,8 +474,9 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      "Keys, such as `lock:*`, that only their holders release. A late holder then can't delete " +
-      'the next lease, and no SET can overwrite it. Repeat it for each pattern',
+      'A pattern, such as `lock:*`, for the locks that only their holders may release. A worker ' +
+      "whose lease has expired then can't delete the next worker's lock, and a plain `SET` " +
+      "can't overwrite a lock. Repeat the option for each pattern",
   },
   {
     name: 'fsync',
@@ -439,7 +486,9 @@ const configurable = [
     choices: ['auto', 'on-loop', 'asynchronous'],
     initial: 'auto',
     changes: 'start',
-    summary: 'How to sync the log before replying: `asynchronous`, `on-loop` or `auto`',
+    summary:
+      'Whether the server syncs its log in a thread pool (`asynchronous`) or on its event loop ' +
+      '(`on-loop`). With `auto`, the server chooses',
   },
   {
     name: 'durability',
@@ -450,8 +499,8 @@ const configurable = [
     initial: 'durable',
     changes: 'live',
     summary:
-      'When to reply to changes of keys: `durable` waits for the disks; `ephemeral` does not, ' +
-      'so a power failure can undo them',
+      'With `durable`, the server replies to a change only after the change is on disk. With ' +
+      "`ephemeral`, it doesn't wait for the disk, so a power failure can undo the change",
   },
   {
     name: 'redis-version',
@@ -462,7 +511,9 @@ const configurable = [
     requirement: 'argument must be a version such as 8.4.0',
     initial: '8.4.0',
     changes: 'start',
-    summary: 'Redis version reported by HELLO and INFO; some clients choose commands based on it',
+    summary:
+      'The Redis version that `HELLO` and `INFO` report. Some clients choose their commands by ' +
+      'this version',
   },
   {
     name: 'loglevel',
@@ -473,7 +524,7 @@ const configurable = [
     synonyms: { verbose: 'info', notice: 'info', warning: 'warn', nothing: 'silent' },
     initial: 'info',
     changes: 'live',
-    summary: 'Log level: `debug`, `info`, `warn`, `error` or `silent`',
+    summary: 'How much the server logs: `debug`, `info`, `warn`, `error` or `silent`',
   },
   {
     name: 'log-format',
@@ -484,7 +535,7 @@ const configurable = [
     synonyms: { legacy: 'text', logfmt: 'text' },
     initial: 'text',
     changes: 'start',
-    summary: 'Log format: readable text, or one JSON object per line',
+    summary: 'Whether the server logs readable text, or one JSON object per line',
   },
   {
     name: 'audit-file',
@@ -493,7 +544,9 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'File for the audit log, which contains the events of all locks; empty: none',
+    summary:
+      'A file in which the server records every event of every lock. By default, the server ' +
+      'writes no audit log',
   },
   {
     name: 'slowlog-log-slower-than',
@@ -504,7 +557,9 @@ const configurable = [
     max: Number.MAX_SAFE_INTEGER,
     initial: '10000',
     changes: 'live',
-    summary: 'Add commands that take longer than this to the slow log; -1 disables it',
+    summary:
+      'The server adds a command to the slow log if the command takes longer than this. With ' +
+      '-1, the slow log is off',
   },
   {
     name: 'slowlog-max-len',
@@ -515,7 +570,7 @@ const configurable = [
     max: limits.slowlogLengthMax,
     initial: '128',
     changes: 'live',
-    summary: 'Maximum number of entries in the slow log',
+    summary: 'The maximum number of entries in the slow log',
   },
   {
     name: 'notify-keyspace-events',
@@ -525,7 +580,8 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      'Publish events about changed keys, with the flags of Redis, such as `KEA`; empty: none',
+      'Which events about changed keys the server publishes. The flags are those of Redis, such ' +
+      'as `KEA`. By default, the server publishes no events',
   },
   {
     name: 'client-query-buffer-limit',
@@ -536,7 +592,9 @@ const configurable = [
     max: gigabyte,
     initial: String(limits.queryBytesMax),
     changes: 'start',
-    summary: 'Maximum total size of unprocessed requests per connection',
+    summary:
+      'The maximum total size of the requests that one connection has sent and the server ' +
+      "hasn't processed yet",
   },
   {
     name: 'output-buffer-limit',
@@ -547,7 +605,7 @@ const configurable = [
     max: gigabyte,
     initial: String(limits.outputBytesMax),
     changes: 'start',
-    summary: 'Close a connection when its unread replies exceed this size',
+    summary: 'The server closes a connection if its unread replies exceed this size',
   },
 ] as const satisfies readonly Setting[];
 

@@ -116,7 +116,7 @@ const changes: Readonly<Record<Change, string>> = {
 
 export const guardedSentence = 'The guard withheld the change.';
 
-/** Tells of a late request that has changed nothing, or that the guard has blocked. */
+/** Describes a late request that has changed nothing, or that the guard has blocked. */
 export function lateStory(
   request: LateRequest,
   rival: Rival | undefined,
@@ -142,7 +142,7 @@ export function lateStory(
   ];
 }
 
-/** Tells of a late request that has ended or changed the lease of `holder`. */
+/** Describes a late request that has ended or changed the lease of `holder`. */
 export function takenStory(
   request: LateRequest & { readonly action: Change },
   holder: Sender | undefined,
@@ -162,7 +162,7 @@ export function takenStory(
   ];
 }
 
-/** Tells of a lease that another client has ended, and the request in which its holder noticed. */
+/** Describes a lease that another client has ended, and the request in which its holder noticed. */
 export function lossStory(request: LateRequest, rival: Rival | undefined): Story {
   const { lapse, action, isProven } = request;
   const cast = castOf(request, rival?.holder);
@@ -178,7 +178,7 @@ export function lossStory(request: LateRequest, rival: Rival | undefined): Story
   ];
 }
 
-/** Tells of a release that the guard has blocked, and that the holder's own has proven late. */
+/** Describes a release that the guard has blocked, and that the holder's own has proven late. */
 export function surplusStory(clients: { readonly late: Sender; readonly holder: Sender }): Story {
   const late = partyOf(clients.late, [clients.holder]);
   const holder = rivalOf(clients.holder, clients.late);

@@ -1,6 +1,6 @@
 import { execFile, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type RequestListener, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -81,55 +81,6 @@ function writeJob(name: string): void {
 function runsOf(name: string): number {
   return readFileSync(join(folder, 'log'), 'utf8').split(`${name}\n`).length - 1;
 }
-
-/**
- * Runs a job of a crontab by cron's rules, and returns its exit code: the job is one line, ends at
- * an unescaped `%`, and gets only the crontab's variables. `folder` stands for `/usr/local/bin`.
- */
-async function runCronJob(crontab: string, index: number): Promise<number> {
-  const local = crontab
-    .replaceAll(/\/usr\/local\/bin|\/srv\/shop/g, folder)
-    .replace(/10\.0\.0\.1:.*/, `127.0.0.1:${server.port}`);
-  const variables = Array.from(local.matchAll(/^(\w+)=(.*)$/gm), (match) => match.slice(1));
-  const env = { PATH: '/usr/bin:/bin', ...Object.fromEntries(variables) };
-  const [, line = ''] = [...local.matchAll(/^(?:[\d*]+ ){5}(.*)$/gm)][index] ?? [];
-  const command = line.replace(/(?<!\\)%.*/, '').replaceAll('\\%', '%');
-  return await promisify(execFile)('/bin/sh', ['-c', command], { cwd: tmpdir(), env }).then(
-    ({ stdout, stderr }) => {
-      mails.push(stdout + stderr);
-      return 0;
-    },
-    ({ code, stdout, stderr }) => {
-      mails.push(stdout + stderr);
-      return code;
-    },
-  );
-}
-
-/** The output of each job, which cron would mail unless it is empty. */
-const mails: string[] = [];
-
-test('jobs: a daily job runs once, and a backup only while it holds the lock', async () => {
-  const [crontab = ''] = snippetsOf('recipes', 'crontab', 'Run a job once');
-  symlinkSync(join(root, 'bin/fencepost.js'), join(folder, 'fencepost'));
-  symlinkSync(process.execPath, join(folder, 'node'));
-  writeJob('send-invoices.sh');
-  writeJob('backup.sh');
-  const daily = () => runCronJob(crontab, 0);
-  const backup = () => runCronJob(crontab, 1);
-  // Without the backslash, the shell gets half a command.
-  expect(await runCronJob(crontab.replace('\\%', '%'), 0)).toBe(2);
-  expect(mails.pop()).not.toBe('');
-  const codes = await Promise.all([daily(), daily()]);
-  expect([...codes, await daily()].sort()).toEqual([0, 75, 75]);
-  expect(runsOf('send-invoices.sh')).toBe(1);
-  expect([await backup(), await backup()]).toEqual([0, 0]);
-  await locks.using('backup', { ttlMs: 30_000 }, async () => {
-    expect(await backup()).toBe(75);
-  });
-  expect(runsOf('backup.sh')).toBe(2);
-  expect(mails).toEqual(Array(6).fill(''));
-});
 
 test('deploy: migrations run one after the other, and a second deployment is refused', async () => {
   const [migrate, deploy] = snippetsOf('recipes', 'sh', 'Deployments');

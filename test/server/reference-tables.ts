@@ -4,17 +4,17 @@ import type { ArgumentDoc, Command, CommandGroup } from '../../src/commands/comm
 import type { ChosenSetting } from '../../src/config/config-table.ts';
 import type { MetricInfo } from '../../src/telemetry/metrics.ts';
 
-/** Returns the table for `docs/reference/settings.md`. */
-export function settingsTable(settings: readonly ChosenSetting[]): string {
-  const rows = settings.map((setting) => [
-    `\`--${setting.flag} <${setting.placeholder}>\``,
-    setting.initial === '' ? '' : `\`${setting.initial}\``,
-    setting.changes === 'live' ? 'yes' : '',
-    setting.name === setting.flag
-      ? setting.summary
-      : `${setting.summary}. In CONFIG: \`${setting.name}\``,
-  ]);
-  return table(['flag', 'default', 'CONFIG SET', 'meaning'], rows);
+/** Returns the list for `docs/reference/settings.md`. */
+export function settingsList(settings: readonly ChosenSetting[]): string {
+  return list(
+    settings.map(({ name, flag, placeholder, summary, initial, changes }) => [
+      `--${flag} <${placeholder}>`,
+      `${summary}.`,
+      initial === '' ? '' : `The default is \`${initial}\`.`,
+      name === flag ? '' : `The command \`CONFIG\` calls this setting \`${name}\`.`,
+      changes === 'live' ? 'You can change this setting with `CONFIG SET`.' : '',
+    ]),
+  );
 }
 
 /** Returns the table for `docs/reference/metrics.md`. */
@@ -63,8 +63,10 @@ export function commandTables(commands: readonly Command[]): string {
       const rows = members.filter((command) => !isAsInRedis(command)).map(commandRow);
       return [
         `## ${title}\n`,
-        ...(names.length === 0 ? [] : [`As in Redis 7.0: ${names.join(', ')}.\n`]),
-        ...(rows.length === 0 ? [] : [table(['command', 'effect'], rows)]),
+        ...(names.length === 0
+          ? []
+          : [`These commands work as in Redis 7.0: ${names.join(', ')}.\n`]),
+        ...(rows.length === 0 ? [] : [list(rows)]),
       ];
     })
     .join('\n');
@@ -81,8 +83,9 @@ function commandRow(command: Command): readonly string[] {
   const syntax = [name.toUpperCase(), ...command.arguments.map(syntaxOf)].join(' ');
   const names = subcommands.map((each) => each.name.slice(name.length + 1).toUpperCase());
   const listed = group === 'cluster' ? [] : names.filter((each) => each !== 'HELP');
-  const more = listed.length === 0 ? '' : ` ${listed.map((each) => `\`${each}\``).join(', ')}`;
-  return [`\`${syntax}\``, `${summary}${more}`];
+  const more = listed.map((each) => `\`${each}\``).join(', ');
+  const lead = listed.length === 1 ? 'Its only subcommand is' : 'Its subcommands are';
+  return [syntax, summary, more === '' ? '' : `${lead} ${more}.`];
 }
 
 function syntaxOf(argument: ArgumentDoc): string {
@@ -102,233 +105,314 @@ function bareSyntaxOf({ type, name, token, arguments: inner = [] }: ArgumentDoc)
 /** Returns the tables for `docs/reference/limits.md`: limits that users and operators can reach. */
 export function limitTables(): string {
   return Object.entries(limitRows)
-    .map(([title, rows]) => `## ${title}\n\n${table(['what', 'limit', 'if exceeded'], rows)}`)
+    .map(
+      ([title, rows]) =>
+        `## ${title}\n\n${table(['what is limited', 'limit', 'beyond the limit'], rows)}`,
+    )
     .join('\n');
 }
 
-const refused = 'an error reply';
-const undone = 'an error reply, and the command is rolled back';
-const closed = 'the connection is closed';
+const refused = 'The client gets an error.';
+const undone = 'The server undoes the request, and the client gets an error.';
+const closed = 'The server closes the connection.';
+const paused = 'The node stops reading from a connection until it has answered earlier commands.';
+const notUnique = 'The library gets the lock through its first node, but not through the others.';
+const forgotten = 'The node forgets some leases of the keys that expire most often.';
 
 const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   'Keys and requests': [
-    ['key, channel, pattern, or element of a hash or set', bytes(limits.keyBytesMax), refused],
+    ['The length of a key, channel or pattern', bytes(limits.keyBytesMax), refused],
+    ['The length of an element of a hash or set', bytes(limits.keyBytesMax), refused],
     [
-      'key in a command that only reads, extends or deletes it, ' +
-        '[for data of an earlier release](old-upgrades.md#long-keys)',
-      `${bytes(limits.storedKeyBytesMax)}; ` +
-        `a connection can watch ${count(limits.watchedLongKeyCountMax)} such keys`,
-      refused,
-    ],
-    ['value (the owner of a lock)', bytes(limits.valueBytesMax), refused],
-    [
-      'hash, list, set or sorted set',
-      `${count(limits.elementCountMax)} elements, ${bytes(limits.collectionBytesMax)} together`,
+      'The length of [a key from an earlier release](old-upgrades.md#long-keys), ' +
+        'which you can still read, extend or delete',
+      bytes(limits.storedKeyBytesMax),
       refused,
     ],
     [
-      'request',
-      `${count(limits.argumentCountMax)} arguments of ${bytes(limits.argumentBytesMax)} each, ` +
-        `${bytes(limits.queryBytesMax)} together (\`--client-query-buffer-limit\`)`,
+      'The long keys from an earlier release that one connection watches',
+      count(limits.watchedLongKeyCountMax),
+      refused,
+    ],
+    ['The length of a value, such as the owner of a lock', bytes(limits.valueBytesMax), refused],
+    [
+      'The size of a hash, list, set or sorted set',
+      `${count(limits.elementCountMax)} elements, with a total of ` +
+        `${bytes(limits.collectionBytesMax)}`,
       refused,
     ],
     [
-      'request before login',
-      `${limits.unauthenticatedArgumentCountMax} arguments of ` +
+      'The arguments of a request',
+      `${count(limits.argumentCountMax)} arguments of up to ` +
+        `${bytes(limits.argumentBytesMax)} each`,
+      refused,
+    ],
+    [
+      'The total size of a request',
+      `${bytes(limits.queryBytesMax)} (\`--client-query-buffer-limit\`)`,
+      refused,
+    ],
+    [
+      'The arguments of a request before the client has logged in',
+      `${count(limits.unauthenticatedArgumentCountMax)} arguments of up to ` +
         `${bytes(limits.unauthenticatedArgumentBytesMax)} each`,
       closed,
     ],
     [
-      'request that another node has to run',
+      'The size of a request that a node has to forward to the leader',
       bytes(limits.forwardedBytesMax),
-      `${refused}; send it to the leader`,
+      'The client gets an error, and has to send the request to the leader itself.',
     ],
-    ['databases for `SELECT`', count(limits.databaseCount), refused],
+    ['The number of databases for `SELECT`', count(limits.databaseCount), refused],
   ],
   'Commands, transactions and scripts': [
     [
-      'CPU time of a command, script or transaction',
-      `100 ms (\`--command-time-limit\`), plus ${limits.callMicros} µs for each of the first ` +
-        `${count(limits.creditedCallCountMax)} commands that it calls`,
+      'The CPU time of a command, script or transaction',
+      `100 ms (\`--command-time-limit\`), plus ${count(limits.callMicros)} µs for each of ` +
+        `the first ${count(limits.creditedCallCountMax)} commands that it calls`,
       undone,
     ],
-    ['reply', bytes(limits.replyBytesMax), undone],
+    ['The size of a reply', bytes(limits.replyBytesMax), undone],
     [
-      'transaction',
-      `${count(limits.transactionCommandCountMax)} commands of ` +
-        `${bytes(limits.transactionBytesMax)} together, ` +
-        `${bytes(limits.transactionEffectBytesMax)} of changes`,
+      'The commands in a transaction',
+      `${count(limits.transactionCommandCountMax)} commands, with a total of ` +
+        `${bytes(limits.transactionBytesMax)}`,
       undone,
     ],
-    ['source of a script', `${count(limits.scriptTokenCountMax)} lexical tokens`, refused],
+    ['The changes that a transaction makes', bytes(limits.transactionEffectBytesMax), undone],
     [
-      'script',
-      `${bytes(limits.scriptBytesMax)} of memory, ` +
-        `${bytes(limits.scriptEffectBytesMax)} of changes`,
+      'The source code of a script',
+      `${count(limits.scriptTokenCountMax)} names, operators and other lexical tokens`,
+      refused,
+    ],
+    ['The memory of a script', bytes(limits.scriptBytesMax), undone],
+    ['The changes that a script makes', bytes(limits.scriptEffectBytesMax), undone],
+    [
+      'The depth of nested calls in a script',
+      count(limits.scriptDepthMax),
+      'The script fails with a stack overflow.',
+    ],
+    [
+      'The length of a string that a script uses as the key of a table',
+      bytes(limits.keyBytesMax),
       undone,
     ],
-    ['nested calls in a script', count(limits.scriptDepthMax), 'a stack overflow in the script'],
-    ['string as a table key in a script', bytes(limits.keyBytesMax), undone],
     [
-      'scripts cached for `EVALSHA`',
-      `${bytes(limits.scriptCacheBytesMax)} together, including 1 KiB of overhead each`,
-      'all others are forgotten, as by `SCRIPT FLUSH`',
+      'The scripts that are cached for `EVALSHA`',
+      `a total of ${bytes(limits.scriptCacheBytesMax)}, counting 1 KiB extra for each script`,
+      'The server forgets all other scripts, as after `SCRIPT FLUSH`.',
     ],
     [
-      'keys that one `SCAN` call examines',
+      'The keys that one call of `SCAN` examines',
       count(limits.scanCountMax),
-      'the reply has fewer keys than `COUNT`; continue with its cursor',
+      'The reply has fewer keys than `COUNT` asks for, and you continue with its cursor.',
     ],
     [
-      'matching a pattern with a name',
-      `${limits.globBacktrackBytesMax} failed comparisons per byte of the name, which no name ` +
-        `up to ${4 * limits.globBacktrackBytesMax} bytes reaches`,
-      'the name counts as not matching',
+      'The work of matching a pattern against a name of more than ' +
+        `${4 * limits.globBacktrackBytesMax} bytes`,
+      `${count(limits.globBacktrackBytesMax)} failed comparisons for each byte of the name`,
+      'The name counts as not matching.',
     ],
   ],
   Connections: [
     [
-      'connections',
-      `${count(limits.sessionCountMax)} (\`--maxclients\`), and ` +
-        `${limits.operatorSessionCountMax} more from the same machine; fewer if the ` +
-        '[limit of open files](../operate/sizing.md#open-files) is too low',
-      'new connections are refused',
+      'The connections of a node',
+      `${count(limits.sessionCountMax)} (\`--maxclients\`) if the [limit of open ` +
+        'files](../operate/sizing.md#open-files) allows, plus ' +
+        `${count(limits.operatorSessionCountMax)} from the node's own machine`,
+      'The server refuses new connections.',
     ],
     [
-      'unread replies of a connection',
+      "The replies that a connection hasn't read yet",
       `${bytes(limits.outputBytesMax)} (\`--output-buffer-limit\`)`,
       closed,
     ],
     [
-      'requests and unread replies of all connections',
+      'The requests and unread replies of all connections together',
       'a tenth of `--maxmemory`',
-      'the connections that hold the most are closed',
+      'The server closes the connections that use the most memory.',
     ],
-    ['name of a connection', bytes(limits.clientNameBytesMax), refused],
-    ['watched keys of a connection', count(limits.watchedKeyCountMax), refused],
+    ['The length of the name of a connection', bytes(limits.clientNameBytesMax), refused],
+    ['The keys that a connection watches', count(limits.watchedKeyCountMax), refused],
     [
-      'subscriptions of a connection',
-      `${count(limits.subscriptionCountMax)}, with names of ` +
-        `${bytes(limits.subscriptionBytesMax)} together`,
+      'The subscriptions of a connection',
+      `${count(limits.subscriptionCountMax)} names, with a total of ` +
+        `${bytes(limits.subscriptionBytesMax)}`,
       refused,
     ],
     [
-      'published messages that a node still has to deliver',
+      'The published messages that a node still has to deliver',
       bytes(limits.deliveryBytesMax),
-      'further messages are dropped, and their subscribers are disconnected',
+      'The node drops further messages, and disconnects their subscribers.',
     ],
     [
-      'clients that wait for a lock or a list',
-      `${count(limits.waitingPerKeyMax)} per key, ${count(limits.waitingCountMax)} per ` +
-        `partition; ${count(limits.waitingCountMax)} per node, with commands of ` +
-        `${bytes(limits.waitingBytesMax)} together`,
+      'The clients that wait for a lock or a list',
+      `${count(limits.waitingPerKeyMax)} per key, and ${count(limits.waitingCountMax)} ` +
+        'per partition and per node',
       refused,
     ],
-    ['random elements for a negative count (`HRANDFIELD`)', count(limits.elementCountMax), refused],
-    ['keys that one client waits for (`BLPOP`)', count(limits.waitedKeyCountMax), refused],
+    ['The total size of the commands that wait on a node', bytes(limits.waitingBytesMax), refused],
     [
-      'locks with `KLOCK … SESSION`',
-      `${count(limits.sessionLocksPerConnectionMax)} per connection; ` +
-        `${count(limits.sessionLockCountMax)} per node, with commands of ` +
-        `${bytes(limits.sessionLockBytesMax)} together`,
+      'The random elements that a command such as `HRANDFIELD` returns for a negative count',
+      count(limits.elementCountMax),
       refused,
     ],
     [
-      'extensions of these locks, three per time to live',
-      `${count(limits.sessionExtensionsPerConnectionMax)} per second and connection; ` +
-        `${count(limits.sessionExtensionsMax)} per second and node`,
+      'The keys that one command such as `BLPOP` waits for',
+      count(limits.waitedKeyCountMax),
       refused,
     ],
     [
-      'clients that hold a lock together',
+      'The locks that are held with `SESSION`',
+      `${count(limits.sessionLocksPerConnectionMax)} per connection, and ` +
+        `${count(limits.sessionLockCountMax)} per node`,
+      refused,
+    ],
+    [
+      "The total size of the commands that took a node's `SESSION` locks",
+      bytes(limits.sessionLockBytesMax),
+      refused,
+    ],
+    [
+      'The automatic extensions of `SESSION` locks, of which each lock needs three per ' +
+        'time to live',
+      `${count(limits.sessionExtensionsPerConnectionMax)} per second for a connection, ` +
+        `and ${count(limits.sessionExtensionsMax)} per second for a node`,
+      refused,
+    ],
+    [
+      'The clients that hold one lock together',
       count(limits.holderCountMax),
-      'nil, as for any lock that is taken',
+      'The next client gets nil, as for any lock that is taken.',
     ],
     [
-      'holders of one lock that `KLOCKS` and `KLOCK … GET` list',
+      'The holders that `KLOCKS` and `KLOCK … GET` list for one lock',
       count(limits.listedHolderCountMax),
-      'the field `holder-count` has their number; `KGET` lists all',
+      'The field `holder-count` gives the full number, and `KGET` lists all holders.',
     ],
-    ['locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
+    ['The locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
     [
-      'owner that counts as [unique](../use/redlock.md)',
-      `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes and no ` +
-        `number, among the last ${count(limits.ownerArgumentCountMax)} arguments, for a key ` +
-        `of up to ${count(limits.uniqueKeyBytesMax)} bytes`,
-      'a second node refuses it, as any owner',
+      'The length of the owner of a [Redlock library](../use/redlock.md), ' +
+        'which must not be a number',
+      `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes`,
+      notUnique,
     ],
     [
-      'events in `KHISTORY`',
-      `${count(limits.lockEventCountMax)} per lock, ` +
+      "The position of that owner in a Redlock library's command",
+      `among the last ${count(limits.ownerArgumentCountMax)} arguments`,
+      notUnique,
+    ],
+    [
+      'The length of the key of a Redlock library',
+      `${count(limits.uniqueKeyBytesMax)} bytes`,
+      notUnique,
+    ],
+    [
+      'The events that `KHISTORY` remembers',
+      `${count(limits.lockEventCountMax)} per lock, and ` +
         `${bytes(limits.lockHistoryBytesMax)} for all locks of a node`,
-      'the oldest are forgotten',
+      'The node forgets the oldest events.',
     ],
     [
-      'groups of findings in `KDOCTOR`',
+      'The groups of findings that the doctor remembers',
       count(limits.findingGroupCountMax),
-      'the oldest of the least serious are forgotten',
+      'The doctor forgets the least serious groups, starting with the oldest.',
     ],
     [
-      'expired leases that the doctor and the guard remember',
-      `${count(limits.lapsesPerKeyMax)} per lock, ${bytes(limits.lapseBytesMax)} per node; ` +
-        `for similar unguarded keys, ${count(limits.lapsesPerSecondMax)} per second ` +
-        'after the first ' +
-        count(limits.lapseBurstCount),
-      'some leases of the most frequent keys are forgotten',
+      'The expired leases that the doctor and the guard remember',
+      `${count(limits.lapsesPerKeyMax)} per lock, and ${bytes(limits.lapseBytesMax)} per node`,
+      forgotten,
     ],
     [
-      'stuck locks that the doctor follows',
-      `${count(limits.stuckLockCountMax)} per node, and half of that for one key pattern`,
-      'further ones are found once there is room',
+      'The expired leases that the doctor records for similar keys without the guard',
+      `${count(limits.lapsesPerSecondMax)} per second, after the first ` +
+        `${count(limits.lapseBurstCount)}`,
+      forgotten,
     ],
-    ['clients that use `MONITOR`', count(limits.monitorCountMax), refused],
-    ['command in a line of `MONITOR`', bytes(limits.monitorLineBytesMax), 'it is shortened'],
+    [
+      'The stuck locks that the doctor tracks',
+      `${count(limits.stuckLockCountMax)} per node, of which half may have the same key ` +
+        'pattern',
+      'The doctor reports further stuck locks only when it has room again.',
+    ],
+    ['The clients that use `MONITOR`', count(limits.monitorCountMax), refused],
+    [
+      'The length of a command in the output of `MONITOR`',
+      bytes(limits.monitorLineBytesMax),
+      'The output shows only the beginning of the command.',
+    ],
   ],
   HTTP: [
     [
-      'connections',
+      'The HTTP connections of a node',
       count(limits.httpConnectionCountMax),
-      'the oldest one that is idle or has not logged in is closed',
+      "The server closes the oldest connection that is idle or hasn't logged in.",
     ],
     [
-      'requests that wait for a lock',
+      'The requests that wait for a lock',
       count(limits.httpWaiterCountMax),
-      'the status 503 if the lock is taken',
+      'A further request gets the status 503 if its lock is taken.',
     ],
-    ['other requests in progress', count(limits.httpRequestCountMax), 'the status 503'],
-    ['clients that receive events', count(limits.httpEventStreamCountMax), 'the status 503'],
     [
-      'time in which the connection of such a client accepts no data',
-      `${limits.httpEventTimeoutMs / 1000} s`,
-      'the connection is closed',
+      'The other requests in progress',
+      count(limits.httpRequestCountMax),
+      'A further request gets the status 503.',
     ],
-    ['URL and headers of a request', bytes(limits.httpHeaderBytesMax), 'the status 431'],
-    ['body of a request', bytes(limits.httpBodyBytesMax), 'the status 413'],
+    [
+      'The clients of the event stream',
+      count(limits.httpEventStreamCountMax),
+      'A further client gets the status 503.',
+    ],
+    [
+      'The time for which a client of the event stream may stop reading',
+      `${limits.httpEventTimeoutMs / 1000} s`,
+      closed,
+    ],
+    [
+      'The size of the URL and the headers of a request',
+      bytes(limits.httpHeaderBytesMax),
+      'The request gets the status 431.',
+    ],
+    [
+      'The size of the body of a request',
+      bytes(limits.httpBodyBytesMax),
+      'The request gets the status 413.',
+    ],
   ],
   'Memory and cluster': [
     [
-      'data',
-      "`--maxmemory`, by default 40 % of the machine's or container's memory",
-      `\`OOM\`, except for new locks of up to ${limits.lockBytesMax} bytes and ` +
-        `${limits.lockMsMax / 3_600_000} hour`,
+      'The memory for data',
+      "`--maxmemory`, which is 40 % of the machine's or container's memory by default",
+      `Writes get \`OOM\`, except for new locks of up to ${count(limits.lockBytesMax)} ` +
+        `bytes that last up to ${limits.lockMsMax / 3_600_000} hour.`,
     ],
-    ['resource of `KFENCE`', 'about 300 bytes, until the next `FLUSHALL` or `FLUSHDB`', '`OOM`'],
-    ['nodes', count(limits.peerCountMax), refused],
-    ['partitions', '256 (`--partitions`)', 'the server does not start'],
     [
-      'wait for a leader',
+      'The resources of `KFENCE`, each of which uses about 300 bytes until the next ' +
+        '`FLUSHALL` or `FLUSHDB`',
+      '`--maxmemory`',
+      'The client gets `OOM`.',
+    ],
+    ['The nodes of a cluster', count(limits.peerCountMax), 'The command that adds a node fails.'],
+    ['The partitions of a cluster', '256 (`--partitions`)', "The server doesn't start."],
+    [
+      'The time for which a command waits for a leader',
       `${limits.leaderWaitMs / 1000} s`,
-      '`CLUSTERDOWN`, or `UNCERTAIN` if the command may have run',
+      'The client gets `CLUSTERDOWN`, or `UNCERTAIN` if the command may have run.',
     ],
     [
-      'commands in flight on a connection',
-      `${count(limits.shareCountMax)}, with ${bytes(limits.shareBytesMax)} of arguments and as ` +
-        `much of replies; the connections of a node that pipeline divide ` +
-        `${count(limits.sharedRequestCount)} and ${bytes(limits.sharedBytes)}`,
-      'the connection is not read until earlier commands are answered',
+      'The unanswered commands of one connection',
+      `${count(limits.shareCountMax)} commands, with ${bytes(limits.shareBytesMax)} of ` +
+        `arguments and ${bytes(limits.shareBytesMax)} of replies`,
+      paused,
     ],
     [
-      'slow commands that wait for their turn on a leader',
+      'The unanswered commands of all connections of a node that use pipelining',
+      `${count(limits.sharedRequestCount)} commands and ${bytes(limits.sharedBytes)}, ` +
+        'divided among these connections',
+      paused,
+    ],
+    [
+      'The slow commands that wait for their turn on a leader',
       count(limits.slowRequestCountMax),
       refused,
     ],
@@ -350,7 +434,14 @@ function count(value: number): string {
   return value.toLocaleString('en-US');
 }
 
-function table(heads: readonly string[], rows: readonly (readonly string[])[]): string {
+/** Returns a list, each of whose items has a term and the sentences that explain it. */
+function list(items: readonly (readonly string[])[]): string {
+  return items
+    .map(([term, ...texts]) => `- **\`${term}\`**\\\n  ${texts.filter(Boolean).join(' ')}\n`)
+    .join('');
+}
+
+export function table(heads: readonly string[], rows: readonly (readonly string[])[]): string {
   const lines = [heads, heads.map(() => '---'), ...rows];
   return lines
     .map((cells) => `| ${cells.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |\n`)

@@ -1,32 +1,46 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { Command } from 'commander';
 import { expect, test } from 'vitest';
+import { withConnectionOptions } from '../../src/cli/connection-options.ts';
+import { createProgram } from '../../src/cli/main.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { chosenSettings } from '../../src/config/config-table.ts';
+import { refusalReasons } from '../../src/resp/reply.ts';
 import { metrics } from '../../src/telemetry/metrics.ts';
+import { alertSections, commandSections, connectionOptionTable } from './reference-pages.ts';
 import {
   commandTables,
   errorTable,
   limitTables,
   metricsTable,
-  settingsTable,
+  settingsList,
 } from './reference-tables.ts';
 
 const root = new URL('../../', import.meta.url);
 const byName = allCommands.toSorted((first, second) => (first.name < second.name ? -1 : 1));
 
+const shared = withConnectionOptions(new Command()).options;
+const settings = chosenSettings.map(({ summary }) => summary);
+const program = createProgram([], () => {});
+const alerts = readFileSync(new URL('deploy/monitoring/alerts.yaml', root), 'utf8');
+
 /** `DOCS_WRITE=1 npx vitest run test/server/reference.test.ts` updates the pages. */
 test.for([
-  ['commands', commandTables(byName)],
-  ['settings', settingsTable(chosenSettings)],
-  ['errors', errorTable()],
-  ['limits', limitTables()],
-  ['metrics', metricsTable(metrics)],
-])('docs/reference/%s.md contains the generated tables', ([name = '', tables = '']) => {
+  ['commands', 'src/commands/table.ts', commandTables(byName)],
+  ['settings', 'src/config/config-table.ts', settingsList(chosenSettings)],
+  ['errors', 'src/base/errors.ts', errorTable()],
+  ['limits', 'src/base/limits.ts', limitTables()],
+  ['metrics', 'src/telemetry/metrics.ts', metricsTable(metrics)],
+  ['command-line', 'src/cli/connection-options.ts', connectionOptionTable(shared)],
+  ['command-line', 'src/cli/main.ts', commandSections(program, { shared, settings })],
+  ['alerts', 'deploy/monitoring/alerts.yaml', alertSections(alerts)],
+] as const)('docs/reference/%s.md is up to date with %s', ([name, source, tables]) => {
   const page = new URL(`docs/reference/${name}.md`, root);
   const text = readFileSync(page, 'utf8');
-  const from = text.indexOf('\n', text.indexOf('<!-- generated from ')) + 1;
-  const to = text.indexOf('<!-- end of the generated part -->');
-  expect(from).toBeGreaterThan(0);
+  const marker = `<!-- generated from ${source} -->\n`;
+  expect(text).toContain(marker);
+  const from = text.indexOf(marker) + marker.length;
+  const to = text.indexOf('<!-- end of the generated part -->', from);
   expect(to).toBeGreaterThanOrEqual(from);
   const generated = `\n${tables}\n`;
   if (process.env.DOCS_WRITE === '1') {
@@ -36,11 +50,21 @@ test.for([
   }
 });
 
+test('an alert without a description is detected', () => {
+  expect(() => alertSections(alerts.replace('description:', 'note:'))).toThrow('no description');
+});
+
+test('docs/reference/errors.md explains every reason for a refusal', () => {
+  const page = readFileSync(new URL('docs/reference/errors.md', root), 'utf8');
+  const [, section = ''] = page.split(/^## Reasons for refusals$/m);
+  expect(refusalReasons.filter((reason) => !section.includes(`**\`${reason}\`**`))).toEqual([]);
+});
+
 test('docs/reference/errors.md explains every code that an error reply can start with', () => {
   const page = readFileSync(new URL('docs/reference/errors.md', root), 'utf8');
   const [, section = ''] = page.split(/^## Error replies$/m);
   const [replies = ''] = section.split(/^## /m);
-  const explained = [...replies.matchAll(/^\| `([A-Z]+)`/gm)].map(([, code]) => code);
+  const explained = [...replies.matchAll(/^- \*\*`([A-Z]+)`/gm)].map(([, code]) => code);
   const paths = readdirSync(new URL('src', root), { recursive: true, encoding: 'utf8' });
   const codes = paths
     .filter((path) => path.endsWith('.ts'))

@@ -22,19 +22,19 @@ after an earlier import stays so.`;
 export function addImport(program: Command, exit: (code: number) => void): void {
   const command = program
     .command('import')
-    .description('Copy keys from Redis, such as counters. Exit code 7: keys were skipped.')
+    .description('Copy keys from Redis, such as counters.')
     .argument('<source>', 'redis://[user:password@]host[:port][/db], rediss:// or host:port')
     .requiredOption(
       '--match <pattern>',
-      "the keys to copy, such as 'token:*'; can be repeated",
+      'copy the keys that match this pattern; repeat the option for more patterns',
       (pattern: string, others: readonly string[] = []) => [...others, pattern],
     )
     .option('--dry-run', 'list the changes without making them')
-    .option('--source-user <name>', 'user to log in to Redis as')
-    .option('--source-password-file <file>', 'file with the password of Redis')
-    .option('--source-cacert <file>', "use TLS, with the authority of Redis' certificate")
-    .option('--source-cert <file>', 'use TLS, with this certificate to log in to Redis')
-    .option('--source-key <file>', 'use TLS, with this key of the certificate')
+    .option('--source-user <name>', 'the user to log in to Redis as')
+    .option('--source-password-file <file>', 'a file that contains the password for Redis')
+    .option('--source-cacert <file>', 'connect to Redis with TLS, and trust this authority')
+    .option('--source-cert <file>', 'connect to Redis with TLS, and present this certificate')
+    .option('--source-key <file>', 'use this private key for the certificate in --source-cert')
     .addHelpText('after', help);
   withClientOptions(command).action(async (source: string, flags: ImportFlags) => {
     const { importKeys } = await import('./import.ts');

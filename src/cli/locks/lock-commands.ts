@@ -41,7 +41,10 @@ export function addLockCommands(
     const run = add('run', '<name> <command...>', 'Run a command while holding a lock.')
       .usage('[options] <name> -- <command...>')
       .addOption(ttlOption())
-      .option('--allow-daemons', 'release the lock when the command exits; leave other processes');
+      .option(
+        '--allow-daemons',
+        'release the lock when the command exits, even if it has left processes running',
+      );
     withModeOptions(run);
     const summary = 'exit with this code instead of 75 if others hold the lock';
     run.option('-E, --conflict-exit-code <code>', summary, parseExitCode);
@@ -49,7 +52,7 @@ export function addLockCommands(
   withModeOptions(
     add('lock', '<name>', 'Acquire a lock, and print its owner and token.')
       .addOption(ttlOption())
-      .option('--owner <owner>', 'unique for each attempt (default: a random one)'),
+      .option('--owner <owner>', 'use this owner instead of a random one'),
   );
   // A default could shorten the lock.
   add('extend', `<name> ${owner}`, 'Extend a lock.').addOption(
@@ -60,7 +63,7 @@ export function addLockCommands(
   const get = add(
     'get',
     '<name>',
-    'Show who holds a lock, whether it is alive, and who is blocked.',
+    'Show who holds a lock, whether the holder is alive, and who is blocked.',
   );
   if (shell !== undefined) get.addOption(new Option('--table').hideHelp());
   add('locks', '[pattern]', 'List all locks, or those that match a pattern like `report:*`.')
@@ -68,22 +71,23 @@ export function addLockCommands(
     .addOption(
       new Option(
         '--sort <order>',
-        'show the first locks of all databases, with their holders; `blocked` finds a stuck one',
+        'sort the locks of all databases; `blocked` helps to find a stuck lock',
       ).choices(lockSorts),
     )
-    .option('--count <n>', 'with --sort: how many locks to show (default: 50)', parseCount);
-  add('waiters', '<name>', 'List the clients that wait for a lock, the next one first.');
+    .option('--count <n>', 'show this many locks of a sorted list instead of 50', parseCount);
+  add('waiters', '<name>', 'List the clients that are waiting for a lock, in order.');
   add('history', '<name>', 'Show the latest events of a lock.');
   add('force', '[name]', 'Release a lock without its holder.')
-    .option('--token <token>', 'only the lease with this token', parseToken)
-    .option('--owner <owner>', 'only the lease of this owner')
+    .option('--token <token>', 'release the lock only if it still has this token', parseToken)
+    .option('--owner <owner>', 'release the lock only if this owner still holds it')
     .addOption(
-      new Option('--match <pattern>', 'show the locks that match, ask, and release them').conflicts(
-        ['token', 'owner'],
-      ),
+      new Option(
+        '--match <pattern>',
+        'release all matching locks, after showing them and asking',
+      ).conflicts(['token', 'owner']),
     )
-    .option('--yes', "with --match: don't ask")
-    .option('--reason <text>', 'shown in the history of the lock');
+    .option('--yes', 'release the matching locks without asking')
+    .option('--reason <text>', 'record this reason in the history of the lock');
   add('watch', '[pattern]', 'Print the events of locks as they happen.');
   if (shell !== undefined) return;
   for (const command of program.commands) {
@@ -167,14 +171,19 @@ function withModeOptions(command: Command): void {
   command
     .option('--wait <duration>', 'how long to wait while others hold the lock', parseDuration, 0)
     .addOption(
-      new Option('-w <seconds>', 'like --wait, but a plain number is in seconds')
+      new Option('-w <seconds>', 'wait this many seconds for the lock, as flock does')
         .argParser(parseSeconds)
         .conflicts('wait'),
     )
-    .addOption(new Option('-n, --nonblock', "don't wait (the default)").conflicts(['wait', 'w']))
+    .addOption(
+      new Option('-n, --nonblock', "don't wait for the lock, which is the default").conflicts([
+        'wait',
+        'w',
+      ]),
+    )
     .option('-s, --shared', 'share the lock with other clients that use this option')
     .addOption(
-      new Option('-x, --exclusive', "don't share the lock (the default)").conflicts([
+      new Option('-x, --exclusive', "don't share the lock, which is the default").conflicts([
         'shared',
         'limit',
       ]),
@@ -185,7 +194,7 @@ function withModeOptions(command: Command): void {
         .conflicts('shared'),
     )
     .addOption(
-      new Option('-q, --quiet', 'print only errors; a busy lock is no error').conflicts('json'),
+      new Option('-q, --quiet', 'print nothing if the lock is acquired or busy').conflicts('json'),
     );
 }
 

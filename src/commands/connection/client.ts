@@ -178,7 +178,7 @@ const clientNoEvict: Command = {
   arity: 3,
   flags: ['admin', ...common.flags],
   since: '7.0.0',
-  summary: 'Accepted for compatibility. Has no effect.',
+  summary: 'Does nothing, and exists only for compatibility.',
   arguments: ON_OR_OFF,
   runs: 'session',
   execute: ({ session }, [, , enabled = '']) => setSwitch(session, 'noEvict', enabled),

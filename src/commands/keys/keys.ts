@@ -134,7 +134,8 @@ const type: Command = {
   group: 'generic',
   since: '1.0.0',
   summary:
-    'Returns the type of a key: string, hash, list, set, zset or holders; none if it is free.',
+    'Returns the type of a key, which is string, hash, list, set, zset or holders. The type ' +
+    'of a missing key is none.',
   complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',

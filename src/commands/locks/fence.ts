@@ -22,7 +22,8 @@ export const kfence: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns 1, or 0 if the resource has seen a larger fencing token since the last FLUSHALL.',
+    'Checks a fencing token for a resource. Returns 0 if the resource has seen a larger token ' +
+    'since the last FLUSHALL, and otherwise 1.',
   complexity: 'O(1)',
   arguments: [
     { name: 'resource', type: 'key' },

@@ -28,7 +28,9 @@ const kwrite: Command = {
   purpose: 'edit',
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Stores a value. While the lock of the same name is held, only its owner can do that.',
+  summary:
+    'Stores a value next to a lock. While the lock is held, only its owner can change the ' +
+    'value.',
   complexity: 'O(1)',
   arguments: [KEY, VALUE, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
   runs: 'keys',

@@ -171,7 +171,7 @@ const klocks: Command = {
   tips: ['nondeterministic_output', 'request_policy:special'],
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Lists the locks that the user may read, with their holders, like SCAN.',
+  summary: 'Lists the locks that the user may read, page by page like SCAN.',
   complexity: 'O(N), where N is the number of locks examined',
   arguments: [
     { name: 'cursor', type: 'integer', optional: true },
@@ -309,7 +309,7 @@ const kwaiters: Command = {
   keys: ONE_KEY,
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Lists the clients that wait for a lock, the next one first.',
+  summary: 'Lists the clients that are waiting for a lock, in the order of the queue.',
   complexity: 'O(N), where N is the number of clients returned',
   arguments: [KEY, { name: 'count', type: 'integer', token: 'COUNT', optional: true }],
   runs: 'keys',
@@ -354,7 +354,8 @@ const kstats: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns the number of locks, counters, waiting clients and grants, and which nodes lag.',
+    'Returns the totals of locks, counters, waiting clients and grants, and names the nodes ' +
+    'that lag.',
   complexity: 'O(1)',
   arguments: [],
   runs: 'every',
@@ -453,7 +454,9 @@ const kforce: Command = {
   purpose: 'force',
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: "Releases another client's lock. Returns 1, or 0 if it was free. Refuses counters.",
+  summary:
+    "Releases another client's lock. Returns 1, or 0 if the lock was free. A counter is never " +
+    'deleted.',
   complexity: 'O(1)',
   arguments: [
     KEY,

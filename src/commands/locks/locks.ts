@@ -375,7 +375,9 @@ const kmlock: Command = {
   purpose: 'lock',
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Acquires several locks, or none. Returns their tokens, or nil if one of them is taken.',
+  summary:
+    'Acquires several locks in one step. Returns their tokens, or nil without acquiring any ' +
+    'lock if one of them is taken.',
   complexity: 'O(N), where N is the number of keys',
   arguments: [
     { name: 'numkeys', type: 'integer' },

@@ -25,7 +25,7 @@ export const throttle: Command = {
   purpose: 'edit',
   group: 'generic',
   since: 'fencepost 0.1.0',
-  summary: 'Limits the rate of an action. Has the arguments and replies of redis-cell.',
+  summary: 'Limits the rate of an action, with the same arguments and replies as redis-cell.',
   complexity: 'O(1)',
   arguments: [
     KEY,

@@ -641,7 +641,7 @@ const asking = clusterCommand(
     name: 'asking',
     flags: ['fast'],
     since: '3.0.0',
-    summary: 'Accepted for compatibility. Has no effect.',
+    summary: 'Does nothing, and exists only for compatibility.',
   },
   () => OK,
 );
@@ -652,7 +652,7 @@ const readonly = clusterCommand(
     name: 'readonly',
     flags: ['loading', 'stale', 'fast'],
     since: '3.0.0',
-    summary: 'Accepted for compatibility: reads are linearizable on every node.',
+    summary: 'Does nothing, because a read returns current data on every node.',
   },
   () => OK,
 );
@@ -663,7 +663,7 @@ const readwrite = clusterCommand(
     name: 'readwrite',
     flags: ['loading', 'stale', 'fast'],
     since: '3.0.0',
-    summary: 'Accepted for compatibility. Has no effect.',
+    summary: 'Does nothing, and exists only for compatibility.',
   },
   () => OK,
 );

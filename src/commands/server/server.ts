@@ -109,7 +109,9 @@ const wait: Command = {
   keys: NO_KEYS,
   group: 'generic',
   since: '3.0.0',
-  summary: 'Returns the number of other voters at once: an acknowledged write survives a failover.',
+  summary:
+    'Returns the number of other voters without waiting, because every confirmed write ' +
+    'already survives a failover.',
   complexity: 'O(1)',
   arguments: [
     { name: 'numreplicas', type: 'integer' },
