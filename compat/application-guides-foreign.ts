@@ -1,0 +1,153 @@
+import { execFile } from 'node:child_process';
+import fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { reservePorts } from '../test/harness/free-port.ts';
+import { RunningProcess } from '../test/harness/running-process.ts';
+import { redisIsMissing, startServer } from '../test/harness/server-process.ts';
+import { prepareEnvironment } from './python/environment.ts';
+
+/*
+ * Pastes the guides for applications, with the real libraries. The cluster has the files from step
+ * 1 of docs/operate/production.md, and its machines are loopback addresses. The tests change only
+ * addresses, ports and paths, and add no login.
+ */
+
+const root = fileURLToPath(new URL('..', import.meta.url));
+const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-guides-'));
+const ports = new Map<string, number>();
+const nodes: RunningProcess[] = [];
+const pythons = (['redis-py-8', 'redis-py-4'] as const).flatMap((name) => {
+  const protocol = name === 'redis-py-8' ? 3 : 2;
+  const environment = prepareEnvironment(name, { protocol, folderName: `${name}-guides` });
+  return environment === undefined ? [] : [{ name, bin: dirname(environment.python) }];
+});
+
+/** Returns the code blocks in one language from the section whose heading starts with `start`. */
+function blocksOf(page: string, start: string, language: string): readonly string[] {
+  const text = fs.readFileSync(join(root, 'docs', page), 'utf8');
+  const section = text.split(/^## /m).find((each) => each.startsWith(start)) ?? '';
+  const blocks = [...section.matchAll(/^```(\w*)\n(.*?)^```$/gms)]
+    .filter(([, name]) => name === language)
+    .map(([, , code = '']) => code);
+  if (blocks.length === 0) throw new Error(`${page} has no ${language} block under ${start}`);
+  return blocks;
+}
+
+function here(text: string): string {
+  return text
+    .replaceAll('10.0.0.', '127.0.0.')
+    .replace(/\b(1?7379|8379)\b/g, (port) => String(ports.get(port)))
+    .replaceAll('/etc/fencepost/', `${folder}/fencepost/`);
+}
+
+function save(name: string, code = ''): void {
+  fs.writeFileSync(join(folder, name), here(code));
+}
+
+async function paste(script = '', bin = folder): Promise<string> {
+  const PATH = [bin, join(folder, 'bin'), process.env.PATH].join(delimiter);
+  const env = { ...process.env, PATH, PYTHONDONTWRITEBYTECODE: '1' };
+  const options = { cwd: folder, env, timeout: 100_000 };
+  return (await promisify(execFile)('sh', ['-ec', here(script)], options)).stdout;
+}
+
+async function runJavaScript(page: string, start: string): Promise<string> {
+  save('program.mjs', blocksOf(page, start, 'js')[0]);
+  return await paste('node program.mjs');
+}
+
+/** Runs step 5 of the Python guide, and returns the token that the program prints. */
+async function runPythonOnCluster(bin: string): Promise<number> {
+  save('report.py', blocksOf('use/python.md', '3.', 'python')[0]);
+  save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
+  const output = await paste(blocksOf('use/python.md', '5.', 'sh')[0], bin);
+  const [shown = ''] = blocksOf('use/python.md', '5.', '');
+  const [token = ''] = /\d{13,14}/.exec(output) ?? [];
+  expect(output).toBe(shown.replaceAll(/\d{13}/g, token));
+  return Number(token);
+}
+
+describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }, () => {
+  beforeAll(async () => {
+    for (const port of ['7379', '8379', '17379']) ports.set(port, await reservePorts(1));
+    for (const name of ['bin', 'node_modules']) fs.mkdirSync(join(folder, name));
+    const links = {
+      'bin/fencepost': 'bin/fencepost.js',
+      'node_modules/fencepost': '.',
+      'node_modules/ioredis': 'node_modules/ioredis',
+      'node_modules/redlock': 'compat/node_modules/redlock5',
+    };
+    for (const [link, target] of Object.entries(links)) {
+      fs.symlinkSync(join(root, target), join(folder, link));
+    }
+    await paste(blocksOf('operate/production.md', '1.', 'sh').join(''));
+    const config = join(folder, 'fencepost/fencepost.conf');
+    fs.appendFileSync(config, blocksOf('use/redlock.md', '1.', '').join(''));
+    for (const id of [1, 2, 3]) {
+      const flags = `--node-id ${id} --host 127.0.0.${id} --data ${folder}/data-${id}`.split(' ');
+      const serve = [join(root, 'bin/fencepost.js'), 'serve', '--config', config, ...flags];
+      nodes.push(new RunningProcess({ command: [process.execPath, ...serve] }));
+    }
+    await paste(blocksOf('operate/production.md', '3.', 'sh').join(''));
+  });
+
+  afterAll(async () => {
+    await Promise.all(nodes.map((node) => node.end('SIGKILL')));
+    fs.rmSync(folder, { recursive: true, force: true });
+  });
+
+  test.for(pythons)('two workers with $name take turns on a local server', async ({ bin }) => {
+    const server = await startServer();
+    onTestFinished(() => server.stop().then(() => undefined));
+    const [client = ''] = blocksOf('use/python.md', '2.', 'python');
+    save('locks.py', client.replace('7379', String(server.port)));
+    save('report.py', blocksOf('use/python.md', '3.', 'python')[0]);
+    const output = await paste(blocksOf('use/python.md', '3.', 'sh')[0], bin);
+    expect(output).toBe(blocksOf('use/python.md', '3.', '')[0]);
+  });
+
+  test.for(pythons)('$name gets no token for a lock that another owner has', async ({ bin }) => {
+    const [program = ''] = blocksOf('use/python.md', '3.', 'python');
+    const takeAway = '    locks.set(lock.name, "rival", px=1000)\n';
+    save('report.py', program.replace('    token = fencing_token', `${takeAway}$&`));
+    save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
+    await expect(paste('python3 report.py', bin)).rejects.toThrow('the lock has expired');
+  });
+
+  test.skipIf(redisIsMissing)('a migration with a pause continues the counter', async () => {
+    const redis = await startServer({ kind: 'redis' });
+    onTestFinished(() => redis.stop().then(() => undefined));
+    await paste(`redis-cli -p ${redis.port} INCRBY token:app:monthly 41`);
+    const [clients = ''] = blocksOf('migrate.md', 'With a pause', 'js');
+    const [, , onlyFencepost = ''] = blocksOf('migrate.md', 'Without a pause', 'js');
+    const job = `await withLock('app:monthly', (token) => console.log('token', token));`;
+    save('job.mjs', `${clients}${onlyFencepost}${job} process.exit();`);
+    const steps = blocksOf('migrate.md', 'With a pause', 'sh')
+      .join('')
+      .replace('cache.internal:6379', `127.0.0.1:${redis.port}`)
+      .replace('fencepost history app:report', 'node job.mjs\nfencepost history app:monthly');
+    const expected = /No blocker so far.*Done: 1 copied.*token 42\n.*granted.*released/s;
+    expect(await paste(steps)).toMatch(expected);
+  });
+
+  test('every client works with all nodes, and again without the first one', async () => {
+    const runAll = async (): Promise<readonly number[]> => {
+      for (const client of ['FencepostClient', 'Sentinel']) {
+        expect(await runJavaScript('use/connect.md', client), client).toBe('PONG\n');
+      }
+      const tokens = [Number((await runJavaScript('use/redlock.md', '2.')).replace('token', ''))];
+      for (const { bin } of pythons) tokens.push(await runPythonOnCluster(bin));
+      return tokens;
+    };
+    const before = await runAll();
+    await nodes[0]?.end('SIGTERM');
+    const tokens = [0, ...before, ...(await runAll())];
+    for (const [at, token] of tokens.slice(1).entries()) {
+      expect(token).toBeGreaterThan(tokens[at] ?? 0);
+    }
+  });
+});
