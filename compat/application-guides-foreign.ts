@@ -6,8 +6,9 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { reservePorts } from '../test/harness/free-port.ts';
+import { lacks } from '../test/harness/requirements.ts';
 import { RunningProcess } from '../test/harness/running-process.ts';
-import { redisIsMissing, startServer } from '../test/harness/server-process.ts';
+import { startServer } from '../test/harness/server-process.ts';
 import { prepareEnvironment } from './python/environment.ts';
 
 /*
@@ -118,7 +119,7 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     await expect(paste('python3 report.py', bin)).rejects.toThrow('the lock has expired');
   });
 
-  test.skipIf(redisIsMissing)('a migration with a pause continues the counter', async () => {
+  test.skipIf(lacks('redis'))('a migration with a pause continues the counter', async () => {
     const redis = await startServer({ kind: 'redis' });
     onTestFinished(() => redis.stop().then(() => undefined));
     await paste(`redis-cli -p ${redis.port} INCRBY token:app:monthly 41`);
