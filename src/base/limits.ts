@@ -374,11 +374,6 @@ export const limits = {
 
   // Discovery
   /**
-   * Time without a reachable leader after which a node leads its clients away. Noticing the loss
-   * takes up to a second, so an outage that commands can wait for (`leaderWaitMs`) stays below it.
-   */
-  strandedMs: 3_500,
-  /**
    * Time for which such a node leaves a handshake of node-redis unanswered. The library reloads its
    * slot map once it has failed to reconnect for 5 s.
    */

@@ -2,6 +2,7 @@ import type { Logger } from 'pino';
 import { splitAddress } from '../base/address.ts';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { Session } from '../commands/connection/session.ts';
 import { type SessionPort, subscriptionCount } from '../commands/context.ts';
@@ -30,6 +31,12 @@ import * as nodeRedis from '../workarounds/node-redis.ts';
 import type * as stackExchange from '../workarounds/stackexchange-redis.ts';
 import * as valkeyGlide from '../workarounds/valkey-glide.ts';
 import { listensToLog } from './missed-messages.ts';
+
+/**
+ * Time without a reachable leader after which a node leads its clients away. Noticing the loss
+ * takes an election timeout, so an outage that commands can wait for stays below it.
+ */
+export const strandedMs: number = limits.leaderWaitMs - timing.electionTimeoutTicks * timing.tickMs;
 
 interface DiscoveryOptions {
   readonly config: Config;
@@ -191,7 +198,7 @@ export class Discovery implements DiscoveryPort {
         this.#leaderlessSinceMs.delete(partition);
       } else {
         this.#leaderlessSinceMs.set(partition, sinceMs);
-        if (nowMs - sinceMs >= limits.strandedMs) strandedCount += 1;
+        if (nowMs - sinceMs >= strandedMs) strandedCount += 1;
       }
     }
     const partial = strandedCount === groups.length - 1 ? 'all' : 'some';
@@ -221,10 +228,10 @@ export class Discovery implements DiscoveryPort {
       const stuckMs = last?.index === applied ? Math.max(0, last.stuckMs + stepMs) : 0;
       this.#applied.set(partition, {
         index: applied,
-        stuckMs: Math.min(stuckMs, limits.strandedMs),
+        stuckMs: Math.min(stuckMs, strandedMs),
       });
       // `#closeStranded` handles a node that is never served.
-      isStuck ||= isServed && stuckMs > 0 && last?.stuckMs === limits.strandedMs;
+      isStuck ||= isServed && stuckMs > 0 && last?.stuckMs === strandedMs;
     }
     if (isStuck && !this.#wasLogStuck) {
       this.#options.log.warn(

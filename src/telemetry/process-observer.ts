@@ -3,6 +3,7 @@ import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
+import { timing } from '../base/timing.ts';
 import type { Command } from '../commands/command.ts';
 import type { CloseReason } from '../commands/connection/session.ts';
 import {
@@ -280,7 +281,7 @@ interface LongCommand {
 }
 
 /** The shortest election timeout: a leader that is blocked for longer may be replaced. */
-const blockedMsMax = 500;
+const blockedMsMax = timing.electionTimeoutTicks * timing.tickMs;
 
 /** A shorter command can't have blocked the event loop long enough for a warning. */
 const longMicrosMin = 10_000;

@@ -18,6 +18,7 @@ function change(constants, values) {
 
 const { limits } = await load('base/limits.js');
 change(limits, { leaderWaitMs: 25_000, drainMs: 10_000, peerTimeoutMs: 15_000 });
+// Earlier releases don't derive this time from `leaderWaitMs`.
 if ('strandedMs' in limits) limits.strandedMs = 25_000;
 
 // The earliest releases keep these constants in another file.

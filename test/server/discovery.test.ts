@@ -8,7 +8,7 @@ import type {
 } from '../../src/commands/server/cluster-view.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Config, clusterSettings } from '../../src/config/config.ts';
-import { checkMs, Discovery } from '../../src/server/discovery.ts';
+import { checkMs, Discovery, strandedMs } from '../../src/server/discovery.ts';
 import { switchDelayMs } from '../../src/workarounds/ioredis.ts';
 import { configurationChannel } from '../../src/workarounds/stackexchange-redis.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
@@ -111,7 +111,7 @@ describe('a node without a leader', () => {
     const node = new Observed();
     const client = await node.connect('GET k');
     for (let count = 0; count < 5; count += 1) {
-      node.pass(limits.strandedMs - 1, [0, 0, 0], [2]);
+      node.pass(strandedMs - 1, [0, 0, 0], [2]);
       expect(node.discovery.findRefusal()).toBeUndefined();
       node.pass(100, [3, 3, 3], [2]);
     }
@@ -129,7 +129,7 @@ describe('a node without a leader', () => {
     const lines = ['GET k', 'SUBSCRIBE c', 'CLIENT TRACKING ON', 'INFO', 'CLUSTER INFO', 'PING'];
     const clients = await Promise.all(lines.map((line) => node.connect('HELLO 3', line)));
     const closing = () => clients.map(({ session }) => session.connection.closing);
-    node.pass(limits.strandedMs, [0, 0, 0], [2, 3]);
+    node.pass(strandedMs, [0, 0, 0], [2, 3]);
     expect(closing()).not.toContain(true);
     node.pass(60_000, [0, 0, 0], [2, 3]);
     expect(closing()).toEqual([true, true, true, false, false, false]);
@@ -189,7 +189,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
     const node = new Observed();
     await node.strand(glide);
     node.pass(0, [2, 2, 2]);
-    await node.passAlone(limits.strandedMs);
+    await node.passAlone(strandedMs);
     expect((await node.greet(glide)).received).toContain('PONG');
   });
 

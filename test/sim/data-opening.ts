@@ -1,4 +1,5 @@
 import type { FencepostError } from '../../src/base/errors.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { Entrance } from '../../src/cluster/bootstrap.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
 import { tokenFloorAt } from '../../src/recovery/clock-tokens.ts';
@@ -12,7 +13,7 @@ import {
   reopenDamaged,
 } from '../../src/recovery/open-data.ts';
 import type { Profile } from './profile.ts';
-import { type OpenedData, simTiming } from './sim-process.ts';
+import type { OpenedData } from './sim-process.ts';
 import { hostOf } from './sim-transport.ts';
 
 interface SimOpenOptions extends Pick<OpenOptions, 'log'> {
@@ -76,10 +77,10 @@ async function load(
     partitionCount: data.partitionCount,
     leaseGuardPercent: profile.leaseGuardPercent,
     tokenFloor: profile.hasClockTokens ? () => tokenFloorAt(wallMs()) : undefined,
-    electionTimeoutTicks: simTiming.electionTimeoutTicks,
-    heartbeatTicks: simTiming.heartbeatTicks,
+    electionTimeoutTicks: timing.electionTimeoutTicks,
+    heartbeatTicks: timing.heartbeatTicks,
     monotonicMs: machine.timers.nowMs(),
-    graceMs: 2 * simTiming.electionTimeoutTicks * profile.tickMs,
+    graceMs: 2 * timing.electionTimeoutTicks * profile.tickMs,
     listener,
   };
   try {

@@ -7,7 +7,6 @@ import { table } from '../harness/text-table.ts';
 import { drawProfile, type Profile } from './profile.ts';
 import { advance } from './run.ts';
 import type { SimNode } from './sim-node.ts';
-import { simTiming } from './sim-process.ts';
 import { replaceTransport } from './sim-transport.ts';
 import { World } from './world.ts';
 
@@ -43,9 +42,6 @@ export async function measureLatency(
   { seed, seeds, nodes }: LatencyOptions,
 ): Promise<string> {
   replaceTransport();
-  const { electionTimeoutTicks, heartbeatTicks, timeEntryTicks } = timing;
-  const production = { electionTimeoutTicks, heartbeatTicks, timeEntryTicks };
-  Object.assign(simTiming, production);
   const times = ['leader ms', 'forwarded ms', 'crash ms', 'max', 'power loss ms', 'max'];
   const lines = [['round trip ms', ...times, 'errors', 'needless elections']];
   for (const roundTripMs of roundTripsMs) {

@@ -1,6 +1,7 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { ClusterStart } from '../../src/cluster/cluster.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { Connection } from '../../src/connection/connection.ts';
@@ -60,12 +61,6 @@ export interface Pause {
   readonly fromMicros: number;
   readonly untilMicros: number;
 }
-
-export const simTiming = {
-  electionTimeoutTicks: 10,
-  heartbeatTicks: 2,
-  timeEntryTicks: 20,
-} as const;
 
 /** The maximum time for which a turn continues after its first input. */
 const turnMicrosMax = 2_000;
@@ -201,9 +196,9 @@ export class SimProcess implements DiskUser {
       onOutput: (partition, output) => this.#take(partition, output),
       onProgress: () => this.#loop.requestEnd(),
       after: (ms, callback) => this.later(ms * 1_000, callback),
-      timeEntryTicks: simTiming.timeEntryTicks,
+      timeEntryTicks: timing.timeEntryTicks,
       tickMs: profile.tickMs,
-      heartbeatTicks: simTiming.heartbeatTicks,
+      heartbeatTicks: timing.heartbeatTicks,
     });
     this.#loop.start({
       partitions: [...partitions, this.#overload],
