@@ -6,6 +6,7 @@ import { randomUUID } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { Redis, type RedisOptions } from 'ioredis';
 import { encodeText } from './base/lossless-text.ts';
+import type { IoredisConnection } from './client/ioredis-options.ts';
 import {
   badOption,
   readMs,
@@ -14,8 +15,16 @@ import {
   warnAboutOption,
 } from './client/option-values.ts';
 
+/*
+ * The package bundles its own ioredis. To TypeScript, a class with private members differs from the
+ * same class in the application's version, so no parameter here requires a class of ioredis.
+ */
+
 /** @deprecated Use `ClientOptions` from `fencepost/client`. */
-export type ConnectionOptions = Omit<RedisOptions, 'replyMapping'>;
+export type ConnectionOptions = Omit<RedisOptions, 'replyMapping' | 'Connector'> & {
+  // biome-ignore lint/suspicious/noExplicitAny: options pass to and from the application's ioredis
+  Connector?: any;
+};
 
 /** @deprecated Use `AcquireOptions` from `fencepost/client`. */
 export interface AcquireOptions {
@@ -41,9 +50,11 @@ export class FencepostClient {
    * @param connection an ioredis connection to share, which `close` leaves open, or the ioredis
    *   options for a new one
    */
-  constructor(connection: Redis | ConnectionOptions = { port: 7379 }) {
+  constructor(connection: IoredisConnection | ConnectionOptions = { port: 7379 }) {
     this.#ownsConnection = !isConnection(connection);
-    this.#redis = isConnection(connection) ? connection : openConnection(connection);
+    this.#redis = isConnection(connection)
+      ? connection
+      : openConnection(connection as ConnectionOptions);
   }
 
   /**
@@ -133,8 +144,8 @@ export class Lease {
   #aborter: AbortController | undefined;
   #released = false;
 
-  constructor(redis: Redis, grant: LeaseGrant) {
-    this.#redis = redis;
+  constructor(redis: IoredisConnection, grant: LeaseGrant) {
+    this.#redis = redis as Redis;
     this.key = grant.key;
     this.owner = grant.owner;
     this.token = grant.token;
@@ -214,7 +225,7 @@ export class Lease {
  * `instanceof` would take a connection from another copy of ioredis for options, and the client
  * would then lock on ioredis' default server.
  */
-function isConnection(given: Redis | ConnectionOptions): given is Redis {
+function isConnection(given: IoredisConnection | ConnectionOptions): given is Redis {
   return typeof given === 'object' && given !== null && 'call' in given;
 }
 

@@ -110,6 +110,37 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
   });
 });
 
+/** Runs a script in a network namespace that has only a loopback interface. */
+function withoutNetwork(cwd: string, script: string): Promise<string> {
+  writeFileSync(join(cwd, 'offline.sh'), `ip link set lo up\n${script}`);
+  return shell(cwd, 'unshare --map-root-user --net sh -e offline.sh');
+}
+
+describe.runIf(process.platform === 'linux')('without a network, and with an empty cache', () => {
+  const install = 'npm install -g --offline --cache empty --prefix global';
+
+  test('the archive installs, also over itself, and serves a lock and the dashboard', async () => {
+    const project = createProject();
+    const paths = ['', 'metrics', 'packages/preact.js', 'packages/htm.js', 'packages/uplot.js'];
+    const get = `for (const path of ${JSON.stringify(paths)})
+      console.log((await fetch('http://127.0.0.1:8379/' + path)).status);`;
+    writeFileSync(join(project, 'get.mjs'), get);
+    const script = `for time in 1 2; do ${install} '${archive()}' > install.log 2>&1; done
+      global/bin/fencepost serve --data data --http-port 8379 > server.log 2>&1 &
+      trap "kill $!; wait" EXIT
+      until global/bin/fencepost call EXISTS a > /dev/null 2>&1; do kill -0 $!; done
+      global/bin/fencepost call KLOCK a me 60000
+      node get.mjs`;
+    expect(await withoutNetwork(project, script)).toMatch(/\b1\n(200\n){5}$/);
+  });
+
+  test('an archive that lacks a dependency fails to install', async () => {
+    const client = join(folder, `fencepost-client-${version}.tgz`);
+    const installed = withoutNetwork(createProject(), `${install} '${client}'`);
+    await expect(installed).rejects.toThrow('ENOTCACHED');
+  });
+});
+
 /** Valid as JavaScript and as strict TypeScript. */
 const program = `
 import { FencepostClient as FirstClient } from 'fencepost';
@@ -165,6 +196,27 @@ describe('in a project with Jest and TypeScript 5', () => {
     const output = await shell(project, 'node_modules/.bin/jest --no-color');
     expect(output).toMatch(/Tests: +1 passed, 1 total/);
     expect(output).not.toContain('did not exit');
+  });
+
+  test("both clients accept the project's own version of ioredis, and its options", async () => {
+    await shell(project, 'npm install ioredis@5');
+    const code = `import { FencepostClient as FirstClient } from 'fencepost';
+      import { FencepostClient } from 'fencepost/client';
+      import { startServer } from 'fencepost/server';
+      import { Redis, type RedisOptions } from 'ioredis';
+      const server = await startServer();
+      const options: RedisOptions = { host: server.host, port: server.port };
+      const redis = new Redis(options);
+      const first = [new FirstClient(redis), new FirstClient(options)];
+      for (const [at, client] of [...first, new FencepostClient(redis)].entries()) {
+        console.log((await client.acquire('{a}' + at, { ttlMs: 60000 }))?.token);
+        await client.close();
+      }
+      redis.disconnect();
+      await server.stop();`;
+    writeFileSync(join(project, 'own.mts'), code);
+    await shell(project, 'node_modules/.bin/tsc --strict --types node --module node16 own.mts');
+    expect(await shell(project, 'node own.mjs')).toBe('1\n2\n3\n');
   });
 
   test.each([

@@ -144,6 +144,53 @@ test('every link in the package, and every page that its files name, is in the p
   expect(findDeadLinks(join(project, 'node_modules/fencepost'))).toEqual([]);
 });
 
+describe('the bundled dependencies', () => {
+  const readJson = (...path: string[]) => JSON.parse(readFileSync(join(...path), 'utf8'));
+  const installed = () => join(project, 'node_modules/fencepost');
+
+  test('are exactly those of the lock file', () => {
+    const packages: Record<string, { version: string; dev?: boolean }> = readJson(
+      root,
+      'package-lock.json',
+    ).packages;
+    const locked = Object.entries(packages)
+      .filter(([path, { dev }]) => path !== '' && !dev)
+      .map(([path, { version }]) => `${path} ${version}`);
+    const bundled = readdirSync(installed(), { recursive: true, encoding: 'utf8' })
+      .filter((path) => /node_modules\/(@[^/]+\/)?[^/]+\/package\.json$/.test(path))
+      .map((path) => `${dirname(path)} ${readJson(installed(), path).version}`);
+    expect(bundled.sort()).toEqual(locked.sort());
+  });
+
+  test("include LevelDB's binaries for all of its platforms", () => {
+    const binariesIn = (folder: string) =>
+      readdirSync(join(folder, 'node_modules/classic-level/prebuilds'), { recursive: true }).sort();
+    expect(binariesIn(installed())).toEqual(binariesIn(root));
+    expect(binariesIn(installed())).toEqual(expect.arrayContaining(['linux-arm64', 'win32-x64']));
+  });
+
+  test.each([
+    ['', 'true'],
+    ['node_modules/a is missing', 'rm -r node_modules'],
+    ['has version 2 instead of 1', `echo '{"version":"2"}' > node_modules/a/package.json`],
+    ['@b/c is not in the lock file', 'mkdir -p node_modules/a/node_modules/@b/c'],
+    ['is behind a link', 'mv node_modules other && ln -s other node_modules'],
+    ['package.json has other dependencies', 'echo {} > package.json'],
+  ])('are checked before packing, which reports %j after `%s`', async (problem, change) => {
+    const cwd = mkdtempSync(join(project, 'checkout-'));
+    const manifest = { dependencies: { a: '1' } };
+    const packages = { '': manifest, 'node_modules/a': { version: '1' } };
+    mkdirSync(join(cwd, 'node_modules/a'), { recursive: true });
+    writeFileSync(join(cwd, 'node_modules/a/package.json'), '{"version":"1"}');
+    writeFileSync(join(cwd, 'package.json'), JSON.stringify(manifest));
+    writeFileSync(join(cwd, 'package-lock.json'), JSON.stringify({ packages }));
+    await run('sh', ['-c', change], { cwd });
+    const checked = run('node', [join(root, 'bin/check-bundle.js')], { cwd });
+    if (problem === '') expect((await checked).stderr).toBe('');
+    else await expect(checked).rejects.toThrow(problem);
+  });
+});
+
 test('dead links and paths are detected', () => {
   const folder = join(project, 'dead-links');
   mkdirSync(folder);
