@@ -262,7 +262,7 @@ export function redlockStory(client: Sender, problem: RedlockProblem): Story {
   const sender = partyOf(client, []);
   return [
     `${blame(sender, false)} for requesting the lock ${redlockFaults[problem]}.`,
-    'First, one request took the lock. Then another one met that lease, and counted as no vote.',
+    'One request took the lock, and the server treated the next one as a separate attempt.',
     `If ${sender.short} uses a Redlock library, it gets no lock or may lose it.`,
   ];
 }

@@ -1,4 +1,5 @@
 import { parseArgs } from 'node:util';
+import { parseExclusions } from '../harness/requirements.ts';
 import { type Stage, type StageOptions, stages } from './stages.ts';
 
 export interface ReleaseOptions extends StageOptions {
@@ -47,7 +48,8 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   const flagged = [...(values.gate ? gate : []), ...(values.search ? searches : [])];
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
-  return { stages: chosen, minutes, nodeFolders: values.node, excluded: [] };
+  const excluded = parseExclusions(process.env.TEST_EXCLUDE);
+  return { stages: chosen, minutes, nodeFolders: values.node, excluded };
 }
 
 function getStage(name: string): Stage {

@@ -86,6 +86,14 @@ describe('a run', () => {
     },
   );
 
+  test('repeats the excluded suites in its summary, and rejects an unknown one', async () => {
+    vi.stubEnv('TEST_EXCLUDE', 'dotnet');
+    const { summary } = await run(stage({}, ['true']));
+    expect(summary).toContain('NOT TESTED, because TEST_EXCLUDE names it: dotnet');
+    vi.stubEnv('TEST_EXCLUDE', 'dotnot');
+    expect(() => parseOptions([])).toThrow('dotnot');
+  });
+
   test('computes while it waits, but not while a stage needs the machine', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'fencepost-stages-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
