@@ -34,6 +34,9 @@ jobs:
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory '*'
       - run: .ci/run
+        env:
+          # The budget has figures only for the versions that we have measured.
+          TEST_EXCLUDE: ${{ matrix.node == 'current' && 'budget' || '' }}
 
   macos:
     runs-on: macos-latest
