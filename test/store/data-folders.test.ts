@@ -8,8 +8,8 @@ import { startNode, type TestNode } from '../node/start-node.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 /*
- * `data-folders` contains data folders from each release that changed the disk format, as long as
- * they can still be upgraded: one with locks, and one with collections. This command adds those of
+ * `data-folders` contains data folders from the first release and from later ones, in the formats
+ * that they wrote: one with locks, and one with collections. This command adds those of
  * the current version if they are missing:
  *
  *   DATA_FOLDER_WRITE=1 npx vitest run test/store/data-folders.test.ts
@@ -39,16 +39,21 @@ test.each(archives.filter((name) => !hasCollections(name)))('this build opens %s
   const folder = temporaryFolder();
   unpack(fs.readFileSync(path.join(archiveFolder, name)), folder);
   // The first start reads the old format, and the second one reads what the first has written.
-  for (const nextToken of [5, 6]) {
+  const granted: number[] = [];
+  for (const key of ['first', 'second']) {
     const node = await start(folder);
     expect(await run(node, 'kget', 'in-checkpoint')).toMatch(/"worker-1".*"value":1}/);
     expect(await run(node, 'kget', 'in-log')).toMatch(/"worker-2".*"value":3}/);
     expect(await run(node, 'kget', 'expires')).toMatch(/"worker-3".*"value":4}/);
     expect(await run(node, 'kget', 'released')).toBe('{"kind":"null"}');
-    await run(node, 'set', `new-${nextToken}`, 'worker-4');
-    expect(await run(node, 'kget', `new-${nextToken}`)).toContain(`"value":${nextToken}}`);
+    granted.push(JSON.parse(await run(node, 'klock', key, 'worker-4', day)).value);
     await node.stop();
   }
+  // Since 0.4.0, a folder has a mark. The unpacked folder is then a copy, so its tokens leap.
+  const [first = 0] = granted;
+  if (name.startsWith('0.1.0')) expect(first).toBe(5);
+  else expect(first).toBeGreaterThan(1e12);
+  expect(granted).toEqual([first, first + 1]);
 });
 
 test.each(archives.filter(hasCollections))('this build opens %s', async (name) => {
