@@ -126,13 +126,16 @@ function redisCommand({ port, dataFolder }: Place, program = 'redis-server'): re
   return [program, ...where, ...memoryOnly];
 }
 
+/** The flags of `deploy/fencepost.service`, so that tests and benchmarks run what people run. */
+const nodeFlags = ['--max-semi-space-size=16'];
+
 function serveCommand(
   { port, dataFolder }: Place,
   host: string,
   build = repositoryFolder(),
 ): readonly string[] {
   const where = ['--host', host, '--port', String(port), '--data', dataFolder];
-  return [process.execPath, commandIn(build), 'serve', ...where];
+  return [process.execPath, ...nodeFlags, commandIn(build), 'serve', ...where];
 }
 
 /** Waits for a reply from the server. Returns an error description on failure. */
