@@ -14,8 +14,8 @@ groups:
           description: >-
             Prometheus can't reach any node.
           runbook: >-
-            Start the nodes, or repair the network between them and Prometheus. If the nodes keep stopping,
-            their logs say why. See docs/operate/recover.md.
+            Start the nodes, or fix the network between them and Prometheus. If the nodes keep
+            stopping, their logs say why. See docs/operate/recover.md.
 
       - alert: FencepostNodeDown
         expr: up{job="fencepost"} == 0
@@ -27,9 +27,9 @@ groups:
           description: >-
             Prometheus can't reach one of the nodes.
           runbook: >-
-            Read the node's log, and then start the node again. A cluster keeps serving clients as long as a
-            majority of its nodes is running. If you have only a single node, your clients get no locks until it
-            is back.
+            Check the node's log, then restart the node. A cluster keeps serving clients as long as
+            a majority of its nodes is running. If you have only a single node, your clients can't
+            acquire locks until it is back.
 
       - alert: FencepostNoLeader
         expr: fencepost_partitions_with_leader < fencepost_partitions or fencepost_partitions == 0
@@ -39,11 +39,12 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot serve all locks'
           description: >-
-            A node can't reach a working leader, so its clients can't take or release some or all locks.
+            A node can't reach a working leader, so its clients can't acquire or release locks in at
+            least one partition.
           runbook: >-
-            Run `fencepost cluster status` against this node and against another node, and look up the message
-            in docs/operate/troubleshoot.md#a-node-is-sick. If a majority of the nodes is lost for good, follow
-            docs/operate/recover.md.
+            Run `fencepost cluster status` against both this node and another one, and look up the
+            message it prints in docs/operate/troubleshoot.md#a-node-is-sick. If a majority of the
+            nodes is lost for good, follow docs/operate/recover.md.
 
       - alert: FencepostVoterUnreachable
         # The second part names no node. It covers a voter that has lost its data, and older releases.
@@ -56,10 +57,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} sees {{ with $labels.node }}node {{ . }}{{ else }}a voter{{ end }} as sick'
           description: >-
-            One node sees another node as sick. Locks still work, but the next failure may stop the cluster.
+            One node reports that another is unhealthy. Locks still work, but one more failure may
+            take the cluster down.
           runbook: >-
-            Run `fencepost cluster status`, which names the sick node, disk or link. Then look up its message in
-            docs/operate/troubleshoot.md#a-node-is-sick.
+            Run `fencepost cluster status` to see which node, disk or network link is failing. Then
+            look up the message in docs/operate/troubleshoot.md#a-node-is-sick.
 
       - alert: FencepostSettingsDiffer
         # `for` leaves time for a rolling restart that changes a setting.
@@ -70,11 +72,11 @@ groups:
         annotations:
           summary: 'the nodes differ in the setting {{ $labels.setting }}'
           description: >-
-            The nodes have different values for a setting that they must share. Each leader applies its own
-            value, so locks may behave differently after a failover.
+            The nodes have different values for a setting that must be the same on all of them. Each
+            leader applies its own value, so locks may behave differently after a failover.
           runbook: >-
-            Run `fencepost cluster status` to see the values, and give all nodes the same one. See
-            docs/reference/settings.md#settings-that-all-nodes-share.
+            Run `fencepost cluster status` to see the values, then set the same value on all nodes.
+            See docs/reference/settings.md#settings-that-all-nodes-share.
 
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.
@@ -86,7 +88,7 @@ groups:
         annotations:
           summary: 'clients get the error {{ $labels.code }}'
           description: >-
-            Clients keep getting the error `CLUSTERDOWN`, `UNCERTAIN` or `OOM`.
+            Clients keep getting `CLUSTERDOWN`, `UNCERTAIN` or `OOM` errors.
           runbook: >-
             Look up the error in docs/operate/troubleshoot.md, which has a section for each of the three.
 
@@ -100,7 +102,8 @@ groups:
         annotations:
           summary: 'leaders change again and again'
           description: >-
-            The cluster keeps electing new leaders. Each change delays clients by about a second.
+            The cluster keeps electing new leaders. Each leader change delays clients by about a
+            second.
           runbook: >-
             Look for a node with a slow disk, a slow network or a busy CPU.
 
@@ -115,8 +118,9 @@ groups:
         annotations:
           summary: 'the disk of {{ $labels.instance }} hangs, or needs more than 250 ms for 1 % of the syncs'
           description: >-
-            The disk of a node hangs, or needs more than 250 ms for 1 % of its writes. Every lock waits for the
-            disks of a majority, so one slow disk goes unnoticed only while the other nodes are healthy.
+            A node's disk is hanging, or 1 % of its writes take more than 250 ms. Every lock has to
+            be written to disk on a majority of the nodes, so clients will notice the slow disk if
+            another node also has trouble.
           runbook: >-
             Move other load off this disk, and check the disk for errors.
 
@@ -131,7 +135,7 @@ groups:
           description: >-
             At least 1 % of the round trips between two nodes take more than 150 ms.
           runbook: >-
-            Check the network between the two nodes, and the CPU use of both nodes.
+            Check the network between the two nodes, and the CPU load on both of them.
 
       - alert: FencepostEventLoopBlocked
         expr: >-
@@ -142,11 +146,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} was repeatedly busy or paused for more than 250 ms'
           description: >-
-            A node was busy or paused for more than 250 ms, more than three times in ten minutes. A leader that
-            is blocked for 500 ms may be replaced.
+            More than three times in ten minutes, a node was busy or paused for over 250 ms. A
+            leader that is blocked for 500 ms may be replaced.
           runbook: >-
-            Search the node's log for a command that blocked the node. If the log names no command, the machine
-            is overloaded.
+            Search the node's log for a command that blocked the event loop. If there isn't one, the
+            machine is overloaded.
 
       - alert: FencepostMemoryNearlyFull
         expr: fencepost_memory_used_bytes > 0.8 * fencepost_memory_max_bytes
@@ -156,11 +160,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses more than 80 % of its memory limit'
           description: >-
-            A node uses more than 80 % of its memory limit. At 100 %, the cluster grants only small locks.
+            A node is using more than 80 % of its memory limit. At 100 %, the cluster grants only
+            small locks.
           runbook: >-
-            Delete old locks that have no expiry, but keep the counters. Or raise `maxmemory` on all nodes. If
-            `fencepost_memory_heap_used_bytes` is near its maximum, enlarge the heap instead. See
-            docs/operate/troubleshoot.md#commands-return-oom.
+            Delete old locks that have no expiry, but keep the counters that libraries use for their
+            tokens. Alternatively, raise `maxmemory` on all nodes. If
+            `fencepost_memory_heap_used_bytes` is near its maximum, increase the Node.js heap size
+            instead. See docs/operate/troubleshoot.md#commands-return-oom.
 
       - alert: FencepostCertificateExpiresSoon
         expr: (fencepost_tls_certificate_warning_timestamp_seconds > 0) < time()
@@ -170,10 +176,10 @@ groups:
         annotations:
           summary: 'the TLS certificate of {{ $labels.instance }} expires soon'
           description: >-
-            The TLS certificate of a node, or the certificate of its authority, will expire soon.
+            A node's TLS certificate or its CA certificate will expire soon.
           runbook: >-
-            Replace the certificate as described in docs/operate/tls.md. If you have already replaced it, the
-            node's log says why the new files were refused.
+            Replace the certificate as described in docs/operate/tls.md. If you have already
+            replaced it, the node's log says why the new files were rejected.
 
       # Prometheus can't scrape a node whose certificate has expired, so this uses its last value.
       - alert: FencepostCertificateExpired
@@ -183,9 +189,10 @@ groups:
         annotations:
           summary: 'the TLS certificate of {{ $labels.instance }} has expired'
           description: >-
-            The TLS certificate of a node has expired, so new connections to that node fail.
+            A node's TLS certificate has expired, so new connections to that node fail.
           runbook: >-
-            Replace the certificate as described in docs/operate/tls.md. The node needs no restart.
+            Replace the certificate as described in docs/operate/tls.md. You don't need to restart
+            the node.
 
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds > 600
@@ -197,8 +204,8 @@ groups:
           description: >-
             A client has been waiting for a lock for more than ten minutes.
           runbook: >-
-            Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder hangs, stop it,
-            and then free the lock as described in docs/operate/stuck-lock.md.
+            Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder is
+            hung, stop it, then release the lock as described in docs/operate/stuck-lock.md.
 
       - alert: FencepostLocksExpire
         expr: >-
@@ -210,8 +217,8 @@ groups:
         annotations:
           summary: 'more than 20 % of the locks expire instead of being released'
           description: >-
-            More than 20 % of the locks expire instead of being released. Their holders crash, hang, or work for
-            longer than their leases last.
+            More than 20 % of locks are expiring instead of being released. Their holders are
+            crashing, hanging or running longer than their leases.
           runbook: >-
             Run `fencepost history` for an affected lock to see who its holders were. If your clients let locks
             expire on purpose, remove this rule.
@@ -223,10 +230,10 @@ groups:
         annotations:
           summary: 'clients want a lock that has been held for much longer than usual'
           description: >-
-            Clients are asking for a lock that has been held for much longer than usual.
+            Clients are trying to acquire a lock that has been held for much longer than usual.
           runbook: >-
-            Run `fencepost doctor`, which names the lock and its holder. If the holder has stopped, free the
-            lock as described in docs/operate/stuck-lock.md.
+            Run `fencepost doctor` to identify the lock and its holder. If the holder is no longer
+            running, release the lock as described in docs/operate/stuck-lock.md.
 
       - alert: FencepostTwoHolders
         expr: sum by (job) (increase(fencepost_doctor_serious_findings_total[15m])) > 0
@@ -235,11 +242,10 @@ groups:
         annotations:
           summary: 'two clients worked under one lock at once, or a client took away the lock of another'
           description: >-
-            Two clients worked under the same lock at the same time, or one client took a lock away from
-            another.
+            Two clients held the same lock at the same time, or one client took away another's lock.
           runbook: >-
-            Run `fencepost doctor --since 1h`, which names the client, the lock and the remedy. Then check the
-            data that the lock protects. See docs/doctor.md.
+            Run `fencepost doctor --since 1h` to see which client and lock were involved, and how to
+            fix the problem. Then check the data that the lock protects. See docs/doctor.md.
 
       # A command's series starts with its first call, which `increase` doesn't see.
       - alert: FencepostMissingCommand
@@ -251,8 +257,8 @@ groups:
         annotations:
           summary: 'a client of {{ $labels.instance }} called {{ $labels.command }}, which Fencepost lacks'
           description: >-
-            A client has called a Redis command that Fencepost lacks. The client's library may hide the error,
-            and never acquire or release its lock.
+            A client has called a Redis command that Fencepost doesn't support. The client library
+            may swallow the error and silently fail to acquire or release its lock.
           runbook: >-
             Find the client in the node's log, and look up the command in docs/migrate.md#missing-commands.
 
@@ -263,12 +269,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} rolled back scripts or transactions (limit: {{ $labels.limit }})'
           description: >-
-            A script or transaction has exceeded a limit, and was rolled back. If a script that extends a lock
-            keeps failing, the lock expires while its holder is working.
+            A script or transaction exceeded a limit and was rolled back. If a script that extends a
+            lock keeps failing, the lock expires while its holder is still working.
           runbook: >-
-            Find the client, the script and its key in the node's log. If the limit is `time`, split the script.
-            You can also raise `command-time-limit`, but a long script blocks its node and can cause a failover.
-            The other limits are listed in docs/reference/limits.md.
+            Find the client, the script and its key in the node's log. If the limit is `time`, split
+            the script into smaller ones. You can also raise `command-time-limit`, but a long script
+            blocks its node and can cause a failover. The other limits are listed in
+            docs/reference/limits.md.
 
       - alert: FencepostInternalError
         expr: increase(fencepost_internal_errors_total[15m]) > 0
@@ -277,8 +284,8 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} hit a bug in Fencepost (source: {{ $labels.source }})'
           description: >-
-            A node has hit a bug in Fencepost. The node keeps running, and the request that failed has changed
-            nothing.
+            A node has hit a bug in Fencepost. The node is still running, and the failed request had
+            no effect.
           runbook: >-
             Please report the stack trace from the node's log, as described in
             docs/operate/monitor.md#internal-errors.
@@ -294,8 +301,8 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} refused commands that Redis would have run (reason: {{ $labels.reason }})'
           description: >-
-            A node has refused commands that Redis would have run. A library may mistake the error for a held
-            lock, and skip or drop its job.
+            A node has refused commands that Redis would have run. A library may mistake the error
+            for a sign that another client holds the lock, and skip or drop the job.
           runbook: >-
             Find the client and the key in the node's log, and look up the reason in
             docs/reference/errors.md#reasons-for-refusals. If the reason is `max_ttl`, raise `max-ttl` on all
@@ -310,5 +317,5 @@ groups:
           description: >-
             A node could not write some events to its audit log. Locks still work.
           runbook: >-
-            Read the node's log, which says why the file could not be written. In a cluster, you can take the
-            missing events from the audit logs of the other nodes.
+            Read the node's log, which says why the file could not be written. In a cluster, you can
+            recover the missing events from the other nodes' audit logs.

@@ -13,7 +13,9 @@ export interface ErrorInfo {
  */
 export const errorCodes = {
   BAD_OPTION: {
-    cause: 'A setting is invalid, names an invalid file, or contradicts the data folder.',
+    cause:
+      'A setting is invalid, points to an invalid file, or conflicts with what is stored in ' +
+      'the data folder.',
     remedy: 'Correct the setting named in the message.',
   },
   ADDRESS_IN_USE: {
@@ -36,13 +38,13 @@ export const errorCodes = {
   DATA_DAMAGED: {
     cause: 'Data that the server had stored is missing or corrupt.',
     remedy:
-      'Run `fencepost repair` on a single node, or let a cluster node copy the data from the ' +
-      'other nodes.',
+      'On a standalone server, run `fencepost repair`; in a cluster, let the node copy the ' +
+      'data from the other nodes.',
   },
   DATA_ROLLED_BACK: {
     cause:
-      'A cluster node has lost changes that it had confirmed, for example because its disk was ' +
-      'restored from a snapshot.',
+      'A cluster node has lost changes that it had acknowledged, for example because its disk ' +
+      'was restored from a snapshot.',
     remedy: 'No action is needed, because the node copies the data from the other nodes.',
   },
   DATA_FORMAT: {
@@ -61,7 +63,7 @@ export const errorCodes = {
   },
   TOO_MANY_OPEN_FILES: {
     cause:
-      'The process may open too few files, or the whole machine has run out of file ' +
+      "The process's open file limit is too low, or the whole machine has run out of file " +
       'descriptors.',
     remedy: "Raise `ulimit -n` (`LimitNOFILE` in systemd) or the system's `fs.file-max`.",
   },
@@ -78,10 +80,10 @@ export const errorCodes = {
     remedy: 'On both nodes, compare the settings named in the message.',
   },
   NOT_ACCEPTED: {
-    cause: "Too many of the other nodes refuse this node's data, so the server exits with code 64.",
+    cause: "Too many of the other nodes reject this node's data, so the server exits with code 64.",
     remedy:
-      'Decide which node has the data that you want to keep, and move the data folders of the ' +
-      'others aside.',
+      "Decide which node has the data that you want to keep, and move the other nodes' data " +
+      'folders out of the way.',
   },
   NODE_REMOVED: {
     cause: 'This node was removed from its cluster, so the server exits with code 0.',

@@ -20,7 +20,7 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: 'A file with further settings, in the syntax of `redis.conf`',
+    summary: 'A configuration file to read, in `redis.conf` syntax',
   },
   {
     name: 'bind',
@@ -45,8 +45,8 @@ const configurable = [
     initial: '7379',
     changes: 'start',
     summary:
-      "The port for clients that don't use TLS. With 0, the server picks a free port, unless " +
-      '`--tls-port` is set, in which case it accepts only TLS',
+      "The port for clients that don't use TLS. If you set this to 0 and also set " +
+      '`--tls-port`, the server accepts only TLS connections. Otherwise, 0 picks a free port',
   },
   {
     name: 'tls-port',
@@ -76,7 +76,7 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary: "A PEM file with the private key of the server's certificate",
+    summary: "A PEM file with the private key for the server's certificate",
   },
   {
     name: 'tls-ca-cert-file',
@@ -85,8 +85,7 @@ const configurable = [
     kind: 'text',
     initial: '',
     changes: 'start',
-    summary:
-      'A PEM file with the authorities that issue the certificates of clients and other nodes',
+    summary: 'A PEM file with the CA certificates used to verify clients and other nodes',
   },
   {
     name: 'tls-auth-clients',
@@ -107,7 +106,7 @@ const configurable = [
     initial: 'off',
     changes: 'live',
     summary:
-      'With `CN`, a client that presents a certificate is logged in as the user in the ' +
+      'With `CN`, a client that presents a certificate is logged in as the user given by the ' +
       "certificate's common name",
   },
   {
@@ -119,8 +118,8 @@ const configurable = [
     initial: 'no',
     changes: 'start',
     summary:
-      'Whether the nodes use TLS to talk to each other. Use `optional` while you switch a ' +
-      'running cluster node by node',
+      'Whether the nodes use TLS to talk to each other. Use `optional` while you move a ' +
+      'running cluster to TLS one node at a time',
   },
   {
     name: 'http-port',
@@ -132,8 +131,9 @@ const configurable = [
     initial: '-1',
     changes: 'start',
     summary:
-      'The port for HTTP, on the same addresses as the port for clients. With 0, HTTP is off. ' +
-      'With -1, the server uses `--port` plus 1000, and accepts HTTP only from its own machine',
+      'The HTTP port, which listens on the same addresses as the client port. With 0, HTTP is ' +
+      'off. With -1, the server uses `--port` plus 1000 and accepts only local HTTP ' +
+      'connections',
   },
   {
     name: 'dir',
@@ -159,7 +159,8 @@ const configurable = [
     changes: 'start',
     summary:
       "The number of partitions, which can't be changed after the first start. With 0, an " +
-      'existing data folder keeps its number, and a new one gets one partition',
+      'existing data folder keeps the partitions it has, and a new folder gets a single ' +
+      'partition',
   },
   {
     name: 'node-id',
@@ -170,7 +171,7 @@ const configurable = [
     max: 1_000_000,
     initial: '0',
     changes: 'start',
-    summary: 'The number of this node in its cluster. With 0, the server runs as a single node',
+    summary: "This node's ID within its cluster. With 0, the server runs as a single node",
   },
   {
     name: 'peers',
@@ -182,7 +183,7 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'The number of each node, and the address at which the other nodes reach it, as in ' +
+      "Each node's ID and the address at which the other nodes can reach it, as in " +
       '`1=host:17379,2=…`',
   },
   {
@@ -195,8 +196,8 @@ const configurable = [
     initial: '0',
     changes: 'start',
     summary:
-      'The port for connections from other nodes. With 0, the node uses its own port in ' +
-      '`--peers`',
+      'The port for connections from other nodes. With 0, the node uses the port from its own ' +
+      'entry in `--peers`',
   },
   {
     name: 'peer-bind',
@@ -206,8 +207,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'The address on which the node listens for other nodes. `::` stands for all IPv4 and IPv6 ' +
-      'addresses. By default, the node uses its own host in `--peers`',
+      'The address on which the node listens for other nodes. `::` stands for all IPv4 and ' +
+      'IPv6 addresses. By default, the node uses the host from its own entry in `--peers`',
   },
   {
     name: 'cluster-secret-file',
@@ -228,8 +229,8 @@ const configurable = [
     initial: 'no',
     changes: 'start',
     summary:
-      'With `yes`, a node with an empty data folder only joins an existing cluster, and never ' +
-      'helps to create a new one',
+      'With `yes`, a node with an empty data folder can join an existing cluster but never ' +
+      'takes part in creating a new one',
   },
   {
     name: 'moved',
@@ -239,8 +240,8 @@ const configurable = [
     initial: 'no',
     changes: 'start',
     summary:
-      'Set this to `yes` after the nodes have moved. The addresses in `--peers` then replace ' +
-      'the addresses that are stored in the data folder',
+      'Set this to `yes` after the nodes have moved to new addresses. The addresses in ' +
+      '`--peers` then replace the addresses that are stored in the data folder',
   },
   {
     name: 'tokens-above',
@@ -253,9 +254,9 @@ const configurable = [
     initial: '0',
     changes: 'start',
     summary:
-      'With `now`, tokens follow the clock, so they keep growing even if all data is lost. ' +
-      'These tokens have up to 14 digits. With a number, a new single node or a restored backup ' +
-      'starts its tokens above that number',
+      'With `now`, tokens are based on the current time, so they keep increasing even if all ' +
+      'data is lost. These tokens have up to 14 digits. If you give a number instead, a new ' +
+      'single node or a server restored from a backup issues only tokens above that number',
   },
   {
     name: 'announce',
@@ -267,8 +268,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'The address that this node gives to Redis Cluster and Sentinel clients. By default, the ' +
-      'node gives the address on which it listens',
+      'The address that this node advertises to Redis Cluster and Sentinel clients. By ' +
+      'default, it advertises the address it listens on',
   },
   {
     name: 'cluster-enabled',
@@ -293,8 +294,8 @@ const configurable = [
     initial: '0',
     changes: 'start',
     summary:
-      'A port on which Sentinel clients can find the nodes without a password. With 0, the ' +
-      "server doesn't open this port",
+      'A port on which Sentinel clients can discover the nodes without a password. With 0, ' +
+      "the server doesn't open this port",
   },
   {
     name: 'sentinel-masters',
@@ -304,8 +305,8 @@ const configurable = [
     initial: 'mymaster',
     changes: 'live',
     summary:
-      'The names that `SENTINEL MASTERS` lists, separated by commas. If you use redis-py, list ' +
-      'the master name that your program asks for',
+      'The names that `SENTINEL MASTERS` lists, separated by commas. If you use redis-py, ' +
+      'include the master name that your program asks for',
   },
   {
     name: 'requirepass',
@@ -326,8 +327,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'A file whose first line is the password. Unlike `--requirepass`, this keeps the password ' +
-      'out of the list of processes',
+      'A file whose first line is the password. Unlike `--requirepass`, this keeps the ' +
+      'password out of the process list',
   },
   {
     name: 'aclfile',
@@ -337,8 +338,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'A file that defines the users. The server reads it for `ACL LOAD`, and when a new server ' +
-      'or cluster has no users yet',
+      'A file that defines the users. The server reads it when you run `ACL LOAD`, and when a ' +
+      'new server or cluster has no users yet',
   },
   {
     name: 'aclfile-at-start',
@@ -398,8 +399,8 @@ const configurable = [
     changes: 'live',
     summary:
       'The server closes a connection that has been idle for this long, unless the connection ' +
-      'is waiting, has subscribed, or holds a lock with `SESSION`. With 0, idle connections ' +
-      'stay open',
+      'is blocked in a command, is subscribed to a channel or holds a `SESSION` lock. With 0, ' +
+      'idle connections stay open',
   },
   {
     name: 'tcp-keepalive',
@@ -425,7 +426,7 @@ const configurable = [
     changes: 'live',
     summary:
       'The server rolls back a command, script or transaction that uses more CPU time than ' +
-      'this. With a higher limit than the default, a slow script can cause a failover',
+      'this. If you raise the limit above the default, a slow script can cause a failover',
   },
   {
     name: 'lease-guard',
@@ -437,8 +438,9 @@ const configurable = [
     initial: 'auto',
     changes: 'start',
     summary:
-      'The margin that the server adds to every lease in case its clock runs fast, such as 0.5 ' +
-      'for 0.5 %. With `auto`, the margin is 1 % up to 100 ms, or 0.1 % if that is more',
+      'The safety margin that the server adds to every lease in case its clock runs fast. For ' +
+      'example, 0.5 adds 0.5 %. With `auto`, the margin is 1 % of the lease (capped at 100 ' +
+      'ms) or 0.1 % of the lease, whichever is larger',
   },
   {
     name: 'max-ttl',
@@ -450,9 +452,9 @@ const configurable = [
     initial: '0',
     changes: 'live',
     summary:
-      'The longest time to live that a key may have. A key without an expiry gets this time to ' +
-      'live. A command that asks for more gets an error, which a library may mistake for a held ' +
-      'lock. With 0, there is no limit',
+      'The longest time to live that a key may have. A key without an expiry gets this time ' +
+      'to live. A command that asks for a longer one fails with an error, which a library may ' +
+      'misread as meaning that the lock is taken. With 0, there is no limit',
   },
   {
     name: 'unique-owners',
@@ -462,9 +464,9 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      'A pattern, such as `lock:*`, for the keys that get a new random owner in every attempt. ' +
-      'A Redlock library can then lock these keys through several nodes. Repeat the option for ' +
-      'each pattern',
+      'A pattern, such as `lock:*`, matching the locks for which your clients generate a new ' +
+      'random owner on every attempt. A Redlock library can then lock these keys through ' +
+      'several nodes. Repeat the option for each pattern',
   },
   {
     name: 'guard-locks',
@@ -474,9 +476,9 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      'A pattern, such as `lock:*`, for the locks that only their holders may release. A worker ' +
-      "whose lease has expired then can't delete the next worker's lock, and a plain `SET` " +
-      "can't overwrite a lock. Repeat the option for each pattern",
+      'A pattern, such as `lock:*`, matching the locks that only their holders may release. ' +
+      "This prevents a worker whose lease has expired from deleting the next worker's lock, " +
+      'and prevents a plain `SET` from overwriting a lock. Repeat the option for each pattern',
   },
   {
     name: 'fsync',
@@ -499,8 +501,9 @@ const configurable = [
     initial: 'durable',
     changes: 'live',
     summary:
-      'With `durable`, the server replies to a change only after the change is on disk. With ' +
-      "`ephemeral`, it doesn't wait for the disk, so a power failure can undo the change",
+      'With `durable`, the server acknowledges a write only after it is on disk. With ' +
+      "`ephemeral`, the server doesn't wait for the disk, so acknowledged writes can be lost " +
+      'in a power failure',
   },
   {
     name: 'redis-version',
@@ -512,8 +515,8 @@ const configurable = [
     initial: '8.4.0',
     changes: 'start',
     summary:
-      'The Redis version that `HELLO` and `INFO` report. Some clients choose their commands by ' +
-      'this version',
+      'The Redis version that `HELLO` and `INFO` report. Some clients use this version to ' +
+      'decide which commands to send',
   },
   {
     name: 'loglevel',
@@ -545,8 +548,8 @@ const configurable = [
     initial: '',
     changes: 'start',
     summary:
-      'A file in which the server records every event of every lock. By default, the server ' +
-      'writes no audit log',
+      'A file in which the server records every lock event. By default, the server writes no ' +
+      'audit log',
   },
   {
     name: 'slowlog-log-slower-than',
@@ -580,8 +583,8 @@ const configurable = [
     initial: '',
     changes: 'live',
     summary:
-      'Which events about changed keys the server publishes. The flags are those of Redis, such ' +
-      'as `KEA`. By default, the server publishes no events',
+      'Which keyspace notifications the server publishes. The flags are the same as in Redis, ' +
+      'for example `KEA`. By default, the server publishes no events',
   },
   {
     name: 'client-query-buffer-limit',
@@ -592,9 +595,7 @@ const configurable = [
     max: gigabyte,
     initial: String(limits.queryBytesMax),
     changes: 'start',
-    summary:
-      'The maximum total size of the requests that one connection has sent and the server ' +
-      "hasn't processed yet",
+    summary: 'The maximum total size of the unprocessed requests on a single connection',
   },
   {
     name: 'output-buffer-limit',

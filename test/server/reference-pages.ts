@@ -94,8 +94,8 @@ export function alertSections(yaml: string): string {
       const wait = findField(rule, 'for');
       const time =
         wait === undefined
-          ? 'as soon as this is true'
-          : `after this has been true for ${inWords(wait)}`;
+          ? 'as soon as its condition is met'
+          : `once its condition has held for ${inWords(wait)}`;
       const advice = required('runbook').replaceAll(
         /docs\/([\w/-]+\.md)(#[\w-]+)?/g,
         '[$1](../$1$2)',
@@ -104,7 +104,7 @@ export function alertSections(yaml: string): string {
         `## ${name}\n`,
         `${required('description')}\n`,
         `**What to do:** ${advice}\n`,
-        `The alert has the severity \`${severity}\`, and fires ${time}. This is its rule:\n`,
+        `This alert has severity \`${severity}\` and fires ${time}. The condition is:\n`,
         `\`\`\`text\n${required('expr')}\n\`\`\`\n`,
       ].join('\n');
     })

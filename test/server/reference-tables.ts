@@ -11,8 +11,8 @@ export function settingsList(settings: readonly ChosenSetting[]): string {
       `--${flag} <${placeholder}>`,
       `${summary}.`,
       initial === '' ? '' : `The default is \`${initial}\`.`,
-      name === flag ? '' : `The command \`CONFIG\` calls this setting \`${name}\`.`,
-      changes === 'live' ? 'You can change this setting with `CONFIG SET`.' : '',
+      name === flag ? '' : `In \`CONFIG\` commands, this setting is named \`${name}\`.`,
+      changes === 'live' ? 'You can change this setting at runtime with `CONFIG SET`.' : '',
     ]),
   );
 }
@@ -113,16 +113,17 @@ export function limitTables(): string {
 }
 
 const refused = 'The client gets an error.';
-const undone = 'The server undoes the request, and the client gets an error.';
+const undone = 'The server rolls back the request and returns an error.';
 const closed = 'The server closes the connection.';
 const paused = 'The node stops reading from a connection until it has answered earlier commands.';
-const notUnique = 'The library gets the lock through its first node, but not through the others.';
-const forgotten = 'The node forgets some leases of the keys that expire most often.';
+const notUnique =
+  'Only the first node that the library asks grants the lock, and the others refuse it.';
+const forgotten = 'The node forgets some of the leases on the keys that expire most often.';
 
 const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   'Keys and requests': [
     ['The length of a key, channel or pattern', bytes(limits.keyBytesMax), refused],
-    ['The length of an element of a hash or set', bytes(limits.keyBytesMax), refused],
+    ['The length of a hash field or set member', bytes(limits.keyBytesMax), refused],
     [
       'The length of [a key from an earlier release](old-upgrades.md#long-keys), ' +
         'which you can still read, extend or delete',
@@ -130,11 +131,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
-      'The long keys from an earlier release that one connection watches',
+      'The number of long keys from an earlier release that one connection can watch',
       count(limits.watchedLongKeyCountMax),
       refused,
     ],
-    ['The length of a value, such as the owner of a lock', bytes(limits.valueBytesMax), refused],
+    ["The length of a value, such as a lock's owner", bytes(limits.valueBytesMax), refused],
     [
       'The size of a hash, list, set or sorted set',
       `${count(limits.elementCountMax)} elements, with a total of ` +
@@ -142,7 +143,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
-      'The arguments of a request',
+      "The number and size of a request's arguments",
       `${count(limits.argumentCountMax)} arguments of up to ` +
         `${bytes(limits.argumentBytesMax)} each`,
       refused,
@@ -153,7 +154,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
-      'The arguments of a request before the client has logged in',
+      "The number and size of a request's arguments before the client has logged in",
       `${count(limits.unauthenticatedArgumentCountMax)} arguments of up to ` +
         `${bytes(limits.unauthenticatedArgumentBytesMax)} each`,
       closed,
@@ -161,7 +162,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'The size of a request that a node has to forward to the leader',
       bytes(limits.forwardedBytesMax),
-      'The client gets an error, and has to send the request to the leader itself.',
+      'The client gets an error and has to send the request directly to the leader.',
     ],
     ['The number of databases for `SELECT`', count(limits.databaseCount), refused],
   ],
@@ -174,168 +175,165 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     ['The size of a reply', bytes(limits.replyBytesMax), undone],
     [
-      'The commands in a transaction',
+      'The number of commands in a transaction',
       `${count(limits.transactionCommandCountMax)} commands, with a total of ` +
         `${bytes(limits.transactionBytesMax)}`,
       undone,
     ],
-    ['The changes that a transaction makes', bytes(limits.transactionEffectBytesMax), undone],
+    ["The total size of a transaction's writes", bytes(limits.transactionEffectBytesMax), undone],
     [
-      'The source code of a script',
+      "The length of a script's source code",
       `${count(limits.scriptTokenCountMax)} names, operators and other lexical tokens`,
       refused,
     ],
-    ['The memory of a script', bytes(limits.scriptBytesMax), undone],
-    ['The changes that a script makes', bytes(limits.scriptEffectBytesMax), undone],
+    ['The memory used by a script', bytes(limits.scriptBytesMax), undone],
+    ["The total size of a script's writes", bytes(limits.scriptEffectBytesMax), undone],
     [
       'The depth of nested calls in a script',
       count(limits.scriptDepthMax),
       'The script fails with a stack overflow.',
     ],
+    ['The length of a string that a script uses as a table key', bytes(limits.keyBytesMax), undone],
     [
-      'The length of a string that a script uses as the key of a table',
-      bytes(limits.keyBytesMax),
-      undone,
-    ],
-    [
-      'The scripts that are cached for `EVALSHA`',
+      'The size of the script cache for `EVALSHA`',
       `a total of ${bytes(limits.scriptCacheBytesMax)}, counting 1 KiB extra for each script`,
-      'The server forgets all other scripts, as after `SCRIPT FLUSH`.',
+      'The server drops all other cached scripts, as if you had run `SCRIPT FLUSH`.',
     ],
     [
-      'The keys that one call of `SCAN` examines',
+      'The number of keys that one `SCAN` call examines',
       count(limits.scanCountMax),
-      'The reply has fewer keys than `COUNT` asks for, and you continue with its cursor.',
+      'The reply has fewer keys than `COUNT` asks for, and you use the cursor to fetch the rest.',
     ],
     [
       'The work of matching a pattern against a name of more than ' +
         `${4 * limits.globBacktrackBytesMax} bytes`,
       `${count(limits.globBacktrackBytesMax)} failed comparisons for each byte of the name`,
-      'The name counts as not matching.',
+      'The server treats the name as not matching the pattern.',
     ],
   ],
   Connections: [
     [
-      'The connections of a node',
-      `${count(limits.sessionCountMax)} (\`--maxclients\`) if the [limit of open ` +
-        'files](../operate/sizing.md#open-files) allows, plus ' +
+      'The number of connections per node',
+      `${count(limits.sessionCountMax)} (\`--maxclients\`) if the [open file ` +
+        'limit](../operate/sizing.md#open-files) allows, plus ' +
         `${count(limits.operatorSessionCountMax)} from the node's own machine`,
       'The server refuses new connections.',
     ],
     [
-      "The replies that a connection hasn't read yet",
+      "The total size of a connection's unread replies",
       `${bytes(limits.outputBytesMax)} (\`--output-buffer-limit\`)`,
       closed,
     ],
     [
-      'The requests and unread replies of all connections together',
+      'The total size of requests and unread replies across all connections',
       'a tenth of `--maxmemory`',
       'The server closes the connections that use the most memory.',
     ],
-    ['The length of the name of a connection', bytes(limits.clientNameBytesMax), refused],
-    ['The keys that a connection watches', count(limits.watchedKeyCountMax), refused],
+    ['The length of a connection name', bytes(limits.clientNameBytesMax), refused],
+    ['The number of keys that a connection can watch', count(limits.watchedKeyCountMax), refused],
     [
-      'The subscriptions of a connection',
+      'The number of subscriptions per connection',
       `${count(limits.subscriptionCountMax)} names, with a total of ` +
         `${bytes(limits.subscriptionBytesMax)}`,
       refused,
     ],
     [
-      'The published messages that a node still has to deliver',
+      'The total size of published messages awaiting delivery on a node',
       bytes(limits.deliveryBytesMax),
-      'The node drops further messages, and disconnects their subscribers.',
+      'The node drops new messages and disconnects the subscribers that would have received them.',
     ],
     [
-      'The clients that wait for a lock or a list',
+      'The number of clients waiting on a lock or a list',
       `${count(limits.waitingPerKeyMax)} per key, and ${count(limits.waitingCountMax)} ` +
         'per partition and per node',
       refused,
     ],
-    ['The total size of the commands that wait on a node', bytes(limits.waitingBytesMax), refused],
+    ['The total size of the blocked commands on a node', bytes(limits.waitingBytesMax), refused],
     [
-      'The random elements that a command such as `HRANDFIELD` returns for a negative count',
+      'The number of random elements that a command such as `HRANDFIELD` returns for a ' +
+        'negative count',
       count(limits.elementCountMax),
       refused,
     ],
     [
-      'The keys that one command such as `BLPOP` waits for',
+      'The number of keys that a command such as `BLPOP` can wait on',
       count(limits.waitedKeyCountMax),
       refused,
     ],
     [
-      'The locks that are held with `SESSION`',
+      'The number of locks held with `SESSION`',
       `${count(limits.sessionLocksPerConnectionMax)} per connection, and ` +
         `${count(limits.sessionLockCountMax)} per node`,
       refused,
     ],
     [
-      "The total size of the commands that took a node's `SESSION` locks",
+      'The total size of the commands that acquired the `SESSION` locks held on one node',
       bytes(limits.sessionLockBytesMax),
       refused,
     ],
     [
-      'The automatic extensions of `SESSION` locks, of which each lock needs three per ' +
-        'time to live',
+      'The rate of automatic `SESSION` lock extensions (each lock is extended three times per ' +
+        'TTL)',
       `${count(limits.sessionExtensionsPerConnectionMax)} per second for a connection, ` +
         `and ${count(limits.sessionExtensionsMax)} per second for a node`,
       refused,
     ],
     [
-      'The clients that hold one lock together',
+      'The number of clients that can share one lock',
       count(limits.holderCountMax),
-      'The next client gets nil, as for any lock that is taken.',
+      'The next client gets nil, as it would for any lock that is taken.',
     ],
     [
-      'The holders that `KLOCKS` and `KLOCK … GET` list for one lock',
+      'The number of holders that `KLOCKS` and `KLOCK … GET` list for one lock',
       count(limits.listedHolderCountMax),
-      'The field `holder-count` gives the full number, and `KGET` lists all holders.',
+      'The `holder-count` field gives the total, and `KGET` lists all holders.',
     ],
-    ['The locks that `KMLOCK` acquires at once', count(limits.lockGroupCountMax), refused],
+    ['The number of locks in one `KMLOCK` call', count(limits.lockGroupCountMax), refused],
     [
-      'The length of the owner of a [Redlock library](../use/redlock.md), ' +
-        'which must not be a number',
+      "The length of a [Redlock library](../use/redlock.md)'s owner value (which must not be " +
+        'numeric)',
       `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes`,
       notUnique,
     ],
     [
-      "The position of that owner in a Redlock library's command",
+      "The position of the owner value in a Redlock library's command",
       `among the last ${count(limits.ownerArgumentCountMax)} arguments`,
       notUnique,
     ],
     [
-      'The length of the key of a Redlock library',
+      'The length of a key locked by a Redlock library',
       `${count(limits.uniqueKeyBytesMax)} bytes`,
       notUnique,
     ],
     [
-      'The events that `KHISTORY` remembers',
+      'The number of events that `KHISTORY` remembers',
       `${count(limits.lockEventCountMax)} per lock, and ` +
-        `${bytes(limits.lockHistoryBytesMax)} for all locks of a node`,
+        `${bytes(limits.lockHistoryBytesMax)} for all locks on a node`,
       'The node forgets the oldest events.',
     ],
     [
-      'The groups of findings that the doctor remembers',
+      'The number of groups of findings that the doctor remembers',
       count(limits.findingGroupCountMax),
       'The doctor forgets the least serious groups, starting with the oldest.',
     ],
     [
-      'The expired leases that the doctor and the guard remember',
+      'The number of expired leases that the doctor and the guard remember',
       `${count(limits.lapsesPerKeyMax)} per lock, and ${bytes(limits.lapseBytesMax)} per node`,
       forgotten,
     ],
     [
-      'The expired leases that the doctor records for similar keys without the guard',
+      'The rate at which the doctor records expired leases for a group of similar, unguarded keys',
       `${count(limits.lapsesPerSecondMax)} per second, after the first ` +
         `${count(limits.lapseBurstCount)}`,
       forgotten,
     ],
     [
-      'The stuck locks that the doctor tracks',
-      `${count(limits.stuckLockCountMax)} per node, of which half may have the same key ` +
+      'The number of stuck locks that the doctor tracks',
+      `${count(limits.stuckLockCountMax)} per node, at most half of them with the same key ` +
         'pattern',
-      'The doctor reports further stuck locks only when it has room again.',
+      "The doctor doesn't report any more stuck locks until it has room to track them.",
     ],
-    ['The clients that use `MONITOR`', count(limits.monitorCountMax), refused],
+    ['The number of clients running `MONITOR`', count(limits.monitorCountMax), refused],
     [
       'The length of a command in the output of `MONITOR`',
       bytes(limits.monitorLineBytesMax),
@@ -344,78 +342,74 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   ],
   HTTP: [
     [
-      'The HTTP connections of a node',
+      'The number of HTTP connections per node',
       count(limits.httpConnectionCountMax),
       "The server closes the oldest connection that is idle or hasn't logged in.",
     ],
     [
-      'The requests that wait for a lock',
+      'The number of requests waiting for a lock',
       count(limits.httpWaiterCountMax),
-      'A further request gets the status 503 if its lock is taken.',
+      'New requests get status 503 if the lock they ask for is taken.',
     ],
     [
-      'The other requests in progress',
+      'The number of other requests in progress',
       count(limits.httpRequestCountMax),
-      'A further request gets the status 503.',
+      'New requests get status 503.',
     ],
     [
-      'The clients of the event stream',
+      'The number of event stream clients',
       count(limits.httpEventStreamCountMax),
-      'A further client gets the status 503.',
+      'New clients get status 503.',
     ],
     [
-      'The time for which a client of the event stream may stop reading',
+      'How long an event stream client can go without reading',
       `${limits.httpEventTimeoutMs / 1000} s`,
       closed,
     ],
     [
-      'The size of the URL and the headers of a request',
+      "The size of a request's URL and headers",
       bytes(limits.httpHeaderBytesMax),
-      'The request gets the status 431.',
+      'The server responds with status 431.',
     ],
     [
-      'The size of the body of a request',
+      'The size of a request body',
       bytes(limits.httpBodyBytesMax),
-      'The request gets the status 413.',
+      'The server responds with status 413.',
     ],
   ],
   'Memory and cluster': [
     [
-      'The memory for data',
+      'The memory used for data',
       "`--maxmemory`, which is 40 % of the machine's or container's memory by default",
-      `Writes get \`OOM\`, except for new locks of up to ${count(limits.lockBytesMax)} ` +
+      `Writes fail with \`OOM\`, except for new locks of up to ${count(limits.lockBytesMax)} ` +
         `bytes that last up to ${limits.lockMsMax / 3_600_000} hour.`,
     ],
     [
-      'The resources of `KFENCE`, each of which uses about 300 bytes until the next ' +
-        '`FLUSHALL` or `FLUSHDB`',
+      'The number of `KFENCE` resources (each uses about 300 bytes until the next `FLUSHALL` ' +
+        'or `FLUSHDB`)',
       '`--maxmemory`',
       'The client gets `OOM`.',
     ],
-    ['The nodes of a cluster', count(limits.peerCountMax), 'The command that adds a node fails.'],
-    ['The partitions of a cluster', '256 (`--partitions`)', "The server doesn't start."],
+    ['The number of nodes in a cluster', count(limits.peerCountMax), 'Adding another node fails.'],
+    ['The number of partitions in a cluster', '256 (`--partitions`)', "The server doesn't start."],
     [
-      'The time for which a command waits for a leader',
+      'How long a command waits for a leader',
       `${limits.leaderWaitMs / 1000} s`,
       'The client gets `CLUSTERDOWN`, or `UNCERTAIN` if the command may have run.',
     ],
     [
-      'The unanswered commands of one connection',
+      'The number of unanswered commands on one connection',
       `${count(limits.shareCountMax)} commands, with ${bytes(limits.shareBytesMax)} of ` +
         `arguments and ${bytes(limits.shareBytesMax)} of replies`,
       paused,
     ],
     [
-      'The unanswered commands of all connections of a node that use pipelining',
+      "The number of unanswered commands across all of a node's pipelining connections",
       `${count(limits.sharedRequestCount)} commands and ${bytes(limits.sharedBytes)}, ` +
         'divided among these connections',
       paused,
     ],
-    [
-      'The slow commands that wait for their turn on a leader',
-      count(limits.slowRequestCountMax),
-      refused,
-    ],
+    ['The number of slow commands queued on a leader', count(limits.slowRequestCountMax), refused],
   ],
 };
 

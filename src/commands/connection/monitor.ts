@@ -18,7 +18,7 @@ export const monitor: Command = {
   keys: NO_KEYS,
   group: 'server',
   since: '1.0.0',
-  summary: 'Shows each command that the clients of this node send, until RESET.',
+  summary: "Streams every command that this node's clients send. Use RESET to stop.",
   complexity: 'O(1)',
   arguments: [],
   runs: 'session',

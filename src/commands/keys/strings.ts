@@ -400,7 +400,7 @@ const msetex: KeyCommand = {
   purpose: 'store',
   group: 'string',
   since: '8.4.0',
-  summary: 'Sets several keys and their expiry. With NX, it sets them only if all are free.',
+  summary: 'Sets several keys and their expiry. With NX, it sets them only if none of them exists.',
   complexity: 'O(N), where N is the number of keys',
   arguments: [
     { name: 'numkeys', type: 'integer' },

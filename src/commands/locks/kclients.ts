@@ -35,7 +35,7 @@ export const kclients: Command = {
   tips: ['nondeterministic_output'],
   group: 'lease',
   since: 'fencepost 0.5.0',
-  summary: 'Returns whether the holders that KGET has named are still connected to any node.',
+  summary: 'Returns whether the holders reported by KGET are still connected to any node.',
   complexity: 'O(N+M), where N is the number of holders and M the number of connections',
   arguments: [
     {

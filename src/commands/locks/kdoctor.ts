@@ -25,7 +25,9 @@ export const kdoctor: Command = {
   tips: ['nondeterministic_output'],
   group: 'lease',
   since: 'fencepost 0.3.0',
-  summary: 'Returns the locking bugs that the doctor has found in the keys that the user may read.',
+  summary:
+    'Returns the locking bugs that the doctor has found, limited to keys that the user can ' +
+    'read.',
   complexity: 'O(N), where N is the number of groups of findings',
   arguments: [],
   runs: 'every',

@@ -171,7 +171,7 @@ const klocks: Command = {
   tips: ['nondeterministic_output', 'request_policy:special'],
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Lists the locks that the user may read, page by page like SCAN.',
+  summary: 'Lists the locks that the user can read, one page at a time, like SCAN.',
   complexity: 'O(N), where N is the number of locks examined',
   arguments: [
     { name: 'cursor', type: 'integer', optional: true },
@@ -309,7 +309,7 @@ const kwaiters: Command = {
   keys: ONE_KEY,
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Lists the clients that are waiting for a lock, in the order of the queue.',
+  summary: 'Lists the clients that are waiting for a lock, in queue order.',
   complexity: 'O(N), where N is the number of clients returned',
   arguments: [KEY, { name: 'count', type: 'integer', token: 'COUNT', optional: true }],
   runs: 'keys',
@@ -354,8 +354,8 @@ const kstats: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns the totals of locks, counters, waiting clients and grants, and names the nodes ' +
-    'that lag.',
+    'Returns the total number of locks, counters, waiting clients and grants, and lists any ' +
+    'nodes that are lagging.',
   complexity: 'O(1)',
   arguments: [],
   runs: 'every',
@@ -400,7 +400,7 @@ const khistory: Command = {
   keys: ONE_KEY,
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary: 'Returns the latest events of a lock, such as granted, extended and released.',
+  summary: "Returns a lock's most recent events, such as granted, extended and released.",
   complexity: 'O(N), where N is the number of events returned',
   arguments: [KEY],
   runs: 'keys',
@@ -455,8 +455,8 @@ const kforce: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    "Releases another client's lock. Returns 1, or 0 if the lock was free. A counter is never " +
-    'deleted.',
+    "Releases another client's lock. Returns 1, or 0 if the lock was free. Refuses to " +
+    'delete a key that is a counter rather than a lock.',
   complexity: 'O(1)',
   arguments: [
     KEY,
