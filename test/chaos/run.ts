@@ -1,4 +1,5 @@
 import { Prng } from '../../src/base/prng.ts';
+import { findFailure, lacks } from '../harness/requirements.ts';
 import { type Capabilities, findAbilities } from './abilities.ts';
 import { Campaign, type CampaignOptions } from './campaign.ts';
 import { Cluster, type ClusterOptions } from './cluster.ts';
@@ -28,6 +29,7 @@ export async function runChaos(options: ChaosOptions, tell: Tell): Promise<Verdi
 
 /** Like `runChaos`, but Porcupine checks the history. Returns whether it passed. */
 export async function runPorcupineChaos(options: ChaosOptions, tell: Tell): Promise<boolean> {
+  if (lacks('go', () => findFailure(['go', 'version'], 'install Go'))) return true;
   return await withFaults(options, tell, runPorcupineCampaign);
 }
 

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
-import { type TooSlow, untilInTime } from '../harness/in-time.ts';
+import { untilInTime } from '../harness/in-time.ts';
 import { LinkProxy } from '../harness/link-proxy.ts';
 import { fencepostCommand, productEnvironment } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
@@ -74,23 +74,23 @@ function callBlocking(...words: readonly string[]): string {
 }
 
 /**
- * Runs checks that need a responsive machine. If they fail after this process, the server or its
- * disk has stalled for `stallMs`, they start again with new clients and a new key.
+ * Runs an attempt in which a stall of this process, the server or its disk can let a lease expire.
+ * The attempt asserts what must hold in any case, and returns whether its lease has lasted. If it
+ * hasn't, the test fails, unless there was a stall of `stallMs`. It then starts again.
  */
-function withoutStalls(stallMs: number, check: () => Promise<void>): Promise<void> {
+function withoutStalls(stallMs: number, attempt: () => Promise<boolean>): Promise<void> {
   return untilInTime(async () => {
-    const result = await checkWithPulse(stallMs, check);
+    const { hasLasted, longestMs } = await withPulse(attempt);
     await closeClients();
     openClients();
-    return result;
+    if (hasLasted) return undefined;
+    expect(longestMs, 'the stall that let the lease run out').toBeGreaterThanOrEqual(stallMs);
+    return { tooSlow: `the lease ran out after a stall of ${Math.round(longestMs)} ms` };
   });
 }
 
-/** Measures stalls on a separate connection. */
-async function checkWithPulse(
-  stallMs: number,
-  check: () => Promise<void>,
-): Promise<TooSlow | undefined> {
+/** Measures the longest stall on a separate connection. */
+async function withPulse(attempt: () => Promise<boolean>) {
   const pulse = `${key}:pulse`;
   await witness.call('SET', pulse, 'a', 'PX', 600_000);
   let longestMs = 0;
@@ -102,16 +102,9 @@ async function checkWithPulse(
     lastMs = performance.now();
   };
   const timer = setInterval(() => void beat(), 25);
-  try {
-    await check();
-    return undefined;
-  } catch (failure) {
-    await beat();
-    if (longestMs < stallMs) throw failure;
-    return { tooSlow: `after a stall of ${Math.round(longestMs)} ms: ${failure}` };
-  } finally {
-    clearInterval(timer);
-  }
+  const hasLasted = await attempt().finally(() => clearInterval(timer));
+  await beat();
+  return { hasLasted, longestMs };
 }
 
 test('if the reply to a grant is lost, another node returns the same lease', async () => {
@@ -181,8 +174,8 @@ test('a client whose waiting connection is dead gets the lock elsewhere', { tags
     cut(proxies[0], 'replies');
     await first.release();
     const second = await waiting;
-    expect(second.token).toBe(first.token + 1);
-    expect(second.trustedMs).toBeGreaterThan(2_000);
+    expect(second.token).toBeGreaterThan(first.token);
+    return second.token === first.token + 1 && second.trustedMs > 2_000;
   }),
 );
 
@@ -193,13 +186,17 @@ test(
     withoutStalls(150, async () => {
       const lock = await client.acquire(key, { ttlMs: 1_500 });
       cut(proxies[0], 'requests');
-      expect(await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 })).toBeNull();
-      expect(lock.signal.aborted).toBe(false);
+      const rival = await witness.tryAcquire(key, { ttlMs: 1_000, waitMs: 3_000 });
+      // Even after a stall, the holder must have stopped trusting the lock before a rival gets it.
+      if (rival !== null) expect(lock.trustedMs).toBeLessThanOrEqual(0);
+      if (rival !== null || lock.signal.aborted) return false;
       cut(proxies[1], 'replies');
       await new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
       expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
       // The server had not granted the lock to anybody else.
-      expect((await witness.get(key))?.token).toBe(lock.token);
+      const held = await witness.get(key);
+      if (held !== null) expect(held.token).toBe(lock.token);
+      return held !== null;
     }),
 );
 

@@ -71,7 +71,7 @@ test('renewals that take several turns after a pause prevent the expiry', () =>
     if (!isInTime) return lateRenewals;
     // The server delays expiries only for a limited time, so a starved one may lose leases.
     const replyMs = Math.round(monotonicMs() - resumedMs);
-    if (lostCount > 0 && replyMs >= timing.expiryDelayMsMax / 2) {
+    if (lostCount > 0 && replyMs >= timing.expiryDelayMsMax) {
       return { tooSlow: `the renewals took ${replyMs} ms, and ${lostCount} leases expired` };
     }
     expect(lostCount).toBe(0);

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
+import { faults } from '../chaos/faults.ts';
 import { findTestsThatLoad } from '../harness/isolation.ts';
 
 /** One program that a stage runs. */
@@ -142,7 +143,8 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
     pace: 'alone',
     steps: ({ minutes }) => [
       program('chaos', '--nodes=3', `--minutes=${minutes / 2}`),
-      program('chaos', '--nodes=5', `--minutes=${minutes / 2}`),
+      // However short the search is, every fault occurs once.
+      program('chaos', '--nodes=5', `--rounds=${Math.max(faults.length, Math.ceil(3 * minutes))}`),
       program('chaos', '--hostile=all', `--seconds=${Math.max(10, Math.ceil(minutes))}`),
     ],
   },

@@ -1,4 +1,5 @@
 import type { Prng } from '../../src/base/prng.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { ConnectionLimits } from '../../src/connection/connection.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
@@ -187,7 +188,7 @@ function drawWithoutClock(prng: Prng, options: ProfileOptions): Profile {
     faults,
     faultEveryMs: prng.pick([2_000, 5_000, 15_000, 60_000]),
     safetyMs: prng.pick([120_000, 300_000, 600_000]) * (thinkMs >= 5_000 ? 4 : 1),
-    tickMs: prng.pick([50, 100, 100, 200]),
+    tickMs: timing.tickMs * prng.pick([1, 2, 2, 4]),
     clientCount: prng.between(2, 6),
     transactionClientCount: 0,
     channelClientCount: 0,
@@ -262,7 +263,7 @@ function withSickParts(drawn: Profile): Profile {
     faults: [],
     hasSickParts: true,
     safetyMs: 400_000,
-    tickMs: 50,
+    tickMs: timing.tickMs,
     drift: 0,
     network,
     knobs: { ...knobs, appendBytesMax: 1024 * 1024 },

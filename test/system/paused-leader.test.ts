@@ -71,6 +71,7 @@ async function pauseLeader(three: NodeGroup, key: string): Promise<Round> {
 test("a resumed leader doesn't confirm a lock that has a new owner", async () => {
   const three = await NodeGroup.start({ partitionCount: 1 });
   group = three;
+  let timeoutCount = 0;
   for (const round of [1, 2, 3]) {
     await untilInTime(async (attempt) => {
       const { replies, replyMs } = await pauseLeader(three, `lock:${round}:${attempt}`);
@@ -81,7 +82,10 @@ test("a resumed leader doesn't confirm a lock that has a new owner", async () =>
         if (isError && replyMs >= limits.leaderWaitMs - timing.tickMs) hasTimedOut = true;
         else expect(replies[at], `reply ${at} after ${replyMs} ms`).toBe(expected);
       }
-      return hasTimedOut ? { tooSlow: `the resumed node replied ${replies}` } : undefined;
+      if (!hasTimedOut) return undefined;
+      timeoutCount += 1;
+      expect(timeoutCount, 'rounds in which the node did not find the leader').toBe(1);
+      return { tooSlow: `the resumed node replied ${replies}` };
     });
   }
 }, 240_000);
