@@ -43,7 +43,7 @@ groups:
             least one partition.
           runbook: >-
             Run `fencepost cluster status` against both this node and another one, and look up the
-            message it prints in docs/operate/troubleshoot.md#a-node-is-sick. If a majority of the
+            message it prints in docs/operate/troubleshoot.md#a-node-is-unhealthy. If a majority of the
             nodes is lost for good, follow docs/operate/recover.md.
 
       - alert: FencepostVoterUnreachable
@@ -61,7 +61,7 @@ groups:
             take the cluster down.
           runbook: >-
             Run `fencepost cluster status` to see which node, disk or network link is failing. Then
-            look up the message in docs/operate/troubleshoot.md#a-node-is-sick.
+            look up the message in docs/operate/troubleshoot.md#a-node-is-unhealthy.
 
       - alert: FencepostSettingsDiffer
         # `for` leaves time for a rolling restart that changes a setting.

@@ -89,7 +89,7 @@ export class HealthLog {
     this.#faults = faults;
     if (faults === '') return this.#log('all voters are reachable again', {});
     if (problems.length > 0) {
-      const advice = 'see "A node is sick" in docs/operate/troubleshoot.md';
+      const advice = 'see docs/operate/troubleshoot.md#a-node-is-unhealthy';
       return this.#log(`degraded: ${problems.join('; ')}; ${advice}`, { unreachable }, 'warn');
     }
     const { voterCount, reachableCount } = redundancyOf(groups);

@@ -77,7 +77,7 @@ export function addLockCommands(
     .option('--count <n>', 'show this many locks of a sorted list instead of 50', parseCount);
   add('waiters', '<name>', 'List the clients that are waiting for a lock, in order.');
   add('history', '<name>', 'Show the latest events of a lock.');
-  add('force', '[name]', 'Release a lock without its holder.')
+  add('force', '[name]', 'Release a lock that another client holds.')
     .option('--token <token>', 'release the lock only if it still has this token', parseToken)
     .option('--owner <owner>', 'release the lock only if this owner still holds it')
     .addOption(
