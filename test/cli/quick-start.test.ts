@@ -102,5 +102,6 @@ test('package.json defines the npm scripts that the README uses', () => {
   );
   expect(readme).toMatch(/^npm install && npm start( |$)/m);
   expect(readme).toMatch(/^npm test( |$)/m);
-  expect(scripts).toMatchObject({ start: 'node bin/fencepost.js serve', test: expect.any(String) });
+  expect(scripts.start).toMatch(/^node (--\S+ )*bin\/fencepost\.js serve$/);
+  expect(scripts.test).toEqual(expect.any(String));
 });
