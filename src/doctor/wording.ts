@@ -262,7 +262,8 @@ export function redlockStory(client: Sender, problem: RedlockProblem): Story {
   const sender = partyOf(client, []);
   return [
     `${blame(sender, false)} for requesting the lock ${redlockFaults[problem]}.`,
-    'One request took the lock, and the server treated the next one as a separate attempt.',
+    'First, one request took the lock. Then another one met that lease.',
+    'The server did not count the two requests as one acquisition.',
     `If ${sender.short} uses a Redlock library, it gets no lock or may lose it.`,
   ];
 }
