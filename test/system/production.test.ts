@@ -30,6 +30,7 @@ const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-production-'));
 const nodes: RunningProcess[] = [];
 const ports = new Map<string, number>();
 const isLinux = process.platform === 'linux';
+const atNight = { tags: 'nightly', timeout: 240_000 };
 
 beforeAll(async () => {
   for (const port of ['7379', '7380', '8379', '17379']) ports.set(port, await reservePorts(1));
@@ -170,18 +171,22 @@ test.skipIf(!isLinux)('the application and the backup work without the first nod
   expect(await paste(here(blocksOf(6).join('')))).toMatch(/^saved \d+ bytes.*LAST TOKEN/s);
 });
 
-test.skipIf(!isLinux)('the upgrade works from a workstation without cluster.env', async () => {
-  nodes[0] = startUnit(1);
-  await paste(blocksOf(3)[1] ?? '');
-  fs.rmSync(join(folder, 'cluster.env'));
-  await pasteUpgrade(async (id, wait) => {
-    await nodes[id - 1]?.end('SIGTERM');
-    nodes[id - 1] = startUnit(id);
-    expect(await paste(wait)).toContain(`: ok, as seen by node ${id}`);
-  });
-});
+test.skipIf(!isLinux)(
+  'the upgrade works from a workstation without cluster.env',
+  atNight,
+  async () => {
+    nodes[0] = startUnit(1);
+    await paste(blocksOf(3)[1] ?? '');
+    fs.rmSync(join(folder, 'cluster.env'));
+    await pasteUpgrade(async (id, wait) => {
+      await nodes[id - 1]?.end('SIGTERM');
+      nodes[id - 1] = startUnit(id);
+      expect(await paste(wait)).toContain(`: ok, as seen by node ${id}`);
+    });
+  },
+);
 
-test.skipIf(!isLinux)('a new user may take only its own locks', async () => {
+test.skipIf(!isLinux)('a new user may take only its own locks', atNight, async () => {
   const [login = ''] = blocksOf('# Users', 'users');
   const [create = '', session = ''] = blocksOf('Add a user', 'users');
   expect(await paste(login + create)).toBe('"OK"\n');
@@ -189,23 +194,27 @@ test.skipIf(!isLinux)('a new user may take only its own locks', async () => {
   expect(await paste(login + commands.join(''))).toBe(session.replace(/^\$ .*\n/gm, ''));
 });
 
-test.skipIf(!isLinux)('a fourth node joins with a renewed certificate, and leaves', async () => {
-  const [login = ''] = blocksOf('# Cluster', 'cluster');
-  const [sign = '', replace = ''] = blocksOf('Renew', 'tls');
-  const [addPeer = '', add = ''] = blocksOf('Add a node', 'cluster');
-  await paste(here(sign.replace('IP:10.0.0.3', '$&,IP:10.0.0.4') + addPeer));
-  // This copy stands in for scp.
-  fs.copyFileSync(join(folder, 'fencepost/node.crt'), join(folder, 'node.crt'));
-  for (const id of [1, 2, 3]) await paste(here(replace, id));
-  await configure(4);
-  nodes.push(startUnit(4));
-  expect(await paste(here(login + add))).toContain('node 4 is a voter');
-  const status = here(`${login}fencepost cluster status --node 10.0.0.4:7379`);
-  await expect.poll(() => paste(status), { timeout: 30_000 }).toMatch(/ 1\/2\/3\/4$/m);
-  expect(await paste(login + blocksOf('Remove a node', 'cluster').join(''))).toContain(
-    'not a member',
-  );
-});
+test.skipIf(!isLinux)(
+  'a fourth node joins with a renewed certificate, and leaves',
+  atNight,
+  async () => {
+    const [login = ''] = blocksOf('# Cluster', 'cluster');
+    const [sign = '', replace = ''] = blocksOf('Renew', 'tls');
+    const [addPeer = '', add = ''] = blocksOf('Add a node', 'cluster');
+    await paste(here(sign.replace('IP:10.0.0.3', '$&,IP:10.0.0.4') + addPeer));
+    // This copy stands in for scp.
+    fs.copyFileSync(join(folder, 'fencepost/node.crt'), join(folder, 'node.crt'));
+    for (const id of [1, 2, 3]) await paste(here(replace, id));
+    await configure(4);
+    nodes.push(startUnit(4));
+    expect(await paste(here(login + add))).toContain('node 4 is a voter');
+    const status = here(`${login}fencepost cluster status --node 10.0.0.4:7379`);
+    await expect.poll(() => paste(status), { timeout: 30_000 }).toMatch(/ 1\/2\/3\/4$/m);
+    expect(await paste(login + blocksOf('Remove a node', 'cluster').join(''))).toContain(
+      'not a member',
+    );
+  },
+);
 
 const migration = fs.readFileSync(join(root, 'docs/migrate.md'), 'utf8');
 
