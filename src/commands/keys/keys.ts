@@ -133,9 +133,7 @@ const type: Command = {
   keyUse: 'RO',
   group: 'generic',
   since: '1.0.0',
-  summary:
-    'Returns the type of a key, which is string, hash, list, set, zset or holders. The type ' +
-    'of a missing key is none.',
+  summary: 'Returns the type of a key: string, hash, list, set, zset, holders, or none if missing.',
   complexity: 'O(1)',
   arguments: [KEY],
   runs: 'keys',

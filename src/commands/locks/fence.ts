@@ -22,8 +22,7 @@ export const kfence: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Checks a fencing token for a resource. Returns 0 if the resource has seen a larger ' +
-    'token since the last FLUSHALL, or 1 otherwise.',
+    'Returns 0 if a resource has seen a larger token since the last FLUSHALL, or 1 otherwise.',
   complexity: 'O(1)',
   arguments: [
     { name: 'resource', type: 'key' },

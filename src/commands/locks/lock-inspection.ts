@@ -353,9 +353,7 @@ const kstats: Command = {
   keys: NO_KEYS,
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary:
-    'Returns the total number of locks, counters, waiting clients and grants, and lists any ' +
-    'nodes that are lagging.',
+  summary: 'Counts the locks, counters, waiting clients and grants, and lists lagging nodes.',
   complexity: 'O(1)',
   arguments: [],
   runs: 'every',
@@ -455,8 +453,7 @@ const kforce: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    "Releases another client's lock. Returns 1, or 0 if the lock was free. Refuses to " +
-    'delete a key that is a counter rather than a lock.',
+    "Releases another client's lock. Returns 1, or 0 if it was free. Never deletes a counter.",
   complexity: 'O(1)',
   arguments: [
     KEY,

@@ -376,8 +376,7 @@ const kmlock: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Acquires several locks in one step. Returns their tokens, or nil without acquiring any ' +
-    'lock if one of them is taken.',
+    'Acquires several locks in one step. Returns their tokens, or nil if any of them is taken.',
   complexity: 'O(N), where N is the number of keys',
   arguments: [
     { name: 'numkeys', type: 'integer' },

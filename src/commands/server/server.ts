@@ -110,8 +110,7 @@ const wait: Command = {
   group: 'generic',
   since: '3.0.0',
   summary:
-    'Returns the number of other voting nodes immediately. There is nothing to wait for, ' +
-    'because every acknowledged write already survives a failover.',
+    'Returns the number of other voters without waiting, as every write survives a failover.',
   complexity: 'O(1)',
   arguments: [
     { name: 'numreplicas', type: 'integer' },
