@@ -118,9 +118,9 @@ test('one of three machines runs the daily job, and no machine sends mail', asyn
 });
 
 test('the daily job runs again after an operator has freed its lock', async () => {
-  const [force = ''] = blocksOf('If the job fails');
+  const [force = '', again = ''] = blocksOf('If the job fails');
   expect((await paste(force, workstation)).output).toMatch(/^released 'app:invoices:/);
-  expect(await runCronJob(daily, first)).toEqual(ran);
+  expect(await paste(again, first)).toEqual(ran);
   expect(invoiceCount()).toBe(2);
 });
 
