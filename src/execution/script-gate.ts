@@ -87,15 +87,18 @@ export class ScriptGate {
     const calls = scriptCalls(request);
     if (calls.length === 0) return;
     const { meta, server } = this.#options;
-    const sources = new Map<ByteString, ByteString>();
+    let sources: Map<ByteString, ByteString> | undefined;
     const lags = meta.appliedIndex < this.#seenIndex;
     for (const { args } of calls) {
       const [name = '', source = ''] = args;
       if (!bySource.has(asciiLower(name))) continue;
       const sha1 = sha1OfScript(server, source);
       const isKnown = meta.keyspace.findScript(sha1) !== undefined;
-      if (lags || !isKnown) sources.set(sha1, source);
+      if (isKnown && !lags) continue;
+      sources ??= new Map();
+      sources.set(sha1, source);
     }
+    if (sources === undefined) return;
     for (const [sha1, source] of sources) {
       let isLoaded = false;
       let sendReply: (() => void) | undefined;
