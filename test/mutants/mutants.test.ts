@@ -30,7 +30,9 @@ function expectCaught(names: string, seed: string): void {
   }
 }
 
-test('the simulator catches a mutant and reports the violated invariant', () => {
+test('the simulator catches a mutant and reports the violated invariant', {
+  tags: 'nightly',
+}, () => {
   // The original code must pass the whole seed, and this seed is short.
   expectCaught('B22', '182');
 });
