@@ -40,12 +40,15 @@ const isolated = findTestsThatNeedIsolation().filter((file) => !smoke.includes(f
 
 const long = ['compat/**/*.test.ts', ...slow, ...large, ...isolated];
 
+/** One call of `npm run test:nightly` runs a file only once, in the stage that checks most. */
+const leftOut = process.env.TEST_LEAVE_OUT?.split(',').filter(Boolean) ?? [];
+
 /** The timeouts only end tests that hang, so they are generous enough for a busy machine. */
 function project(name: string, include: string[], exclude: string[]) {
   return {
     name,
     include,
-    exclude: ['**/node_modules/**', ...exclude],
+    exclude: ['**/node_modules/**', ...exclude, ...leftOut],
     pool: 'forks' as const,
     // For the files that start servers without `test/harness/product.ts`, which has the reason.
     env: { EXIT_ON_FENCEPOST_BUG: '1' },

@@ -19,9 +19,9 @@ jobs:
         # test/release/levels.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
           - tests
-          - node
-          - slow
           - compat
+          - slow
+          - node
           - budget
           - fixed-sim
           - mutants

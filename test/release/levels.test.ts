@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { relative } from 'node:path';
-import { afterAll, expect, test } from 'vitest';
+import { afterAll, expect, test, vi } from 'vitest';
 import { createVitest, parseCLI, type Vitest } from 'vitest/node';
 import { nightlyFiles } from './nightly-files.ts';
 import { parseOptions } from './options.ts';
@@ -12,10 +12,24 @@ const defaultConfig = 'vitest.config.ts';
 const testFiles = ['test', 'compat'].flatMap(findTestFiles);
 const instances = new Map<string, Vitest>();
 
+// The stage that runs this file may set the variable, and the configuration reads it.
+vi.stubEnv('TEST_LEAVE_OUT', '');
+
 afterAll(() => Promise.all([...instances.values()].map((vitest) => vitest.close())));
 
 test('the nightly level runs every test file, without filtering its tests', async () => {
   expect(await filesMissedBy(stepsOf())).toEqual([]);
+});
+
+test('the gate alone runs every test file too', async () => {
+  expect(await filesMissedBy(stepsOf('--gate'))).toEqual([]);
+});
+
+test('a call with the stage timing runs a timed file only there', async () => {
+  const timed = 'test/system/upgrade.test.ts';
+  const steps = stepsOf('tests', 'timing').filter(({ env }) => !env?.FENCEPOST_REAL_TIME);
+  expect(await filesMissedBy(steps)).toContain(timed);
+  expect(await filesMissedBy(stepsOf('tests'))).not.toContain(timed);
 });
 
 test('it runs every client library under all faults', async () => {
@@ -73,7 +87,7 @@ async function filesMissedBy(steps: readonly Step[]): Promise<readonly string[]>
 }
 
 /** Returns the files of which a step runs all tests. */
-async function filesOf({ command }: Step): Promise<string[]> {
+async function filesOf({ command, env }: Step): Promise<string[]> {
   if (command[1] !== 'vitest') return [];
   const { filter, options } = parseCLI(command.slice(1));
   if (options.tagsFilter ?? options.testNamePattern ?? options.shard) return [];
@@ -81,9 +95,11 @@ async function filesOf({ command }: Step): Promise<string[]> {
   const vitest = instances.get(config) ?? (await createVitest('test', { config, watch: false }));
   instances.set(config, vitest);
   const projects = [options.project ?? []].flat();
+  const leftOut = env?.TEST_LEAVE_OUT?.split(',') ?? [];
   return (await vitest.globTestSpecifications(filter))
     .filter(({ project }) => projects.length === 0 || projects.includes(project.name))
-    .map(({ moduleId }) => relative('.', moduleId));
+    .map(({ moduleId }) => relative('.', moduleId))
+    .filter((path) => !leftOut.includes(path));
 }
 
 /** Also finds names that no configuration selects, such as `a.spec.ts` and `a-test.ts`. */

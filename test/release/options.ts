@@ -49,7 +49,8 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
   const excluded = parseExclusions(process.env.TEST_EXCLUDE);
-  return { stages: chosen, minutes, nodeFolders: values.node, excluded };
+  const repeatedFiles = chosen.flatMap(({ repeats }) => repeats?.() ?? []);
+  return { stages: chosen, minutes, nodeFolders: values.node, repeatedFiles, excluded };
 }
 
 function getStage(name: string): Stage {

@@ -13,8 +13,8 @@ interface StageResult {
 /**
  * Runs every step of the stages, even after a failure. Returns whether all of them passed.
  *
- * The stages that need the machine run first, one at a time. Then the stages that mostly wait run,
- * and those that only compute use the time that the former leave idle.
+ * The stages that need the machine run first, one at a time. Then the other stages with real
+ * servers run, and those that only compute use the time that the former leave idle.
  */
 export async function runStages(options: ReleaseOptions, print: Print): Promise<boolean> {
   const startMs = performance.now();

@@ -19,12 +19,14 @@ export interface Stage {
    */
   readonly isGate: boolean;
   /**
-   * - `alone`: the stage keeps the cores busy, or measures real time, so no other stage runs.
-   * - `waits`: the stage mostly waits for real servers, and leaves the cores idle meanwhile.
+   * - `alone`: the stage measures real time, so no other stage runs.
+   * - `waits`: the stage leaves a core idle whenever it waits for real servers.
    * - `computes`: the stage doesn't depend on real time, so it can use that idle time.
    */
   readonly pace: 'alone' | 'waits' | 'computes';
   readonly steps: (options: StageOptions) => readonly Step[];
+  /** The files of the stages `tests` and `slow` that this stage runs too, with more checks. */
+  readonly repeats?: () => readonly string[];
 }
 
 export interface StageOptions {
@@ -32,6 +34,8 @@ export interface StageOptions {
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
+  /** The files that other stages of this call repeat. `tests` and `slow` leave them out. */
+  readonly repeatedFiles: readonly string[];
 }
 
 const vitest = ['npx', 'vitest', 'run'];
@@ -64,33 +68,33 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'tests',
     summary: 'the checks, and all tests of every commit and of the night, including the alerts',
-    pace: 'alone',
-    steps: () => [
+    pace: 'waits',
+    steps: (options) => [
       { command: ['npm', 'run', 'check'] },
       // The stage `compat` runs the tests of the other folder, under more faults.
-      ...projects.map((project) => ({ command: [...vitest, project, 'test/'] })),
+      ...projects.map((project) => testOnce(options, project, 'test/')),
     ],
-  },
-  {
-    name: 'node',
-    summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
-    pace: 'alone',
-    steps: ({ nodeFolders }) =>
-      nodeFolders.length > 0
-        ? nodeFolders.flatMap(testOnNode)
-        : otherNodeVersions.flatMap(testOnPinnedNode),
-  },
-  {
-    name: 'slow',
-    summary: 'the files named *.release.test.ts',
-    pace: 'alone',
-    steps: () => [{ command: [...vitest, '--project=release'] }],
   },
   {
     name: 'compat',
     summary: 'all client libraries under all faults',
     pace: 'waits',
     steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],
+  },
+  {
+    name: 'slow',
+    summary: 'the files named *.release.test.ts',
+    pace: 'waits',
+    steps: (options) => [testOnce(options, '--project=release')],
+  },
+  {
+    name: 'node',
+    summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
+    pace: 'waits',
+    steps: ({ nodeFolders }) =>
+      nodeFolders.length > 0
+        ? nodeFolders.flatMap(testOnNode)
+        : otherNodeVersions.flatMap(testOnPinnedNode),
   },
   {
     name: 'budget',
@@ -119,8 +123,9 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
     summary: 'the random tests of the stage tests, on new seeds',
-    pace: 'alone',
+    pace: 'waits',
     steps: () => [{ command: [...vitest, ...projects, ...findRandomTests()], env: thorough }],
+    repeats: findRandomTests,
   },
   {
     name: 'timing',
@@ -136,6 +141,7 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
         env: { FENCEPOST_REAL_TIME: '1' },
       },
     ],
+    repeats: findTimedTests,
   },
   {
     name: 'chaos',
@@ -201,6 +207,11 @@ function program(name: string, ...args: readonly string[]): Step {
   return { command: ['node', `test/dist/test/${name}/main.js`, ...args] };
 }
 
+/** Vitest's `--exclude` doesn't reach projects, so `vitest.config.ts` reads a variable. */
+function testOnce({ repeatedFiles }: StageOptions, ...args: readonly string[]): Step {
+  return { command: [...vitest, ...args], env: { TEST_LEAVE_OUT: repeatedFiles.join(',') } };
+}
+
 /** Returns the test files that load `test/harness/real-time.ts`, also through another module. */
 export function findTimedTests(): readonly string[] {
   return findTestsThatLoad([/^export const checksRealTime\b/m]).sort();
@@ -208,7 +219,8 @@ export function findTimedTests(): readonly string[] {
 
 /** Returns the test files that read a variable of `thorough`. The others would only be repeated. */
 function findRandomTests(): readonly string[] {
-  return findTestsThatLoad(Object.keys(thorough).map((name) => new RegExp(name))).sort();
+  const files = findTestsThatLoad(Object.keys(thorough).map((name) => new RegExp(name)));
+  return files.filter((file) => !file.endsWith('.release.test.ts')).sort();
 }
 
 export function majorOf(version: string): number {
