@@ -28,6 +28,8 @@ interface Handshake {
   readonly socket: Socket;
   readonly address: string;
   readonly startedAtMs: number;
+  /** The port's choice, which applies again after the handshake. */
+  readonly allowHalfOpen: boolean;
   readonly deadline: NodeJS.Timeout;
 }
 
@@ -76,6 +78,7 @@ export class TlsAcceptor {
       socket,
       address: socket.remoteAddress ?? '',
       startedAtMs: performance.now(),
+      allowHalfOpen: socket.allowHalfOpen,
       deadline: setTimeout(() => {
         this.#fail(handshake, `not completed within ${limits.tlsHandshakeMs} ms`);
       }, limits.tlsHandshakeMs),
@@ -126,6 +129,8 @@ export class TlsAcceptor {
       const isFull = this.#begun.size >= limits.tlsHandshakeCountMax;
       if (oldest !== undefined && isFull) this.#fail(oldest, 'too many connections');
       this.#begun.add(next);
+      // Otherwise the handshake of a client that has disconnected would wait for its deadline.
+      next.socket.allowHalfOpen = false;
       this.#server.emit('connection', next.socket);
     }
     if (this.#ready.length > 0) setImmediate(() => this.#beginNext());
@@ -141,6 +146,7 @@ export class TlsAcceptor {
       return this.#fail(handshake, untrusted(socket.authorizationError));
     }
     this.#remove(handshake);
+    for (const each of [socket, handshake.socket]) each.allowHalfOpen = handshake.allowHalfOpen;
     this.#options.onAccepted(socket, handshake.socket);
   }
 

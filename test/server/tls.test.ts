@@ -2,6 +2,8 @@ import { once } from 'node:events';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { connect as connectPlain, type Socket } from 'node:net';
 import { join } from 'node:path';
+import { Duplex } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
 import { pino } from 'pino';
 import { afterAll, afterEach, describe, expect, test, vi } from 'vitest';
@@ -156,6 +158,28 @@ describe('a TLS port', () => {
     const unknown = await dial(port, withCertificate(authority.issue('nobody')));
     expect(await ask(unknown, 'GET a')).toMatch(/^-NOAUTH/);
     expect(await ask(unknown, 'AUTH secret')).toBe('+OK\r\n');
+  });
+
+  test.for(['before', 'after'])(
+    "logs nothing if a client disconnects %s the server's hello",
+    async (when) => {
+      const { port, server } = await start();
+      const hello = await new Promise<Buffer>((write) => {
+        const client = connect({ socket: new Duplex({ read: () => {}, write }) });
+        closers.push(() => client.destroy());
+      });
+      const socket = connectPlain({ host: '127.0.0.1', port }).resume();
+      socket.write(hello);
+      if (when === 'after') await once(socket, 'data');
+      await once(socket.end(), 'close');
+      expect(server.events).toEqual([]);
+    },
+  );
+
+  test('replies to a client that closes its side right after the handshake', async () => {
+    const { port } = await start({ 'tls-auth-clients': 'no' });
+    const socket = connect({ host: '127.0.0.1', port, ...trusted }).end('SET a 1\r\nGET a\r\n');
+    expect(await text(socket)).toBe('+OK\r\n$1\r\n1\r\n');
   });
 
   test('counts unfinished handshakes as clients, and closes the oldest ones', async () => {
