@@ -3,8 +3,10 @@
  * It gets no new features, and shares only the checks of options with `fencepost/client`.
  */
 import { randomUUID } from 'node:crypto';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { Redis, type RedisOptions } from 'ioredis';
+import { Redis, type RedisOptions, ReplyError } from 'ioredis';
 import { encodeText } from './base/lossless-text.ts';
 import type { IoredisConnection } from './client/ioredis-options.ts';
 import {
@@ -71,7 +73,7 @@ export class FencepostClient {
     const giveUpAtMs = performance.now() + waitMs;
     for (let attempt = 0; ; attempt += 1) {
       const sentAtMs = performance.now();
-      const token = await this.#redis.call('KLOCK', keyOn(this.#redis, key), owner, ttlMs);
+      const token = await send(this.#redis, 'KLOCK', key, owner, ttlMs);
       // With the option `stringNumbers`, ioredis returns the token as a string.
       if (token !== null) {
         return new Lease(this.#redis, { key, owner, token: Number(token), ttlMs, sentAtMs });
@@ -165,12 +167,7 @@ export class Lease {
    */
   async extend(ttlMs: number = this.#ttlMs): Promise<boolean> {
     const sentAtMs = performance.now();
-    const token = await this.#redis.call(
-      'KEXTEND',
-      keyOn(this.#redis, this.key),
-      this.owner,
-      ttlMs,
-    );
+    const token = await send(this.#redis, 'KEXTEND', this.key, this.owner, ttlMs);
     if (this.#released || Number(token) !== this.token) {
       this.#trustedUntilMs = 0;
       return false;
@@ -186,9 +183,7 @@ export class Lease {
     this.#aborter = undefined;
     this.#released = true;
     this.#trustedUntilMs = 0;
-    return (
-      Number(await this.#redis.call('KUNLOCK', keyOn(this.#redis, this.key), this.owner)) === 1
-    );
+    return Number(await send(this.#redis, 'KUNLOCK', this.key, this.owner)) === 1;
   }
 
   /**
@@ -257,6 +252,31 @@ function defaultOptions(): object {
 /** The options of ioredis that have no default. */
 const otherOptions =
   /^(tls|path|Connector|monitor|scripts)$|^(sentinel|himport|show|preferred)|Timeout|Queue$/;
+
+/** Programs check an error reply with `instanceof ReplyError`, and mean their own ioredis. */
+async function send(
+  redis: Redis,
+  command: string,
+  key: string,
+  ...args: readonly (string | number)[]
+): Promise<unknown> {
+  try {
+    return await redis.call(command, keyOn(redis, key), ...args);
+  } catch (failure) {
+    if (failure instanceof ReplyError) Object.setPrototypeOf(failure, findReplyError().prototype);
+    throw failure;
+  }
+}
+
+/** Returns the class of the ioredis that is installed next to this package, or the bundled one. */
+function findReplyError(): ErrorConstructor {
+  try {
+    // The export is built as CommonJS, in `dist/library`.
+    return createRequire(join(__dirname, '../../../index.js'))('ioredis').ReplyError;
+  } catch {
+    return ReplyError;
+  }
+}
 
 /** ioredis adds its `keyPrefix` only to the keys of commands that it knows. */
 function keyOn(redis: Redis, key: string): string | Buffer {
