@@ -6,8 +6,8 @@ import { redlock5Client } from './redlock5-client.ts';
 
 const redlock5 = redlock5Client();
 
-describeLockClient(redlock5, import.meta.url);
 describeNightly(() => {
+  describeLockClient(redlock5, import.meta.url);
   describeForwardedClient(redlock5, leaderFaults);
   describeRedlock(redlock5);
 });

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
@@ -136,6 +136,9 @@ test('after a failover, the extension is known, and earlier refusals are called 
 });
 
 test('a rarely refused lock keeps its count while many others come and go', () => {
+  const { activeLeaseCountMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { activeLeaseCountMax }));
+  Object.assign(limits, { activeLeaseCountMax: 1_024 });
   const { ask, cluster, ann, bob, details } = setUp();
   ask(ann, 'SET stuck one NX');
   ask(bob, 'SET stuck two NX');

@@ -39,7 +39,9 @@ export const nightlyFiles = [
   'test/system/paused-follower.test.ts',
   'test/node/stop.test.ts',
   'test/cli/operate/cluster-members.test.ts',
-  // Sick nodes: `system/paused-leader`, and the tests of `cluster` in virtual time.
+  // Sick nodes: `system/late-commands`, `faults/pause`, the simulator and the tests of `cluster`.
+  'test/system/paused-leader.test.ts',
+  'test/faults/disk-full.test.ts',
   'test/system/sick-disk.test.ts',
   'test/system/cut-off-node.test.ts',
   // Lost, copied and damaged data folders: `system/recovery`, `cli/operate/backup`, `store/damage`
@@ -57,7 +59,8 @@ export const nightlyFiles = [
   'test/system/docs.test.ts',
   'test/cli/cron.test.ts',
   'test/server/tls-recipe.test.ts',
-  // The data of earlier releases: `system/upgrade` and `store/data-folders`.
+  // Earlier releases: `store/data-folders` and `surface`.
+  'test/system/upgrade.test.ts',
   'test/system/full-stop.test.ts',
   'test/system/release-data.test.ts',
   'test/store/release-data.test.ts',
@@ -78,6 +81,8 @@ export const nightlyFiles = [
   'test/faults/garbage.test.ts',
   'test/faults/stop.test.ts',
   'test/faults/wall-clock.test.ts',
+  'test/server/open-files.test.ts',
+  'test/server/sentinel-port.test.ts',
   'test/http/doctor.test.ts',
   'test/http/tls.test.ts',
   // Further cases of `import`, `run`, local clusters and binary names.
@@ -93,21 +98,29 @@ export const nightlyFiles = [
   'test/cli/demo/dev.test.ts',
   'test/cli/locks/binary-names.test.ts',
   'test/http/names.test.ts',
-  // The dashboard's views of a stuck lock: `http/dashboard` and `cli/locks/stuck-lock`.
+  // The views of a stuck lock: `execution/lock-details`, `http/dashboard` and `cli/locks/locks`.
+  'test/cli/locks/stuck-lock.test.ts',
   'test/http/dashboard-stuck-lock.test.ts',
   // Slow name lookups: `client/slow-connect` and `transport/dialler`.
   'test/cli/slow-dns.test.ts',
   // The packed archives: `surface` and `client/deprecated` check the exports of the build.
   'test/client/package.test.ts',
-  // Collections compared with Redis: `commands/redis-differential`, `lists-differential`, and the
-  // tests of each type in memory.
+  // Comparisons with Redis: `commands/redis-differential`, those of lists and scripts, and the
+  // tests of each command in memory.
   'test/commands/collections/hashes-differential.test.ts',
   'test/commands/collections/large-lists-and-hashes-differential.test.ts',
   'test/commands/collections/large-sets-differential.test.ts',
   'test/commands/collections/sets-differential.test.ts',
   'test/commands/collections/sorted-sets-differential.test.ts',
   'test/commands/collections/waiting-differential.test.ts',
+  'test/commands/connection/connection-differential.test.ts',
+  'test/commands/connection/monitor-differential.test.ts',
   'test/commands/keys/long-double-differential.test.ts',
+  'test/commands/server/cluster-differential.test.ts',
+  'test/commands/server/server-differential.test.ts',
+  'test/commands/users/acl-differential.test.ts',
+  'test/server/key-events-differential.test.ts',
+  'test/server/tracking-differential.test.ts',
   // Random runs, in addition to the simulator and `commands/locks/ballot`.
   'test/comparison/comparison.test.ts',
   'test/commands/locks/vote-model.test.ts',

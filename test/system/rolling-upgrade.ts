@@ -92,17 +92,6 @@ export async function upgradeUnderLoad(
   await votes.releaseAll();
 }
 
-/** Replaces each node of the last release once. The cluster must keep its data and its clients. */
-export async function upgradeOnce({ skip }: TestContext): Promise<void> {
-  skip(lacksRelease(lastRelease));
-  const { group, load, stored } = await startUnderLoad(lastRelease);
-  for (const id of ids) await restart(group, load, { id, build: repositoryFolder() });
-  await awaitVersion(group, protocolVersions.current);
-  expect(await readLastingData(group, 1)).toEqual(stored);
-  await load.stop();
-  expect(load.problems).toEqual([]);
-}
-
 async function startUnderLoad(release: Release) {
   const group = await NodeGroup.start({
     build: await buildRelease(release),

@@ -258,7 +258,9 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(await say(fencepost, 'KEYS *')).toEqual([['plain']]);
   });
 
-  test('a large collection appears whole, and is compared to its end', async () => {
+  test('a large collection appears whole, and is compared to its end', {
+    tags: 'nightly',
+  }, async () => {
     const names = numbered(1_700, 'm');
     const pairs = names.map((name, at) => `${name} ${at}`).join(' ');
     await say(redis, `RPUSH list ${names.join(' ')}`, `SADD set ${names.join(' ')}`);
@@ -319,7 +321,9 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(values).toEqual(['OK', '5', 'OK', '5']);
   });
 
-  test('--max-ttl neither shortens a copy nor makes a counter expire', async () => {
+  test('--max-ttl neither shortens a copy nor makes a counter expire', {
+    tags: 'nightly',
+  }, async () => {
     const limited = await openForTest({ args: ['--max-ttl', '600', '--guard-locks', '*'] });
     await say(redis, 'SET n 5', 'HSET h n 5', 'SET short a EX 300', 'SET text a', 'SADD set a');
     await say(
@@ -341,7 +345,9 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(same).toMatchObject({ code: 1, stderr: expect.stringContaining('must be Redis') });
   });
 
-  test('logs in to both servers with TLS, and needs only to read Redis', async () => {
+  test('logs in to both servers with TLS, and needs only to read Redis', {
+    tags: 'nightly',
+  }, async () => {
     const authority = new TestAuthority();
     onTestFinished(() => authority.remove());
     const { cert, key } = authority.issue('server');

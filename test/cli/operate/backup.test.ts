@@ -142,7 +142,9 @@ describe('a backup of a running server', () => {
     expect(renewed[2]).not.toBe(renewed[3]);
   });
 
-  test('is restored twice without repeating a token, and KFENCE rejects all old ones', async () => {
+  test('is restored twice without repeating a token, and KFENCE rejects all old ones', {
+    tags: 'nightly',
+  }, async () => {
     const tokens: number[] = [];
     for (const name of ['first', 'second']) {
       await run('restore', file, '--data', join(folder, name));
