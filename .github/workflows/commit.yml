@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Some tests build earlier releases from the history.
+          # Some test files check that the history has the earlier releases.
           fetch-depth: 0
           persist-credentials: false
       # The checkout belongs to another user than the container's.
