@@ -2,7 +2,7 @@ import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { findTestsThatNeedIsolation } from './test/harness/isolation.ts';
-import { nightlyFiles } from './test/release/nightly-files.ts';
+import { leftOutFiles, nightlyFiles } from './test/release/nightly-files.ts';
 
 /** Tests that take minutes, or install packages. Only `npm run test:nightly` runs them. */
 const release = ['**/*.release.test.ts'];
@@ -40,15 +40,12 @@ const isolated = findTestsThatNeedIsolation().filter((file) => !smoke.includes(f
 
 const long = ['compat/**/*.test.ts', ...slow, ...large, ...isolated];
 
-/** One call of `npm run test:nightly` runs a file only once, in the stage that checks most. */
-const leftOut = process.env.TEST_LEAVE_OUT?.split(',').filter(Boolean) ?? [];
-
 /** The timeouts only end tests that hang, so they are generous enough for a busy machine. */
 function project(name: string, include: string[], exclude: string[]) {
   return {
     name,
     include,
-    exclude: ['**/node_modules/**', ...exclude, ...leftOut],
+    exclude: ['**/node_modules/**', ...exclude, ...leftOutFiles()],
     pool: 'forks' as const,
     // For the files that start servers without `test/harness/product.ts`, which has the reason.
     env: { EXIT_ON_FENCEPOST_BUG: '1' },

@@ -18,8 +18,8 @@ jobs:
       matrix:
         # test/release/levels.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
-          - tests
           - compat
+          - tests
           - slow
           - node
           - budget

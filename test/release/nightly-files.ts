@@ -142,3 +142,8 @@ export const nightlyFiles = [
   'test/faults/long-turn.test.ts',
   'test/faults/slow-scripts.test.ts',
 ];
+
+/** One call of `npm run test:nightly` runs a file only once, in the stage that checks most. */
+export function leftOutFiles(): readonly string[] {
+  return process.env.TEST_LEAVE_OUT?.split(',').filter(Boolean) ?? [];
+}

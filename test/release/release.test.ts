@@ -12,7 +12,7 @@ const stepsOf = (name: string) =>
   parseOptions([name]).stages.flatMap(({ steps }) => steps(parseOptions([])));
 
 test('all stages run, unless some are named', () => {
-  const gate = ['tests', 'compat', 'slow', 'node', 'budget', 'fixed-sim', 'mutants'];
+  const gate = ['compat', 'tests', 'slow', 'node', 'budget', 'fixed-sim', 'mutants'];
   expect(namesOf()).toEqual(stages.map(({ name }) => name));
   expect(namesOf('--gate')).toEqual(gate);
   expect([...gate, ...namesOf('--search')]).toEqual(namesOf());
@@ -51,7 +51,7 @@ test('the stage timing finds the tests that bound real durations', () => {
 });
 
 test('the stage timing also enforces the bounds of the client libraries', () => {
-  const file = 'discovery/discovery-foreign.ts';
+  const file = 'compat/discovery/discovery-foreign.ts';
   const step = stepsOf('timing').find(({ command }) => command.includes(file));
   expect(step?.env).toEqual({ FENCEPOST_REAL_TIME: '1' });
 });
@@ -71,7 +71,7 @@ describe('a run', () => {
     return { hasPassed, summary: lines.slice(lines.indexOf('') + 1, -1) };
   }
 
-  test.for(['alone', 'waits', 'computes'] as const)(
+  test.for(['alone', 'busy', 'waits', 'computes'] as const)(
     'continues after a step that fails or cannot start, and names these steps (%s)',
     async (pace) => {
       vi.stubEnv('TEST_EXCLUDE', '');
@@ -102,7 +102,8 @@ describe('a run', () => {
       shell(`test -e alone; touch ${own}; until test -e ${other}; do sleep 0.05; done`);
     const { hasPassed } = await run(
       stage({ pace: 'computes' }, meet('computes', 'waits')),
-      stage({ pace: 'waits' }, meet('waits', 'computes')),
+      stage({ pace: 'waits' }, meet('waits', 'busy')),
+      stage({ pace: 'busy' }, meet('busy', 'computes')),
       stage({ pace: 'alone' }, shell('touch alone')),
     );
     expect(hasPassed).toBe(true);

@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { resolve as resolvePath } from 'node:path';
 import type { ReleaseOptions } from './options.ts';
 import type { Stage, Step } from './stages.ts';
 
@@ -13,8 +14,8 @@ interface StageResult {
 /**
  * Runs every step of the stages, even after a failure. Returns whether all of them passed.
  *
- * The stages that need the machine run first, one at a time. Then the other stages with real
- * servers run, and those that only compute use the time that the former leave idle.
+ * The stages that need the machine run first, one at a time. Then one stage of each other pace
+ * runs at a time.
  */
 export async function runStages(options: ReleaseOptions, print: Print): Promise<boolean> {
   const startMs = performance.now();
@@ -26,7 +27,7 @@ export async function runStages(options: ReleaseOptions, print: Print): Promise<
     return results;
   };
   const alone = await runAll('alone');
-  const together = await Promise.all([runAll('waits'), runAll('computes')]);
+  const together = await Promise.all([runAll('busy'), runAll('waits'), runAll('computes')]);
   const results = [...alone, ...together.flat()];
   print('');
   for (const result of results) for (const line of describe(result)) print(line);
@@ -50,8 +51,16 @@ function runStep({ name, isGate, pace }: Stage, step: Step, print: Print): Promi
   const [file = '', ...args] = [...(isBackground ? ['nice', '-n', '19'] : []), ...step.command];
   const heading = `\n== ${name}: ${step.command.join(' ')}`;
   if (!isBackground) print(heading);
-  // With `CI`, a test fails if something that it needs is missing, instead of being skipped.
-  const env = { ...(isGate ? gateEnvironment() : process.env), CI: 'true', ...step.env };
+  const env = {
+    ...(isGate ? gateEnvironment() : process.env),
+    // With `CI`, a test fails if something that it needs is missing, instead of being skipped.
+    CI: 'true',
+    // These stages start thousands of processes, and the cache saves a quarter of each start.
+    ...((pace === 'busy' || pace === 'waits') && {
+      NODE_COMPILE_CACHE: resolvePath('node_modules/.cache/compiled'),
+    }),
+    ...step.env,
+  };
   const output = isBackground ? 'pipe' : 'inherit';
   const startMs = performance.now();
   const child = spawn(file, args, { stdio: ['ignore', output, output], env });

@@ -20,12 +20,13 @@ export interface Stage {
   readonly isGate: boolean;
   /**
    * - `alone`: the stage measures real time, so no other stage runs.
-   * - `waits`: the stage leaves a core idle whenever it waits for real servers.
-   * - `computes`: the stage doesn't depend on real time, so it can use that idle time.
+   * - `busy`: the stage runs two test files at a time, which keep the cores fairly busy.
+   * - `waits`: the stage does one thing at a time, and often waits, so it runs beside a busy one.
+   * - `computes`: the stage doesn't depend on real time, so it can use the idle time.
    */
-  readonly pace: 'alone' | 'waits' | 'computes';
+  readonly pace: 'alone' | 'busy' | 'waits' | 'computes';
   readonly steps: (options: StageOptions) => readonly Step[];
-  /** The files of the stages `tests` and `slow` that this stage runs too, with more checks. */
+  /** The test files of the gate that this stage runs too, with more checks. */
   readonly repeats?: () => readonly string[];
 }
 
@@ -34,7 +35,7 @@ export interface StageOptions {
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
-  /** The files that other stages of this call repeat. `tests` and `slow` leave them out. */
+  /** The files that other stages of this call repeat. The gate leaves them out. */
   readonly repeatedFiles: readonly string[];
 }
 
@@ -53,6 +54,9 @@ const processSample = [
   'test/transport/tls.test.ts',
 ];
 
+/** Measures how long the client libraries need for a failover. */
+const timedClients = 'compat/discovery/discovery-foreign.ts';
+
 /** The supported versions, including the Dockerfile's. */
 export const nodeVersions = ['20.20.2', '22.22.3', '24.16.0', '26.10.0'];
 
@@ -65,21 +69,22 @@ const otherNodeVersions = nodeVersions.filter(
 const seedsPerMinute = 4;
 
 const gate: readonly Omit<Stage, 'isGate'>[] = [
+  // This stage is first, because it leaves the most time to the stages that run beside it.
+  {
+    name: 'compat',
+    summary: 'all client libraries under all faults',
+    pace: 'busy',
+    steps: (options) => [testOnce(options, '--config=compat/vitest.config.ts')],
+  },
   {
     name: 'tests',
     summary: 'the checks, and all tests of every commit and of the night, including the alerts',
-    pace: 'waits',
+    pace: 'busy',
     steps: (options) => [
       { command: ['npm', 'run', 'check'] },
       // The stage `compat` runs the tests of the other folder, under more faults.
       ...projects.map((project) => testOnce(options, project, 'test/')),
     ],
-  },
-  {
-    name: 'compat',
-    summary: 'all client libraries under all faults',
-    pace: 'waits',
-    steps: () => [{ command: [...vitest, '--config=compat/vitest.config.ts'] }],
   },
   {
     name: 'slow',
@@ -90,7 +95,7 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'node',
     summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
-    pace: 'waits',
+    pace: 'busy',
     steps: ({ nodeFolders }) =>
       nodeFolders.length > 0
         ? nodeFolders.flatMap(testOnNode)
@@ -123,7 +128,7 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
     summary: 'the random tests of the stage tests, on new seeds',
-    pace: 'waits',
+    pace: 'busy',
     steps: () => [{ command: [...vitest, ...projects, ...findRandomTests()], env: thorough }],
     repeats: findRandomTests,
   },
@@ -137,11 +142,11 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
         env: { FENCEPOST_REAL_TIME: '1' },
       },
       {
-        command: [...vitest, '--config=compat/vitest.config.ts', 'discovery/discovery-foreign.ts'],
+        command: [...vitest, '--config=compat/vitest.config.ts', timedClients],
         env: { FENCEPOST_REAL_TIME: '1' },
       },
     ],
-    repeats: findTimedTests,
+    repeats: () => [...findTimedTests(), timedClients],
   },
   {
     name: 'chaos',
@@ -207,7 +212,7 @@ function program(name: string, ...args: readonly string[]): Step {
   return { command: ['node', `test/dist/test/${name}/main.js`, ...args] };
 }
 
-/** Vitest's `--exclude` doesn't reach projects, so `vitest.config.ts` reads a variable. */
+/** Vitest's `--exclude` doesn't reach projects, so the configurations read `leftOutFiles`. */
 function testOnce({ repeatedFiles }: StageOptions, ...args: readonly string[]): Step {
   return { command: [...vitest, ...args], env: { TEST_LEAVE_OUT: repeatedFiles.join(',') } };
 }

@@ -86,7 +86,8 @@ describe('changing members while clients hold locks', () => {
       stdout: expect.stringContaining('a new node votes once it is promoted'),
     });
     const learning = await group.runClusterCommand(1, 'status');
-    expect(learning.stdout).toMatch(new RegExp(`^4 +${peerAddress} +\\S+ +up +learner +0$`, 'm'));
+    const learner = new RegExp(`^4 +${peerAddress} +\\S+ +up +learner +0 +[\\d.]+$`, 'm');
+    expect(learning.stdout).toMatch(learner);
     expect(learning.stdout.match(/1\/2\/3, learning 4$/gm)).toHaveLength(partitionCount + 1);
 
     const promoted = await group.runClusterCommand(4, 'promote', '4');
