@@ -18,10 +18,10 @@ jobs:
       matrix:
         # test/release/levels.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
-          - compat
           - tests
-          - slow
           - node
+          - slow
+          - compat
           - budget
           - fixed-sim
           - mutants

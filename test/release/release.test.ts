@@ -12,7 +12,7 @@ const stepsOf = (name: string) =>
   parseOptions([name]).stages.flatMap(({ steps }) => steps(parseOptions([])));
 
 test('all stages run, unless some are named', () => {
-  const gate = ['compat', 'tests', 'slow', 'node', 'budget', 'fixed-sim', 'mutants'];
+  const gate = ['tests', 'node', 'slow', 'compat', 'budget', 'fixed-sim', 'mutants'];
   expect(namesOf()).toEqual(stages.map(({ name }) => name));
   expect(namesOf('--gate')).toEqual(gate);
   expect([...gate, ...namesOf('--search')]).toEqual(namesOf());

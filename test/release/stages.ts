@@ -69,13 +69,6 @@ const otherNodeVersions = nodeVersions.filter(
 const seedsPerMinute = 4;
 
 const gate: readonly Omit<Stage, 'isGate'>[] = [
-  // This stage is first, because it leaves the most time to the stages that run beside it.
-  {
-    name: 'compat',
-    summary: 'all client libraries under all faults',
-    pace: 'busy',
-    steps: (options) => [testOnce(options, '--config=compat/vitest.config.ts')],
-  },
   {
     name: 'tests',
     summary: 'the checks, and all tests of every commit and of the night, including the alerts',
@@ -87,12 +80,6 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
     ],
   },
   {
-    name: 'slow',
-    summary: 'the files named *.release.test.ts',
-    pace: 'waits',
-    steps: (options) => [testOnce(options, '--project=release')],
-  },
-  {
     name: 'node',
     summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
     pace: 'busy',
@@ -100,6 +87,19 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
       nodeFolders.length > 0
         ? nodeFolders.flatMap(testOnNode)
         : otherNodeVersions.flatMap(testOnPinnedNode),
+  },
+  {
+    name: 'slow',
+    summary: 'the files named *.release.test.ts',
+    pace: 'waits',
+    steps: (options) => [testOnce(options, '--project=release')],
+  },
+  // Libraries have their own timeouts, so this stage comes after those that `slow` runs beside.
+  {
+    name: 'compat',
+    summary: 'all client libraries under all faults',
+    pace: 'busy',
+    steps: (options) => [testOnce(options, '--config=compat/vitest.config.ts')],
   },
   {
     name: 'budget',
