@@ -17,8 +17,8 @@ const longPauseMicros = 1_000 * (limits.leaderWaitMs - 1_000);
  */
 const settleTicksMax = 600;
 
-/** No request waits for other connections for more than this many ticks. */
-const waitTicksMax = 30;
+/** How long requests wait for other connections. This isn't in ticks, which overload stretches. */
+const waitMsMax = 1_500;
 
 /** A node that keeps pausing begins to settle again only so often. */
 const pausesInARowMax = 4;
@@ -38,7 +38,6 @@ export class Pauses {
   isStalled = false;
   #tickMicros = Number.POSITIVE_INFINITY;
   #ticksLeft = 0;
-  #waitedTicks = 0;
   #pausesInARow = 0;
   /** The time of the first tick after the pause. */
   #resumedMs: number | undefined;
@@ -56,8 +55,7 @@ export class Pauses {
     const isRead = readMs >= (this.#resumedMs ?? Number.POSITIVE_INFINITY);
     this.#resumedMs ??= nowMs;
     this.#ticksLeft = Math.min(this.#ticksLeft - 1, isRead ? 1 : settleTicksMax);
-    this.#waitedTicks += 1;
-    const isSlow = this.#waitedTicks >= waitTicksMax || this.#pausesInARow > pausesInARowMax;
+    const isSlow = nowMs - this.#resumedMs >= waitMsMax || this.#pausesInARow > pausesInARowMax;
     if (this.#ticksLeft === 0) this.#settledMicros = nowMicros;
     else if (isSlow) this.#settledMicros = previousMicros;
   }
@@ -99,7 +97,6 @@ export class Pauses {
     this.#pausesInARow = this.#ticksLeft > 0 ? this.#pausesInARow + 1 : 1;
     if (this.#pausesInARow > pausesInARowMax) return;
     this.#ticksLeft = settleTicksMax;
-    this.#waitedTicks = 0;
     this.#resumedMs = undefined;
   }
 }

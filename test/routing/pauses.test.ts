@@ -32,6 +32,7 @@ function resume() {
 
 test.each([
   ['is slow', timing.tickMs, 30],
+  ['is so overloaded that a tick takes 250 ms', 250, 6],
   ['accepts one connection per tick', timing.tickMs, 511],
   ['keeps pausing', 2 * timing.pauseMs, 5],
 ])('a node that %s runs a request once it has read its connection', (_, gapMs, count) => {
