@@ -8,7 +8,13 @@ describe('findHarm', () => {
     locks: { count: 100, failed: 0, medianMs: 40, longestMs: 200 },
     elections: 0,
   };
-  const trial: Trial = { attack: 'scripts', control: calm, attacked: calm, crashes: [] };
+  const trial: Trial = {
+    attack: 'scripts',
+    clientsPerNode: 150,
+    control: calm,
+    attacked: calm,
+    crashes: [],
+  };
   const harmOf = (attacked: Partial<Phase>): readonly string[] =>
     findHarm({ ...trial, attacked: { ...calm, ...attacked } });
 
@@ -29,5 +35,13 @@ describe('findHarm', () => {
       harmOf({ locks: { ...calm.locks, medianMs } });
     expect(waiting(700)).toEqual([]);
     expect(waiting(900)).toEqual(['scripts: locks took 900 ms in the median']);
+  });
+
+  test('lets only new clients wait until the hostile connections are accepted', () => {
+    const waiting = (kind: 'locks' | 'extensions', longestMs: number): readonly string[] =>
+      harmOf({ [kind]: { ...calm[kind], longestMs } });
+    expect(waiting('locks', 6_000)).toEqual([]);
+    expect(waiting('locks', 6_001)).toEqual(['scripts: locks took up to 6001 ms']);
+    expect(waiting('extensions', 3_001)).toEqual(['scripts: extensions took up to 3001 ms']);
   });
 });

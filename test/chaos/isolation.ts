@@ -34,6 +34,7 @@ export interface Waits {
 
 export interface Trial {
   readonly attack: string;
+  readonly clientsPerNode: number;
   readonly control: Phase;
   readonly attacked: Phase;
   /** For each node that exited unexpectedly, the end of its output. */
@@ -66,6 +67,11 @@ const calmTriesMax = 15;
 const slowdownMax = 20;
 /** Shorter waits are never harm. In the control run, waits can be as short as a millisecond. */
 const harmlessMs = { median: 500, longest: 3_000 } as const;
+/**
+ * The clients that acquire locks connect after the hostile ones. Node.js accepts one connection in
+ * each pass of its event loop, so their first request may wait this long for each hostile client.
+ */
+const acceptMsMax = 40;
 /** The share of failed requests may exceed that in the control run by this much. */
 const failedShareMax = 0.1;
 
@@ -78,11 +84,13 @@ export async function runTrial(options: TrialOptions): Promise<Trial> {
   const attacked = await measure(cluster, seconds, (signal) =>
     runAttack(attack, cluster.places, signal),
   );
-  return { attack: attack.name, control, attacked, crashes: cluster.crashes() };
+  const { name, clientsPerNode } = attack;
+  return { attack: name, clientsPerNode, control, attacked, crashes: cluster.crashes() };
 }
 
 /** Describes how the attack harmed other clients, compared with the control run. */
-export function findHarm({ attack, control, attacked, crashes }: Trial): readonly string[] {
+export function findHarm(trial: Trial): readonly string[] {
+  const { attack, clientsPerNode, control, attacked, crashes } = trial;
   const harm = [...crashes];
   if (attacked.leasesLost > 0) harm.push(`${attacked.leasesLost} leases were lost`);
   if (attacked.elections > control.elections) harm.push(`${attacked.elections} elections`);
@@ -94,7 +102,8 @@ export function findHarm({ attack, control, attacked, crashes }: Trial): readonl
     if (after.medianMs > Math.max(harmlessMs.median, slowdownMax * before.medianMs)) {
       harm.push(`${kind} took ${Math.round(after.medianMs)} ms in the median`);
     }
-    if (after.longestMs > Math.max(harmlessMs.longest, slowdownMax * before.longestMs)) {
+    const connectMs = kind === 'locks' ? clientsPerNode * acceptMsMax : 0;
+    if (after.longestMs > Math.max(harmlessMs.longest, slowdownMax * before.longestMs, connectMs)) {
       harm.push(`${kind} took up to ${Math.round(after.longestMs)} ms`);
     }
   }
