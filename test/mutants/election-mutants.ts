@@ -226,7 +226,7 @@ export const electionMutants: readonly Mutant[] = [
     name: 'vote-forgotten',
     breaks: 'B1: a restart loses the vote',
     catcher: 'core',
-    seed: 28203,
+    seed: 29_328,
     edits: [
       {
         file: 'src/raft/log.ts',

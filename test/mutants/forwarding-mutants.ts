@@ -136,6 +136,7 @@ export const forwardingMutants: readonly Mutant[] = [
     breaks: 'after a failover, EXEC runs although a watched key has changed',
     nodes: 3,
     needs: ['transaction-clients'],
+    seed: 14,
     edits: [
       {
         file: 'src/execution/watch-registry.ts',

@@ -189,6 +189,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'B35b',
     classId: 'B35',
     breaks: 'new readers join a shared lock while a writer waits for it',
+    seed: 3,
     edits: [
       {
         file: 'src/commands/locks/locks.ts',
@@ -200,6 +201,7 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'extra-permit',
     breaks: 'a lock with a limit has one holder more than it allows',
+    seed: 2,
     edits: [
       {
         file: 'src/commands/locks/locks.ts',
@@ -236,6 +238,7 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'ephemeral replies are sent before a majority has written their entry',
     nodes: 3,
     needs: ['ephemeral-clients'],
+    seed: 195,
     edits: [
       {
         file: 'src/partition/partition.ts',

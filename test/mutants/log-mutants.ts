@@ -54,6 +54,7 @@ export const logMutants: readonly Mutant[] = [
     breaks: 'a leader never resumes replication after a snapshot',
     nodes: 3,
     needs: ['isolate'],
+    seed: 2,
     edits: [
       {
         file: 'src/raft/progress.ts',
@@ -161,7 +162,7 @@ export const logMutants: readonly Mutant[] = [
     name: 'busy-log',
     breaks: 'B13: entries are appended while a snapshot is being installed',
     catcher: 'core',
-    seed: 980,
+    seed: 2_481,
     edits: [
       {
         file: 'src/raft/replication.ts',

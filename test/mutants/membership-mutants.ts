@@ -250,7 +250,7 @@ export const membershipMutants: readonly Mutant[] = [
     name: 'late-withdrawal',
     breaks: 'a later leader withdraws a change that may have been committed',
     catcher: 'core',
-    seed: 15_059,
+    seed: 24_573,
     edits: [
       {
         file: 'src/raft/membership.ts',

@@ -97,27 +97,40 @@ export const voteMutants: readonly Mutant[] = [
     from: '(wish.isAcquisition && hasOtherVote(votes, arrival))',
     to: 'hasOtherVote(votes, arrival)',
   }),
-  compared(
-    'late-acquisition-locks',
-    'an acquisition takes the lock after its list has released',
-    {
-      file: ballot,
-      from: 'mayBeLate(votes, arrival)',
-      to: 'false',
-    },
-    'redsync',
-  ),
-  compared('abandoned-request-locks', 'an acquisition takes the lock after its client has left', {
-    file: 'src/routing/pauses.ts',
-    from: 'request.markLate(true)',
-    to: 'request.markLate(false)',
-  }),
-  compared(
-    'last-release-outvoted',
-    'a release of node-redlock 5 needs a majority',
-    { file: outcome, from: "isRelease && library === 'one-hold'", to: 'false' },
-    'node-redlock 5',
-  ),
+  {
+    ...compared(
+      'late-acquisition-locks',
+      'an acquisition takes the lock after its list has released',
+      {
+        file: ballot,
+        from: 'mayBeLate(votes, arrival)',
+        to: 'false',
+      },
+      'redsync',
+    ),
+    seed: 82,
+  },
+  {
+    ...compared(
+      'abandoned-request-locks',
+      'an acquisition takes the lock after its client has left',
+      {
+        file: 'src/routing/pauses.ts',
+        from: 'request.markLate(true)',
+        to: 'request.markLate(false)',
+      },
+    ),
+    seed: 19,
+  },
+  {
+    ...compared(
+      'last-release-outvoted',
+      'a release of node-redlock 5 needs a majority',
+      { file: outcome, from: "isRelease && library === 'one-hold'", to: 'false' },
+      'node-redlock 5',
+    ),
+    seed: 21,
+  },
   compared('marker-ignored', 'a late request to read ends the write lock of Symfony', {
     file: 'src/commands/locks/levels.ts',
     from: 'isHeld && fits ? { ...stake, markers: all }',
