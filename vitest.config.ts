@@ -18,7 +18,7 @@ const slow = [
   'test/cluster/bootstrap-crashes.test.ts',
   'test/execution/every-write.test.ts',
   'test/raft/{any-message,randomized}.test.ts',
-  'test/routing/order.test.ts',
+  'test/routing/{late-commands,order}.test.ts',
   'test/server/{fuzz,tracking-races}.test.ts',
   'test/store/{crash,damage,identity,install-crash,snapshot,store}.test.ts',
 ];

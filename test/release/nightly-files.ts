@@ -22,7 +22,8 @@ export const nightlyFiles = [
   // The negative controls of the libraries' contract, and of the doctor: `cli/operate/doctor`.
   'compat/broken/broken.test.ts',
   'compat/broken/doctor.test.ts',
-  // Cluster clients: `ioredis-cluster` runs for each commit.
+  // Cluster clients: `commands/server/cluster` runs for each commit.
+  'compat/ioredis-cluster/ioredis-cluster.test.ts',
   'compat/node-redis-cluster/node-redis-cluster.test.ts',
   'compat/redis-cli/redis-cli-cluster.test.ts',
   'compat/stackexchange-redis/cluster-wire.test.ts',
@@ -53,7 +54,8 @@ export const nightlyFiles = [
   'test/system/move.test.ts',
   'test/faults/damage.test.ts',
   'test/faults/restored-copy.test.ts',
-  // Growing a node, TLS between nodes and pasted commands: `system/production`.
+  // Growing a node, TLS between nodes and pasted commands: `transport/tls` and `cli/quick-start`.
+  'test/system/production.test.ts',
   'test/system/grow.test.ts',
   'test/system/tls.test.ts',
   'test/system/docs.test.ts',
@@ -85,6 +87,17 @@ export const nightlyFiles = [
   'test/server/sentinel-port.test.ts',
   'test/http/doctor.test.ts',
   'test/http/tls.test.ts',
+  // Further cases in virtual time: `server/session-locks`, `routing/forwarding` and the simulator.
+  'test/routing/session-locks.test.ts',
+  'test/routing/shares.test.ts',
+  // Further options and errors: `cli/quick-start`, `cli/locks/locks` and `client/client`.
+  'test/cli/connecting.test.ts',
+  'test/cli/locks/force.test.ts',
+  'test/cli/operate/call.test.ts',
+  'test/cli/operate/serve.test.ts',
+  'test/client/denials.test.ts',
+  'test/client/options.test.ts',
+  'test/local/cluster.test.ts',
   // Further cases of `import`, `run`, local clusters and binary names.
   'compat/redlock5/migration.test.ts',
   'test/cli/import/topologies.test.ts',
@@ -105,17 +118,19 @@ export const nightlyFiles = [
   'test/cli/slow-dns.test.ts',
   // The packed archives: `surface` and `client/deprecated` check the exports of the build.
   'test/client/package.test.ts',
-  // Comparisons with Redis: `commands/redis-differential`, those of lists and scripts, and the
-  // tests of each command in memory.
+  // Comparisons with Redis: `commands/redis-differential`, `script/differential`, and the tests of
+  // each command in memory.
   'test/commands/collections/hashes-differential.test.ts',
   'test/commands/collections/large-lists-and-hashes-differential.test.ts',
   'test/commands/collections/large-sets-differential.test.ts',
+  'test/commands/collections/lists-differential.test.ts',
   'test/commands/collections/sets-differential.test.ts',
   'test/commands/collections/sorted-sets-differential.test.ts',
   'test/commands/collections/waiting-differential.test.ts',
   'test/commands/connection/connection-differential.test.ts',
   'test/commands/connection/monitor-differential.test.ts',
   'test/commands/keys/long-double-differential.test.ts',
+  'test/commands/scripting/script-differential.test.ts',
   'test/commands/server/cluster-differential.test.ts',
   'test/commands/server/server-differential.test.ts',
   'test/commands/users/acl-differential.test.ts',
@@ -135,6 +150,8 @@ export const nightlyFiles = [
   // Values up to the limits: `script/time-limit`, `script/limits` and the tests of each type.
   'test/execution/time-limit.test.ts',
   'test/keyspace/collections/edit.test.ts',
+  'test/keyspace/first-expiry.test.ts',
+  'test/keyspace/lock-history.test.ts',
   'test/script/lua/substring-memory.test.ts',
   // Measurements and long waits in real time: `faults/pause` and the tests in virtual time.
   'test/system/idle.test.ts',

@@ -21,7 +21,7 @@ export interface Stage {
   /**
    * - `alone`: the stage measures real time, so no other stage runs.
    * - `busy`: the stage runs two test files at a time, which keep the cores fairly busy.
-   * - `waits`: the stage does one thing at a time, and often waits, so it runs beside a busy one.
+   * - `waits`: the stage does one thing at a time, and often waits, so a busy stage runs too.
    * - `computes`: the stage doesn't depend on real time, so it can use the idle time.
    */
   readonly pace: 'alone' | 'busy' | 'waits' | 'computes';
@@ -81,12 +81,12 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'node',
-    summary: 'the quick tests, and some with real processes, on the other versions of Node.js',
+    summary: 'tests with real processes on the other Node.js versions, and quick ones on the first',
     pace: 'busy',
     steps: ({ nodeFolders }) =>
       nodeFolders.length > 0
-        ? nodeFolders.flatMap(testOnNode)
-        : otherNodeVersions.flatMap(testOnPinnedNode),
+        ? nodeFolders.flatMap((folder, at) => testOnNode(folder, at === 0))
+        : otherNodeVersions.flatMap((version, at) => testOnPinnedNode(version, at === 0)),
   },
   {
     name: 'slow',
@@ -94,7 +94,8 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
     pace: 'waits',
     steps: (options) => [testOnce(options, '--project=release')],
   },
-  // Libraries have their own timeouts, so this stage comes after those that `slow` runs beside.
+  // `slow` starts with the first busy stage, and its installations would make the libraries time
+  // out. So this stage comes late.
   {
     name: 'compat',
     summary: 'all client libraries under all faults',
@@ -232,20 +233,21 @@ export function majorOf(version: string): number {
   return Number.parseInt(version, 10);
 }
 
-function testOnPinnedNode(version: string): readonly Step[] {
+function testOnPinnedNode(version: string, isFirst: boolean): readonly Step[] {
   const prefix = resolve('node_modules', '.cache', `nodejs-${version}`);
   const flags = ['--yes', '--quiet', '-p', prefix, '-c', 'conda-forge'];
   const install = { command: ['micromamba', 'create', ...flags, `nodejs==${version}`] };
   const isInstalled = existsSync(join(prefix, 'bin', 'node'));
-  return [...(isInstalled ? [] : [install]), ...testOnNode(join(prefix, 'bin'))];
+  return [...(isInstalled ? [] : [install]), ...testOnNode(join(prefix, 'bin'), isFirst)];
 }
 
-function testOnNode(folder: string): readonly Step[] {
+/** The quick tests hardly depend on Node.js, so only the first, oldest version repeats them. */
+function testOnNode(folder: string, isFirst: boolean): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
   const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
-    { command: [...run, '--project=quick'], env },
+    ...(isFirst ? [{ command: [...run, '--project=quick'], env }] : []),
     { command: [...run, '--project=long', '--project=nightly', ...processSample], env },
   ];
 }
