@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import { askOnce } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
+import { checksRealTime } from '../harness/real-time.ts';
 import { seedOf } from '../seed.ts';
 import { type Attack, getAttack } from './attacks.ts';
 import { describeTrials, findHarm } from './isolation.ts';
@@ -12,7 +13,8 @@ async function attackWith(attack: Attack, seconds: number): Promise<readonly str
   const cluster = { nodes: 3, partitions: 1, seed: seedOf(), loopback: false };
   const trials = await runHostile({ ...cluster, attacks: [attack], seconds }, tell);
   tell(describeTrials(trials));
-  return trials.flatMap(findHarm);
+  // Only the stage `timing` has the machine to itself, so only that stage limits the waits.
+  return trials.flatMap(findHarm).filter((harm) => checksRealTime || !/ took .* ms/.test(harm));
 }
 
 const tell = (line: string): void => void process.stderr.write(`${line}\n`);

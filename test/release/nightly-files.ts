@@ -1,6 +1,6 @@
 /*
- * The test files that only `npm run test:nightly` runs. Every mechanism keeps a test that runs for
- * each commit; the comments name it. To move a part of a file, use the tag `nightly`.
+ * The test files that only `npm run test:nightly` runs. The comments name the test of the same
+ * mechanism that runs for each commit. To move a part of a file, use the tag `nightly`.
  */
 export const nightlyFiles = [
   // Further libraries: `ioredis6`, `redlock5` and `redis-semaphore/semaphores`.
@@ -54,9 +54,10 @@ export const nightlyFiles = [
   'test/system/move.test.ts',
   'test/faults/damage.test.ts',
   'test/faults/restored-copy.test.ts',
-  // Growing a node, TLS between nodes and pasted commands: `transport/tls` and `cli/quick-start`.
-  'test/system/production.test.ts',
+  // Growing a node into a cluster has no test that runs for each commit.
   'test/system/grow.test.ts',
+  // TLS between nodes, and pasted commands: `transport/tls` and `cli/quick-start`.
+  'test/system/production.test.ts',
   'test/system/tls.test.ts',
   'test/system/docs.test.ts',
   'test/cli/cron.test.ts',
@@ -97,7 +98,6 @@ export const nightlyFiles = [
   'test/cli/operate/serve.test.ts',
   'test/client/denials.test.ts',
   'test/client/options.test.ts',
-  'test/local/cluster.test.ts',
   // Further cases of `import`, `run`, local clusters and binary names.
   'compat/redlock5/migration.test.ts',
   'test/cli/import/topologies.test.ts',
@@ -150,9 +150,10 @@ export const nightlyFiles = [
   // Values up to the limits: `script/time-limit`, `script/limits` and the tests of each type.
   'test/execution/time-limit.test.ts',
   'test/keyspace/collections/edit.test.ts',
+  'test/script/lua/substring-memory.test.ts',
+  // Further cases of expiry and of a lock's events: `keyspace/keyspace`, `execution/lock-details`.
   'test/keyspace/first-expiry.test.ts',
   'test/keyspace/lock-history.test.ts',
-  'test/script/lua/substring-memory.test.ts',
   // Measurements and long waits in real time: `faults/pause` and the tests in virtual time.
   'test/system/idle.test.ts',
   'test/faults/dead-machine.test.ts',

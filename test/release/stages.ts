@@ -81,7 +81,7 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'node',
-    summary: 'tests with real processes on the other Node.js versions, and quick ones on the first',
+    summary: 'tests with processes on the other Node.js versions; quick tests on the oldest',
     pace: 'busy',
     steps: ({ nodeFolders }) =>
       nodeFolders.length > 0
