@@ -23,7 +23,7 @@ ${listOf(searches)}
 Options:
   --minutes M    the length of each search, except seeds and timing (3)
   --node FOLDER  in the stage node, test the program in this folder instead of installing
-                 versions from conda-forge with micromamba; can be repeated
+                 versions from conda-forge with micromamba; can be repeated, oldest first
 A missing tool fails its stage, unless the variable TEST_EXCLUDE names it.
 `;
 
