@@ -57,6 +57,13 @@ describe('accepts histories from a correct server:', () => {
     expect(check(before, [event(200, set('b'), yes())])).toEqual([]);
   });
 
+  test('twenty waiting clients without a reply, one of which gets the lock', () => {
+    const waiting = Array.from({ length: 20 }, (_, at) => event(20 + at, lock(`w${at}`), unknown));
+    const queue = [event(0, lock('a'), yes(1)), ...waiting, event(100, release('a'), yes())];
+    expect(check([...queue, event(200, read, held('w7', 2, dayMs - 95))])).toEqual([]);
+    expectUnexplained(...queue, event(200, read, held('stranger', 2, dayMs - 95)));
+  });
+
   test('concurrent operations, in any order', () => {
     const first: HistoryEvent = { ...event(0, lock('a'), yes(2)), answeredAtMs: 500 };
     const second: HistoryEvent = { ...event(10, lock('b'), yes(1)), answeredAtMs: 490 };

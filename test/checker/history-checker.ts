@@ -159,7 +159,13 @@ function pathsAfterOne(path: Path, events: readonly HistoryEvent[]): readonly Pa
     const event = events[at];
     if (event === undefined) return [];
     const waiting = path.waiting.filter((other) => other !== at);
-    return statesAfter(path.state, event).map((state) => ({ state, waiting }));
+    // An operation without a reply that changes nothing can just as well keep waiting for ever.
+    // Otherwise, each of them would double the number of paths.
+    const isNeeded = (state: KeyState): boolean =>
+      state !== path.state || event.outcome.kind !== 'unknown';
+    return statesAfter(path.state, event)
+      .filter(isNeeded)
+      .map((state) => ({ state, waiting }));
   });
 }
 
