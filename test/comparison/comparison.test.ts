@@ -106,6 +106,11 @@ describe('the comparison of delayed commands with one Redis', () => {
     expect([...missing]).toEqual([]);
   });
 
+  // In these seeds, the stalled link connects the leaders of partitions 0 and 1.
+  test.each([810035, 1961314857])('scripts outlast a stalled link in seed %i', async (seed) => {
+    expect((await compare({ seed, client: 'delayed' })).violations).toEqual([]);
+  });
+
   test('negative control: one server behind three proxies that pause has two holders', async () => {
     class Proxies extends SeparateServers {
       override readonly isSeparate = false;

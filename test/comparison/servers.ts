@@ -153,7 +153,11 @@ export class ClusterServers implements Servers {
       for (const [from, to] of links) cluster.cut(from, to);
     };
     this.#stalled = links;
-    this.#timeline.after(limits.peerTimeoutMs, () => this.#stalled === links && cut());
+    this.#timeline.after(limits.peerTimeoutMs, () => {
+      if (this.#stalled !== links) return;
+      cut();
+      this.#relieveScripts(links);
+    });
     return (ending) => {
       if (ending === 'breaks') cut();
       this.#stalled = [];
@@ -163,6 +167,18 @@ export class ClusterServers implements Servers {
         for (const [from, to] of links) cluster.link(from, to).up = true;
       });
     };
+  }
+
+  /**
+   * The leader that runs a new script needs a link to the leader of partition 0, which stores it.
+   * Without that link, real nodes hand over with `findRelief`, which a `SmallCluster` lacks.
+   */
+  #relieveScripts(links: readonly Link[]): void {
+    const ends = links.flat();
+    const storing = this.#awake().find((node) => node.leads(0) && !node.leads(1));
+    const bridgeId = this.#cluster.ids.find((id) => !ends.includes(id));
+    if (storing === undefined || !ends.includes(storing.id) || bridgeId === undefined) return;
+    storing.raft(0).transferLeadership(replicaOf(bridgeId, 1));
   }
 
   /**

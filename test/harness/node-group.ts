@@ -309,6 +309,11 @@ export class NodeGroup {
     else await this.#cutOff(id);
   }
 
+  /** Cuts only the links between two nodes, until `heal`. */
+  async cutBetween(one: number, other: number): Promise<void> {
+    await this.#cut([one], [other]);
+  }
+
   /** Ends the injected fault, and waits until the nodes agree on their leaders. */
   async heal(): Promise<void> {
     const fault = this.#fault;
@@ -375,9 +380,13 @@ export class NodeGroup {
   }
 
   async #cutOff(id: number): Promise<void> {
-    if (this.#network === undefined) throw new Error('set isCuttable to cut links');
     const others = this.ids.filter((other) => other !== id);
-    await this.#network.cut(directionsBetween([id], others));
+    await this.#cut([id], others);
+  }
+
+  async #cut(some: readonly number[], others: readonly number[]): Promise<void> {
+    if (this.#network === undefined) throw new Error('set isCuttable to cut links');
+    await this.#network.cut(directionsBetween(some, others));
   }
 
   #findInNetwork(id: number): NetworkPlace | undefined {

@@ -16,6 +16,24 @@ import { RunningProcess } from '../harness/running-process.ts';
 const host = '127.0.0.1';
 const hasHaproxy = canCutLinks && !lacks('haproxy');
 
+/* Node 1 stores scripts and node 2 runs them, so a new script waits until one node hands over. */
+test.skipIf(!canCutLinks)('scripts get replies while two leaders have no link', async () => {
+  const group = await NodeGroup.start({ isCuttable: true, partitionCount: 1 });
+  onTestFinished(() => group.stop());
+  expect(await group.ask(3, 'FENCEPOST', 'TRANSFER', '0', '1')).toBe('OK');
+  expect(await group.ask(3, 'FENCEPOST', 'TRANSFER', '1', '2')).toBe('OK');
+  expect(await group.leaders()).toEqual([1, 2]);
+  const client = await group.connect(3);
+  onTestFinished(() => client.close());
+
+  await group.cutBetween(1, 2);
+  expect(await client.send('SCRIPT', 'LOAD', 'return 1')).toBeTypeOf('string');
+  const acquire = "return redis.call('SET', KEYS[1], 'me', 'NX')";
+  expect(await client.send('EVAL', acquire, '1', 'job')).toBe('OK');
+
+  await expect.poll(async () => (await group.replicas(3)).map(({ leader }) => leader)).toContain(3);
+});
+
 /* The leader loses its peers once, while clients still reach it. The tests look at the result. */
 describe.skipIf(!canCutLinks)('a leader that is cut off from its peers', () => {
   let group: NodeGroup;
