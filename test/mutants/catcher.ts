@@ -3,7 +3,7 @@ import type { SeedRun } from './hunt.ts';
 import type { Mutant } from './mutant.ts';
 
 /** Runs one seed. Returns undefined if the seed lacks a fault or client that the bug needs. */
-export type RunSeed = (seed: number) => Promise<SeedRun | undefined>;
+export type RunSeed = (seed: number, untilMs?: number) => Promise<SeedRun | undefined>;
 
 export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs' | 'client'>;
 
@@ -26,7 +26,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     isPartial: catcher === 'partial',
     hasClockTokens: catcher === 'clock-tokens',
   };
-  return async (seed) => {
+  return async (seed, untilMs) => {
     const profile = drawProfile(new Prng(seed), options);
     const drawn = new Set<string>(profile.faults);
     if (profile.ephemeralClientCount > 0) drawn.add('ephemeral-clients');
@@ -35,7 +35,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     if (profile.lateClientCount) drawn.add('late-clients');
     if (profile.isGuarded) drawn.add('guarded-clients');
     if (!needs.every((kind) => drawn.has(kind))) return undefined;
-    const { violation, counts } = await runSeed({ seed, ...options, trace: undefined });
+    const { violation, counts } = await runSeed({ seed, ...options, trace: undefined }, untilMs);
     const { simulatedMs } = counts;
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };
     const { invariant, message } = violation;

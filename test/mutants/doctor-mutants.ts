@@ -102,11 +102,14 @@ export const doctorMutants: readonly Mutant[] = [
     from: 'report.taken(suspicion, lease, change);',
     to: 'report.settled(suspicion.lapse);',
   }),
-  mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
-    file: examination,
-    from: 'this.#report.late({ lapse, isProven: true }, intent);',
-    to: 'this.#report.settled(lapse);',
-  }),
+  {
+    ...mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
+      file: examination,
+      from: 'this.#report.late({ lapse, isProven: true }, intent);',
+      to: 'this.#report.settled(lapse);',
+    }),
+    seed: 6,
+  },
   mutant('guess-is-serious', 'sharing a host counts as proof', {
     file: 'src/doctor/suspicion.ts',
     from: '{ lapse, isProven: false }',
@@ -117,14 +120,17 @@ export const doctorMutants: readonly Mutant[] = [
     from: 'next !== undefined && hasOneHolder',
     to: 'true',
   }),
-  mutant(
-    'failover-reported',
-    'a request that a failover has delayed is reported',
-    {
-      file: 'src/doctor/recent-requests.ts',
-      from: 'nowMs - untilMs <= limits.retryMsMax',
-      to: 'false',
-    },
-    3,
-  ),
+  {
+    ...mutant(
+      'failover-reported',
+      'a request that a failover has delayed is reported',
+      {
+        file: 'src/doctor/recent-requests.ts',
+        from: 'nowMs - untilMs <= limits.retryMsMax',
+        to: 'false',
+      },
+      3,
+    ),
+    seed: 6,
+  },
 ];

@@ -14,6 +14,8 @@ export interface SearchTask {
   readonly seeds: number;
   /** The CPU time after which no further seed is tried. */
   readonly seconds: number;
+  /** The simulator may end each run at this simulated time. */
+  readonly untilMs?: number;
 }
 
 /** The result of one seed. */
@@ -63,7 +65,7 @@ async function hunt(order: SearchTask): Promise<HuntResult> {
   let seeds = 0;
   for (let seed = order.firstSeed; seed < order.firstSeed + order.seeds; seed += 1) {
     if (spentMs() > order.seconds * 1000) break;
-    const run = await runSeed(seed);
+    const run = await runSeed(seed, order.untilMs);
     if (run === undefined) continue;
     seeds += 1;
     const { invariant, message, simulatedMs } = run;

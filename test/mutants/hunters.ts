@@ -29,10 +29,12 @@ export interface SearchOptions {
 const huntProgram = fileURLToPath(new URL('hunt.js', import.meta.url));
 /** Wall time allowed per second of CPU time, on a busy machine. */
 const wallTimeFactor = 30;
+/** The original code runs this much longer than the mutant, so that other mutants can share it. */
+const controlMarginMs = 30_000;
 
 /** Finds the first seed at which the mutant violates an invariant and the original code doesn't. */
 export class Hunters {
-  readonly #controls = new Map<string, Promise<boolean>>();
+  readonly #controls = new Map<string, { untilMs: number; passes: Promise<boolean> }>();
 
   async search(mutant: Mutant, options: SearchOptions): Promise<Finding> {
     const inconclusiveSeeds: number[] = [];
@@ -50,7 +52,7 @@ export class Hunters {
       if (result.kind === 'survived') break;
       wallMs += result.wallMs;
       const cpuMs = options.seconds * 1000 - leftMs;
-      if (await this.#passes(mutant, result.seed)) {
+      if (await this.#passes(mutant, result.seed, result.simulatedMs)) {
         return { ...result, wallMs, cpuMs, seeds, inconclusiveSeeds };
       }
       inconclusiveSeeds.push(result.seed);
@@ -59,14 +61,18 @@ export class Hunters {
     return { kind: 'survived', seeds, inconclusiveSeeds };
   }
 
-  /** Returns whether the original code passes the seed. */
-  #passes(options: CatcherOptions, seed: number): Promise<boolean> {
+  /**
+   * Returns whether the original code passes the seed until after the mutant was caught. If the
+   * edits had no part in the violation, the original fails at the same simulated time.
+   */
+  #passes(options: CatcherOptions, seed: number, caughtMs: number): Promise<boolean> {
     const name = `${options.catcher} ${options.nodes} ${options.client} ${seed}`;
     const known = this.#controls.get(name);
-    if (known !== undefined) return known;
-    const limits = { firstSeed: seed, seeds: 1, seconds: 60 };
+    if (known !== undefined && known.untilMs > caughtMs) return known.passes;
+    const untilMs = caughtMs + controlMarginMs;
+    const limits = { firstSeed: seed, seeds: 1, seconds: 60, untilMs };
     const passes = hunt({ edits: [], options, ...limits }).then(({ kind }) => kind === 'survived');
-    this.#controls.set(name, passes);
+    this.#controls.set(name, { untilMs, passes });
     return passes;
   }
 }

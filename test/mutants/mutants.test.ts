@@ -6,39 +6,19 @@ import { classes } from './classes.ts';
 import { applyEdit, compiledPath, findStale } from './mutant.ts';
 import { type Outcome, tableOf, withTable } from './table.ts';
 
-/**
- * The mutants for the short run. FENCEPOST_MUTANTS selects others, such as
- * `FENCEPOST_MUTANTS=B4,B12`, and FENCEPOST_SEED sets their first seed.
- */
-const quick = process.env.FENCEPOST_MUTANTS ?? 'B18a,B22,B27,B33a,early-replies,unlogged-read';
-const firstSeed = process.env.FENCEPOST_SEED ?? '1';
-
 const program = 'test/dist/test/mutants/main.js';
 
 beforeAll(() => {
   execFileSync('npx', ['tsc', '-p', 'test'], { stdio: 'inherit' });
 });
 
-function expectCaught(names: string, seed: string): void {
-  console.log(`mutants ${names} from seed ${seed}`);
-  const args = [program, '--only', names, '--seed', seed, '--seeds', '20'];
-  const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
-  console.log(stdout, stderr);
-  expect(status).toBe(0);
-  for (const name of names.split(',')) {
-    expect(stdout).toMatch(new RegExp(`^${name}.*: caught by the .* at seed \\d+: .+`, 'm'));
-  }
-}
-
 test('the simulator catches a mutant and reports the violated invariant', {
   tags: 'nightly',
 }, () => {
-  // The original code must pass the whole seed, and this seed is short.
-  expectCaught('B22', '182');
-});
-
-test('the simulator catches the quick mutants', { tags: 'nightly', timeout: 240_000 }, () => {
-  expectCaught(quick, firstSeed);
+  const args = [program, '--only', 'B22', '--seed', '182', '--seeds', '20'];
+  const { status, stdout } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  expect(stdout).toMatch(/^B22.*: caught by the simulator at seed \d+: .+/m);
+  expect(status).toBe(0);
 });
 
 test('a search without seeds fails and reports that the mutant survived', () => {

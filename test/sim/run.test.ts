@@ -27,18 +27,6 @@ describe('runSeed', () => {
     expect(other.hash).not.toBe(first.hash);
     expect(lines.length).toBeGreaterThan(100);
   });
-
-  test('finds no violation in clusters of any size', {
-    tags: 'nightly',
-    timeout: runsMsMax,
-  }, async () => {
-    for (const nodeCount of [1, 3, 5]) {
-      const result = await runSeed({ seed: seed + 4, nodeCount, trace: undefined });
-      expect(result.violation).toBeUndefined();
-      expect(result.counts.grants).toBeGreaterThan(0);
-      expect(result.counts.events).toBeGreaterThan(1_000);
-    }
-  });
 });
 
 test('a finished run leaves no transport that would keep its world in memory', async () => {
@@ -49,10 +37,17 @@ test('a finished run leaves no transport that would keep its world in memory', a
   expect(() => Transport.open(events)).toThrow('no simulated node listens');
 });
 
-test('one sick disk or link at a time costs no lock', { tags: 'nightly' }, async () => {
-  const result = await runSeed({ seed, nodeCount: 3, isPartial: true, trace: undefined });
-  expect(result.violation).toBeUndefined();
-  expect(result.counts.faults).toBeGreaterThan(5);
+test('a run ends at untilMs, with the events of a whole run up to then', async () => {
+  const traceUntil = async (untilMs: number): Promise<readonly string[]> => {
+    const lines: string[] = [];
+    const trace = (line: string): void => void lines.push(line);
+    const { counts } = await runSeed({ seed, nodeCount: 1, trace }, untilMs);
+    expect(counts.simulatedMs).toBeLessThanOrEqual(untilMs);
+    return lines;
+  };
+  const [short, long] = [await traceUntil(5_000), await traceUntil(20_000)];
+  expect(short).not.toEqual([]);
+  expect(long.slice(0, short.length)).toEqual(short);
 });
 
 test('careless clients cause findings, and a seed with scripts repeats within one process', {

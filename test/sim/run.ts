@@ -85,8 +85,12 @@ export interface RunResult {
   readonly gaps: readonly string[];
 }
 
-/** Runs one seed: first a safety phase with faults, then a liveness phase without faults. */
-export async function runSeed(options: WorldOptions): Promise<RunResult> {
+/**
+ * Runs one seed: first a safety phase with faults, then a liveness phase without faults.
+ *
+ * @param untilMs ends the run at this simulated time, if that is within the safety phase
+ */
+export async function runSeed(options: WorldOptions, untilMs = Infinity): Promise<RunResult> {
   replaceTransport();
   forgetCompiledScripts();
   const world = new World(options);
@@ -96,10 +100,12 @@ export async function runSeed(options: WorldOptions): Promise<RunResult> {
   let violation: BrokenInvariant | undefined;
   try {
     world.start();
-    await advance(world, world.profile.safetyMs, rejections);
-    options.trace?.('--- the faults end');
-    world.nemesis.heal();
-    await probe(world, (ms) => advance(world, ms, rejections));
+    await advance(world, Math.min(untilMs, world.profile.safetyMs), rejections);
+    if (untilMs >= world.profile.safetyMs) {
+      options.trace?.('--- the faults end');
+      world.nemesis.heal();
+      await probe(world, (ms) => advance(world, ms, rejections));
+    }
   } catch (failure) {
     violation = violationOf(failure);
   } finally {
