@@ -69,24 +69,29 @@ const timeoutMs = 300;
 /** Without `npm run compat`, only three nodes, and neither the shared contract nor all faults. */
 export function describeRedlockList(client: LockClient, options: ListOptions = {}): void {
   if (runsAllFaults) {
-    describeList(client, options, { nodeCount: 3, faults: faultsOfOneNode });
-    describeList(client, options, { nodeCount: 5, faults: [...faultsOfOneNode, twoKilled] });
+    const contract = contractChecks(client);
+    describeList(client, options, { nodeCount: 3, faults: faultsOfOneNode, contract });
+    // Five nodes add a majority that can lose two. The rest would only repeat the three.
+    describeList(client, options, { nodeCount: 5, faults: [frozenFollower, twoKilled] });
   } else {
     describeList(client, options, { nodeCount: 3, faults: [frozenFollower, killedLeader] });
   }
 }
 
-function describeList(
-  client: LockClient,
-  options: ListOptions,
-  { nodeCount, faults }: { readonly nodeCount: number; readonly faults: readonly Fault[] },
-): void {
+interface ListSuite {
+  readonly nodeCount: number;
+  readonly faults: readonly Fault[];
+  readonly contract?: readonly ListCheck[];
+}
+
+function describeList(client: LockClient, options: ListOptions, suite: ListSuite): void {
+  const { nodeCount, faults, contract = [] } = suite;
   const title = `${client.name} with a list of ${nodeCount} nodes, ${client.version}`;
   const checks = [
     ...listChecks,
     ...(options.takesSeveralKeys === true ? [severalKeysCheck] : []),
     ...(options.checks ?? []),
-    ...(runsAllFaults ? contractChecks(client) : []),
+    ...contract,
     ...faults
       .filter(({ kind }) => kind !== 'killed' || options.needsAllServers !== true)
       .map(faultCheck),

@@ -40,7 +40,9 @@ export function javaClient(
 export function javaArgs(file = classpathFile): readonly string[] {
   const classes = [`${folder}target/classes`, `${folder}target/test-classes`, classpath(file)];
   const quiet = '-Dorg.slf4j.simpleLogger.defaultLogLevel=error';
-  return ['-XX:+UseSerialGC', quiet, '-cp', classes.join(':')];
+  // The programs are short, so the optimizing compiler would cost more CPU time than it saves.
+  const thrifty = ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1'];
+  return [...thrifty, quiet, '-cp', classes.join(':')];
 }
 
 function classpath(file: string): string {

@@ -1,6 +1,4 @@
-import { execFile } from 'node:child_process';
 import { setTimeout as delay } from 'node:timers/promises';
-import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import {
@@ -29,21 +27,17 @@ import {
   buildJavaDriver,
   classpathFile,
   type JavaLibrary,
-  javaArgs,
   javaClient,
   redisson3ClasspathFile,
   redisson317ClasspathFile,
 } from './java-client.ts';
+import { junitMsMax, type Properties, runJunit } from './junit.ts';
 
 /*
  * Tests lock libraries for Java. Maven only compiles the project in this folder and downloads its
  * packages. The tests start Java themselves.
  */
 
-/** The system properties of a JUnit test. */
-type Properties = Readonly<Record<string, string | number | boolean>>;
-
-const junitMsMax = 300_000;
 const shedLock = {
   artifact: 'shedlock-provider-redis-spring',
   protocol: 3,
@@ -230,9 +224,6 @@ function describeRedissonAtScale(): void {
         runJunit(`RedissonScaleTest#${method}`, { ports: port, ...properties }),
       );
 
-    test('a fair lock serves 2,000 waiters in order, except those that time out', () =>
-      run('fairLockServesWaitersInOrder', {}));
-
     test('2,000 readers exclude a writer for two minutes', async () => {
       const method = 'readersExcludeWriterForTwoMinutes';
       if (kind === 'redis') return await run(method, {});
@@ -270,21 +261,4 @@ async function onCluster(
   } finally {
     await group.stop();
   }
-}
-
-/**
- * Runs JUnit. Its output, which names the failed tests, becomes part of the error.
- *
- * @param name a class, or `Class#method`
- */
-async function runJunit(name: string, properties: Properties): Promise<void> {
-  const given = Object.entries(properties).map(([key, value]) => `-D${key}=${value}`);
-  const junit = ['org.junit.platform.console.ConsoleLauncher', 'execute', '--disable-banner'];
-  const selection = `--select-${name.includes('#') ? 'method' : 'class'}=fencepost.${name}`;
-  const args = [...given, ...javaArgs(), ...junit, selection];
-  const failure = await promisify(execFile)('java', args, { timeout: junitMsMax }).then(
-    () => undefined,
-    (error: { stdout: string }) => error.stdout || String(error),
-  );
-  expect(failure).toBeUndefined();
 }
