@@ -5,27 +5,20 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { median } from '../harness/statistics.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';
-import { findAbilities } from './abilities.ts';
 import type { Cluster } from './cluster.ts';
-import { type Fault, faults, getFault } from './faults.ts';
+import { type Fault, getFault } from './faults.ts';
 import type { ChaosOptions } from './options.ts';
 import { runChaos } from './run.ts';
 import { concludeFrom, describeVerdict } from './verdict.ts';
 
 /*
- * Runs `npm run chaos` with every fault, and a negative control, which must report violations.
- * A fault that the machine doesn't support follows the rule in `harness/requirements.ts`.
+ * Runs `npm run chaos` with repeated restarts, and a negative control, which must report
+ * violations. The stage `chaos` runs the other faults.
  */
 
-const seconds = numberFromEnvironment('FENCEPOST_CHAOS_SECONDS', 70);
 const restarts = numberFromEnvironment('FENCEPOST_RESTARTS', 10);
 /** The median is usually below three seconds. The margin allows for slow machines. */
 const medianRecoveryMsMax = 12_000;
-/**
- * These faults need the proxies in front of the peer ports. With namespaces, the proxies are a
- * separate program, which only `npm run chaos` builds.
- */
-const needsBuild = findAbilities().namespaces === true ? ['slow'] : [];
 
 let folder = '';
 beforeAll(async () => {
@@ -43,15 +36,6 @@ function optionsWith(given: Partial<ChaosOptions>): ChaosOptions {
 const tell = (line: string): void => {
   process.stderr.write(`${line}\n`);
 };
-
-test('three nodes uphold all guarantees under all faults', { timeout: 300_000 }, async () => {
-  const wanted = faults.filter(({ name }) => !needsBuild.includes(name));
-  const options = optionsWith({ minutes: seconds / 60, faults: wanted });
-  const verdict = await runChaos(options, tell);
-  tell(describeVerdict(verdict));
-  expect(verdict.violations).toEqual([]);
-  expect(concludeFrom(verdict)).toBe('passed');
-});
 
 test(`every partition becomes available again after each of ${restarts} restarts`, {
   timeout: 60_000 + restarts * 30_000,

@@ -62,7 +62,7 @@ faults under load:
   --porcupine       check the history with Porcupine, which needs Go
 
 hostile clients, each attack compared with a control run:
-  --hostile A,B,…   these attacks, or \`all\` (except in-turn, which repeats the others)
+  --hostile A,B,…   these attacks, or \`all\` (except in-turn and together, which combine them)
   --seconds N       length of each attack and of each control run (25)
 
 mixed load without faults; fails if memory, open files or disk use keep growing:
@@ -75,7 +75,8 @@ attacks, on every node unless stated otherwise:
 ${list(attacks)}
 `;
 
-const namesOfAll = attacks.map(({ name }) => name).filter((name) => name !== 'in-turn');
+const combined = ['in-turn', 'together'];
+const namesOfAll = attacks.map(({ name }) => name).filter((name) => !combined.includes(name));
 
 /** @throws Error if an option is invalid */
 export function parseOptions(args: readonly string[], randomSeed: number): Options {

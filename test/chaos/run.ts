@@ -3,7 +3,7 @@ import { findFailure, lacks } from '../harness/requirements.ts';
 import { type Capabilities, findAbilities } from './abilities.ts';
 import { Campaign, type CampaignOptions } from './campaign.ts';
 import { Cluster, type ClusterOptions } from './cluster.ts';
-import { runTrial, type Trial } from './isolation.ts';
+import { findHarm, runTrial, type Trial } from './isolation.ts';
 import {
   type ChaosOptions,
   type ClusterChoice,
@@ -74,12 +74,14 @@ export async function runHostile(options: HostileOptions, tell: Tell): Promise<r
   const { partitions: partitionCount, seconds } = options;
   const trials: Trial[] = [];
   for (const attack of options.attacks) {
-    const trial = withCluster(setup, async (cluster) => {
+    const running = withCluster(setup, async (cluster) => {
       tell(`${attack.name}: ${attack.summary}`);
       await cluster.start(cluster.nodeIds);
-      return await runTrial({ cluster, partitionCount, attack, seconds });
+      const trial = await runTrial({ cluster, partitionCount, attack, seconds });
+      if (findHarm(trial).length > 0) tell(await cluster.describe());
+      return trial;
     });
-    trials.push(await trial);
+    trials.push(await running);
   }
   return trials;
 }
