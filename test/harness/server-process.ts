@@ -45,7 +45,8 @@ export interface ServerOptions {
 const defaultStartMsMax = 30_000;
 const stopMsMax = 15_000;
 const answerMsMax = 2_000;
-const pollMs = 5;
+/** Quicker polls would take CPU time from the server that is starting. */
+const pollMs = 25;
 /** The number of attempts, because another process can take the free port first. */
 const startTriesMax = 3;
 

@@ -150,10 +150,25 @@ export const nightlyFiles = [
   // Values up to the limits: `script/time-limit`, `script/limits` and the tests of each type.
   'test/execution/time-limit.test.ts',
   'test/keyspace/collections/edit.test.ts',
+  'test/keyspace/key-index.test.ts',
   'test/script/lua/substring-memory.test.ts',
   // Further cases of expiry and of a lock's events: `keyspace/keyspace`, `execution/lock-details`.
   'test/keyspace/first-expiry.test.ts',
   'test/keyspace/lock-history.test.ts',
+  // Every kind of late command and failing write: `system/late-commands`, `execution/containment`.
+  'test/routing/late-commands.test.ts',
+  'test/execution/every-write.test.ts',
+  // Further cases of the command line, settings and the HTTP API: `cli/quick-start`, `config` and
+  // `http/locks`.
+  'test/cli/usage.test.ts',
+  'test/cli/operate/check.test.ts',
+  'test/config/saved-files.test.ts',
+  'test/http/fields.test.ts',
+  'test/local/cluster.test.ts',
+  'test/telemetry/warnings.test.ts',
+  // Tools that only the nightly level uses.
+  'test/chaos/machine.test.ts',
+  'test/release/release.test.ts',
   // Measurements and long waits in real time: `faults/pause` and the tests in virtual time.
   'test/system/idle.test.ts',
   'test/faults/dead-machine.test.ts',

@@ -21,7 +21,7 @@ ${listOf(gate)}
 The searches (--search) can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
-  --minutes M    the length of each search, except seeds and timing (3)
+  --minutes M    the length of each search, except timing (1)
   --node FOLDER  in the stage node, test the program in this folder instead of installing
                  versions from conda-forge with micromamba; can be repeated, oldest first
 A missing tool fails its stage, unless the variable TEST_EXCLUDE names it.
@@ -34,7 +34,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
     options: {
       gate: { type: 'boolean', default: false },
       search: { type: 'boolean', default: false },
-      minutes: { type: 'string', default: '3' },
+      minutes: { type: 'string', default: '1' },
       node: { type: 'string', multiple: true, default: [] },
     },
   });

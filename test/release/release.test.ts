@@ -27,7 +27,7 @@ test('the steps of the gate differ from each other, and do not depend on --minut
     const options = parseOptions(['--gate', ...args]);
     return options.stages.flatMap(({ steps }) => steps(options).map(({ command }) => `${command}`));
   };
-  expect(commandsOf('--minutes', '1')).toEqual([...new Set(commandsOf())]);
+  expect(commandsOf('--minutes', '30')).toEqual([...new Set(commandsOf())]);
 });
 
 test("the workflows run on the Dockerfile's version of Node.js, and one job on 20", () => {

@@ -55,10 +55,8 @@ function runStep({ name, isGate, pace }: Stage, step: Step, print: Print): Promi
     ...(isGate ? gateEnvironment() : process.env),
     // With `CI`, a test fails if something that it needs is missing, instead of being skipped.
     CI: 'true',
-    // These stages start thousands of processes, and the cache saves a quarter of each start.
-    ...((pace === 'busy' || pace === 'waits') && {
-      NODE_COMPILE_CACHE: resolvePath('node_modules/.cache/compiled'),
-    }),
+    // The stages start thousands of processes, and the cache saves a quarter of each start.
+    ...(!isBackground && { NODE_COMPILE_CACHE: resolvePath('node_modules/.cache/compiled') }),
     ...step.env,
   };
   const output = isBackground ? 'pipe' : 'inherit';

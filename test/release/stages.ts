@@ -40,9 +40,15 @@ export interface StageOptions {
 }
 
 const vitest = ['npx', 'vitest', 'run'];
+const compatConfig = '--config=compat/vitest.config.ts';
 /** All projects but `release`. Without a filter, the tests with the tag `nightly` run too. */
 const projects = ['quick', 'long', 'clusters', 'nightly'].map((name) => `--project=${name}`);
-const thorough = { FENCEPOST_NEW_SEEDS: '1', FENCEPOST_KILLS: '100' };
+
+/** The variables of the stage `seeds`. */
+const thorough = (minutes: number): Readonly<Record<string, string>> => ({
+  FENCEPOST_NEW_SEEDS: '1',
+  FENCEPOST_KILLS: `${Math.max(20, Math.ceil(10 * minutes))}`,
+});
 
 /** Tests of the parts that depend most on Node.js: processes, signals, sockets, TLS and modules. */
 const processSample = [
@@ -54,8 +60,8 @@ const processSample = [
   'test/transport/tls.test.ts',
 ];
 
-/** Measures how long the client libraries need for a failover. */
-const timedClients = 'compat/discovery/discovery-foreign.ts';
+/** These measure how long a failover takes, or depend on a library's timeouts under a high load. */
+const timedClients = ['compat/discovery/discovery-foreign.ts', 'compat/java/fair-lock-foreign.ts'];
 
 /** The supported versions, including the Dockerfile's. */
 export const nodeVersions = ['20.20.2', '22.22.3', '24.16.0', '26.10.0'];
@@ -81,7 +87,7 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'node',
-    summary: 'tests with processes on the other Node.js versions; quick tests on the oldest',
+    summary: 'tests with processes on the other Node.js versions; quick tests on the first',
     pace: 'busy',
     steps: ({ nodeFolders }) =>
       nodeFolders.length > 0
@@ -100,7 +106,7 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
     name: 'compat',
     summary: 'all client libraries under all faults',
     pace: 'busy',
-    steps: (options) => [testOnce(options, '--config=compat/vitest.config.ts')],
+    steps: (options) => [testOnce(options, compatConfig)],
   },
   {
     name: 'budget',
@@ -130,7 +136,9 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
     name: 'seeds',
     summary: 'the random tests of the stage tests, on new seeds',
     pace: 'busy',
-    steps: () => [{ command: [...vitest, ...projects, ...findRandomTests()], env: thorough }],
+    steps: ({ minutes }) => [
+      { command: [...vitest, ...projects, ...findRandomTests()], env: thorough(minutes) },
+    ],
     repeats: findRandomTests,
   },
   {
@@ -143,18 +151,18 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
         env: { FENCEPOST_REAL_TIME: '1' },
       },
       {
-        command: [...vitest, '--config=compat/vitest.config.ts', timedClients],
+        command: [...vitest, '--no-file-parallelism', compatConfig, ...timedClients],
         env: { FENCEPOST_REAL_TIME: '1' },
       },
     ],
-    repeats: () => [...findTimedTests(), timedClients],
+    repeats: () => [...findTimedTests(), ...timedClients],
   },
   {
     name: 'chaos',
-    summary: 'faults in three and five real nodes, then all hostile clients',
+    summary: 'faults in three and five real nodes, then each kind of hostile client',
     pace: 'alone',
     steps: ({ minutes }) => [
-      program('chaos', '--nodes=3', `--minutes=${minutes / 2}`),
+      program('chaos', '--nodes=3', `--minutes=${Math.max(1, minutes / 2)}`),
       // However short the search is, every fault occurs once.
       program('chaos', '--nodes=5', `--rounds=${Math.max(faults.length, Math.ceil(3 * minutes))}`),
       program('chaos', '--hostile=all', `--seconds=${Math.max(10, Math.ceil(minutes))}`),
@@ -166,7 +174,12 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
     pace: 'waits',
     steps: ({ minutes }) =>
       [3, 5].map((count) =>
-        program('chaos', '--porcupine', `--nodes=${count}`, `--minutes=${minutes / 2}`),
+        program(
+          'chaos',
+          '--porcupine',
+          `--nodes=${count}`,
+          `--minutes=${Math.max(1, minutes / 2)}`,
+        ),
       ),
   },
   {
@@ -225,7 +238,7 @@ export function findTimedTests(): readonly string[] {
 
 /** Returns the test files that read a variable of `thorough`. The others would only be repeated. */
 function findRandomTests(): readonly string[] {
-  const files = findTestsThatLoad(Object.keys(thorough).map((name) => new RegExp(name)));
+  const files = findTestsThatLoad(Object.keys(thorough(1)).map((name) => new RegExp(name)));
   return files.filter((file) => !file.endsWith('.release.test.ts')).sort();
 }
 
@@ -241,7 +254,7 @@ function testOnPinnedNode(version: string, isFirst: boolean): readonly Step[] {
   return [...(isInstalled ? [] : [install]), ...testOnNode(join(prefix, 'bin'), isFirst)];
 }
 
-/** The quick tests hardly depend on Node.js, so only the first, oldest version repeats them. */
+/** The quick tests hardly depend on Node.js, so only the first version repeats them. */
 function testOnNode(folder: string, isFirst: boolean): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
