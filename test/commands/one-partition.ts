@@ -73,9 +73,7 @@ export class OnePartition {
     const command = this.#commands.find(args);
     if (command === undefined) return this.#unknown(args);
     const fits = hasArity(command, args.length);
-    this.keyspace.enter(this.session, '');
     const reply = fits ? this.#execute(command, args) : wrongArity(command.name);
-    this.keyspace.leave();
     this.#commit();
     return reply;
   }

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { seedOf } from '../seed.ts';
 import { compare, type RunOptions } from './run.ts';
 import { type Answer, SeparateServers, type SocketOptions } from './servers.ts';
-import type { Timeline } from './timeline.ts';
+import { Timeline } from './timeline.ts';
 
 type Fault = (args: readonly string[], run: (args: readonly string[]) => Answer) => Answer;
 
@@ -41,6 +41,14 @@ describe('the comparison with separate Redis servers', () => {
   test('separate servers cause no violation', async () => {
     const createServers = (timeline: Timeline) => new SeparateServers(timeline);
     expect(await violationsOf({ seed: seedOf(), createServers }, 2)).toEqual([]);
+  });
+
+  test('separate servers run KFORCE, which random commands include', () => {
+    const servers = new SeparateServers(new Timeline(1));
+    const ask = (...args: string[]) => servers.ask({ nodeId: 1, isBalanced: false }, args);
+    ask('KLOCK', 'job', 'me', '60000');
+    expect(ask('KFORCE', 'job')).not.toBeInstanceOf(Error);
+    expect(ask('EXISTS', 'job')).toBe(0);
   });
 
   test('a seed repeats its run', async () => {

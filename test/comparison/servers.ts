@@ -319,7 +319,10 @@ export class SeparateServers implements Servers {
     const server = this.#servers.get(id) ?? new OnePartition();
     this.#servers.set(id, server);
     server.advanceClock(wallStartMs + this.#timeline.nowMs - server.wallMs);
+    // KFORCE needs a client.
+    server.keyspace.enter(server.session, '');
     const reply = server.run(...args);
+    server.keyspace.leave();
     return reply.kind === 'error' ? new Error(reply.text) : shownReply(reply);
   }
 
