@@ -211,7 +211,9 @@ function buildLibraries(): readonly Library[] {
     ];
     const modes = ['sentinel'] as const;
     built.push(
-      { name: 'Redisson', command: [...java, 'redisson'], modes },
+      // It asks a random Sentinel. If that one is frozen, Redisson learns of the new master after
+      // about 9 s, and the command that it has sent meanwhile waits another 4 s.
+      { name: 'Redisson', command: [...java, 'redisson'], modes, gapMsMax: 20_000 },
       // It reads the topology every 5 s, and first waits 3 s for the frozen leader. The command
       // that it has sent meanwhile waits another 3 s.
       { name: 'Redisson', command: [...java, 'redisson'], modes: ['cluster'], gapMsMax: 15_000 },
