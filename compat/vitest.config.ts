@@ -5,16 +5,31 @@ import { leftOutFiles } from '../test/release/nightly-files.ts';
  * The configuration of `npm run compat`. In addition to the clients that `npm run test:all`
  * covers, it tests clients in other languages, which need their own tools (compat/README.md).
  */
-export default defineConfig({
-  test: {
-    include: ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'],
-    exclude: ['**/node_modules/**', ...leftOutFiles()],
+
+/** These exceed their library's timeouts if another test uses the cores. */
+const alone = ['compat/java/fair-lock-foreign.ts'];
+
+function project(name: string, include: string[], exclude: string[], groupOrder: number) {
+  return {
+    name,
+    include,
+    exclude: ['**/node_modules/**', ...exclude, ...leftOutFiles()],
     tags: [{ name: 'nightly' }],
     env: { COMPAT_ALL_FAULTS: process.env.COMPAT_ALL_FAULTS ?? '1', EXIT_ON_FENCEPOST_BUG: '1' },
     testTimeout: 60_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 30_000 } },
-    pool: 'forks',
+    pool: 'forks' as const,
     maxWorkers: 2,
+    sequence: { groupOrder },
+  };
+}
+
+export default defineConfig({
+  test: {
+    projects: [
+      project('clients', ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'], alone, 0),
+      project('alone', alone, [], 1),
+    ].map((test) => ({ test })),
   },
 });

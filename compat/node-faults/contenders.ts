@@ -42,8 +42,8 @@ export function findContenders(names: readonly string[]): readonly Contender[] {
     });
   }
   if (names.includes('redisson') && buildJavaDriver()) {
-    // Redisson logs every timeout, and Java's optimizing compiler would take a core from the nodes.
-    const options = ['-Dorg.slf4j.simpleLogger.log.org.redisson=off', '-XX:TieredStopAtLevel=1'];
+    // Redisson logs every timeout.
+    const options = ['-Dorg.slf4j.simpleLogger.log.org.redisson=off'];
     const redisson = (id: string, name: string): Contender => ({
       name,
       client: javaClient({ id, name, artifact: 'redisson', protocol: 2, options }),
