@@ -232,9 +232,7 @@ test.each([
   expect(() => createUsers(config)).toThrow(message);
 });
 
-test('a server keeps rules for missing commands, and warns if the ACL file differs', {
-  tags: 'nightly',
-}, async () => {
+test('a server keeps rules for missing commands, and warns if the ACL file differs', async () => {
   const rules = '+@all -debug -function|flush -json.set -@search +debug|sleep';
   const admin = `user admin on >a ~* &* ${rules}\n`;
   const args = ['--aclfile', write('users.acl', `${admin}user former on >b\n`)];

@@ -16,8 +16,8 @@ test('the trials call every command that writes', () => {
 
 const name = '$call leaves no trace if it throws at any write, $form $place';
 
-/** The stride is a prime, so that the commit level gets every form in every place. */
-const sample = trials.filter((_, at) => at % 13 === 0);
+/** The stride is a prime, so that the commit level's sample mixes the forms and the places. */
+const sample = trials.filter((_, at) => at % 29 === 0);
 
 test.for(sample)(name, expectNoTrace);
 

@@ -65,15 +65,16 @@ export class Hunters {
    * Returns whether the original code passes the seed until after the mutant was caught. If the
    * edits had no part in the violation, the original fails at the same simulated time.
    */
-  #passes(options: CatcherOptions, seed: number, caughtMs: number): Promise<boolean> {
+  async #passes(options: CatcherOptions, seed: number, caughtMs: number): Promise<boolean> {
     const name = `${options.catcher} ${options.nodes} ${options.client} ${seed}`;
     const known = this.#controls.get(name);
-    if (known !== undefined && known.untilMs > caughtMs) return known.passes;
+    // If the longer run has failed, that may have happened only later.
+    if (known !== undefined && known.untilMs > caughtMs && (await known.passes)) return true;
     const untilMs = caughtMs + controlMarginMs;
     const limits = { firstSeed: seed, seeds: 1, seconds: 60, untilMs };
     const passes = hunt({ edits: [], options, ...limits }).then(({ kind }) => kind === 'survived');
     this.#controls.set(name, { untilMs, passes });
-    return passes;
+    return await passes;
   }
 }
 

@@ -155,16 +155,15 @@ export const nightlyFiles = [
   // Further cases of expiry and of a lock's events: `keyspace/keyspace`, `execution/lock-details`.
   'test/keyspace/first-expiry.test.ts',
   'test/keyspace/lock-history.test.ts',
-  // Every kind of late command and failing write: `system/late-commands`, `execution/containment`.
+  // Every kind of late command: `system/late-commands` and `client/late-commands`.
   'test/routing/late-commands.test.ts',
-  'test/execution/every-write.test.ts',
   // Further cases of the command line, settings and the HTTP API: `cli/quick-start`, `config` and
   // `http/locks`.
   'test/cli/usage.test.ts',
   'test/cli/operate/check.test.ts',
   'test/config/saved-files.test.ts',
   'test/http/fields.test.ts',
-  'test/local/cluster.test.ts',
+  // The warnings of a real server have no test that runs for each commit.
   'test/telemetry/warnings.test.ts',
   // Tools that only the nightly level uses.
   'test/chaos/machine.test.ts',

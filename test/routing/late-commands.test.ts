@@ -132,14 +132,12 @@ const overtaken: readonly (readonly [string, Args | string, Args | string, (Args
 ];
 
 describe.each(Object.keys(faults))('after %s', (fault) => {
-  const tags = ['a frozen follower', 'a stalled link'].includes(fault) ? [] : ['nightly'];
-
-  test.each(overtaken)('%s leaves the newer lease', { tags }, (_, first, command, meanwhile) => {
+  test.each(overtaken)('%s leaves the newer lease', (_, first, command, meanwhile) => {
     const { ask, replies } = delay(fault, { before: [first], delayed: [command], meanwhile });
     expect([replies, ask('EXISTS k')]).toEqual([[LATE], 1]);
   });
 
-  test.each(overtaken)('%s applies if nothing has overtaken it', { tags }, (_, first, command) => {
+  test.each(overtaken)('%s applies if nothing has overtaken it', (_, first, command) => {
     const { replies } = delay(fault, { before: [first], delayed: [command] });
     expect(replies).not.toEqual([LATE]);
     expect(replies).not.toEqual(['waits']);
