@@ -5,7 +5,7 @@ import { junitMsMax, runJunit } from './junit.ts';
 
 /*
  * Redisson keeps its default timeouts, which this many waiters exceed on a busy machine. So the
- * test has a file of its own, which `compat/vitest.config.ts` runs after the others.
+ * test has a file of its own, which `compat/vitest.config.ts` runs alone.
  */
 
 if (buildJavaDriver()) {
