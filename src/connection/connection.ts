@@ -143,9 +143,8 @@ export class Connection implements ConnectionPort, Client, Backlog {
     });
     this.followLogin();
     registry.add(session);
-    // Without a password, a flood of connections can hold the horizon back only after a pause.
-    const isAwaited = session.authenticated || services.router?.isSettling === true;
-    if (isAwaited && !session.isInternal) services.turn.horizon.noteAccepted();
+    // Clients without the password hold the horizon back only after a pause; see `Listener`.
+    if (session.authenticated && !session.isInternal) services.turn.horizon.noteAccepted();
     observer.sessionOpened(session);
   }
 

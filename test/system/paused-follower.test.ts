@@ -15,6 +15,7 @@ afterAll(() => group.stop());
 test.for([
   { connectionCount: 400, requestCount: 1 },
   { connectionCount: 1, requestCount: 1_500 },
+  { connectionCount: 100, requestCount: 1, resetCount: 5 },
 ])('a paused node takes no lock for clients that have left: %o', expectNoLocks);
 
 test.for([
@@ -26,6 +27,8 @@ interface Load {
   readonly connectionCount: number;
   readonly requestCount: number;
   readonly throttleCount?: number;
+  /** How many connections come first that their client has reset, as Jedis and HAProxy do. */
+  readonly resetCount?: number;
 }
 
 async function expectNoLocks(load: Load): Promise<void> {
@@ -34,6 +37,11 @@ async function expectNoLocks(load: Load): Promise<void> {
   const follower = (leader % 3) + 1;
   const node = group.server(follower);
   node.signal('SIGSTOP');
+  for (let at = 0; at < (load.resetCount ?? 0); at += 1) {
+    const socket = connect(node.port, '127.0.0.1');
+    await once(socket, 'connect');
+    await once(socket.resetAndDestroy(), 'close');
+  }
   for (let at = 0; at < load.connectionCount; at += 1) {
     const socket = connect(node.port, '127.0.0.1');
     const acquire = () => `SET ${randomUUID()} ${randomUUID()} NX PX 600000\r\n`;
