@@ -220,7 +220,9 @@ export function findFault(
   for (const { kind, number, outcome, key } of writer.sent) {
     const reply = plainReply(outcome);
     if (reply === 'waits') return `${kind} ${number} was never answered`;
-    const answered = typeof reply === 'string' && /^(UNCERTAIN|CLUSTERDOWN) /.test(reply);
+    // After a long stall, an earlier command of the same client can overtake one that is late.
+    const isRefused = /^(CLUSTERDOWN|LATE) /.test(String(reply));
+    const answered = isRefused || String(reply).startsWith('UNCERTAIN ');
     if (kind === 'release' && !answered && heldBy(`lock:${number}`) !== undefined) {
       return `lock ${number} is held although it was released`;
     }
@@ -229,7 +231,7 @@ export function findFault(
       const released = writer.sent.some((one) => one.kind === 'release' && one.number === number);
       if (!answered && reply !== 'OK') return `lock ${number} was refused: ${String(reply)}`;
       if (reply === 'OK' && holder !== String(number) && !released) return `lock ${number} is lost`;
-      if (String(reply).startsWith('CLUSTERDOWN') && holder !== undefined) {
+      if (isRefused && holder !== undefined) {
         return `lock ${number} is held although it was refused`;
       }
     }
@@ -237,7 +239,7 @@ export function findFault(
       const times = logOf(key).filter((each) => each === number).length;
       if (times > 1) return `append ${number} ran ${times} times`;
       if (!answered && times === 0) return `append ${number} is lost`;
-      if (String(reply).startsWith('CLUSTERDOWN') && times > 0) return `append ${number} ran`;
+      if (isRefused && times > 0) return `append ${number} ran`;
     }
     if (kind === 'read' && !answered) {
       const seen = String(reply ?? '');
