@@ -9,7 +9,7 @@ import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { canCutLinks } from '../harness/loopback.ts';
 import { NodeGroup } from '../harness/node-group.ts';
-import { expectRealTimeBelow } from '../harness/real-time.ts';
+import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 import { lacks } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 
@@ -27,7 +27,10 @@ test.skipIf(!canCutLinks)('scripts get replies while two leaders have no link', 
   onTestFinished(() => client.close());
 
   await group.cutBetween(1, 2);
-  expect(await client.send('SCRIPT', 'LOAD', 'return 1')).toBeTypeOf('string');
+  // On a busy machine, the handover can take longer than a command waits for a leader.
+  const load = () => client.send('SCRIPT', 'LOAD', 'return 1');
+  if (!checksRealTime) await expect.poll(load).toMatch(/^[0-9a-f]{40}$/);
+  expect(await load()).toMatch(/^[0-9a-f]{40}$/);
   const acquire = "return redis.call('SET', KEYS[1], 'me', 'NX')";
   expect(await client.send('EVAL', acquire, '1', 'job')).toBe('OK');
 

@@ -56,6 +56,7 @@ describe('a peer port', () => {
   test('closes the connection after random bytes, without a reply', async () => {
     const node = await openNode(2, { timings: { handshakeMs: 50 } });
     const bytes = fc.uint8Array({ minLength: 1, maxLength: 200 });
+    const startMs = performance.now();
     await fc.assert(
       fc.asyncProperty(fc.boolean(), bytes, async (framed, body) => {
         const stranger = await Stranger.connect(node.transport.address);
@@ -65,7 +66,9 @@ describe('a peer port', () => {
       }),
       { seed, numRuns: 30 },
     );
-    expect(warnings(node)).toHaveLength(1);
+    const repeatCountMax = Math.floor((performance.now() - startMs) / limits.logIntervalMs);
+    expect(warnings(node).length).toBeGreaterThanOrEqual(1);
+    expect(warnings(node).length).toBeLessThanOrEqual(1 + repeatCountMax);
     await expectUndisturbed(node);
   });
 
