@@ -14,6 +14,9 @@ export interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
   readonly options?: readonly string[];
 }
 
+/** A driver does little, so the optimizing compiler would cost more CPU time than it saves. */
+const quickStart = '-XX:TieredStopAtLevel=1';
+
 const folder = fileURLToPath(new URL('.', import.meta.url));
 export const classpathFile = `${folder}target/classpath`;
 /** The same packages, but with Redisson 3, whose watchdog stops after the first error. */
@@ -33,16 +36,14 @@ export function javaClient(
   return drivenClient({
     ...client,
     version: new RegExp(`/${artifact}-(\\d[^/]*)\\.jar`).exec(classpath(file))?.[1] ?? 'unknown',
-    command: ['java', ...options, ...javaArgs(file), 'fencepost.LockDriver', id],
+    command: ['java', quickStart, ...options, ...javaArgs(file), 'fencepost.LockDriver', id],
   });
 }
 
 export function javaArgs(file = classpathFile): readonly string[] {
   const classes = [`${folder}target/classes`, `${folder}target/test-classes`, classpath(file)];
   const quiet = '-Dorg.slf4j.simpleLogger.defaultLogLevel=error';
-  // The programs are short, so the optimizing compiler would cost more CPU time than it saves.
-  const thrifty = ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1'];
-  return [...thrifty, quiet, '-cp', classes.join(':')];
+  return ['-XX:+UseSerialGC', quiet, '-cp', classes.join(':')];
 }
 
 function classpath(file: string): string {

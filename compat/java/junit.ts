@@ -6,7 +6,7 @@ import { javaArgs } from './java-client.ts';
 /** The system properties of a JUnit test. */
 export type Properties = Readonly<Record<string, string | number | boolean>>;
 
-export const junitMsMax = 300_000;
+export const junitMsMax = 500_000;
 
 /**
  * Runs JUnit. Its output, which names the failed tests, becomes part of the error.

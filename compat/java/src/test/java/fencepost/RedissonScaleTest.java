@@ -31,7 +31,7 @@ import org.redisson.config.Config;
  * them. The clients connect to the first port in the system property `ports`, and keep Redisson's
  * default timeouts.
  */
-@Timeout(280)
+@Timeout(480)
 class RedissonScaleTest {
   private static final int COUNT = 2_000;
 
