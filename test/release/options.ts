@@ -21,7 +21,7 @@ ${listOf(gate)}
 The searches (--search) can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
-  --minutes M    the length of each search, except timing (1)
+  --minutes M    scales the searches, except timing; some have a minimum length (1)
   --node FOLDER  in the stage node, test the program in this folder instead of installing
                  versions from conda-forge with micromamba; can be repeated, oldest first
 A missing tool fails its stage, unless the variable TEST_EXCLUDE names it.
