@@ -191,6 +191,7 @@ export class Listener {
     const connection = connectStream(stream, addresses, services, onTraffic);
   }
 
+  /** A pause needs no care here: a client can't send a request before its handshake. */
   #acceptTls(socket: Socket, handshakes: TlsAcceptor): void {
     const { remoteAddress, remotePort } = socket;
     if (remoteAddress === undefined) return void socket.destroy();
