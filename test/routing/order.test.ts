@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { OVERTAKEN } from '../../src/execution/lateness.ts';
 import { array, bulk, integer } from '../../src/resp/reply.ts';
 import { tickMs } from '../harness/small-cluster.ts';
 import { seedOf } from '../seed.ts';
@@ -68,6 +69,13 @@ test('the checker finds appends that ran out of order, twice or not at all', () 
   expect(findFault(writer, () => '2;1;')).toMatch(/out of order/);
   expect(findFault(writer, () => '1;2;2;')).toMatch(/2 times/);
   expect(findFault(writer, () => '1;')).toMatch(/lost/);
+  const dropped = { isDone: true, reply: OVERTAKEN };
+  const late = {
+    ...writer,
+    sent: [{ kind: 'append', number: 2, outcome: dropped, key: 'k' } as const],
+  };
+  expect(findFault(late, () => '1;')).toBeUndefined();
+  expect(findFault(late, () => '1;2;')).toBe('append 2 ran');
   const read = writer.client.say('GET k');
   run.cluster.run(4 * tickMs);
   const early = {
