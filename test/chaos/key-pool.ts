@@ -3,14 +3,14 @@ import type { Prng } from '../../src/base/prng.ts';
 /** Number of keys that all lanes compete for at the same time. */
 const contendedCount = 12;
 /**
- * A key is retired after this many operations with an unknown outcome, because each one doubles the
- * number of possible states.
+ * A key is retired after this many operations with an unknown outcome, because each one can double
+ * the number of possible states.
  */
 const unknownMax = 2;
 
 /**
  * The keys of one round. A key with several unanswered operations is replaced, because the checker
- * would have to try every combination of outcomes. The history of the old key is still checked.
+ * might have to try every combination of outcomes. The history of the old key is still checked.
  */
 export class KeyPool {
   readonly #name: string;

@@ -64,6 +64,30 @@ describe('accepts histories from a correct server:', () => {
     expectUnexplained(...queue, event(200, read, held('stranger', 2, dayMs - 95)));
   });
 
+  test('twenty short leases without a reply, any of which may have been granted', () => {
+    const lost = Array.from({ length: 20 }, (_, at) => ({
+      ...event(at, lock(`w${at}`, 50), unknown),
+      answeredAtMs: 5_000,
+    }));
+    const seen = (atMs: number, owner: string, token: number) =>
+      event(atMs, read, held(owner, token, 40));
+    expect(check([...lost, seen(100, 'w7', 1), seen(200, 'w3', 9)])).toEqual([]);
+    // Each request takes effect only once, and tokens grow.
+    expectUnexplained(...lost, seen(100, 'w7', 1), seen(200, 'w3', 2), seen(300, 'w7', 3));
+    expectUnexplained(...lost, seen(100, 'w7', 9), seen(200, 'w3', 1));
+  });
+
+  test('a waiting client that repeats its request twenty times without a reply', () => {
+    const lost = Array.from({ length: 20 }, (_, at) => ({
+      ...event(at, lock('a'), unknown),
+      answeredAtMs: 5_000,
+    }));
+    const granted = [...lost, event(100, lock('a'), yes(1))];
+    const handedOver = [event(200, release('a'), yes()), event(300, lock('b'), yes(2))];
+    expect(check([...granted, ...handedOver])).toEqual([]);
+    expectUnexplained(...granted, event(300, lock('b'), yes(2)));
+  });
+
   test('concurrent operations, in any order', () => {
     const first: HistoryEvent = { ...event(0, lock('a'), yes(2)), answeredAtMs: 500 };
     const second: HistoryEvent = { ...event(10, lock('b'), yes(1)), answeredAtMs: 490 };

@@ -1,13 +1,7 @@
 import { describeEvent, type HistoryEvent } from './history.ts';
 import { freeKey, type KeyState, startGraceMs, statesAfter } from './lease-model.ts';
+import { type Path, PathSet } from './path-set.ts';
 import { TokenBook } from './token-book.ts';
-
-/** The result of one possible order of the operations so far. */
-interface Path {
-  readonly state: KeyState;
-  /** Indexes of the operations that were sent but haven't taken effect yet. */
-  readonly waiting: readonly number[];
-}
 
 interface KeyHistory {
   states: readonly KeyState[];
@@ -139,19 +133,15 @@ function pathsFrom(
   events: readonly HistoryEvent[],
   isDone: (path: Path) => boolean,
 ): readonly Path[] {
-  const found = new Map(paths.map((path) => [nameOf(path), path]));
-  const open = [...found.values()];
-  for (let path = open.pop(); path !== undefined; path = open.pop()) {
+  const found = new PathSet(events);
+  const open = paths.filter((path) => found.add(path));
+  // Short paths come first, because they make longer ones unnecessary. The array grows in the loop.
+  for (const path of open) {
     if (isDone(path)) continue;
-    for (const next of pathsAfterOne(path, events)) {
-      const name = nameOf(next);
-      if (found.has(name)) continue;
-      found.set(name, next);
-      open.push(next);
-    }
+    open.push(...pathsAfterOne(path, events).filter((next) => found.add(next)));
     if (found.size > pathCountMax) throw new RangeError('too many concurrent operations to check');
   }
-  return [...found.values()];
+  return found.paths;
 }
 
 function pathsAfterOne(path: Path, events: readonly HistoryEvent[]): readonly Path[] {
@@ -160,7 +150,7 @@ function pathsAfterOne(path: Path, events: readonly HistoryEvent[]): readonly Pa
     if (event === undefined) return [];
     const waiting = path.waiting.filter((other) => other !== at);
     // An operation without a reply that changes nothing can just as well keep waiting for ever.
-    // Otherwise, each of them would double the number of paths.
+    // `PathSet` would leave out that path too, but only after comparing it with others.
     const isNeeded = (state: KeyState): boolean =>
       state !== path.state || event.outcome.kind !== 'unknown';
     return statesAfter(path.state, event)
@@ -171,20 +161,9 @@ function pathsAfterOne(path: Path, events: readonly HistoryEvent[]): readonly Pa
 
 /** Operations without a reply may have taken effect in any order, or not at all. */
 function statesAtEnd(paths: readonly Path[], events: readonly HistoryEvent[]): readonly KeyState[] {
-  const states = new Map<string, KeyState>();
-  for (const { state } of pathsFrom(paths, events, () => false)) {
-    states.set(nameOf({ state, waiting: [] }), state);
-  }
-  return [...states.values()];
-}
-
-function nameOf({ state, waiting }: Path): string {
-  const { lease, tokenFloor } = state;
-  const held =
-    lease === undefined
-      ? ''
-      : `${lease.owner},${lease.token},${lease.heldUntilMs},${lease.endsByMs}`;
-  return `${tokenFloor};${held};${waiting.join()}`;
+  const ends = new PathSet(events);
+  for (const { state } of pathsFrom(paths, events, () => false)) ends.add({ state, waiting: [] });
+  return ends.paths.map(({ state }) => state);
 }
 
 function stretched(state: KeyState, downMs: number): KeyState {
