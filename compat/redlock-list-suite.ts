@@ -107,6 +107,7 @@ function describeList(client: LockClient, options: ListOptions, suite: ListSuite
         partitionCount: 1,
         args: [...targetArgs, ...args],
       });
+      await warmUp(group);
       const host = '127.0.0.1';
       const first = { host, port: group.place(1).port };
       const others = [...group.places.values()].slice(1).map(({ port }) => ({ host, port }));
@@ -126,6 +127,22 @@ function describeList(client: LockClient, options: ListOptions, suite: ListSuite
       test(check.name, () => context.group.server(1).whileServing(run), checkMsMax);
     }
   });
+}
+
+/**
+ * A new node compiles its code during its first requests, and runs a major garbage collection.
+ * Five nodes that do so at once on two slow cores can exceed a library's timeout, such as the
+ * 500 ms of rslock. The warm-up uses no library, so no script is cached before the first check.
+ */
+async function warmUp(group: NodeGroup): Promise<void> {
+  const useNode = async (id: number): Promise<void> => {
+    for (let round = 0; round < 10; round += 1) {
+      const owner = randomUUID();
+      await group.ask(id, 'KLOCK', `warm-up:${id}`, owner, String(longTtlMs));
+      await group.ask(id, 'KUNLOCK', `warm-up:${id}`, owner);
+    }
+  };
+  await Promise.all(group.ids.map(useNode));
 }
 
 async function restartKilled(group: NodeGroup): Promise<void> {
