@@ -14,7 +14,7 @@ export interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
   readonly options?: readonly string[];
 }
 
-/** A driver does little, so the optimizing compiler would cost more CPU time than it saves. */
+/** Turns off the optimizing compiler, so that it doesn't compete with the servers for CPU time. */
 const quickStart = '-XX:TieredStopAtLevel=1';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));

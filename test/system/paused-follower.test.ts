@@ -27,7 +27,7 @@ interface Load {
   readonly connectionCount: number;
   readonly requestCount: number;
   readonly throttleCount?: number;
-  /** How many connections come first that their client has reset, as Jedis and HAProxy do. */
+  /** How many connections come first that their client has reset. */
   readonly resetCount?: number;
 }
 
