@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { elapse } from '../harness/elapse.ts';
-import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { checksRealTime } from '../harness/real-time.ts';
 import { type ProcessUsage, usageOf } from './process-usage.ts';
@@ -11,10 +10,11 @@ const procIsMissing = !existsSync('/proc/self/io');
 const windowMs = 1_000;
 /**
  * Each node leads a third of the partitions. In a second, it sends about 75 heartbeats and 75
- * replies, of 12 to 13 bytes. Messages to the same peer share frames, so the total is about 2,300
- * bytes. If every message had its own frame, it would be 3,300 bytes.
+ * replies, of 12 to 13 bytes, and 13 roll calls and 13 answers, of about 80 bytes together.
+ * Messages to the same peer share frames, so the total is about 3,100 bytes. If every Raft message
+ * had its own frame, it would be more than 4,000 bytes.
  */
-const idleBytesMax = 3_000;
+const idleBytesMax = 3_600;
 /** Loose enough for a slow machine, but not for a busy loop. The benchmark has the real figure. */
 const idleCpuMsMax = 150;
 
@@ -44,12 +44,10 @@ async function usedMost(): Promise<ProcessUsage> {
 }
 
 test.skipIf(procIsMissing)('an idle cluster sends few bytes and uses little CPU time', async () => {
+  const isIdle = ({ cpuMs, writtenBytes }: ProcessUsage): boolean =>
+    (cpuMs < idleCpuMsMax || !checksRealTime) && writtenBytes < idleBytesMax;
   // For a few seconds after startup, the nodes are busy writing to disk and compiling code.
-  const { writtenBytes } = await eventually('the nodes are idle', 30_000, async () => {
-    const used = await usedMost();
-    const isCalm = used.cpuMs < idleCpuMsMax || !checksRealTime;
-    return isCalm && used.writtenBytes < idleBytesMax ? used : undefined;
-  });
+  await expect.poll(usedMost, { timeout: 30_000 }).toSatisfy(isIdle);
   // Check the measurement: heartbeats never stop.
-  expect(writtenBytes).toBeGreaterThan(idleBytesMax / 3);
+  expect((await usedMost()).writtenBytes).toBeGreaterThan(idleBytesMax / 3);
 });
