@@ -34,7 +34,7 @@ class History {
     this.#program = program;
     this.key = keyOfJob(program, 0, 0);
     const { scheduler, book } = this;
-    const calm = { abortsDryRuns: false, wasFlawlessSince: () => true };
+    const calm = { tickMs: 50, abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
     this.findings = new FindingChecker({ book, trace: () => undefined });
@@ -223,7 +223,9 @@ describe('GuardChecker', () => {
   test('rejects a lease that stays after its deadline', () => {
     const history = new History();
     history.acquire('a');
-    expect(() => history.wait(10 * ttlMs)).toThrow('no lease outlives its deadline');
+    // A new leader's pause and an overload may delay the expiry by 1 s and 3 s.
+    history.wait(ttlMs + 4_000);
+    expect(() => history.wait(1_000)).toThrow('no lease outlives its deadline');
   });
 });
 

@@ -1,5 +1,6 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { limits } from '../../src/base/limits.ts';
+import { timing } from '../../src/base/timing.ts';
 import type { Client } from '../../src/doctor/client.ts';
 import { type Finding, isSerious } from '../../src/doctor/finding.ts';
 import { decodeNote, type Note, noteChannel } from '../../src/doctor/note.ts';
@@ -23,6 +24,8 @@ import { check } from './violation.ts';
 export interface GuardCheckerOptions {
   readonly scheduler: Scheduler;
   readonly book: LeaseBook;
+  /** The simulated nodes' tick, which can be longer than the real one. */
+  readonly tickMs: number;
   readonly isGuarded: boolean;
   /** Whether a dry run may run out of time, so that the doctor can't judge a script. */
   readonly abortsDryRuns: boolean;
@@ -98,8 +101,8 @@ export const regularSurplus = 12;
 const surplusMax = 24;
 const surplusPerIncrement = 6;
 
-/** In a cluster without faults, a lease expires within this time after its deadline. */
-const expiryMicrosMax = 3_000_000;
+/** In a cluster without faults, the entry that expires a lease is committed within this time. */
+const commitMsMax = 500;
 
 /**
  * Follows the leases of `WorkerClient` in the committed log and in its replies, and reads none of
@@ -409,12 +412,18 @@ export class GuardChecker {
     check(foundAtMicros >= job.begunAtMicros, `the doctor misses no ${kind}`, describe);
   }
 
+  /**
+   * Without faults, three things delay an expiry: a new leader's pause of log time may not be over,
+   * an overloaded node holds the horizon back, and the leader expires leases at its next tick.
+   */
   #watchDeadline(lock: Lock, lease: Lease, { timeMs }: Entry): void {
-    const { scheduler, book, wasFlawlessSince } = this.#options;
+    const { scheduler, book, tickMs, wasFlawlessSince } = this.#options;
     if (lease.expiresAtMs === NEVER) return;
     const sinceMicros = scheduler.nowMicros;
-    const leftMicros = (1_000 * (lease.serverExpiresAtMs - timeMs)) / (2 - book.rateMax);
-    scheduler.after(Math.ceil(leftMicros) + expiryMicrosMax, () => {
+    const graceMs = 2 * timing.electionTimeoutTicks * tickMs;
+    const delayMs = graceMs + timing.expiryDelayMsMax + tickMs;
+    const leftMs = (lease.serverExpiresAtMs - timeMs + delayMs) / (2 - book.rateMax);
+    scheduler.after(Math.ceil(1_000 * (leftMs + commitMsMax)), () => {
       const isKept = lock.current?.lease === lease && wasFlawlessSince(sinceMicros);
       check(!isKept, 'no lease outlives its deadline', () => `${lease.key} of ${lease.value}`);
     });

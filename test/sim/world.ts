@@ -157,6 +157,7 @@ export class World {
     this.guard = new GuardChecker({
       scheduler,
       book,
+      tickMs: profile.tickMs,
       isGuarded: profile.isGuarded === true,
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
