@@ -18,6 +18,26 @@ test.each<[string, Partial<Hold>, Partial<Hold>, string[]]>([
   expect(violationsOf([jobOf(next), jobOf(first)]).map(({ kind }) => kind)).toEqual(kinds);
 });
 
+function jobWithTokens(tokens: Hold['token'][], startMs: number, isReleased: boolean): Job {
+  const holds = tokens.map((token, at) => {
+    const fromMs = startMs + 10 * at;
+    return { mode: 'write', fromMs, untilMs: fromMs + 10, token } as const;
+  });
+  return { ...jobOf({}, isReleased), holds };
+}
+
+test.each<[Hold['token'][], string, Hold['token'][], string[]]>([
+  [[5, 5], 'failed', [5, 5], []],
+  [[5, 'unknown'], 'failed', [5, 5], []],
+  [[5, 5], 'failed', ['unknown', 5], []],
+  [[5, 'unknown'], 'failed', [4, 4], ['smaller token']],
+  [[5, 'unknown'], 'failed', ['unknown', 4], ['smaller token']],
+  [[5, 'unknown'], 'succeeded', [5, 5], ['smaller token']],
+])('the check of jobs judges tokens %j, a release that %s, and %j', (first, end, next, kinds) => {
+  const jobs = [jobWithTokens(first, 0, end === 'succeeded'), jobWithTokens(next, 100, true)];
+  expect(violationsOf(jobs).map(({ kind }) => kind)).toEqual(kinds);
+});
+
 test('only a failed call excuses a lock that stays', () => {
   const [released, failed] = [jobOf({}), jobOf({ token: 4 }, false)];
   expect(causeOf(5, [released, failed])).toBe('ignored release');

@@ -112,13 +112,17 @@ export function violationsOf(jobs: readonly Job[]): readonly Violation[] {
     for (const later of jobs.filter((other) => other !== job && other.key === job.key)) {
       const kinds = job.holds.flatMap((first) => later.holds.map((next) => conflict(first, next)));
       const kind = kinds.find((each) => each !== undefined);
-      // A reused lock object keeps its owner, and so gets the lease back that it failed to release.
-      const isResumed = !job.isReleased && job.holds.at(-1)?.token === later.holds[0]?.token;
-      if (kind === 'smaller token' && isResumed) continue;
+      if (kind === 'smaller token' && isResumed(job, later)) continue;
       if (kind !== undefined) violations.push({ kind, jobs: [job, later] });
     }
   }
   return violations;
+}
+
+/** A reused lock object keeps its owner, and so gets the lease back that it failed to release. */
+function isResumed(job: Job, later: Job): boolean {
+  const isKnown = ({ token }: Hold): boolean => typeof token === 'number';
+  return !job.isReleased && job.holds.findLast(isKnown)?.token === later.holds.find(isKnown)?.token;
 }
 
 function conflict(first: Hold, next: Hold): Violation['kind'] | undefined {
