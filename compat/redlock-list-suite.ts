@@ -139,7 +139,7 @@ async function warmUp(group: NodeGroup): Promise<void> {
     for (let round = 0; round < 10; round += 1) {
       const owner = randomUUID();
       await group.ask(id, 'KLOCK', `warm-up:${id}`, owner, String(longTtlMs));
-      await group.ask(id, 'KUNLOCK', `warm-up:${id}`, owner);
+      expect(await group.ask(id, 'KUNLOCK', `warm-up:${id}`, owner)).toBe(1);
     }
   };
   await Promise.all(group.ids.map(useNode));
