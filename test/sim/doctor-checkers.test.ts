@@ -30,11 +30,11 @@ class History {
   #entry = entryOf(0, 0);
   #token = 0;
 
-  constructor(isGuarded = true, program: ProgramName = 'careless') {
+  constructor(isGuarded = true, program: ProgramName = 'careless', tickMs = 50) {
     this.#program = program;
     this.key = keyOfJob(program, 0, 0);
     const { scheduler, book } = this;
-    const calm = { tickMs: 50, abortsDryRuns: false, wasFlawlessSince: () => true };
+    const calm = { tickMs, abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
     this.findings = new FindingChecker({ book, trace: () => undefined });
@@ -220,11 +220,14 @@ describe('GuardChecker', () => {
     expect(() => history.block(late)).toThrow('keeps only guarded leases that expire');
   });
 
-  test('rejects a lease that stays after its deadline', () => {
-    const history = new History();
+  // A new leader's pause of 20 ticks and an overload of 3 s may delay the expiry.
+  test.each([
+    [50, 4_000],
+    [200, 7_000],
+  ])('with ticks of %i ms, rejects a lease that stays well over %i ms', (tickMs, delayMs) => {
+    const history = new History(true, 'careless', tickMs);
     history.acquire('a');
-    // A new leader's pause and an overload may delay the expiry by 1 s and 3 s.
-    history.wait(ttlMs + 4_000);
+    history.wait(ttlMs + delayMs);
     expect(() => history.wait(1_000)).toThrow('no lease outlives its deadline');
   });
 });

@@ -414,14 +414,14 @@ export class GuardChecker {
 
   /**
    * Without faults, three things delay an expiry: a new leader's pause of log time may not be over,
-   * an overloaded node holds the horizon back, and the leader expires leases at its next tick.
+   * an overloaded node holds the horizon back, and the leader needs up to two ticks to notice.
    */
   #watchDeadline(lock: Lock, lease: Lease, { timeMs }: Entry): void {
     const { scheduler, book, tickMs, wasFlawlessSince } = this.#options;
     if (lease.expiresAtMs === NEVER) return;
     const sinceMicros = scheduler.nowMicros;
     const graceMs = 2 * timing.electionTimeoutTicks * tickMs;
-    const delayMs = graceMs + timing.expiryDelayMsMax + tickMs;
+    const delayMs = graceMs + timing.expiryDelayMsMax + 2 * tickMs;
     const leftMs = (lease.serverExpiresAtMs - timeMs + delayMs) / (2 - book.rateMax);
     scheduler.after(Math.ceil(1_000 * (leftMs + commitMsMax)), () => {
       const isKept = lock.current?.lease === lease && wasFlawlessSince(sinceMicros);
