@@ -32,10 +32,16 @@ test.each<[Hold['token'][], string, Hold['token'][], string[]]>([
   [[5, 5], 'failed', ['unknown', 5], []],
   [[5, 'unknown'], 'failed', [4, 4], ['smaller token']],
   [[5, 'unknown'], 'failed', ['unknown', 4], ['smaller token']],
+  [[5, 'unknown'], 'failed', [5, 4], ['smaller token']],
   [[5, 'unknown'], 'succeeded', [5, 5], ['smaller token']],
 ])('the check of jobs judges tokens %j, a release that %s, and %j', (first, end, next, kinds) => {
   const jobs = [jobWithTokens(first, 0, end === 'succeeded'), jobWithTokens(next, 100, true)];
   expect(violationsOf(jobs).map(({ kind }) => kind)).toEqual(kinds);
+});
+
+test('a resumed lease excuses no overlap', () => {
+  const jobs = [jobWithTokens([5, 5], 0, false), jobWithTokens([5], 15, true)];
+  expect(violationsOf(jobs).map(({ kind }) => kind)).toEqual(['overlap']);
 });
 
 test('only a failed call excuses a lock that stays', () => {

@@ -110,25 +110,22 @@ export function violationsOf(jobs: readonly Job[]): readonly Violation[] {
       violations.push({ kind: 'lost', jobs: [job] });
     }
     for (const later of jobs.filter((other) => other !== job && other.key === job.key)) {
-      const kinds = job.holds.flatMap((first) => later.holds.map((next) => conflict(first, next)));
+      const kinds = job.holds.flatMap((first) =>
+        later.holds.map((next) => conflict(first, next, job.isReleased)),
+      );
       const kind = kinds.find((each) => each !== undefined);
-      if (kind === 'smaller token' && isResumed(job, later)) continue;
       if (kind !== undefined) violations.push({ kind, jobs: [job, later] });
     }
   }
   return violations;
 }
 
-/** A reused lock object keeps its owner, and so gets the lease back that it failed to release. */
-function isResumed(job: Job, later: Job): boolean {
-  const isKnown = ({ token }: Hold): boolean => typeof token === 'number';
-  return !job.isReleased && job.holds.findLast(isKnown)?.token === later.holds.find(isKnown)?.token;
-}
-
-function conflict(first: Hold, next: Hold): Violation['kind'] | undefined {
+function conflict(first: Hold, next: Hold, isReleased: boolean): Violation['kind'] | undefined {
   if (next.fromMs < first.fromMs || (first.mode === 'read' && next.mode === 'read')) return;
   if (next.fromMs < first.untilMs) return 'overlap';
   if (next.mode === 'read' || typeof first.token !== 'number') return;
+  // A reused lock object keeps its owner, and so gets the lease back that it failed to release.
+  if (!isReleased && next.token === first.token) return;
   return typeof next.token === 'number' && next.token <= first.token ? 'smaller token' : undefined;
 }
 
