@@ -33,6 +33,7 @@ test.each<[Hold['token'][], string, Hold['token'][], string[]]>([
   [[5, 'unknown'], 'failed', [4, 4], ['smaller token']],
   [[5, 'unknown'], 'failed', ['unknown', 4], ['smaller token']],
   [[5, 'unknown'], 'failed', [5, 4], ['smaller token']],
+  [[5], 'failed', [6, 5], ['smaller token']],
   [[5, 'unknown'], 'succeeded', [5, 5], ['smaller token']],
 ])('the check of jobs judges tokens %j, a release that %s, and %j', (first, end, next, kinds) => {
   const jobs = [jobWithTokens(first, 0, end === 'succeeded'), jobWithTokens(next, 100, true)];

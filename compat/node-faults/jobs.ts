@@ -110,8 +110,11 @@ export function violationsOf(jobs: readonly Job[]): readonly Violation[] {
       violations.push({ kind: 'lost', jobs: [job] });
     }
     for (const later of jobs.filter((other) => other !== job && other.key === job.key)) {
+      // A reused lock object keeps its owner, and so gets the lease back that it failed to release.
+      const opening = later.holds.find(({ token }) => typeof token === 'number');
+      const resumed = job.isReleased ? undefined : opening?.token;
       const kinds = job.holds.flatMap((first) =>
-        later.holds.map((next) => conflict(first, next, job.isReleased)),
+        later.holds.map((next) => conflict(first, next, resumed)),
       );
       const kind = kinds.find((each) => each !== undefined);
       if (kind !== undefined) violations.push({ kind, jobs: [job, later] });
@@ -120,12 +123,12 @@ export function violationsOf(jobs: readonly Job[]): readonly Violation[] {
   return violations;
 }
 
-function conflict(first: Hold, next: Hold, isReleased: boolean): Violation['kind'] | undefined {
+/** Only the token `resumed` may repeat. */
+function conflict(first: Hold, next: Hold, resumed?: Hold['token']): Violation['kind'] | undefined {
   if (next.fromMs < first.fromMs || (first.mode === 'read' && next.mode === 'read')) return;
   if (next.fromMs < first.untilMs) return 'overlap';
   if (next.mode === 'read' || typeof first.token !== 'number') return;
-  // A reused lock object keeps its owner, and so gets the lease back that it failed to release.
-  if (!isReleased && next.token === first.token) return;
+  if (first.token === resumed && next.token === resumed) return;
   return typeof next.token === 'number' && next.token <= first.token ? 'smaller token' : undefined;
 }
 
