@@ -86,12 +86,12 @@ function startUnit(machine: number, build = root): RunningProcess {
 }
 
 /** Pastes the block of step 2 that configures a machine. */
-async function configure(id: number): Promise<void> {
+async function configure(id: number, address = `10.0.0.${id}`): Promise<void> {
   const block = blocksOf(2).find((each) => each.startsWith('id=')) ?? '';
   for (const path of ['/etc/systemd/system', '/var/lib']) {
     fs.mkdirSync(here(path, id), { recursive: true });
   }
-  await paste(here(block.replace(/^id=.*/, `id=${id} address=10.0.0.${id}`), id));
+  await paste(here(block.replace(/^id=.*/, `id=${id} address=${address}`), id));
 }
 
 /**
@@ -215,6 +215,54 @@ test.skipIf(!isLinux)(
     );
   },
 );
+
+/** Pastes step 3 of the recovery: node 1 is replaced in place, and node 3 at a new address. */
+async function replaceMachines(): Promise<void> {
+  const move = (text: string) => text.replaceAll('.0.0.3', '.0.0.5');
+  const [sign = '', replace = ''] = blocksOf('Renew', 'tls');
+  await paste(here(move(sign)));
+  fs.copyFileSync(join(folder, 'fencepost/node.crt'), join(folder, 'node.crt'));
+  await paste(here(replace, 2));
+  const files = [
+    'cluster.env',
+    'fencepost/fencepost.conf',
+    'machine-2/etc/fencepost/fencepost.conf',
+  ];
+  for (const path of files.map((file) => join(folder, file))) {
+    fs.writeFileSync(path, move(fs.readFileSync(path, 'utf8')).replace(/,4=\S+/, ''));
+  }
+  await configure(1);
+  await configure(3, '10.0.0.5');
+}
+
+test.skipIf(!isLinux)('one survivor keeps its locks in a new cluster', atNight, async () => {
+  const [login = ''] = blocksOf('# Recover', 'recover');
+  const [compare = '', stop = '', check = '', pack = '', , restore = ''] = blocksOf(
+    'A majority is lost',
+    'recover',
+  ).map((block) => block.replaceAll('~/', `${folder}/`));
+  const lock = (owner: string) => paste(`${login}fencepost call KLOCK app:kept ${owner} 600000`);
+  const tokenOf = (reply: string) => Number(/\d+/.exec(reply)?.[0]);
+  const before = tokenOf(await lock('first'));
+  const lastOf = async (id: number) => {
+    const status = await paste(here(login + compare.replace('10.0.0.3', `10.0.0.${id}`)));
+    return Number(/partition1\b.*?last=(\d+)/s.exec(status)?.[1]);
+  };
+  const newest = Math.max(await lastOf(1), await lastOf(2), await lastOf(3));
+  expect(newest).toBeGreaterThan(0);
+  await expect.poll(() => lastOf(2), { timeout: 30_000 }).toBeGreaterThanOrEqual(newest);
+  await Promise.all(nodes.map((node, at) => node.end(at === 1 ? 'SIGTERM' : 'SIGKILL')));
+  for (const id of [1, 3]) fs.rmSync(join(folder, `machine-${id}`), { recursive: true });
+  await paste(here(stop, 2));
+  await replaceMachines();
+  expect(await paste(here(check + pack, 2))).toContain('LAST TOKEN');
+  expect(await paste(here(restore))).toMatch(/^restored .*; new tokens start above \d+/m);
+  nodes.push(...[1, 2, 3].map((id) => startUnit(id)));
+  const status = await paste(login + blocksOf('Restore a backup', 'backup').at(-1));
+  expect(status).toMatch(/: ok, as seen by.*127\.0\.0\.5.* 1\/2\/3\n$/s);
+  expect(await lock('second')).not.toMatch(/\d/);
+  expect(tokenOf(await lock('first'))).toBeGreaterThan(before);
+});
 
 const migration = fs.readFileSync(join(root, 'docs/migrate.md'), 'utf8');
 
