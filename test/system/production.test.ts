@@ -216,7 +216,7 @@ test.skipIf(!isLinux)(
   },
 );
 
-/** Pastes step 3 of the recovery: node 1 is replaced in place, and node 3 at a new address. */
+/** Follows step 3 of the recovery: node 1 is replaced in place, and node 3 at a new address. */
 async function replaceMachines(): Promise<void> {
   const move = (text: string) => text.replaceAll('.0.0.3', '.0.0.5');
   const [sign = '', replace = ''] = blocksOf('Renew', 'tls');
@@ -260,6 +260,7 @@ test.skipIf(!isLinux)('one survivor keeps its locks in a new cluster', atNight, 
   nodes.push(...[1, 2, 3].map((id) => startUnit(id)));
   const status = await paste(login + blocksOf('Restore a backup', 'backup').at(-1));
   expect(status).toMatch(/: ok, as seen by.*127\.0\.0\.5.* 1\/2\/3\n$/s);
+  expect(await paste(here(`${login}fencepost call --node 10.0.0.5:7379 PING`))).toContain('PONG');
   expect(await lock('second')).not.toMatch(/\d/);
   expect(tokenOf(await lock('first'))).toBeGreaterThan(before);
 });
