@@ -19,9 +19,16 @@ export type OnRead = (find: () => Circumstances) => void;
 /** Checks that a reply leaves the outcome open only in the cases that docs/guarantees.md lists. */
 export function checkCertainty(args: readonly string[], reply: Reply, seen: Circumstances): void {
   if (reply.kind !== 'error' || !/^(UNCERTAIN|UNBLOCKED) /.test(reply.text)) return;
+  if (isPartlyLateFlush(args, reply)) return;
   check(mayBeUncertain(seen), 'an outcome is uncertain only in the documented cases', () => {
     return `${args.join(' ')} got ${reply.text} after ${Math.round(seen.waitedMs)} ms`;
   });
+}
+
+/** Whether some partitions have dropped a flush. `LateChecker` checks that the flush was late. */
+export function isPartlyLateFlush([name]: readonly string[], reply: Reply): boolean {
+  if (reply.kind !== 'error' || (name !== 'FLUSHDB' && name !== 'FLUSHALL')) return false;
+  return reply.text.startsWith('UNCERTAIN the command was late in some partitions');
 }
 
 /** Whether the node may be unable to find out if the request ran. */

@@ -3,6 +3,7 @@ import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
 import { error, OK, type Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
+import { checkCertainty } from './certainty.ts';
 import { type Journey, LateChecker } from './late-checker.ts';
 import { type LateWrite, requestsOf, targetOf } from './late-write.ts';
 
@@ -12,6 +13,7 @@ const waits = 'a client that waits gets no LATE within four seconds';
 
 interface Times {
   readonly sentMs: number;
+  readonly args?: readonly string[];
   readonly hungUpMs?: number;
   readonly unreadMs?: number;
   readonly pauseMs?: readonly [from: number, until: number];
@@ -26,7 +28,7 @@ function start() {
     const { sentMs, hungUpMs = Infinity, pauseMs, unreadMs } = times;
     const write: LateWrite = { id: checker.nextId(), kind: 'set', place: 0, ...own };
     const journey: Journey = {
-      args: requestsOf(write).at(-1) ?? [],
+      args: times.args ?? requestsOf(write).at(-1) ?? [],
       sentAtMicros: 1_000 * sentMs,
       arrivesAtMicros: 1_000 * sentMs,
       hungUpAtMicros: 1_000 * hungUpMs,
@@ -110,6 +112,17 @@ describe('LateChecker', () => {
     const times = { sentMs: 0, hungUpMs: 500 };
     expect(() => send(times, { kind: 'incr' }).reply(1_000)).toThrow('a counter never gets LATE');
     expect(() => send(times).reply(1_000, OK)).toThrow('an acknowledged command ran');
+  });
+
+  test('only a flush may be partly late, and only after the same delay', () => {
+    const reply = error('UNCERTAIN the command was late in some partitions');
+    const calm = { waitedMs: 0, hasInstalledSnapshot: false, isStopping: false, spansLogs: false };
+    expect(() => checkCertainty(['FLUSHDB'], reply, calm)).not.toThrow();
+    expect(() => checkCertainty(['DEL', 'k'], reply, calm)).toThrow('the documented cases');
+    const { send } = start();
+    const flush = (sentMs: number) => send({ args: ['FLUSHDB'], sentMs, pauseMs: [0, 5_000] });
+    expect(() => flush(4_900).reply(5_100, reply)).not.toThrow();
+    expect(() => flush(6_000).reply(6_001, reply)).toThrow(waits);
   });
 
   test('a client that waits may get LATE only four seconds after its delay began', () => {

@@ -3,6 +3,7 @@ import { timing } from '../../src/base/timing.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
+import { isPartlyLateFlush } from './certainty.ts';
 import { stringsOf } from './collection-request.ts';
 import {
   counterKey,
@@ -128,7 +129,7 @@ export class LateChecker {
   /** Called for every reply that a node writes, to any client. */
   written(journey: Journey, reply: Reply): void {
     const nowMicros = this.#options.nowMicros();
-    if (!isLateReply(reply) || journey.hungUpAtMicros <= nowMicros) return;
+    if (!reportsDelay(journey.args, reply) || journey.hungUpAtMicros <= nowMicros) return;
     const { tickMs, drift } = this.#options.profile;
     // A paused node can't date what it reads, so it counts from its last tick before the pause.
     // The same holds for a socket that the node had stopped reading.
@@ -146,10 +147,10 @@ export class LateChecker {
    * Returns whether this is `LATE` for a client that has hung up during a delay. A node without
    * faults delays requests too, if it is overloaded, or takes slow commands for a pause.
    */
-  followsHangUp({ arrivesAtMicros, hungUpAtMicros }: Journey, reply: Reply): boolean {
+  followsHangUp({ args, arrivesAtMicros, hungUpAtMicros }: Journey, reply: Reply): boolean {
     const nowMicros = this.#options.nowMicros();
     const ageMicros = nowMicros - arrivesAtMicros + 1_000 * this.#options.profile.tickMs;
-    return isLateReply(reply) && hungUpAtMicros <= nowMicros && ageMicros > pauseMicros;
+    return reportsDelay(args, reply) && hungUpAtMicros <= nowMicros && ageMicros > pauseMicros;
   }
 
   #get(id: number): Sent {
@@ -223,6 +224,10 @@ export class LateChecker {
 
 function isLateReply(reply: Reply): boolean {
   return reply.kind === 'error' && reply.text.startsWith('LATE ');
+}
+
+function reportsDelay(args: readonly string[], reply: Reply): boolean {
+  return isLateReply(reply) || isPartlyLateFlush(args, reply);
 }
 
 function checkUnrefused(sent: Sent): void {
