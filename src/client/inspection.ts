@@ -58,9 +58,10 @@ export async function inspectFirst(
   let cursor = '0';
   do {
     const args = [cursor, ...filters];
-    const reply = await call('KLOCKS', ...args, ...sorted).catch(
-      ifTooOld(() => call('KLOCKS', ...args, ...unsorted)),
-    );
+    // 0.5.0 lacks PAGED, and 0.4.0 lacks SORT.
+    const reply = await call('KLOCKS', ...args, ...sorted, 'PAGED')
+      .catch(ifTooOld(() => call('KLOCKS', ...args, ...sorted)))
+      .catch(ifTooOld(() => call('KLOCKS', ...args, ...unsorted)));
     const page = readPage(reply);
     // Ages grow while the pages are read, so compare the times at which they began.
     const elapsedMs = sort === 'age' || sort === 'blocked' ? performance.now() : 0;

@@ -220,11 +220,14 @@ test.each(['blocked', 'refusals', 'waiters'])('SORT %s has pages, and misses no 
     ask(ann, `KLOCK ${key} one 60000`);
     ask(open(key), `KLOCK ${key} two 60000 WAIT 60000`);
   }
-  expect(ask(operator, `KLOCKS 0 SORT ${order}`)[1], 'without COUNT').toHaveLength(keys.length);
+  for (const count of ['', 'COUNT 100 ']) {
+    const [, whole] = ask(operator, `KLOCKS 0 ${count}SORT ${order}`);
+    expect(whole, 'without PAGED').toHaveLength(keys.length);
+  }
   const found: string[] = [];
   let cursor = '0';
   do {
-    const [next, page] = ask(operator, `KLOCKS ${cursor} SORT ${order} COUNT 100`);
+    const [next, page] = ask(operator, `KLOCKS ${cursor} SORT ${order} PAGED`);
     expect(page.length).toBeLessThanOrEqual(4);
     found.push(...page.map(({ key }: { key: string }) => key));
     // A queue that ends must not shift the others.

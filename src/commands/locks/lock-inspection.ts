@@ -189,6 +189,7 @@ const klocks: Command = {
       arguments: [...lockOrders.keys()].map(word),
     },
     { name: 'limit', type: 'integer', token: 'LIMIT', optional: true },
+    { ...word('PAGED'), optional: true },
   ],
   runs: 'cursor',
   execute(context, [, ...options]) {
@@ -232,9 +233,7 @@ function findPage(
   }
   const position = parseCursor(cursor);
   if (position === undefined) return INVALID_CURSOR;
-  // A program that passes no COUNT may rely on one page for each partition.
-  const hasCount = others.some((word, at) => at % 2 === 0 && asciiUpper(word) === 'COUNT');
-  const countMax = hasCount ? limits.rankedKeyCountMax : Number.POSITIVE_INFINITY;
+  const countMax = words.has('PAGED') ? limits.rankedKeyCountMax : Number.POSITIVE_INFINITY;
   const page = scanSources(context, order.sources, { cursor: position, countMax });
   const leases = [...page.keys].flatMap((key) => keyspace.peek(db, key) ?? []).filter(isListed);
   const all = [...options, 'COUNT', String(limits.scanCountMax)];
@@ -280,7 +279,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
   for (let at = 0; at < options.length; ) {
     const word = asciiUpper(options[at] ?? '');
     const value = options[at + 1] ?? '';
-    const isAlone = word === 'NOEXPIRY' || word === 'WAITING' || word === 'DETAILS';
+    const isAlone = ['NOEXPIRY', 'WAITING', 'DETAILS', 'PAGED'].includes(word);
     if (isAlone) {
       words.add(word);
     } else if (word === 'SORT') {
