@@ -141,6 +141,17 @@ function findStagedRole(session: Session): Reply | undefined {
 
 const tieBreakerKey = '__Booksleeve_TieBreak';
 
+const probedSettings = new Set(['databases', 'timeout', 'replica-read-only', 'slave-read-only']);
+
+/**
+ * Returns whether the library sends this request in its checks, and works without a result. In ACL
+ * LOG, the denied tiebreaker would look like a denied lock.
+ */
+export function isProbe(name: string, args: readonly ByteString[]): boolean {
+  if (name === 'config|get') return args.slice(2).every((each) => probedSettings.has(each));
+  return name === 'readwrite' || (name === 'get' && args[1] === tieBreakerKey);
+}
+
 /** Applications can change or omit the names, so the probes also identify the library. */
 function nextStep(step: Handshake, name: string, lastArgument: ByteString): Handshake {
   // With `highIntegrity`, a checksum of four bytes follows each request.

@@ -67,6 +67,25 @@ test("Redis clients still get Redis' own text", async () => {
   connection.close();
 });
 
+test('ACL LOG omits the probes of StackExchange.Redis, but no other read', async () => {
+  const [admin, app] = [await Connection.open(server.port), await Connection.open(server.port)];
+  onTestFinished(() => admin.close());
+  onTestFinished(() => app.close());
+  await admin.send('ACL', 'SETUSER', 'cat', 'on', '>pw', '~app:*', '+get');
+  await app.send('AUTH', 'cat', 'pw');
+  const logged = async (line: string) => {
+    await admin.send('ACL', 'LOG', 'RESET');
+    expect(String(await app.send(...line.split(' ')))).toContain('NOPERM');
+    return await admin.send('ACL', 'LOG');
+  };
+  for (const line of ['GET __Booksleeve_TieBreak', 'CONFIG GET databases', 'READWRITE']) {
+    expect(await logged(line)).toEqual([]);
+  }
+  for (const line of ['GET other', 'CONFIG GET databases *', 'DEL __Booksleeve_TieBreak']) {
+    expect(await logged(line)).toHaveLength(1);
+  }
+});
+
 test.for([
   () => Promise.resolve('ann'),
   () =>

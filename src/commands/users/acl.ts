@@ -16,6 +16,7 @@ import {
   ownError,
   type Reply,
 } from '../../resp/reply.ts';
+import * as stackExchange from '../../workarounds/stackexchange-redis.ts';
 import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import {
   type Command,
@@ -90,7 +91,9 @@ export function findDenial(
     clientInfo: describeCaller(server, caller),
     atMs: Math.floor(server.wallMicros() / 1000),
   };
-  server.timeLimit.whenCounted(() => server.users.denials.add(entry));
+  if (!stackExchange.isProbe(command.name, args)) {
+    server.timeLimit.whenCounted(() => server.users.denials.add(entry));
+  }
   const isCommand = denial.reason === 'command';
   const reason = isCommand
     ? describeDenial(name, denial)
