@@ -7,3 +7,14 @@ export function splitAddress(address: string): { readonly host: string; readonly
   const [, host = '', port = '7379'] = /^\[?(.*?)\]?(?::([0-9]+))?$/.exec(address) ?? [];
   return { host, port: Number(port) };
 }
+
+/** Whether an IP address belongs to the loopback interface (RFC 1122, RFC 4291). */
+export function isLoopbackAddress(address: string): boolean {
+  const ip4 = address.startsWith('::ffff:') ? address.slice('::ffff:'.length) : address;
+  return /^127\.\d+\.\d+\.\d+$/.test(ip4) || address === '::1';
+}
+
+/** Like `isLoopbackAddress`, but also accepts the name `localhost`. */
+export function isLoopback(host: string): boolean {
+  return host === 'localhost' || isLoopbackAddress(host);
+}

@@ -31,7 +31,7 @@ interface Choice {
 
 /**
  * Connects to the first node that replies. A slow attempt continues while later nodes are tried. A
- * rejected login ends the search, because all nodes have the same users.
+ * rejected login ends the search, because the other nodes would normally reject it too.
  *
  * @param timeoutMs the time for each node; 0 is no limit
  */

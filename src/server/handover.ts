@@ -1,13 +1,12 @@
 import { isIP } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { splitAddress } from '../base/address.ts';
+import { isLoopback, splitAddress } from '../base/address.ts';
 import type { ClusterNode, ClusterView } from '../commands/server/cluster-view.ts';
 import type { ClientAddress } from '../commands/server/discovery.ts';
 import { isUsable } from '../commands/server/node-state.ts';
 import { hostNames } from '../dial/host-name.ts';
 import type { RunningNode } from '../node/node.ts';
-import { isLoopback } from '../transport/handshake.ts';
 import * as stackExchange from '../workarounds/stackexchange-redis.ts';
 import { checkMs } from './discovery.ts';
 import { textOf } from './listener.ts';

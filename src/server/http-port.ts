@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import type { Logger } from 'pino';
+import { isLoopbackAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
@@ -10,7 +11,6 @@ import { encodeReply, error } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { InfoSources } from '../telemetry/info.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
-import { isLoopbackAddress } from '../transport/handshake.ts';
 import {
   type Certificates,
   TlsAcceptor,

@@ -1,5 +1,6 @@
 import { isIP, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
+import { isLoopbackAddress } from '../base/address.ts';
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Dial } from '../dial/dial.ts';
@@ -8,7 +9,6 @@ import { GrowingDeadline } from './growing-deadline.ts';
 import {
   DiallerHandshake,
   type HandshakeStep,
-  isLoopbackAddress,
   type Peer,
   type PeerAddress,
   parsePeerAddress,

@@ -266,17 +266,6 @@ export function parsePeerAddress(address: string): PeerHost {
   return { host, port };
 }
 
-/** Whether an IP address belongs to the loopback interface (RFC 1122, RFC 4291). */
-export function isLoopbackAddress(address: string): boolean {
-  const ip4 = address.startsWith('::ffff:') ? address.slice('::ffff:'.length) : address;
-  return /^127\.\d+\.\d+\.\d+$/.test(ip4) || address === '::1';
-}
-
-/** Like `isLoopbackAddress`, but also accepts the name `localhost`. */
-export function isLoopback(host: string): boolean {
-  return host === 'localhost' || isLoopbackAddress(host);
-}
-
 const secretRefusal: Refusal = {
   code: refusalCodes.secret,
   text: 'the two nodes have different cluster secrets',

@@ -1,14 +1,10 @@
 import { createServer, isIP, type Server, type Socket } from 'node:net';
+import { isLoopbackAddress } from '../base/address.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import { lookUp, lookupClockMs } from '../dial/lookup.ts';
-import {
-  isLoopbackAddress,
-  type PeerAddress,
-  type PeerHost,
-  parsePeerAddress,
-} from './handshake.ts';
+import { type PeerAddress, type PeerHost, parsePeerAddress } from './handshake.ts';
 import { DialledLink, IncomingLinks, LinkContext } from './links.ts';
 import type { Packet } from './packet.ts';
 import type { PeerCounts } from './peer-connection.ts';

@@ -1,5 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net';
-import { splitAddress } from '../../base/address.ts';
+import { isLoopback, splitAddress } from '../../base/address.ts';
 import { parsePeers } from '../../config/config.ts';
 import { refusal } from './draft.ts';
 
@@ -51,6 +51,7 @@ export function chooseMembers(
     const host = parseHost(address);
     return { host, id: id ? Number(id) : known.find((each) => each.host === host)?.id };
   });
+  refuseMixedLoopback(given.map(({ host }) => host));
   const taken = given.flatMap(({ id }) => id ?? []);
   refuseRepeats([...given.map(({ host }) => host), ...taken.map((id) => `node ${id}`)]);
   const omitted = known.map(({ id }) => id).filter((id) => !taken.includes(id));
@@ -86,6 +87,12 @@ export function withPort(host: string, port: number): string {
 function refuseRepeats(names: readonly string[]): void {
   const repeated = names.find((name, at) => names.indexOf(name) !== at);
   if (repeated !== undefined) throw refusal(`${repeated} is listed twice`);
+}
+
+function refuseMixedLoopback(hosts: readonly string[]): void {
+  const local = hosts.find(isLoopback);
+  if (local === undefined || hosts.every(isLoopback)) return;
+  throw refusal(`the other machines can't reach ${local}; give that machine's network address`);
 }
 
 function memberAt(id: number, host: string, known: readonly Member[]): Member {

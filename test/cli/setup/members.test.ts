@@ -27,6 +27,8 @@ test.for([
   ['x y z', 'to replace every address'],
   ['a x', "can't tell"],
   ['a b x y', "can't tell"],
+  ['a b 127.0.0.1', "can't reach 127.0.0.1"],
+  ['a b localhost', "can't reach localhost"],
   ['a b B', 'b is listed twice'],
   ['a b 2=c', 'node 2 is listed twice'],
 ])('the list %s is refused', ([args = '', message]) => {
