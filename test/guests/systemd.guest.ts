@@ -38,6 +38,7 @@ test('the production guide creates a cluster, after a typing error in an address
   const mistyped = blocksOf(1).join('').replace(third.address, '10.0.0.30');
   await expect(install(mistyped)).rejects.toThrow(/node 2: running.*10.0.0.30 port 22/s);
   await expect(onWorkstation(installerOf(3))).rejects.toThrow("doesn't have the address");
+  await expect(onWorkstation('fencepost cluster init --timeout 15s')).rejects.toThrow(/node 3/);
   await install(blocksOf(1).join(''));
   expect(await onWorkstation(blocksOf(3).join(''))).toContain('it works');
   await waitForCluster();

@@ -18,6 +18,8 @@ export class Load {
   #ownerCount = 0;
   #lastToken = 0;
   #keptToken: unknown;
+  #lastJobAtMs = 0;
+  #longestGapMs = 0;
 
   constructor(site: Site) {
     this.#site = site;
@@ -41,6 +43,7 @@ export class Load {
     await this.#call('DEL', 'job');
     this.#keptToken = await this.#call('KLOCK', 'kept', 'keeper', ttlMs);
     this.#isRunning = true;
+    this.#lastJobAtMs = performance.now();
     this.#workers = [1, 2, 3].map(() => this.#work());
   }
 
@@ -50,6 +53,13 @@ export class Load {
     await expect.poll(() => this.jobCount, { timeout: 90_000 }).toBeGreaterThan(jobCount + 3);
     const token = await this.#call('KLOCK', 'kept', 'keeper', ttlMs);
     if (token !== this.#keptToken) this.problems.add('lost the kept lock');
+  }
+
+  /** Returns the longest time between the ends of two jobs since the last call. */
+  takeLongestGapMs(): number {
+    const gapMs = Math.round(this.#longestGapMs);
+    this.#longestGapMs = 0;
+    return gapMs;
   }
 
   /** Lets the running jobs finish. */
@@ -74,6 +84,8 @@ export class Load {
     if ((await this.#call('GET', 'job')) !== owner) this.problems.add('lost lock');
     this.#holderCount -= 1;
     this.jobCount += 1;
+    this.#longestGapMs = Math.max(this.#longestGapMs, performance.now() - this.#lastJobAtMs);
+    this.#lastJobAtMs = performance.now();
   }
 
   async #work(): Promise<void> {

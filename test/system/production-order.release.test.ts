@@ -11,6 +11,8 @@ import { Load } from './production-load.ts';
 /*
  * Pastes the operators' guides on one cluster, in a random order, under load. Each guide ends with
  * three healthy nodes, which the next guide again calls 10.0.0.1 to 10.0.0.3.
+ *
+ * Left out: growing a single server, `moved yes`, the loss of all disks, and a downgrade.
  */
 
 const nodes = [1, 2, 3];
@@ -26,7 +28,9 @@ const guides = [
   renewCertificate,
   replaceAuthority,
   replaceSecret,
-  addUser,
+  changeSetting,
+  freeStuckLock,
+  addAndRemoveUser,
   changePassword,
   loseAdministrator,
   addAndRemoveNode,
@@ -35,6 +39,7 @@ const guides = [
   moveCluster,
   emptyNode,
   upgrade,
+  stopFully,
   restoreOldBackup,
   loseMajority,
 ];
@@ -54,10 +59,11 @@ test.skipIf(process.platform !== 'linux')(
     const order = guides.flatMap(() => left.splice(prng.below(left.length), 1));
     // In every order, each guide then has a password that it could revive.
     for (const guide of [changePassword, ...order]) {
-      console.log(`${guide.name}, after ${load.jobCount} jobs`);
+      console.log(`${guide.name} begins`);
       await guide();
       expect(await untilOk()).toContain(' 1/2/3\n');
       await load.check();
+      console.log(`${load.jobCount} jobs so far; longest gap: ${load.takeLongestGapMs()} ms`);
       expect([...load.problems]).toEqual([]);
       await expect.poll(findWrongLogins).toEqual([]);
     }
@@ -85,12 +91,31 @@ async function replaceSecret(): Promise<void> {
   expect(await site.on(3, 'cat /etc/fencepost/cluster-secret')).not.toContain(old);
 }
 
-async function addUser(): Promise<void> {
+async function changeSetting(): Promise<void> {
+  await site.install(`echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`);
+  const ask = 'fencepost call --node 10.0.0.3:7379 CONFIG GET maxclients';
+  expect(await site.asAdmin(ask)).toContain('999');
+}
+
+async function freeStuckLock(): Promise<void> {
+  const acquire = (owner: string) => `fencepost call KLOCK app:orders ${owner} 86400000\n`;
+  await site.asAdmin(acquire('dead') + acquire('next').repeat(3));
+  const step = (number: number) => blocksOf(number, 'stuck-lock')[0] ?? '';
+  expect(await site.asAdmin(step(1))).toContain('app:orders');
+  const [token = ''] = /--token \d+/.exec(await site.asAdmin(step(2))) ?? [];
+  await site.asAdmin(step(3).replace(/--token \d+/, token));
+  expect(await site.asAdmin(acquire('next'))).toContain('(integer)');
+  expect(await site.asAdmin(step(4))).toContain('worker-7 has died');
+}
+
+async function addAndRemoveUser(): Promise<void> {
   const [create = '', session = ''] = blocksOf('Add a user', 'users');
   await site.install(create + loadUsers);
-  users.push('orders');
   const commands = (session.match(/(?<=^\$ ).*/gm) ?? []).map((it) => `${it} 2>&1 || true\n`);
   expect(await site.asAdmin(commands.join(''))).toBe(session.replace(/^\$ .*\n/gm, ''));
+  retired.push({ user: 'orders', password: passwordOf('orders') });
+  editUsers((text) => text.replace(/^user orders .*\n/m, ''));
+  await site.install(`rm orders.password; ${loadUsers}`);
 }
 
 /** Node 1 is down while the old password is removed, and keeps its outdated file. */
@@ -162,6 +187,7 @@ async function emptyNode(): Promise<void> {
   await site.on(3, 'systemctl kill');
   await site.asAdmin(blocksOf('Before you empty', 'recover').join(''));
   await site.on(3, blocksOf('A cluster node was rolled back', 'recover').join(''));
+  expect((await site.on(3, 'ls /var/lib')).split('\n')).not.toContain('fencepost');
   await site.on(3, blockWith('systemctl restart', 'recover'));
 }
 
@@ -172,6 +198,11 @@ async function upgrade(): Promise<void> {
   for (const step of [1, 2, 3, 4, 5])
     output += await site.paste(blocksOf(step, 'upgrade').join(''));
   expect(output.match(/installing the program/g)).toHaveLength(3);
+}
+
+async function stopFully(): Promise<void> {
+  await onAll('sudo systemctl stop fencepost');
+  expect((await site.install(setup)).match(/starting/g)).toHaveLength(3);
 }
 
 async function restoreOldBackup(): Promise<void> {

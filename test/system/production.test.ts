@@ -39,10 +39,12 @@ describe.skipIf(!isLinux)('a new cluster', slow, () => {
     return Number(/^token (\d+)$/m.exec(await site.paste(run))?.[1]);
   }
 
-  test('grants a lock over TLS after a mistyped address has been corrected', async () => {
+  test('grants a lock over TLS once a machine that was down is back', async () => {
     const steps = [...blocksOf(1), ...blocksOf(2)].join('');
-    await expect(site.paste(steps.replaceAll('0.0.3', '0.0.30'))).rejects.toThrow('no route');
+    await site.loseMachine(3);
+    await expect(site.paste(steps)).rejects.toThrow('no route');
     await expect(site.asAdmin('fencepost cluster init --timeout 5s')).rejects.toThrow('3');
+    site.addMachine(3);
     await site.install(blocksOf(1).join(''));
     expect(await site.paste(blocksOf(3).join(''))).toMatch(/\nit works\n$/);
     expect(await site.asAdmin(untilOk)).toMatch(/ 1\/2\/3\n\nonly for Redlock/);
@@ -157,6 +159,9 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await expect(site.asAdmin(blockWith('ACL LOAD', 'users'))).rejects.toThrow('ACL SETUSER');
     const snapshot = 'fencepost call ACL LIST; fencepost call KLOCK kept me 3600000';
     const before = await site.asAdmin(snapshot);
+    // The new command can still sort the old cluster's locks.
+    const list = 'fencepost call KLOCK kept rival 1000; fencepost locks --sort refusals --json';
+    expect(await site.asAdmin(list)).toMatch(/"refusals": ?1\b/);
 
     site.writeArchive(repositoryFolder());
     const step = (name: number | string) => site.paste(blocksOf(name, 'upgrade').join(''));
