@@ -2,7 +2,7 @@ import { runProgram } from '../harness/program.ts';
 import { parseOptions, usage } from './options.ts';
 import { runStages } from './run.ts';
 
-/* `npm run test:nightly` runs every check. A release needs one run in which all of them pass. */
+/* `npm run test:nightly` runs every check. A release needs all of them to pass. */
 
 await runProgram({
   name: 'test:nightly',
