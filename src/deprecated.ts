@@ -6,9 +6,10 @@ import { randomUUID } from 'node:crypto';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { Redis, type RedisOptions, ReplyError } from 'ioredis';
+import { Redis, ReplyError } from 'ioredis';
 import { encodeText } from './base/lossless-text.ts';
 import type { IoredisConnection } from './client/ioredis-options.ts';
+import type { IoredisOptions } from './client/ioredis-types.ts';
 import {
   badOption,
   readMs,
@@ -17,16 +18,8 @@ import {
   warnAboutOption,
 } from './client/option-values.ts';
 
-/*
- * The package bundles its own ioredis. To TypeScript, a class with private members differs from the
- * same class in the application's version, so no parameter here requires a class of ioredis.
- */
-
 /** @deprecated Use `ClientOptions` from `fencepost/client`. */
-export type ConnectionOptions = Omit<RedisOptions, 'replyMapping' | 'Connector'> & {
-  // biome-ignore lint/suspicious/noExplicitAny: options pass to and from the application's ioredis
-  Connector?: any;
-};
+export type ConnectionOptions = IoredisOptions;
 
 /** @deprecated Use `AcquireOptions` from `fencepost/client`. */
 export interface AcquireOptions {
@@ -50,9 +43,9 @@ export class FencepostClient {
 
   /**
    * @param connection an ioredis connection to share, which `close` leaves open, or the ioredis
-   *   options for a new one
+   *   options for a new one. `object` admits the options of future versions of ioredis.
    */
-  constructor(connection: IoredisConnection | ConnectionOptions = { port: 7379 }) {
+  constructor(connection: IoredisConnection | ConnectionOptions | object = { port: 7379 }) {
     this.#ownsConnection = !isConnection(connection);
     this.#redis = isConnection(connection)
       ? connection
@@ -220,7 +213,7 @@ export class Lease {
  * `instanceof` would take a connection from another copy of ioredis for options, and the client
  * would then lock on ioredis' default server.
  */
-function isConnection(given: IoredisConnection | ConnectionOptions): given is Redis {
+function isConnection(given: object): given is Redis {
   return typeof given === 'object' && given !== null && 'call' in given;
 }
 

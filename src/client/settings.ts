@@ -1,7 +1,7 @@
-import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { splitAddress } from '../base/address.ts';
 import type { Login } from './connection.ts';
 import { type IoredisConnection, isIoredis, readIoredis } from './ioredis-options.ts';
+import type { TlsOptions } from './ioredis-types.ts';
 import {
   type Bytes,
   badOption,

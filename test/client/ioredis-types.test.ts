@@ -1,0 +1,52 @@
+import { spawnSync } from 'node:child_process';
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { repositoryFolder } from '../harness/product.ts';
+
+/*
+ * The package bundles one version of ioredis, and an application may have any other. The files in
+ * `programs` use the types as earlier releases allowed, so add to them, but don't change them.
+ */
+
+const root = repositoryFolder();
+
+test.each([
+  ['ioredis-oldest', ['ioredis-5.0']],
+  ['ioredis6', ['ioredis-5.0', 'ioredis-6.0']],
+  ['ioredis-newest', ['ioredis-5.0', 'ioredis-6.0', 'ioredis-6.2']],
+])('the recorded programs compile in an application that has %s', (ioredis, programs) => {
+  expect(compile(ioredis, programs)).toEqual({ status: 0, stdout: '' });
+});
+
+test('negative control: a program for a newer ioredis fails with the oldest', () => {
+  expect(compile('ioredis-oldest', ['ioredis-6.2']).stdout).toContain('"slave-master"');
+});
+
+/** @param ioredis an alias in `compat/package.json` */
+function compile(ioredis: string, programs: readonly string[]) {
+  const cwd = mkdtempSync(join(tmpdir(), 'fencepost-types-'));
+  onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
+  for (const name of ['package.json', 'dist/library']) {
+    cpSync(join(root, name), join(cwd, 'node_modules/fencepost', name), { recursive: true });
+  }
+  const links = {
+    '@types': 'node_modules/@types',
+    'fencepost/node_modules/ioredis': 'node_modules/ioredis',
+    ioredis: `compat/node_modules/${ioredis}`,
+  };
+  for (const [name, target] of Object.entries(links)) {
+    const path = join(cwd, 'node_modules', name);
+    mkdirSync(dirname(path), { recursive: true });
+    symlinkSync(join(root, target), path, 'junction');
+  }
+  for (const name of programs) {
+    cpSync(join(root, `test/client/programs/${name}.txt`), join(cwd, `${name}.cts`));
+  }
+  const flags = '--noEmit --strict --skipLibCheck --module nodenext --types node'.split(' ');
+  const compiler = join(root, 'node_modules/typescript/bin/tsc');
+  const args = [compiler, ...flags, ...programs.map((name) => `${name}.cts`)];
+  const { status, stdout } = spawnSync(process.execPath, args, { cwd, encoding: 'utf8' });
+  return { status, stdout };
+}
