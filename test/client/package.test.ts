@@ -290,6 +290,12 @@ describe('fencepost-client', () => {
     expect(findDeadLinks(folder).filter((link) => link.startsWith('README'))).toEqual([]);
   });
 
+  test('it requires the same Node.js as the whole package', () => {
+    const enginesIn = (folder: string) =>
+      JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')).engines;
+    expect(enginesIn(join(cwd, 'node_modules/fencepost-client'))).toEqual(enginesIn(root));
+  });
+
   test('publint and arethetypeswrong find no problem', async () => {
     const tarball = new Uint8Array(clientArchive).buffer;
     expect((await publint({ pack: { tarball }, level: 'warning' })).messages).toEqual([]);
