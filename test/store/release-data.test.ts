@@ -1,6 +1,8 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { repositoryFolder } from '../harness/product.ts';
+import { buildRelease } from '../harness/release-build.ts';
 import { runFencepost } from '../harness/run-command.ts';
 import {
   backUp,
@@ -11,15 +13,23 @@ import {
   open,
   unpack,
 } from './release-checks.ts';
-import { type Archive, archiveOf, backupName, samples, writeSample } from './release-samples.ts';
-import { writeArchive } from './stored-site.ts';
+import {
+  type Archive,
+  archiveOf,
+  backupName,
+  readLeaps,
+  samples,
+  writeSample,
+} from './release-samples.ts';
+import { readArchive, writeArchive } from './stored-site.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 if (process.env.DATA_FOLDER_WRITE === '1') {
   const missing = samples.filter((sample) => !fs.existsSync(archiveOf(sample)));
   test.for(missing)('$release writes %j', { timeout: 300_000 }, async (sample) => {
     const { site, contents } = await writeSample(sample);
-    writeArchive(archiveOf(sample), { contents, files: site.readFiles() } satisfies Archive);
+    const leaps = sample.hasLeap ? await readLeaps(site, await buildRelease(sample.release)) : [];
+    writeArchive(archiveOf(sample), { contents, files: site.readFiles(), leaps } satisfies Archive);
   });
 }
 
@@ -53,6 +63,20 @@ test.for(withBackup)('a backup of $release from $nodeCount node(s) is restored',
   const { site, contents } = await unpack(sample);
   await expectRestore(path.join(site.group.folder, backupName), contents);
 });
+
+test.for(samples.filter(({ hasLeap }) => hasLeap))(
+  'the identity files of $release from $nodeCount node(s) keep their token and time',
+  async (sample) => {
+    const { site } = await unpack(sample);
+    const leaps = await readLeaps(site, repositoryFolder());
+    expect(leaps).toEqual(readArchive<Archive>(archiveOf(sample)).leaps);
+    for (const { lostToken, writtenAtMs } of leaps) {
+      // The file stores the remainder in a field of its own.
+      expect(lostToken % 2 ** 40).toBeGreaterThan(0);
+      expect(writtenAtMs).toBeGreaterThan(0);
+    }
+  },
+);
 
 test('the comparison notices a changed key', async () => {
   const sample = samples.find(({ release }) => release === '16c10793');

@@ -1,6 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
+import type { Leap, readIdentity } from '../../src/store/identity.ts';
+import { nodeDisk } from '../../src/store/platform.ts';
+import { folders } from '../../src/store/recover.ts';
 import type { PlainReply } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { commandIn, repositoryFolder } from '../harness/product.ts';
@@ -20,6 +24,8 @@ import { type Request, Site, type SiteShape, settleMsMax } from './stored-site.t
 export interface Sample extends SiteShape {
   readonly release: Release;
   readonly signal: 'SIGTERM' | 'SIGKILL';
+  /** Whether tokens have leapt, so that the identity files contain a token and a time. */
+  readonly hasLeap?: boolean;
 }
 
 /** With 31 partitions, ca9a0cd4 writes a checkpoint after 1 MiB of log instead of 16 MiB. */
@@ -41,11 +47,14 @@ export const samples: readonly Sample[] = [
   { release: '70d69a75', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL' },
   { release: '70d69a75', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
   { release: '70d69a75', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL' },
+  { release: '19817d46', nodeCount: 1, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
+  { release: '19817d46', nodeCount: 3, partitionCount: 4, signal: 'SIGTERM' },
+  { release: '19817d46', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
 ];
 
 /** Returns the locks with votes: in a checkpoint, and in the log after it. */
 export function listLocksOf({ release, nodeCount }: Sample, site: Site): readonly ListLocks[] {
-  const hasVotes = release === 'cbe0c65c' || release === '70d69a75';
+  const hasVotes = !['ca9a0cd4', '16c10793', '08eebd17'].includes(release);
   if (!hasVotes || nodeCount === 1) return [];
   return ['early', 'late'].map((name) => new ListLocks(site.group, name));
 }
@@ -76,6 +85,8 @@ export interface Archive {
   readonly contents: Contents;
   /** In base64, by path. */
   readonly files: Readonly<Record<string, string>>;
+  /** The leap in each node's identity file, as the release itself has read it. */
+  readonly leaps?: readonly Leap[];
 }
 
 /** Keys with the first tag are in a checkpoint and the log after it, the others in a checkpoint. */
@@ -110,6 +121,7 @@ export async function writeSample(
   const [early, late] = listLocksOf(sample, site);
   const flags = early === undefined ? [] : ['--unique-owners', uniqueOwners];
   await Promise.all([site.startAll(flags), needsInit && site.group.init(1)]);
+  if (sample.hasLeap) await restartAsCopy(site, flags);
   const backUp = (id: number): void => {
     const args = [path.join(site.group.folder, backupName), '--node', addressOf(site, id)];
     execFileSync(process.execPath, [commandIn(build), 'backup', ...args]);
@@ -141,6 +153,18 @@ export async function writeSample(
   return { site, contents: { keys, reads, lastTokens } };
 }
 
+/** Reads each node's identity file with the code of the build in `checkout`. */
+export async function readLeaps(site: Site, checkout: string): Promise<readonly Leap[]> {
+  const module = pathToFileURL(path.join(checkout, 'dist/store/identity.js'));
+  const build: { readIdentity: typeof readIdentity } = await import(module.href);
+  return site.ids.map((id) => {
+    const identity = build.readIdentity(nodeDisk, folders.identity(site.group.place(id).folder));
+    if (identity === undefined) throw new Error(`node ${id} has no identity file`);
+    const { lostToken, writtenAtMs } = identity.record;
+    return { lostToken, writtenAtMs };
+  });
+}
+
 export function addressOf(site: Site, id: number): string {
   return `127.0.0.1:${site.group.place(id).port}`;
 }
@@ -166,6 +190,13 @@ export async function readKeys(site: Site, id = 1): Promise<readonly StoredKey[]
     }
   }
   return found;
+}
+
+/** A folder counts as a copy if its mark contains a wrong time of creation. */
+async function restartAsCopy(site: Site, flags: readonly string[]): Promise<void> {
+  await site.endAll('SIGTERM');
+  for (const id of site.ids) site.writeFiles({ [`node-${id}/original`]: btoa('1') });
+  await site.startAll(flags);
 }
 
 const manyMembers = Array.from({ length: 300 }, (_, at) => [`${at}`, `member ${at}`]).flat();
