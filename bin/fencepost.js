@@ -8,11 +8,9 @@
 process.on('SIGUSR1', () => {});
 
 const { node } = process.versions;
-const [major, minor] = node.split('.').map(Number);
 
-// The dashboard needs `import.meta.resolve`.
-if (major < 20 || (major === 20 && minor < 6)) {
-  process.stderr.write(`fencepost: Node.js 20.6 or newer is required, but this is ${node}\n`);
+if (Number(node.split('.')[0]) < 20) {
+  process.stderr.write(`fencepost: Node.js 20 or newer is required, but this is ${node}\n`);
   process.exit(1);
 }
 

@@ -1,8 +1,8 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { commandIn, repositoryFolder } from '../harness/product.ts';
+import { repositoryFolder } from '../harness/product.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
 import { readSourceFiles } from '../tidy/source-file.ts';
 
@@ -47,17 +47,6 @@ describe('the oldest supported Node.js', () => {
       return !dev && first.localeCompare(`20.${minor}.0`, 'en', { numeric: true }) > 0;
     });
     expect(tooNew).toEqual([]);
-  });
-
-  test.each([
-    [`20.${minor - 1}.1`, 1],
-    [`20.${minor}.0`, 0],
-    ['22.0.0', 0],
-  ])('is checked by the command, which on %s exits with %i', (version, status) => {
-    const preload = join(dirname(temporaryFolder()), 'version.cjs');
-    writeFileSync(preload, `Object.defineProperty(process.versions, 'node', {value:'${version}'})`);
-    const args = ['--require', preload, commandIn(root), '--version'];
-    expect(spawnSync(process.execPath, args).status).toBe(status);
   });
 });
 

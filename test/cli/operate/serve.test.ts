@@ -360,7 +360,7 @@ describe('the other subcommands', () => {
       "Object.defineProperty(process.versions, 'node', {value: '18.20.8'});",
     );
     const { code, stderr } = await fencepost(['serve'], fencepostCommand, ['--require', preload]);
-    expect(stderr).toBe('fencepost: Node.js 20.6 or newer is required, but this is 18.20.8\n');
+    expect(stderr).toBe('fencepost: Node.js 20 or newer is required, but this is 18.20.8\n');
     expect(code).toBe(1);
     // Old versions must be able to parse the file, so it can't contain `import` statements or
     // top-level `await`.
