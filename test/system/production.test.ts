@@ -140,7 +140,7 @@ test.skipIf(!isLinux)('a cluster of one gets two more nodes', slow, async () => 
 });
 
 test.skipIf(!isLinux || lacksRelease('19817d46'))(
-  'the installers upgrade a cluster from the guide of 0.5.0, and undo none of its changes',
+  'the installers upgrade a cluster from the guide of 0.5.0, undo no change, and allow a way back',
   slow,
   async () => {
     const site = await Site.create();
@@ -177,5 +177,24 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await site.install(blockWith('--renew', 'tls'));
     await site.asAdmin(blockWith('ACL LOAD', 'users'));
     expect(await site.asAdmin(snapshot)).toBe(before);
+    await expectDowngrade(site);
   },
 );
+
+/** The backup has a password that was retired after the upgrade. */
+async function expectDowngrade(site: Site): Promise<void> {
+  await site.asAdmin(`mv app.password old.password; echo newer > app.password
+    sed -i -E '/^user app /s/#[0-9a-f]+/>newer/' fencepost/users.acl
+    ${blockWith('ACL LOAD', 'users')}`);
+  const [copy = '', stop = '', restore = '', start = ''] = blocksOf('Restore a backup', 'backup');
+  await site.paste(`cp before-upgrade.backup locks.backup; ${copy}`);
+  for (const id of [1, 2, 3]) await site.on(id, stop);
+  await site.on(1, restore);
+  for (const id of [1, 2, 3]) await site.on(id, blocksOf('Back to', 'upgrade').join('') + start);
+  expect((await site.asAdmin(untilOk)).match(/ 0\.5\.0$/gm)).toHaveLength(3);
+  const read = (file: string) =>
+    site.asAdmin(`fencepost call --user app --requirepass-file ${file} PING`);
+  expect(await read('app.password')).toContain('PONG');
+  await expect(read('old.password')).rejects.toThrow('WRONGPASS');
+  expect(await site.asAdmin('fencepost call GET kept')).toContain('me');
+}
