@@ -246,10 +246,12 @@ function nodeLibraries(): readonly Library[] {
     { name: 'redis5', modes: ['sentinel'], misses: { sentinel: frozen } },
     { name: 'redis6', modes: both, misses: { cluster: frozen, sentinel: frozen }, ...slow },
     { name: glide, modes: cluster, misses: { cluster: frozen }, ...slow },
-    ...['ioredis6', 'redis4', 'redis5', 'redis6', glide].map((name) => ({
-      name: `${name}:remedy`,
+    ...['ioredis6', glide].map((name) => ({ name: `${name}:remedy`, modes: cluster, ...slow })),
+    // Each new client asks a random node first, and loses 5 s if that is the frozen one.
+    ...[4, 5, 6].map((major) => ({
+      name: `redis${major}:remedy`,
       modes: cluster,
-      ...slow,
+      gapMsMax: 40_000,
     })),
   ];
   return variants.map((each) => ({ ...each, command: [process.execPath, 'worker.js', each.name] }));
