@@ -194,13 +194,15 @@ describe('a rollback is counted once and logged', () => {
 
   test('for a script and a transaction while memory is full', async () => {
     expect(await client.send('CONFIG', 'SET', 'maxmemory', '1')).toBe('OK');
-    await expect.poll(() => client.send('SET', 'probe', value)).toBeInstanceOf(Error);
+    // Connections may now use only 1 MiB, so a larger request could be evicted while it arrives.
+    const smaller = value.slice(0, 200_000);
+    await expect.poll(() => client.send('SET', 'probe', smaller)).toBeInstanceOf(Error);
     await expectRollback('maxmemory', [
       evalOf(`redis.call('del', 'large') redis.call('set', KEYS[1], ${megabyte})`),
     ]);
     await expectRollback(
       'maxmemory',
-      repeated(1, () => ['SET', 'k', value]),
+      repeated(1, () => ['SET', 'k', smaller]),
     );
   });
 

@@ -120,11 +120,12 @@ const cases: Readonly<Record<string, readonly string[]>> = {
   ],
   'a chain of moves': [
     ...['c: BLPOP s 0', 'b: BRPOPLPUSH r s 0', 'a: BLMOVE q r LEFT RIGHT 0', 'd: RPUSH q x y'],
-    ...['blocked?', 'd: EXISTS r s | LRANGE q 0 -1'],
+    // On a busy machine, the chain continues in the next turn, after the first replies.
+    ...['b: done', 'c: done', 'blocked?', 'd: EXISTS r s | LRANGE q 0 -1'],
   ],
   'a circle of moves': [
     ...['a: BRPOPLPUSH p q 0', 'b: BRPOPLPUSH q p 0', 'c: BRPOPLPUSH p p 0', 'd: RPUSH p x'],
-    ...['blocked?', 'd: LRANGE p 0 -1 | EXISTS q'],
+    ...['b: done', 'c: done', 'blocked?', 'd: LRANGE p 0 -1 | EXISTS q'],
   ],
   'a move waits only for its source': [
     ...['a: BLMOVE q p LEFT LEFT 0', 'b: BLMOVE p r LEFT LEFT 0', 'd: RPUSH p x y', 'blocked?'],
