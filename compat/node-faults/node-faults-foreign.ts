@@ -178,7 +178,10 @@ async function judge(
     const isResent = setup.needsNoSetting === true && changedMs < resumeMs;
     const cause = found === 'late acquisition' && isResent ? 'error' : found;
     const mayBeOutvoted = setup.addresses.endsWith('round robin') && setup.releasesOnce !== true;
-    const column = isOutvoted && mayBeOutvoted && cause !== 'late acquisition' ? 'outvoted' : cause;
+    // The lease of a job that couldn't read its token looks like one that no job has seen.
+    const lacksToken = own.some(({ holds }) => holds.at(-1)?.token === 'unknown');
+    const mayBeOwn = cause !== 'late acquisition' || lacksToken;
+    const column = isOutvoted && mayBeOutvoted && mayBeOwn ? 'outvoted' : cause;
     count(column);
     const text = `${explain(setup, `${column}, token ${token}`, own)}\n  history: ${history}`;
     if (column === 'outvoted' || isExcused(setup, cause)) console.log(text);
