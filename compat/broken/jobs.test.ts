@@ -4,6 +4,7 @@ import {
   type Hold,
   hasLostRelease,
   type Job,
+  mayBeUnread,
   newJob,
   record,
   type Step,
@@ -52,6 +53,13 @@ test.each<[Hold['token'][], string, Hold['token'][], string[]]>([
 test('a resumed lease excuses no overlap', () => {
   const jobs = [jobWithTokens([5, 5], 0, false), jobWithTokens([5], 15, true)];
   expect(violationsOf(jobs).map(({ kind }) => kind)).toEqual(['overlap']);
+});
+
+test('an unknown token explains only a lease that was granted during that job', () => {
+  const steps: Step[] = [{ name: 'acquire', fromMs: 15, untilMs: 20, result: 'succeeded' }];
+  const jobs = [{ ...jobOf({ ...later, token: 'unknown' }), steps }];
+  expect([10, 18, 35, Number.NaN].filter((ms) => mayBeUnread(ms, jobs))).toEqual([18]);
+  expect(mayBeUnread(18, [{ ...jobOf(later), steps }])).toBe(false);
 });
 
 test('only a failed call excuses a lock that stays', () => {

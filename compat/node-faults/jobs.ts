@@ -173,6 +173,15 @@ export function causeOf(token: number | undefined, jobs: readonly Job[]): Leftov
   return isInDoubt ? 'error' : 'late acquisition';
 }
 
+/** Returns whether a lease that no job has seen may be that of a job whose token is unknown. */
+export function mayBeUnread(grantedMs: number, jobs: readonly Job[]): boolean {
+  return jobs.some(({ steps: [acquisition], holds }) => {
+    const last = holds.at(-1);
+    if (acquisition === undefined || last?.token !== 'unknown') return false;
+    return acquisition.fromMs <= grantedMs && grantedMs <= last.untilMs;
+  });
+}
+
 /**
  * Returns whether the jobs of one lock have lost a release that its client waited for. It serves
  * libraries that don't show their tokens, for which `causeOf` can't find the holder.

@@ -12,7 +12,7 @@ import type { Endpoint } from '../lock-client.ts';
 import { openObserver } from '../lock-observer.ts';
 import { targetArgs, targetKind } from '../target.ts';
 import { Application } from './application.ts';
-import { causeOf, type Job, type LeftoverCause, violationsOf } from './jobs.ts';
+import { causeOf, type Job, type LeftoverCause, mayBeUnread, violationsOf } from './jobs.ts';
 import { findSetups, type Setup, shortInitialTtlMs } from './setups.ts';
 
 /*
@@ -170,7 +170,7 @@ async function judge(
     ({ kind, key, lastMs }) =>
       kind === 'outvoted-release' && key.startsWith(application.prefix) && lastMs >= startMs,
   );
-  for (const { key, token, history, changedMs } of await readLeftovers(application)) {
+  for (const { key, token, history, changedMs, grantedMs } of await readLeftovers(application)) {
     const own = jobs.filter((job) => job.key === key);
     const found = causeOf(token, own);
     // If a reconnect times out, ioredis drops the queued release, but still sends the acquisition
@@ -178,9 +178,7 @@ async function judge(
     const isResent = setup.needsNoSetting === true && changedMs < resumeMs;
     const cause = found === 'late acquisition' && isResent ? 'error' : found;
     const mayBeOutvoted = setup.addresses.endsWith('round robin') && setup.releasesOnce !== true;
-    // The lease of a job that couldn't read its token looks like one that no job has seen.
-    const lacksToken = own.some(({ holds }) => holds.at(-1)?.token === 'unknown');
-    const mayBeOwn = cause !== 'late acquisition' || lacksToken;
+    const mayBeOwn = cause !== 'late acquisition' || mayBeUnread(grantedMs, own);
     const column = isOutvoted && mayBeOutvoted && mayBeOwn ? 'outvoted' : cause;
     count(column);
     const text = `${explain(setup, `${column}, token ${token}`, own)}\n  history: ${history}`;
@@ -205,8 +203,12 @@ async function readLeftovers({ setup, prefix }: Application) {
     const { token, ttlMs } = await observer.observe(key);
     if (ttlMs !== -1 && ttlMs <= shortInitialTtlMs) continue;
     const events = [await observer.call('KHISTORY', key)].flat();
-    const changedMs = Number(/time-ms,(\d+)/.exec(String(events.at(-1)))?.[1]);
-    leftovers.push({ key, token, changedMs, history: events.slice(-6).join('\n    ') });
+    const timeOf = (event: unknown) => Number(/time-ms,(\d+)/.exec(String(event))?.[1]);
+    const changedMs = timeOf(events.at(-1));
+    const grant = events.findLast((event) => String(event).startsWith('event,granted'));
+    // Jobs measure their times with `performance.now`.
+    const grantedMs = timeOf(grant) - Date.now() + performance.now();
+    leftovers.push({ key, token, changedMs, grantedMs, history: events.slice(-6).join('\n    ') });
   }
   await observer.close();
   return leftovers;
