@@ -30,16 +30,17 @@ export function findReasonToStay(
   const { self } = view;
   const nodes = view.nodes();
   for (const group of view.groups()) {
-    const { voters, unreachable } = group;
-    // Fewer than three voters can never spare one, so waiting wouldn't help.
-    if (voters.length < 3) continue;
+    const { voters, learners, unreachable } = group;
+    // Fewer than three members can never spare one, so waiting wouldn't help. Learners count,
+    // because Kubernetes replaces the old pod of a growing cluster before the last promotion.
+    if (new Set([...voters, ...learners]).size < 3) continue;
     const working = voters.filter((id) => !unreachable.includes(id));
     const others = working.filter((id) => id !== self);
     if (!canElect(working, group, nodes) || canElect(others, group, nodes)) continue;
     const cause =
-      unreachable.length > 0
-        ? `${nameNodes(unreachable)} can't vote`
-        : "the other nodes don't reach each other";
+      2 * others.length > voters.length
+        ? "the other nodes don't reach each other"
+        : `${nameNodes([...new Set([...unreachable, ...learners])])} can't vote`;
     return `the majority needs node ${self}, because ${cause}`;
   }
   return undefined;

@@ -3,13 +3,17 @@ import type { ClusterGroup, ClusterNode } from '../../src/commands/server/cluste
 import { findReasonToStay } from '../../src/server/stop-check.ts';
 
 /** Asks node 1. Only the last partition has unreachable voters. */
-function reasonWith(voters: number[], unreachable: number[], brokenLink: number[] = []) {
+function reasonWith(
+  voters: number[],
+  unreachable: number[],
+  { brokenLink = [] as number[], learners = [] as number[] } = {},
+) {
   const unreachedBy = (nodeId: number) =>
     brokenLink.includes(nodeId) ? brokenLink.filter((id) => id !== nodeId) : [];
   const nodes = voters.map((nodeId) => ({ nodeId, unreached: unreachedBy(nodeId) }));
   const groups = [
-    { voters, unreachable: [] },
-    { voters, unreachable },
+    { voters, learners, unreachable: [] },
+    { voters, learners, unreachable },
   ];
   return findReasonToStay({
     self: 1,
@@ -40,6 +44,14 @@ test.each([
 });
 
 test('a node stays if it is the only one that reaches a majority', () => {
-  expect(reasonWith([1, 2, 3], [], [2, 3])).toContain("don't reach each other");
-  expect(reasonWith([1, 2, 3, 4, 5], [], [2, 3])).toBeUndefined();
+  expect(reasonWith([1, 2, 3], [], { brokenLink: [2, 3] })).toContain("don't reach each other");
+  expect(reasonWith([1, 2, 3, 4, 5], [], { brokenLink: [2, 3] })).toBeUndefined();
+});
+
+test('a node stays until a growing cluster can spare it', () => {
+  expect(reasonWith([1, 2], [], { learners: [3] })).toContain("node 3 can't vote");
+  expect(reasonWith([1], [], { learners: [2, 3] })).toContain("nodes 2 and 3 can't vote");
+  expect(reasonWith([1], [], { learners: [2] })).toBeUndefined();
+  expect(reasonWith([2, 3], [], { learners: [1] })).toBeUndefined();
+  expect(reasonWith([1, 2, 3], [], { learners: [4] })).toBeUndefined();
 });

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../harness/node-group.ts';
 import { runFencepost } from '../harness/run-command.ts';
 
@@ -37,6 +37,24 @@ test('pre-stop waits while the majority needs the node, says why, and gives up',
   expect(code).toBe(0);
   expect(stdout).toContain(`${reason(1)}\nthe node may stop\n`);
   expect(await dead).toMatchObject({ code: 0, stdout: expect.stringContaining('no reply') });
+});
+
+test('the first node of a growing cluster stays until the third one votes', async () => {
+  const growing = await NodeGroup.start({ nodeCount: 1, args: ['--http-port=-1'] });
+  onTestFinished(() => growing.stop());
+  const change = async (...args: string[]) =>
+    expect(await growing.runClusterCommand(1, ...args)).toMatchObject({ code: 0 });
+  const stopz = async () =>
+    (await fetch(`http://127.0.0.1:${growing.place(1).port + 1000}/stopz`)).text();
+  for (const id of [2, 3]) {
+    const { peerPort } = await growing.addPlace(id);
+    await growing.start(id, growing.joiningFlags(id, [1]));
+    await change('add', `${id}`, `127.0.0.1:${peerPort}`);
+  }
+  await change('promote', '2');
+  await expect.poll(stopz).toContain("the majority needs node 1, because node 3 can't vote");
+  await change('promote', '3');
+  await expect.poll(stopz).toMatch(/^ok/);
 });
 
 test('pre-stop needs the HTTP port', async () => {
