@@ -165,7 +165,7 @@ wait_until_ready() {
     fi
     # Problems are normal in the first ten seconds.
     if [ $seconds -gt 10 ] && [ "$problem" != "$printed" ]; then
-      say "waiting: ${problem:-no reply}" >&2
+      say "not ready yet: ${problem:-no reply}" >&2
       printed=$problem
     fi
     sleep 1
