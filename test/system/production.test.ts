@@ -12,6 +12,7 @@ const isLinux = process.platform === 'linux';
 const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
+const downgrade = blocksOf('Back to', 'upgrade').join('');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
 /** Returns the process ID, the program and the installed files of node 1. */
@@ -172,6 +173,11 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await expectRefusal(site, () => step(3), 'is unreachable or not ready');
     await site.on(3, 'systemctl start');
     await site.asAdmin(untilOk);
+    await site.paste('scp fencepost-0.6.0.tgz 10.0.0.1:');
+    await site.on(1, blocksOf('Without the installer', 'upgrade').join(''));
+    await expectOldNodes(site, 2);
+    await site.on(1, downgrade);
+    await expectOldNodes(site, 3);
     for (const name of [3, 4]) await step(name);
     await expect.poll(() => step(5)).toContain(`protocol_version:${protocolVersions.current}`);
     await site.install(blockWith('--renew', 'tls'));
@@ -181,17 +187,24 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
   },
 );
 
-/** The backup has a password that was retired after the upgrade. */
+async function expectOldNodes(site: Site, count: number): Promise<void> {
+  await site.asAdmin(untilOk);
+  const oldNodes = async () => (await site.asAdmin(untilOk)).match(/ 0\.5\.0$/gm);
+  await expect.poll(oldNodes).toHaveLength(count);
+}
+
+/** The backup is from this version, and has a password that is then retired. */
 async function expectDowngrade(site: Site): Promise<void> {
+  await site.asAdmin(blocksOf('Back up', 'backup').join(''));
   await site.asAdmin(`mv app.password old.password; echo newer > app.password
     sed -i -E '/^user app /s/#[0-9a-f]+/>newer/' fencepost/users.acl
     ${blockWith('ACL LOAD', 'users')}`);
-  const [copy = '', stop = '', restore = '', start = ''] = blocksOf('Restore a backup', 'backup');
-  await site.paste(`cp before-upgrade.backup locks.backup; ${copy}`);
+  const [copy = '', stop = '', restore = ''] = blocksOf('Restore a backup', 'backup');
+  await site.paste(copy);
   for (const id of [1, 2, 3]) await site.on(id, stop);
   await site.on(1, restore);
-  for (const id of [1, 2, 3]) await site.on(id, blocksOf('Back to', 'upgrade').join('') + start);
-  expect((await site.asAdmin(untilOk)).match(/ 0\.5\.0$/gm)).toHaveLength(3);
+  for (const id of [1, 2, 3]) await site.on(id, downgrade);
+  await expectOldNodes(site, 3);
   const read = (file: string) =>
     site.asAdmin(`fencepost call --user app --requirepass-file ${file} PING`);
   expect(await read('app.password')).toContain('PONG');

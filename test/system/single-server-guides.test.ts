@@ -1,0 +1,55 @@
+import { expect, onTestFinished, test } from 'vitest';
+import { blocksOf } from '../harness/manual.ts';
+import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
+import { Site } from '../harness/site.ts';
+import { changeAndRestart, open, unpack } from '../store/release-checks.ts';
+
+/* The guides' steps for a single server. production.test.ts has those for a cluster. */
+
+const slow = { timeout: 600_000 };
+const cannotRun = process.platform !== 'linux' || lacksRelease(lastRelease);
+
+test.skipIf(cannotRun)('the last release opens a folder of this version', slow, async () => {
+  const sample = {
+    release: lastRelease,
+    nodeCount: 1,
+    partitionCount: 4,
+    signal: 'SIGKILL',
+  } as const;
+  const stored = await unpack(sample);
+  await open(stored);
+  const changed = await changeAndRestart(stored);
+  await changed.site.endAll('SIGTERM');
+  changed.site.useBuild(await buildRelease(lastRelease));
+  await open(changed);
+});
+
+test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', slow, async () => {
+  const site = await Site.create();
+  onTestFinished(() => site.remove());
+  site.write('fencepost-0.5.0.tgz', await buildRelease(lastRelease));
+  await site.paste('scp fencepost-*.tgz 10.0.0.1:');
+  const paste = (heading: string, page: string) => site.on(1, blocksOf(heading, page).join(''));
+  const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
+  const expectVersion = (version: string) =>
+    expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
+  await site.on(1, 'echo FENCEPOST_HOST=10.0.0.1 > /etc/fencepost.env');
+  await paste('As a systemd service', 'deploy');
+  await expectVersion('0.6.0');
+  await run('call KLOCK kept me 3600000');
+  await run('backup locks.backup');
+  await run('call DEL kept');
+  await paste('Restore a single server', 'backup');
+  await site.on(1, 'systemctl start');
+  await expect.poll(() => run('call GET kept')).toContain('me');
+
+  await run("call ACL SETUSER app on '>new' '~*' +@lock");
+  const state = () => Promise.all(['call ACL LIST', 'call KEXTEND kept me 3600000'].map(run));
+  const before = await state();
+  await paste('Back to', 'upgrade');
+  await expectVersion('0.5.0');
+  expect(await state()).toEqual(before);
+  await paste('Without the installer', 'upgrade');
+  await expectVersion('0.6.0');
+  expect(await state()).toEqual(before);
+});
