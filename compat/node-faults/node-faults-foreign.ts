@@ -206,7 +206,8 @@ async function readLeftovers({ setup, prefix }: Application) {
     const timeOf = (event: unknown) => Number(/time-ms,(\d+)/.exec(String(event))?.[1]);
     const changedMs = timeOf(events.at(-1));
     const grant = events.findLast((event) => String(event).startsWith('event,granted'));
-    // Jobs measure their times with `performance.now`.
+    // Jobs measure their times with `performance.now`. A later failover makes the grant seem
+    // newer, by the time without a leader, so check that first if a job's own lease is reported.
     const grantedMs = timeOf(grant) - Date.now() + performance.now();
     leftovers.push({ key, token, changedMs, grantedMs, history: events.slice(-6).join('\n    ') });
   }
