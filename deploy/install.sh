@@ -103,7 +103,7 @@ check_majority() {
     [ $passes -lt 3 ] || return 0
     sleep 1
   done
-  fail "not restarting: $refusal. Bring the other nodes back first. $override"
+  fail "not restarting: $refusal. First bring the other nodes back, or promote them. $override"
 }
 
 reason_to_stay() {
