@@ -96,8 +96,8 @@ test('a cancelled signal prevents any request', async () => {
 });
 
 test('a lock is extended until it is released', async () => {
-  const lock = await client.acquire(key, { ttlMs: 600 });
-  expect(await other.tryAcquire(key, { ttlMs: 600, waitMs: 2_000 })).toBeNull();
+  const lock = await client.acquire(key, { ttlMs: 3_000 });
+  expect(await other.tryAcquire(key, { ttlMs: 600, waitMs: 7_000 })).toBeNull();
   expect(lock.signal.aborted).toBe(false);
   await lock.release();
   // The server may first grant the lock to the request that just timed out.

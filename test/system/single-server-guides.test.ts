@@ -1,17 +1,19 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { blocksOf } from '../harness/manual.ts';
-import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { Site } from '../harness/site.ts';
 import { changeAndRestart, open, unpack } from '../store/release-checks.ts';
 
 /* The guides' steps for a single server. production.test.ts has those for a cluster. */
 
+/** 0.5.0, to which the guide downgrades. */
+const release = '19817d46';
 const slow = { timeout: 600_000 };
-const cannotRun = process.platform !== 'linux' || lacksRelease(lastRelease);
+const cannotRun = process.platform !== 'linux' || lacksRelease(release);
 
-test.skipIf(cannotRun)('the last release opens a folder of this version', slow, async () => {
+test.skipIf(cannotRun)('0.5.0 opens a folder of this version', slow, async () => {
   const sample = {
-    release: lastRelease,
+    release,
     nodeCount: 1,
     partitionCount: 4,
     signal: 'SIGKILL',
@@ -20,14 +22,14 @@ test.skipIf(cannotRun)('the last release opens a folder of this version', slow, 
   await open(stored);
   const changed = await changeAndRestart(stored);
   await changed.site.endAll('SIGTERM');
-  changed.site.useBuild(await buildRelease(lastRelease));
+  changed.site.useBuild(await buildRelease(release));
   await open(changed);
 });
 
 test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', slow, async () => {
   const site = await Site.create();
   onTestFinished(() => site.remove());
-  site.write('fencepost-0.5.0.tgz', await buildRelease(lastRelease));
+  site.write('fencepost-0.5.0.tgz', await buildRelease(release));
   await site.paste('scp fencepost-*.tgz 10.0.0.1:');
   const paste = (heading: string, page: string) => site.on(1, blocksOf(heading, page).join(''));
   const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
