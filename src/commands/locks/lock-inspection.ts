@@ -41,6 +41,7 @@ import type { KeyContext, WaitingCommand } from '../context.ts';
 import { remainingMs, timeReply, toUnixMs } from '../keys/expiry.ts';
 import { INVALID_CURSOR, parseCursor, scanLeases } from '../keys/keys.ts';
 import { kclients } from './kclients.ts';
+import { findListHold, parseDatabases } from './list-token.ts';
 import {
   type DetailsContext,
   holdDetailsOf,
@@ -57,9 +58,10 @@ import {
  */
 
 /**
- * `KGET key [OWNER owner | ACQUIRED | DETAILS]`. With `OWNER`, describes only that holder, or
- * returns nil. With `ACQUIRED`, returns nil for a value that was stored instead of being acquired
- * as a lock. `DETAILS` adds the fields of `lock-details.ts`.
+ * `KGET key [OWNER owner [DATABASES db ...] | ACQUIRED | DETAILS]`. With `OWNER`, describes only
+ * that holder, or returns nil. `DATABASES` is for the lists of `list-token.ts`. With `ACQUIRED`,
+ * returns nil for a value that was stored instead of being acquired as a lock. `DETAILS` adds the
+ * fields of `lock-details.ts`.
  */
 export const kget: Command = {
   name: 'kget',
@@ -73,13 +75,22 @@ export const kget: Command = {
   arguments: [
     KEY,
     optionalChoice('condition', [
-      { name: 'owner', type: 'string', token: 'OWNER' },
+      {
+        name: 'holder',
+        type: 'block',
+        arguments: [
+          { name: 'owner', type: 'string', token: 'OWNER' },
+          { name: 'db', type: 'integer', token: 'DATABASES', optional: true, multiple: true },
+        ],
+      },
       word('ACQUIRED'),
       word('DETAILS'),
     ]),
   ],
   runs: 'keys',
   execute(context, args) {
+    const isList = args.length > 5 && asciiUpper(args[4] ?? '') === 'DATABASES';
+    if (isList) return describeList(context, args);
     const [, key = '', option = 'OWNER', owner] = args;
     const condition = asciiUpper(option);
     const isAlone = args.length === 3 && (condition === 'ACQUIRED' || condition === 'DETAILS');
@@ -95,6 +106,15 @@ export const kget: Command = {
     return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));
   },
 };
+
+function describeList(context: KeyContext, args: readonly ByteString[]): Reply {
+  const [, key = '', option = '', owner = ''] = args;
+  if (asciiUpper(option) !== 'OWNER') return SYNTAX_ERROR;
+  const databases = parseDatabases(context, args.slice(5));
+  if ('kind' in databases) return databases;
+  const copy = findListHold(context, { key, owner, databases });
+  return copy === undefined ? NULL : map(fieldsOf(context, copy.lease, [copy.hold]));
+}
 
 function hasDetails(context: KeyContext): context is DetailsContext {
   return context.doctor !== undefined;
