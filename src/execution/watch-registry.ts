@@ -11,9 +11,12 @@ export interface Watcher {
   readonly watchId: number;
 }
 
-interface KeyVersion {
+export interface Place {
   readonly db: number;
   readonly key: ByteString;
+}
+
+interface KeyVersion extends Place {
   readonly version: number;
 }
 
@@ -87,6 +90,13 @@ export class WatchRegistry {
           ({ db, key, version }) => keyspace.watchedVersion(db, key) === version,
         )
       : watched.length === watchedCount && this.#isUnchangedInLog(watched);
+  }
+
+  /** Returns the keys that a session watches, if `isUnchanged` has returned true. */
+  keysOf({ nodeId, watchId }: Watcher, { watched }: Watched): readonly Place[] {
+    return watched.length > 0
+      ? watched
+      : (this.#nodes.get(nodeId)?.sessions.get(watchId)?.keys ?? []);
   }
 
   drop({ nodeId, watchId }: Watcher): void {

@@ -526,6 +526,8 @@ function findError(replies: readonly Reply[], mutates: boolean): ErrorReply | un
   const isPartlyLate = errors.length < replies.length && first.text.startsWith('LATE ');
   if (isPartlyLate) return uncertain('the command was late in some partitions');
   const down = errors.find(({ text }) => text.startsWith('CLUSTERDOWN '));
-  if (down === undefined || !mutates || errors.length === replies.length) return down ?? first;
-  return uncertain('some partitions had no leader');
+  if (!mutates || errors.length === replies.length) return down ?? first;
+  return uncertain(
+    down ? 'some partitions had no leader' : `some partitions replied "${first.text}"`,
+  );
 }

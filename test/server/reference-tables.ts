@@ -290,8 +290,8 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     ['The number of locks in one `KMLOCK` call', count(limits.lockGroupCountMax), refused],
     [
-      "The length of a [Redlock library](../use/redlock.md)'s owner value (which must not be " +
-        'numeric)',
+      "The length of a [Redlock library](../use/redlock.md)'s owner value (on the client " +
+        'port, it must not be a number)',
       `${count(limits.uniqueOwnerBytesMin)} to ${count(limits.uniqueOwnerBytesMax)} bytes`,
       notUnique,
     ],

@@ -27,11 +27,14 @@ export interface Stake extends Pick<Lease, 'db' | 'key'> {
   readonly markers: readonly ByteString[] | undefined;
 }
 
-/** Returns whether a value can be a unique owner. A number is often the time, which isn't. */
+/** Returns whether a value can be an owner on the Redlock port, where all owners are unique. */
+export function hasOwnerLength({ length }: ByteString): boolean {
+  return length >= limits.uniqueOwnerBytesMin && length <= limits.uniqueOwnerBytesMax;
+}
+
+/** Returns whether a value can be a unique owner elsewhere. A number is often the time. */
 export function mayBeUnique(value: ByteString): boolean {
-  const { length } = value;
-  if (length < limits.uniqueOwnerBytesMin || length > limits.uniqueOwnerBytesMax) return false;
-  return length > 20 || !/^[0-9.]+$/.test(value);
+  return hasOwnerLength(value) && (value.length > 20 || !/^[0-9.]+$/.test(value));
 }
 
 /** Returns whether the owner is the value of the key, or a member of its sorted set. */
@@ -55,6 +58,8 @@ export function levelOf(lease: Lease | undefined, { owner, markers = [] }: Stake
 export interface Change {
   /** The arguments of the request. A unique one among them is an owner, and never a marker. */
   readonly values: readonly ByteString[];
+  /** The arguments that the votes take for owners. On the Redlock port, these may be numbers. */
+  readonly owners: readonly ByteString[];
   readonly before: Lease | undefined;
   readonly after: Lease | undefined;
 }
@@ -64,7 +69,7 @@ export interface Change {
  * has stored something that no level describes, such as another owner or another type.
  */
 export function findStakeAfter(stake: Stake, change: Change, meter: Meter): Stake | undefined {
-  const { before, after, values } = change;
+  const { before, after, values, owners } = change;
   if (after === undefined) return stake;
   const isHeld = isHeldBy(after, stake.owner);
   if (after.type !== before?.type && isHeldBy(before, stake.owner)) return undefined;
@@ -76,7 +81,7 @@ export function findStakeAfter(stake: Stake, change: Change, meter: Meter): Stak
   const written = changed
     .filter(({ name, score }) => earlier.find(name)?.score !== score && name !== stake.owner)
     .map(({ name }) => name);
-  const named = new Set(written.length === 0 ? [] : values.filter(mayBeUnique));
+  const named = new Set(written.length === 0 ? [] : [...values.filter(mayBeUnique), ...owners]);
   const all = [...new Set([...markers, ...written.filter((name) => !named.has(name))])];
   const isHandedOn = !isHeld && written.some((name) => named.has(name) && !earlier.find(name));
   if (isHandedOn) return undefined;

@@ -1,33 +1,67 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { isAcquired, nodeOfGrant } from '../../keyspace/grant.ts';
-import { type ErrorReply, ownError } from '../../resp/reply.ts';
+import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import { isHeldBy } from './levels.ts';
 import { idOf, type VoteMask } from './vote-mask.ts';
 
 /*
  * The Redlock port promises the replies of a separate server, which needs votes. So it refuses an
  * acquisition whose votes can't be counted. Otherwise Redsync would take the refusal for
- * contention, and Symfony would get a lock that an old release can end.
+ * contention, and Symfony would get a lock that an old release can end. `execution/redlock-port.ts`
+ * refuses the releases whose votes can't be counted.
  */
+
+const USE_DATABASES =
+  'use the client port, with one address or with a database for each address ' +
+  '(databases 1, 2 and 3 for three addresses)';
 
 const UNFIT_OWNER = ownError(
   'unsupported',
   `ERR the Redlock port needs a random owner of ${limits.uniqueOwnerBytesMin} to ` +
-    `${limits.uniqueOwnerBytesMax} bytes, and this one is too short, too long or a number; ` +
-    "use the library's own owners, or one address of the client port",
+    `${limits.uniqueOwnerBytesMax} bytes; for other values, ${USE_DATABASES}`,
 );
 
 const LONG_KEY = ownError(
   'size',
-  `ERR on the Redlock port, the name of a lock has at most ${limits.uniqueKeyBytesMax} bytes`,
+  `ERR on the Redlock port, the name of a lock has at most ${limits.uniqueKeyBytesMax} bytes; ` +
+    `for longer names, ${USE_DATABASES}`,
 );
 
 export const OTHER_PORT = ownError(
   'unsupported',
   'ERR this owner has taken the lock through the client port; every address of a Redlock ' +
-    'library must use the Redlock port',
+    `library must use the Redlock port, or else ${USE_DATABASES}`,
 );
+
+export const OWNER_NOT_NAMED = ownError(
+  'unsupported',
+  "ERR on the Redlock port, a request that ends or shortens a list's lease must name its owner, " +
+    `so the lock stays held; release with a script that compares the owner, or ${USE_DATABASES}`,
+);
+
+export const FLUSHES_LIST = ownError(
+  'unsupported',
+  `ERR the Redlock port doesn't flush the lease of a Redlock list; ${USE_DATABASES}`,
+);
+
+export const LATE = ownError(
+  'late',
+  'TRYAGAIN the lock was not acquired, because this request may be older than its release',
+);
+
+const refusals: ReadonlySet<Reply> = new Set([
+  UNFIT_OWNER,
+  LONG_KEY,
+  OTHER_PORT,
+  OWNER_NOT_NAMED,
+  FLUSHES_LIST,
+  LATE,
+]);
+
+export function isPortRefusal(reply: Reply): reply is ErrorReply {
+  return reply.kind === 'error' && refusals.has(reply);
+}
 
 /**
  * Returns an error if the run has locked a key, and that key or its owner can't have votes.

@@ -135,9 +135,13 @@ function outcomeOfWish(
   earlier: Tally,
   acquiresFreeKey: boolean,
 ): Outcome {
-  const { context, library, values } = mask.request;
+  const { context, library, values, owners } = mask.request;
   const { db, key, owner, isStored } = earlier;
-  const stake = findStakeAfter(earlier, { before: used.shown, after, values }, context.meter);
+  const stake = findStakeAfter(
+    earlier,
+    { before: used.shown, after, values, owners },
+    context.meter,
+  );
   const asked = levelOf(after, stake ?? earlier);
   const isRelease = !isHold(asked);
 

@@ -1,5 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
+import type { Meter } from '../../base/meter.ts';
 import { findAcquirer } from '../../doctor/client.ts';
 import type { Doctor } from '../../doctor/doctor.ts';
 import { outvotedSentence } from '../../doctor/wording.ts';
@@ -75,6 +76,31 @@ export function findTally(
   if (nodeId === 0 || (isHeld && lease.type !== 'string')) return undefined;
   const votes = firstVote(nodeId, levelOf(lease, { db, key, owner, markers: undefined }));
   return { db, key, owner, markers: undefined, votes, isStored: false, outvotedMs: 0 };
+}
+
+/**
+ * Returns whether the owner has acquired this lease through several nodes. The running request may
+ * have ended the lease, so a record that is due must not be renewed here.
+ */
+export function isHeldByList(keyspace: Keyspace, lease: Lease, owner: ByteString): boolean {
+  const subject = { db: lease.db, key: lease.key, owner };
+  const hidden = keyspace.committed.hiddenDatabaseOf(lease.db);
+  const record = keyspace.findStored(hidden, recordNameOf(subject));
+  const votes = record && tallyOf(record, subject, lease, keyspace.nowMs)?.votes;
+  return votes?.isList === true && isHold(votes.lease);
+}
+
+/** Returns whether a list holds any key of the database. */
+export function hasListLease(keyspace: Keyspace, db: number, meter: Meter): boolean {
+  const { committed } = keyspace;
+  if (committed.isHidden(db)) return false;
+  for (const record of keyspace.storedLeases(committed.hiddenDatabaseOf(db), meter)) {
+    if (!isVoteRecord(committed, record)) continue;
+    const { key, owner } = subjectOf(committed, record);
+    const lease = keyspace.findStored(db, key);
+    if (lease !== undefined && isHeldByList(keyspace, lease, owner)) return true;
+  }
+  return false;
 }
 
 /** @param ageMs how long the owner has held the lock; renewals become rarer with it */

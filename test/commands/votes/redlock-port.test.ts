@@ -103,12 +103,23 @@ describe.each(styles)('with %s', (_, acquire, releasing) => {
     },
   );
 
-  test.each(['worker-1', '', '1798761600000', 'x'.repeat(limits.uniqueOwnerBytesMax + 1)])(
+  test.each(['worker-1', '', '179876160000', 'x'.repeat(limits.uniqueOwnerBytesMax + 1)])(
     'unfit owner %# gets an error, and leaves no lock',
     (value) => {
       const { send, isHeld } = start();
       const error = expect.stringMatching(/^ERR the Redlock port needs a random owner/);
       expect([send(list, acquire(value)), isHeld()]).toEqual([thrice(error), false]);
+    },
+  );
+
+  test.each(['1798761600000', '12345678901234567890', '1798761600.123456'])(
+    'the owner %s gets votes, although it looks like a number',
+    (value) => {
+      const { send, isHeld } = start();
+      const own = releasing.map((arg) => (arg === owner ? value : arg));
+      expect(send(list, acquire(value))).toEqual(thrice('OK'));
+      expect([send('R3', own), isHeld()]).toEqual([[1], true]);
+      expect([send('R1 R2', own), isHeld()]).toEqual([[1, 1], false]);
     },
   );
 
@@ -144,6 +155,11 @@ test('a list extends and releases a lock that its owner has taken through the cl
   expect(send(list, extend)).toEqual(thrice(1));
   send(list, release());
   expect([isHeld(), findings()]).toEqual([false, []]);
+});
+
+test("a script's times don't displace its owner", () => {
+  const times = Array.from({ length: limits.ownerArgumentCountMax }, () => '1798761600000');
+  expect(start().send(list, [...accepting(), ...times])).toEqual(thrice('OK'));
 });
 
 test('a node that is named twice grants the lock once, as one Redis server does', () => {

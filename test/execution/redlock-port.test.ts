@@ -1,0 +1,169 @@
+import { describe, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { owner, rival } from '../commands/votes/voting-cluster.ts';
+import { FreezingCluster } from '../harness/freezing-cluster.ts';
+import { plainReply } from '../harness/small-client.ts';
+
+type Line = string | readonly string[];
+
+const script = (text: string, ...args: string[]) => ['EVAL', text, '1', 'k', ...args];
+const setNx = `SET k ${owner} NX PX 60000`;
+const join = (member: string) =>
+  script("redis.call('zadd', 'k', 5, ARGV[1]) return redis.call('pexpire', 'k', 60000)", member);
+const REFUSED = /^ERR .*Redlock port.* a database for each address/;
+const ABORTED = /^EXECABORT .*Redlock port.* a database for each address/;
+
+/** Node 2 leads. `R1` is the Redlock port of node 1, and `C1` its client port. */
+function start(options = {}) {
+  const cluster = new FreezingCluster({ nodeCount: 3, ...options }).lead(2);
+  /** Returns the last reply. */
+  const send = ([port, id]: string, ...lines: Line[]) => {
+    const node = cluster.node(Number(id));
+    const client = port === 'R' ? node.openRedlockPort() : node.open();
+    const replies = lines.map((line) => {
+      const answer = client.run(...(typeof line === 'string' ? line.split(' ') : line));
+      cluster.settle();
+      return plainReply(answer);
+    });
+    return replies.at(-1);
+  };
+  const sendAll = (...lines: Line[]) => ['R1', 'R2', 'R3'].map((each) => send(each, ...lines));
+  const state = () => [send('C1', 'KGET k'), send('C1', 'DBSIZE')];
+  return { cluster, send, sendAll, state, isHeld: () => send('C1', 'EXISTS k') === 1 };
+}
+
+const anyType = [
+  'DEL k',
+  'DEL other k',
+  'UNLINK k',
+  'PEXPIRE k 1000',
+  'EXPIRE k 0',
+  'EXPIREAT k 1',
+  'SET k free',
+  `SET k ${rival} XX PX 90000`,
+  'MSET k free',
+  'RENAME k moved',
+  'RENAME other k',
+  'FLUSHDB',
+  'FLUSHALL',
+  script("redis.call('set', 'new', 1) return redis.call('del', 'k')"),
+  script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
+];
+const strings = ['GETDEL k', 'GETEX k PX 5', 'GETSET k x', 'APPEND k x', 'DELEX k IFNE x'];
+const sets = ['ZPOPMIN k', 'BZPOPMIN k 1', 'ZREMRANGEBYSCORE k -inf +inf'];
+
+test.each([
+  ['string', setNx, [...anyType, ...strings, script("return redis.call('del', 'k')", rival)]],
+  ['sorted set', join(owner), [...anyType, ...sets]],
+])("no request ends or shortens a list's %s without naming its owner", (_, acquire, lines) => {
+  const { send, sendAll, state } = start();
+  sendAll(acquire);
+  send('C1', 'SET other data');
+  const before = state();
+  for (const line of lines) {
+    for (const reply of sendAll(line)) expect(reply, `${line}`).toMatch(REFUSED);
+    for (const reply of sendAll('MULTI', 'INCR n', line, 'EXEC')) expect(reply).toMatch(ABORTED);
+    expect(state(), `${line}`).toEqual(before);
+  }
+});
+
+test('the refusal outlasts the first record of the votes, and their leader', () => {
+  const { cluster, send, sendAll } = start();
+  sendAll(setNx);
+  cluster.run(limits.votesMsMin).kill(2);
+  cluster.run(4_000);
+  expect(send('R1', 'DEL k')).toMatch(REFUSED);
+});
+
+test('a flush that only some partitions refuse says so', () => {
+  const { send, sendAll, isHeld } = start({ partitionCount: 2 });
+  sendAll(setNx);
+  expect(send('R1', 'FLUSHALL')).toMatch(/^UNCERTAIN .*some partitions.*Redlock port/);
+  expect(isHeld()).toBe(true);
+});
+
+describe("a list's lease ends", () => {
+  const many = Array.from({ length: limits.recheckedWatchCountMax }, (_, at) => `w${at}`);
+  test.each<[string, string, Line[]]>([
+    ['after WATCH', 'R1', ['WATCH k', 'MULTI', 'DEL k', 'EXEC']],
+    ['after WATCH of many keys', 'R1', [['WATCH', 'k', ...many], 'MULTI', 'DEL k', 'EXEC']],
+    ['on the client port', 'C1', ['DEL k']],
+    ['by KFORCE', 'R1', ['KFORCE k']],
+    ['by KFORCE in a script', 'R1', [script("redis.call('kforce', 'k')")]],
+    ['by KUNLOCK', 'R1', [`KUNLOCK k ${owner}`]],
+    [
+      'by a script that contains the owner',
+      'R1',
+      [script(`redis.call('delifeq', 'k', '${owner}')`)],
+    ],
+  ])('%s', (_, address, lines) => {
+    const { send, sendAll, isHeld } = start();
+    sendAll(setNx);
+    send(address, ...lines);
+    expect(isHeld()).toBe(false);
+  });
+
+  test("by its owner's digest", () => {
+    const { send, sendAll } = start();
+    sendAll(setNx);
+    expect(send('R1', `DELEX k IFDEQ ${send('R1', 'DIGEST k')}`)).toBe(1);
+  });
+
+  test('by neither WATCH nor KFORCE of another key', () => {
+    const { send, sendAll } = start();
+    sendAll(setNx, 'SET j data');
+    expect(send('R1', 'WATCH j', 'MULTI', 'DEL k', 'EXEC')).toMatch(ABORTED);
+    expect(send('R1', script("redis.call('kforce', 'j') redis.call('del', 'k')"))).toMatch(REFUSED);
+  });
+});
+
+test('one address, and a list with databases, release with DEL', () => {
+  const { send } = start();
+  expect([send('R1', setNx, 'DEL k'), send('R1', setNx), send('R3', 'DEL k')]).toEqual([
+    1,
+    'OK',
+    1,
+  ]);
+  const each = (line: string) => [1, 2, 3].map((id) => send(`R${id}`, `SELECT ${id}`, line));
+  expect([...each(setNx), ...each('DEL k')]).toEqual(['OK', 'OK', 'OK', 1, 1, 1]);
+});
+
+test('a list gives its SETNX an expiry, and extends it, without naming its owner', () => {
+  const { send, sendAll } = start();
+  const lines = [`SETNX k ${owner}`, 'PEXPIRE k 5000', 'PEXPIRE k 9000'];
+  expect(lines.flatMap((line) => sendAll(line))).toEqual(Array(9).fill(1));
+  expect(send('C1', 'PTTL k')).toBe(9_000);
+});
+
+test("a member's script removes the members that have expired", () => {
+  const { send, sendAll } = start();
+  sendAll(join(owner));
+  expect(send('R1', script("return redis.call('zremrangebyscore', 'k', 0, 9)", rival))).toBe(1);
+});
+
+test('a release also deletes the data that its acquisition has stored, and a flush follows', () => {
+  const { send, sendAll, state } = start();
+  const take = "if redis.call('setnx', 'k', ARGV[1]) == 1 then redis.call('set', 'j', ARGV[2]) end";
+  sendAll(script(take, owner, 'started by the nightly report'));
+  sendAll(
+    script("if redis.call('get', 'k') == ARGV[1] then redis.call('del', 'k', 'j') end", owner),
+  );
+  expect([...state(), send('R1', 'SET j 1', 'FLUSHDB')]).toEqual([null, 0, 'OK']);
+});
+
+test.each([
+  ['a short value', 'SET hits 0 EX 60 NX'],
+  ['a long name', `SETNX ${'k'.repeat(limits.uniqueKeyBytesMax + 1)} ${owner}`],
+  ['an owner of the client port', setNx],
+])('a transaction has no effect if the port refuses %s', (_, line) => {
+  const { send, sendAll } = start();
+  send('C1', setNx);
+  const replies = sendAll('MULTI', 'INCR before', line, 'INCR hits', 'EXEC');
+  for (const reply of replies) expect(reply).toMatch(ABORTED);
+  expect(send('C1', 'KEYS *')).toEqual(['k']);
+});
+
+test('a transaction continues after an error that Redis would return too', () => {
+  const replies = start().send('R1', 'MULTI', 'SET k a', 'INCR k', 'INCR n', 'EXEC');
+  expect(replies).toEqual(['OK', expect.stringMatching(/not an integer/), 1]);
+});
