@@ -36,6 +36,12 @@ const ABANDONED = ownError(
     `connection; ${NOTHING_WRITTEN}`,
 );
 
+const ORPHANED = ownError(
+  'late',
+  'LATE the command was delayed, and an earlier command of this connection that would have ' +
+    `created its key was dropped; ${NOTHING_WRITTEN}`,
+);
+
 /**
  * Applies the rule to a request that has just run. Returns an error if it has to be rolled back.
  *
@@ -50,13 +56,16 @@ export function applyLateRule(
   if (!request.isLate || partition.writes === undefined) return undefined;
   if (waitsForOthers(request)) return undefined;
   const changes = changesOf(keyspace, firstEffect);
-  if (acquiresAfterHangUp(request, changes, keyspace)) return ABANDONED;
-  const meanwhile = partition.writes.during(lateOf(request), openIndexOf(context));
-  if (flushesNewerWrite(flushesOf(keyspace, firstEffect), meanwhile)) return OVERTAKEN;
-  if (changes.some((change) => isOvertaken(change, meanwhile))) {
-    partition.writes.noteDropped(changes, openIndexOf(context));
-    return OVERTAKEN;
-  }
+  const late = lateOf(request);
+  const drop = (refusal: ErrorReply): ErrorReply => {
+    partition.writes?.noteDropped(late, changes, openIndexOf(context));
+    return refusal;
+  };
+  if (acquiresAfterHangUp(request, changes, keyspace)) return drop(ABANDONED);
+  const meanwhile = partition.writes.during(late, openIndexOf(context));
+  if (flushesNewerWrite(flushesOf(keyspace, firstEffect), meanwhile)) return drop(OVERTAKEN);
+  if (changes.some((change) => isOvertaken(change, meanwhile))) return drop(OVERTAKEN);
+  if (changes.some((change) => followsDroppedCreation(change, meanwhile))) return drop(ORPHANED);
   for (const change of changes) keepNewerExpiry(keyspace, change, meanwhile);
   return undefined;
 }
@@ -93,6 +102,14 @@ function acquiresAfterHangUp(
 /** An old FLUSHDB would end every lease that has begun since. */
 function flushesNewerWrite(flushes: readonly number[], meanwhile: Meanwhile): boolean {
   return flushes.length > 0 && meanwhile.wroteAnyKey();
+}
+
+/**
+ * A pipeline has `SET hits 0 NX EX 60` and `INCR hits`. If only the SET were dropped, the INCR
+ * would create a counter that never expires. Changes of an existing key, such as a release, apply.
+ */
+function followsDroppedCreation(change: KeyChange, meanwhile: Meanwhile): boolean {
+  return change.before === undefined && meanwhile.droppedCreation(change);
 }
 
 function isOvertaken(change: KeyChange, meanwhile: Meanwhile): boolean {
@@ -160,8 +177,6 @@ function takesFreeLock({ before, after, elements, intent }: KeyChange): boolean 
   if (after.type === 'holders') {
     return elements?.after.some((owner) => !before || !findHold(before, owner)) === true;
   }
-  // `SET hits 0 NX EX 60` starts a counter. Without it, the next INCR would count forever.
-  if (after.type === 'string' && isInteger(after.value)) return false;
   return before === undefined && isAcquired(after);
 }
 

@@ -5,6 +5,7 @@ import { type Args, type Delay, delay, join, script, setNx, start } from '../rou
 
 const OVERTAKEN = expect.stringMatching(/^LATE .* its key has been written since/);
 const ABANDONED = expect.stringMatching(/^LATE .* a client that has closed its connection/);
+const ORPHANED = expect.stringMatching(/^LATE .* would have created its key was dropped/);
 
 const lock = (ttlMs = 60_000): Args =>
   script(`
@@ -46,6 +47,11 @@ const holds = (count: number) => ['HGET k a', `${count}`] as const;
 const refused = (command: Args | string): Story => ({
   delayed: [command],
   replies: [ABANDONED],
+  leaves: free,
+});
+const orphaned = (first: Args | string, second: string): Story => ({
+  delayed: [first, second, second],
+  replies: [ABANDONED, ORPHANED, ORPHANED],
   leaves: free,
 });
 const stored = (command: string, reply: unknown): Story => ({
@@ -109,11 +115,7 @@ const rows: Record<string, Record<string, Story>> = {
     },
     'SET stores its value': stored('SET k a PX 60000', 'OK'),
     'HSET stores its value': stored('HSET k a 1', 1),
-    'a counter gets its first value and its expiry': {
-      delayed: ['SET k 10 NX EX 60', 'DECR k'],
-      replies: ['OK', 9],
-      leaves: ['PERSIST k', 1],
-    },
+    'SET NX takes no lock whose owner is a number': refused('SET k 1 NX EX 60'),
     'INCR creates a counter': stored('INCR k', 1),
     'a script that also queues a job applies': {
       delayed: [script("redis.call('setnx', 'k', 'a') return redis.call('rpush', 'jobs', 1)")],
@@ -138,6 +140,36 @@ const rows: Record<string, Record<string, Story>> = {
       before: [setNx],
       delayed: ['FLUSHDB'],
       replies: ['OK'],
+      leaves: free,
+    },
+  },
+  followsDroppedCreation: {
+    'DECR creates no endless counter': orphaned('SET k 10 NX EX 60', 'DECR k'),
+    'INCRBYFLOAT creates none': orphaned('SET k 0.0 NX EX 60', 'INCRBYFLOAT k 1.5'),
+    'APPEND creates no endless string': orphaned(setNx, 'APPEND k more'),
+    'HINCRBY creates no endless hash': orphaned(lock(), 'HINCRBY k hits 1'),
+    'INCR creates no endless counter after its SET was overtaken': {
+      ...waits,
+      delayed: ['SET k 0 NX EX 60', 'INCR k'],
+      meanwhile: ['SET k 0 PX 100'],
+      replies: [OVERTAKEN, ORPHANED],
+      leaves: free,
+    },
+    'a counter that exists counts': {
+      before: ['SET k 5 EX 60'],
+      delayed: ['SET k 0 NX EX 60', 'INCR k'],
+      replies: [null, 6],
+      leaves: ['PERSIST k', 1],
+    },
+    'another key is created': {
+      delayed: ['SETNX j a', 'INCR k'],
+      replies: [ABANDONED, 1],
+      leaves: held,
+    },
+    "a permit is released after another one's acquisition was dropped": {
+      before: ['KLOCK k b 60000 LIMIT 2'],
+      delayed: ['KLOCK k a 60000 LIMIT 2', 'KUNLOCK k b'],
+      replies: [ABANDONED, 1],
       leaves: free,
     },
   },

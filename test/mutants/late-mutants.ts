@@ -180,6 +180,11 @@ export const lateMutants: readonly Mutant[] = [
     from: 'before === undefined && isAcquired(after)',
     to: 'before === undefined',
   }),
+  locked('counter-loses-expiry', 'an increment creates the counter whose SET NX was dropped', 1, {
+    file: rule,
+    from: 'meanwhile.droppedCreation(change)',
+    to: 'false',
+  }),
   locked('late-removal-overtakes', 'a late release makes the next late acquisition fail', 1, {
     file: writes,
     from: 'late !== undefined && isRemoval(change)',

@@ -118,6 +118,10 @@ export class LateChecker {
     this.#options = options;
   }
 
+  get leaderCount(): number {
+    return this.#partition.leaders;
+  }
+
   nextId(): number {
     this.#lastId += 1;
     return this.#lastId;
@@ -375,7 +379,7 @@ function describeRun({ sent, lateness, atMicros }: Run): string {
   return `${nameOf(sent)} ran despite a ${lateness}: ${JSON.stringify(times)}`;
 }
 
-function isLateReply(reply: Reply): boolean {
+export function isLateReply(reply: Reply): boolean {
   return reply.kind === 'error' && reply.text.startsWith('LATE ');
 }
 

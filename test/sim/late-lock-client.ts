@@ -1,7 +1,9 @@
 import { limits } from '../../src/base/limits.ts';
 import { ClientConnection } from './client-connection.ts';
+import { isLateReply } from './late-checker.ts';
 import type { LateClientOptions } from './late-client.ts';
-import { type LateWrite, requestsOf, type WriteKind } from './late-write.ts';
+import { type LateWrite, lateTag, requestsOf, type WriteKind } from './late-write.ts';
+import { check } from './violation.ts';
 
 /** The writes of one lock in one round. */
 interface Plot {
@@ -103,6 +105,7 @@ export class LateLockClient {
     // Few random delays are long enough to make a write late while its client waits.
     delay(first.nodeId, prng.oneIn(3) ? limits.leaderWaitMs + 1_000 : undefined);
     const hasTimeouts = prng.oneIn(2);
+    this.#count(first);
     this.#write(first, writesOf(races, 'first'));
     if (hasTimeouts) this.#hangUpLater(first);
     this.#afterOnSocket(second, prng.below(50_000), () => {
@@ -114,6 +117,22 @@ export class LateLockClient {
     // A node may take the writes of the first two ticks for older than the delay.
     this.#afterOnSocket(elsewhere, prng.between(150_000, 600_000), () => {
       this.#write(elsewhere, writesOf(races, 'meanwhile'));
+    });
+  }
+
+  /** Starts a counter that expires, as a rate limit does. */
+  #count(connection: ClientConnection): void {
+    const { checker } = this.#options;
+    const key = `${lateTag}window:${this.#nextPlace}`;
+    const { leaderCount } = checker;
+    let isDropped = false;
+    connection.ask(['SET', key, '0.0', 'NX', 'PX', '120000'], (reply) => {
+      isDropped = isLateReply(reply);
+    });
+    connection.ask(['INCRBYFLOAT', key, '1.5'], (reply) => {
+      // Only the leader that has dropped a command knows of it.
+      const mustFail = isDropped && leaderCount === checker.leaderCount;
+      check(!mustFail || reply.kind === 'error', 'a counter keeps its expiry', () => key);
     });
   }
 
