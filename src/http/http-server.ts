@@ -1,7 +1,15 @@
-import { type IncomingMessage, type RequestListener, Server, type ServerResponse } from 'node:http';
+import {
+  type IncomingMessage,
+  type RequestListener,
+  Server,
+  type ServerResponse,
+  STATUS_CODES,
+} from 'node:http';
 import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
 import { getRequestListener } from '@hono/node-server';
 import { limits } from '../base/limits.ts';
+import { setReadDeadline } from '../dial/read-deadline.ts';
 import { isAdmitted } from './admission.ts';
 import type { App } from './types.ts';
 
@@ -14,11 +22,13 @@ export class HttpServer extends Server {
   /** Decides when a request starts. A node replaces it, because consensus needs the thread. */
   schedule = (start: () => void, _socket: Socket): void => start();
   /** The latest responses on each connection. The least recently used connection comes first. */
-  readonly #responses = new Map<Socket, readonly ServerResponse[]>();
+  readonly #responses = new Map<Duplex, readonly ServerResponse[]>();
   readonly #handle: RequestListener;
 
   constructor(app: App) {
     super({
+      // After a pause, this timeout would close a connection before its release has been read.
+      keepAliveTimeout: 0,
       headersTimeout: limits.httpHeadersMs,
       maxHeaderSize: limits.httpHeaderBytesMax,
       requestTimeout: limits.httpRequestMs,
@@ -27,6 +37,7 @@ export class HttpServer extends Server {
     this.#handle = getRequestListener(app.fetch);
     this.on('connection', (socket) => this.#add(socket));
     this.on('request', (request, response) => this.#receive(request, response));
+    this.on('clientError', (failure, socket) => this.#refuse(failure, socket));
   }
 
   /** Also closes connections without a request, which browsers open in advance. */
@@ -81,7 +92,33 @@ export class HttpServer extends Server {
       if (!socket.destroyed || isRelease) this.#handle(request, response);
     }, socket);
   }
+
+  /** Answers a bad request as Node.js does, unless it has only timed out because of a pause. */
+  #refuse({ code = '' }: NodeJS.ErrnoException, socket: Duplex): void {
+    const status = statusByCode[code] ?? 400;
+    const findLatest = (): ServerResponse | undefined => this.#responses.get(socket)?.at(-1);
+    const close = (): void => {
+      const latest = findLatest();
+      const isResponding = latest?.headersSent === true && !latest.writableFinished;
+      if (socket.writable && !isResponding) {
+        socket.write(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\n\r\n`);
+      }
+      socket.destroy();
+    };
+    if (status !== 408) return close();
+    const earlier = findLatest()?.req.complete === true ? findLatest() : undefined;
+    setReadDeadline(0, () => {
+      const latest = findLatest();
+      if (latest === earlier || latest?.req.complete !== true) close();
+    });
+  }
 }
+
+const statusByCode: Readonly<Record<string, number>> = {
+  ERR_HTTP_REQUEST_TIMEOUT: 408,
+  HPE_CHUNK_EXTENSIONS_OVERFLOW: 413,
+  HPE_HEADER_OVERFLOW: 431,
+};
 
 const lockPath = /^\/v1\/locks\/[^/?#]+/;
 

@@ -2,6 +2,7 @@ import type { Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { createServer, type SecureContext, type Server, type TLSSocket } from 'node:tls';
 import { limits } from '../base/limits.ts';
+import { setReadDeadline } from '../dial/read-deadline.ts';
 
 /** This node's certificate and the certificate authorities, which can change at any time. */
 export interface Certificates {
@@ -30,7 +31,7 @@ interface Handshake {
   readonly startedAtMs: number;
   /** The port's choice, which applies again after the handshake. */
   readonly allowHalfOpen: boolean;
-  readonly deadline: NodeJS.Timeout;
+  readonly cancelDeadline: () => void;
 }
 
 /**
@@ -79,9 +80,9 @@ export class TlsAcceptor {
       address: socket.remoteAddress ?? '',
       startedAtMs: performance.now(),
       allowHalfOpen: socket.allowHalfOpen,
-      deadline: setTimeout(() => {
+      cancelDeadline: setReadDeadline(limits.tlsHandshakeMs, () => {
         this.#fail(handshake, `not completed within ${limits.tlsHandshakeMs} ms`);
-      }, limits.tlsHandshakeMs),
+      }),
     };
     this.#handshakes.set(handshake.key, handshake);
     socket.on('error', () => socket.destroy());
@@ -157,7 +158,7 @@ export class TlsAcceptor {
   }
 
   #remove(handshake: Handshake): void {
-    clearTimeout(handshake.deadline);
+    handshake.cancelDeadline();
     this.#begun.delete(handshake);
     // A later connection may have the same addresses and ports.
     if (this.#handshakes.get(handshake.key) === handshake) this.#handshakes.delete(handshake.key);

@@ -11,3 +11,8 @@ export const checksRealTime: boolean = process.env.FENCEPOST_REAL_TIME === '1';
 export function expectRealTimeBelow(measured: number, max: number): void {
   if (checksRealTime) expect(measured).toBeLessThan(max);
 }
+
+/** Blocks this process, as SIGSTOP would. Its sockets still receive data. */
+export function pauseProcess(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}

@@ -6,6 +6,7 @@ import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { ConnectionBudget } from '../../src/server/connection-budget.ts';
 import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
+import { pauseProcess } from '../harness/real-time.ts';
 import { findOutsideAddress, lacks } from '../harness/requirements.ts';
 import { TestServer } from './test-server.ts';
 
@@ -135,6 +136,17 @@ describe('a listener', () => {
       'closed 1: idle timeout',
     ]);
     expect(server.registry.size).toBe(1);
+  });
+
+  test('reads the requests of a pause before it closes idle connections', async () => {
+    const server = new TestServer();
+    const socket = dial(await listen(server, { timeoutSeconds: 1 }));
+    await exchange(socket, 'PING');
+    const reply = Promise.race([exchange(socket, 'PING'), readToEnd(socket)]);
+    server.wallMs += 2_000;
+    pauseProcess(400);
+    expect(await reply).toBe('+PONG\r\n');
+    socket.destroy();
   });
 
   test('listens on all IPv4 and IPv6 addresses, if IPv6 is available', async () => {

@@ -57,7 +57,7 @@ export const layers: Readonly<Record<string, Layer>> = {
   recovery: { mayImport: [...belowCluster, 'cluster'], pure: false },
   node: { mayImport: belowNode, pure: false },
   client: { mayImport: ['base', 'dial', 'keyspace/slot.ts'], pure: false },
-  http: { mayImport: ['base', 'client'], pure: false },
+  http: { mayImport: ['base', 'dial/read-deadline.ts', 'client'], pure: false },
   config: { mayImport: [...belowCluster, 'cluster'], pure: false },
   telemetry: { mayImport: [...belowNode, 'node', 'config'], pure: false },
   server: {
