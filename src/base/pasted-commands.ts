@@ -17,13 +17,17 @@ export function shellWordOf(text: ByteString): string {
   return isPlainWord(text) ? `'${text}'` : `'"${text.replace(unsafe, hexOf)}"'`;
 }
 
+interface Forced {
+  readonly db: number;
+  readonly key: ByteString;
+  /** The copies of a lock in several databases have one token each. */
+  readonly token: number | readonly number[];
+}
+
 /** Returns the command that frees this lease and no later one. */
-export function forceCommand(
-  { db, key, token }: { readonly db: number; readonly key: ByteString; readonly token: number },
-  owner: ByteString | undefined,
-): string {
+export function forceCommand({ db, key, token }: Forced, owner: ByteString | undefined): string {
   const words = [
-    `fencepost force ${shellWordOf(key)} --token ${token}`,
+    `fencepost force ${shellWordOf(key)} --token ${[token].flat().join(' --token ')}`,
     owner !== undefined && `--owner ${shellWordOf(owner)}`,
     db !== 0 && `--db ${db}`,
     ![key, owner ?? key].every(isPlainWord) && '--quoted-input',

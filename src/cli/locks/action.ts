@@ -16,7 +16,7 @@ export interface LockOptions {
   readonly limit?: number;
   readonly owner?: string;
   readonly reason?: string;
-  readonly token?: number;
+  readonly token?: readonly number[];
   readonly match?: string;
   readonly yes?: boolean;
   readonly allowDaemons?: boolean;

@@ -3,7 +3,18 @@ import { FencepostError } from '../../base/errors.ts';
 import { quoted } from '../../client/errors.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import type { Action, Context, LockOptions } from './action.ts';
-import { explainMissing, explainNoMatch } from './hints.ts';
+import {
+  type Copy,
+  databasesIn,
+  databasesText,
+  describeSpread,
+  findCopies,
+  inDatabase,
+  isSpread,
+  listsOf,
+  nameOtherList,
+} from './copies.ts';
+import { databaseOf, explainMissing, explainNoMatch, findChosenDatabase } from './hints.ts';
 import { listLocks } from './lock-list.ts';
 import { lockHeads, lockRows } from './lock-views.ts';
 
@@ -19,28 +30,91 @@ const batchLength = 100;
 
 /** `fencepost force` */
 export const force: Action = async (context, [name], options) => {
-  const { match, token, owner, reason } = options;
+  const { match } = options;
   if (match !== undefined && name === undefined)
     return await forceMatching(context, match, options);
   if (match !== undefined || name === undefined) {
     throw new FencepostError('BAD_OPTION', 'give either the name of a lock, or --match PATTERN');
   }
+  const copies = await findCopies(context, name);
+  // A command that `get` prints has several tokens, and must work whichever database is chosen.
+  const isConfined = findChosenDatabase(context) !== undefined && (options.token?.length ?? 0) < 2;
+  const chosen = isConfined ? [] : chooseCopies(copies, options);
+  const code = chosen.some(({ db }) => db !== databaseOf(context))
+    ? await forceCopies(context, name, chosen, options.reason)
+    : await forceHere(context, name, options, isConfined ? [] : copies);
+  if (code === exitCodes.done && isSpread(copies)) {
+    nameOtherList(context, name, await findCopies(context, name));
+  }
+  return code;
+};
+
+/** Returns the leases that the options name, with the other copies of their lists. */
+function chooseCopies(copies: readonly Copy[], { token, owner }: LockOptions): readonly Copy[] {
+  const lists = listsOf(copies);
+  const owned = copies.filter((copy) => owner === undefined || copy.owner === owner);
+  const named = new Set(owned.filter((copy) => token?.includes(copy.token) ?? copy.db === 0));
+  const isAny = token === undefined && named.size === 0;
+  const meant = isAny ? new Set(owned) : named;
+  const listed = new Set(lists.filter((list) => list.some((copy) => meant.has(copy))).flat());
+  // Several tokens name every copy, and spare those that the same owner has acquired since.
+  const isComplete = token !== undefined && token.length > 1;
+  return owned.filter((copy) => named.has(copy) || (!isComplete && listed.has(copy)));
+}
+
+async function forceCopies(
+  context: Context,
+  name: string,
+  copies: readonly Copy[],
+  reason: string | undefined,
+): Promise<number> {
+  const released: Copy[] = [];
+  const changed: Copy[] = [];
+  for (const copy of copies) {
+    await inDatabase(context, copy.db, async () => {
+      if (await forceLease(context, { name, ...copy }, reason)) released.push(copy);
+      else if ((await context.client.get(name)) !== null) changed.push(copy);
+    });
+  }
+  const isReleased = released.length > 0;
+  const text = isReleased ? `released ${quoted(name)} in ${databasesText(released)}` : undefined;
+  context.output.print({ name, isReleased, databases: databasesIn(released) }, text);
+  if (changed.length === 0) return exitCodes.done;
+  writeError(`lock ${quoted(name)} has just got a new holder in ${databasesText(changed)}`);
+  return exitCodes.failed;
+}
+
+/** Releases the lock in the selected database. */
+async function forceHere(
+  context: Context,
+  name: string,
+  { token: tokens, owner, reason }: LockOptions,
+  copies: readonly Copy[],
+): Promise<number> {
   const { client, output } = context;
-  const isChosen = token !== undefined || owner !== undefined;
-  const isReleased = isChosen
-    ? await forceLease(context, { name, token, owner }, reason)
-    : await client.force(name, reason);
-  if (!isReleased && (await client.get(name)) !== null) {
+  const isChosen = tokens !== undefined || owner !== undefined;
+  const attempts = (tokens ?? [undefined]).map((token) =>
+    isChosen ? forceLease(context, { name, token, owner }, reason) : client.force(name, reason),
+  );
+  const isReleased = (await Promise.all(attempts)).includes(true);
+  if (!isReleased && (listsOf(copies).length > 0 || (await client.get(name)) !== null)) {
     output.print({ name, isReleased });
     const holder = isChosen ? 'has another holder' : 'has just got a new holder';
     writeError(`lock ${quoted(name)} ${holder}, and wasn't released`);
     return exitCodes.failed;
   }
+  if (!isReleased && isSpread(copies)) {
+    output.print(
+      { name, isReleased },
+      `nothing was released\n${describeSpread(context, name, copies)}`,
+    );
+    return exitCodes.done;
+  }
   const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
   output.print({ name, isReleased }, text);
   if (!isReleased) await explainMissing(context, 'force', name);
   return exitCodes.done;
-};
+}
 
 /** Releases only the leases that it has shown, however long the answer takes. */
 async function forceMatching(

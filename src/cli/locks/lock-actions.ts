@@ -2,13 +2,25 @@ import { FencepostError } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { quoted } from '../../client/errors.ts';
 import { inspectLock } from '../../client/inspection.ts';
+import type { LockDetails } from '../../client/lock-details.ts';
 import { findEvents, readList } from '../../client/lock-events.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';
 import { type Action, acquire, type Context, callOf } from './action.ts';
-import { databaseOf, explainMissing } from './hints.ts';
+import {
+  databasesIn,
+  databasesText,
+  describeSpread,
+  findCopies,
+  forceCopiesCommand,
+  inDatabase,
+  isSpread,
+  listsOf,
+  nameOtherList,
+} from './copies.ts';
+import { databaseOf, explainMissing, findChosenDatabase } from './hints.ts';
 import { clientOf, eventCells } from './lock-events.ts';
 import { describeLock, lockHeads, lockRows } from './lock-views.ts';
 
@@ -53,12 +65,36 @@ function ownerOf(name: string, { owners }: Context): string {
 
 export const get: Action = async (context, [name = ''], { table }) => {
   const { output } = context;
-  const info = await inspectLock(callOf(context), name);
-  const result = { name, isAcquired: info !== null, ...info };
+  const inspect = (): Promise<LockDetails | null> => inspectLock(callOf(context), name);
+  const here = await inspect();
+  const all = await findCopies(context, name);
+  const copies = findChosenDatabase(context) === undefined ? all : [];
+  const own = databaseOf(context);
+  const list = here ? listsOf(all).find((it) => databasesIn(it).includes(own)) : listsOf(copies)[0];
+  const db = here ? own : (list?.[0]?.db ?? own);
+  const info = db === own ? here : await inDatabase(context, db, inspect);
+  const result = {
+    name,
+    isAcquired: info !== null,
+    ...info,
+    ...(list && { databases: databasesIn(list) }),
+  };
+  if (info === null && isSpread(copies)) {
+    output.print(
+      { ...result, databases: databasesIn(copies) },
+      describeSpread(context, name, copies),
+    );
+    return exitCodes.done;
+  }
+  const spread = list && {
+    text: databasesText(list),
+    force: forceCopiesCommand(context, name, list),
+  };
   if (info === null) output.print(result, 'free');
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
   else if (table) output.printTable([result], lockHeads, () => lockRows(info));
-  else output.print(result, describeLock(info, databaseOf(context), context.serverSuffix));
+  else output.print(result, describeLock(info, db, context.serverSuffix, spread));
+  if (list === undefined) nameOtherList(context, name, all);
   if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
 };

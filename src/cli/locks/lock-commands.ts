@@ -78,7 +78,11 @@ export function addLockCommands(
   add('waiters', '<name>', 'List the clients that are waiting for a lock, in order.');
   add('history', '<name>', 'Show the latest events of a lock.');
   add('force', '[name]', 'Release a lock that another client holds.')
-    .option('--token <token>', 'release the lock only if it still has this token', parseToken)
+    .option(
+      '--token <token>',
+      'release the lock only if it still has this token; repeat it for copies in databases',
+      addToken,
+    )
     .option('--owner <owner>', 'release the lock only if this owner still holds it')
     .addOption(
       new Option(
@@ -198,8 +202,8 @@ function withModeOptions(command: Command): void {
     );
 }
 
-function parseToken(text: string): number {
-  if (/^\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
+function addToken(text: string, earlier: readonly number[] = []): readonly number[] {
+  if (/^\d+$/.test(text) && Number.isSafeInteger(Number(text))) return [...earlier, Number(text)];
   throw new InvalidArgumentError('It must be a token, as `fencepost get` shows it.');
 }
 

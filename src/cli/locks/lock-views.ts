@@ -13,10 +13,22 @@ export type SortedLock = LockDetails & { readonly db: number };
 /** A lock with more holders gets a table. */
 const describedHolderCountMax = 3;
 
+/** The databases of a Redlock list's copies, and the command that releases them all. */
+interface Spread {
+  readonly text: string;
+  readonly force: string;
+}
+
 /** Returns the text of `fencepost get`. */
-export function describeLock(lock: LockDetails, db: number, serverSuffix = ''): string {
+export function describeLock(
+  lock: LockDetails,
+  db: number,
+  serverSuffix = '',
+  spread?: Spread,
+): string {
   const { holders, blockedText, findings } = lock;
   const blocked = [
+    ...(spread ? [['copies', `In ${spread.text}. This is the one in database ${db}.`]] : []),
     ['blocked', blockedText],
     ...findings.map(({ kind, message }) => ['doctor', `${kind}: ${message}`]),
   ];
@@ -25,7 +37,7 @@ export function describeLock(lock: LockDetails, db: number, serverSuffix = ''): 
     return `${table}${formatFields(blocked)}`;
   }
   const parts = holders.map((holder) =>
-    formatFields(holderFields(lock, holder, { db, serverSuffix })),
+    formatFields(holderFields(lock, holder, { db, serverSuffix }, spread)),
   );
   const table = formatTable(lockHeads, lockRows(lock)).trimEnd();
   return `${[...parts, formatFields(blocked)].join('\n')}\n\n${table}`;
@@ -103,6 +115,7 @@ function holderFields(
   { name, mode, holdCount }: LockDetails,
   holder: HolderDetails,
   { db, serverSuffix }: { readonly db: number; readonly serverSuffix: string },
+  spread: Spread | undefined,
 ): readonly (readonly string[])[] {
   const { clientName, clientAddress, clientUser, owner, token } = holder;
   const client = [
@@ -118,7 +131,10 @@ function holderFields(
     ...(holdCount === undefined ? [] : [['holds', holdCountText(holdCount)]]),
     ['alive?', holder.connectionText],
     ['', holder.extensionText],
-    ['if dead', forceCommand(target, isShared ? bytesOf(owner) : undefined) + serverSuffix],
+    [
+      'if dead',
+      spread?.force ?? forceCommand(target, isShared ? bytesOf(owner) : undefined) + serverSuffix,
+    ],
   ];
 }
 
