@@ -81,7 +81,7 @@ export interface Profile {
   readonly isGuarded?: boolean;
   /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
   readonly upgradeAtMs: number;
-  /** Whether a `TwoPortsClient` runs. */
+  /** Whether a `TwoPortsClient` and the clients of `list-clients.ts` run. */
   readonly hasTwoPorts?: boolean;
   readonly keyCount: number;
   /** The longest time that a client waits between a reply and its next command. */

@@ -13,6 +13,7 @@ import type { LateChecker } from './late-checker.ts';
 import { LateClient } from './late-client.ts';
 import { LateLockClient } from './late-lock-client.ts';
 import type { LeaseBook } from './lease-book.ts';
+import { DatabaseListClient, PlainDelClient } from './list-clients.ts';
 import type { MessageChecker } from './message-checker.ts';
 import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
@@ -146,9 +147,13 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   }
   if (profile.hasLateLocks)
     clients.push(new LateLockClient({ ...connection(clients.length), ...late }));
-  if (profile.hasTwoPorts) clients.push(new TwoPortsClient(connection(clients.length)));
+  for (const List of profile.hasTwoPorts ? listClients : []) {
+    clients.push(new List({ ...connection(clients.length), nodeCount: profile.nodeCount }));
+  }
   return clients;
 }
+
+const listClients = [TwoPortsClient, DatabaseListClient, PlainDelClient];
 
 type Worker = Pick<WorkerClientOptions, 'programs' | 'host' | 'runnerHost' | 'poolSize' | 'naming'>;
 

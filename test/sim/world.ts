@@ -1,7 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { Prng } from '../../src/base/prng.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
-import { OTHER_PORT } from '../../src/commands/votes/port-refusals.ts';
+import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/commands/votes/port-refusals.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
@@ -394,6 +394,7 @@ export class World {
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
+            if (reply.text === OWNER_NOT_NAMED.text && args[1]?.startsWith('plainly-')) return;
             if (this.late.followsHangUp(sent, reply)) return;
             check(
               !this.#wasFlawlessSince(readAtMicros),

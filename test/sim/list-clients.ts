@@ -1,0 +1,205 @@
+import type { Reply } from '../../src/resp/reply.ts';
+import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
+import { check } from './violation.ts';
+
+/* Hand-written Redlock lists: with a database for each address, and with a plain DEL. */
+
+type ListOptions = ConnectionOptions & { readonly nodeCount: number };
+
+/** The reply is undefined if the connection has ended. */
+type OnOutcome = (reply: Reply | undefined) => void;
+
+const ttlMs = 3_000;
+/** For so long after its first request, no lease of an attempt can have expired. */
+const trustedMicros = 2_000_000;
+const key = 'copied-lock';
+
+/** The workers of one lock, with the databases 1, 2, 3 and so on. Every attempt has a new owner. */
+export class DatabaseListClient {
+  readonly #options: ListOptions;
+  readonly #lists: readonly (readonly Address[])[];
+  #attemptCount = 0;
+  #largestToken = 0;
+
+  constructor(options: ListOptions) {
+    this.#options = options;
+    const length = options.prng.between(3, 5);
+    this.#lists = [0, 1, 2].map((worker) =>
+      Array.from({ length }, (_, at) => {
+        const own = {
+          id: 100 * options.id + 10 * worker + at,
+          host: `192.0.2.${210 + worker}`,
+          usesRedlockPort: worker === 0,
+        };
+        return new Address(
+          { ...options, ...own },
+          { nodeId: 1 + (at % options.nodeCount), db: 1 + at },
+        );
+      }),
+    );
+  }
+
+  start(): void {
+    for (const list of this.#lists) this.#attempt(list);
+  }
+
+  nodeDied(nodeId: number): void {
+    for (const address of this.#lists.flat()) address.connection.nodeDied(nodeId);
+  }
+
+  #attempt(list: readonly Address[]): void {
+    const { scheduler, prng } = this.#options;
+    this.#attemptCount += 1;
+    const owner = `owner-of-copies-${this.#attemptCount}`;
+    const untilMicros = scheduler.nowMicros + trustedMicros;
+    askAll(list, ['SET', key, owner, 'NX', 'PX', `${ttlMs}`], (replies) => {
+      const rivalToken = this.#largestToken;
+      this.#readToken(list, owner, (token) => {
+        const describe = (): string => `${owner} read ${token} after ${rivalToken}`;
+        if (token === null && scheduler.nowMicros < untilMicros) {
+          check(2 * countOf(replies, 'simple') <= list.length, 'a majority has a token', describe);
+        } else if (typeof token === 'number') {
+          check(token > rivalToken, "a list's tokens increase", describe);
+          check(2 * countOf(replies, 'null') < list.length, 'a minority has no token', describe);
+          this.#largestToken = Math.max(this.#largestToken, token);
+        }
+        const isCertain = countOf(replies, 'simple') + countOf(replies, 'null') === list.length;
+        scheduler.after(prng.below(200_000), () => this.#release(list, owner, isCertain));
+      });
+    });
+  }
+
+  /** @param isCertain whether no acquisition can still arrive */
+  #release(list: readonly Address[], owner: string, isCertain: boolean): void {
+    const { scheduler, prng } = this.#options;
+    askAll(list, ['DELIFEQ', key, owner], (replies) => {
+      this.#readToken(list, owner, (token) => {
+        const isReleased = isCertain && 2 * countOf(replies, 'integer') >= list.length;
+        check(!isReleased || typeof token !== 'number', 'a released lock is free', () => owner);
+        scheduler.after(prng.below(3_000_000), () => this.#attempt(list));
+      });
+    });
+  }
+
+  /** Passes on null for nil, and undefined for an error. */
+  #readToken(list: readonly Address[], owner: string, then: (token?: number | null) => void): void {
+    const databases = list.map((_, at) => `${1 + at}`);
+    this.#options.prng
+      .pick(list)
+      .ask(['KGET', key, 'OWNER', owner, 'DATABASES', ...databases], (reply) => {
+        if (reply === undefined || reply.kind === 'error') return then();
+        if (reply.kind === 'null') return then(null);
+        const token =
+          reply.kind === 'map'
+            ? reply.entries[1]?.[1]
+            : reply.kind === 'array'
+              ? reply.items[3]
+              : undefined;
+        check(token?.kind === 'integer', 'a majority has a token', () => owner);
+        then(Number(token.value));
+      });
+  }
+}
+
+/** A list on the Redlock ports that tries to release without its owner, and then with it. */
+export class PlainDelClient {
+  readonly #options: ListOptions;
+  readonly #list: readonly Address[];
+  #round = 0;
+
+  constructor(options: ListOptions) {
+    this.#options = options;
+    this.#list = [1, 2, 3].map((nodeId) => {
+      const own = { id: 100 * options.id + nodeId, host: '192.0.2.220', usesRedlockPort: true };
+      return new Address({ ...options, ...own }, { nodeId, db: 0 });
+    });
+  }
+
+  start(): void {
+    const { scheduler, prng } = this.#options;
+    this.#round += 1;
+    const name = `plainly-released-${this.#round}`;
+    const owner = `${this.#round}`.padStart(20, '0');
+    const untilMicros = scheduler.nowMicros + trustedMicros;
+    const weaken = prng.pick([
+      ['DEL', name],
+      ['PEXPIRE', name, '1'],
+    ]);
+    askAll(this.#list, ['SET', name, owner, 'NX', 'PX', `${ttlMs}`], (grants) => {
+      if (countOf(grants, 'simple') < 2) return this.#release(name, owner, false);
+      askAll(this.#list, weaken, (replies) => {
+        const isHeld = scheduler.nowMicros < untilMicros;
+        const hasRun = countOf(replies, 'integer') > 0;
+        check(!(isHeld && hasRun), "only its owner weakens a list's lease", () => weaken.join(' '));
+        this.#release(name, owner, countOf(grants, 'simple') === 3);
+      });
+    });
+  }
+
+  nodeDied(nodeId: number): void {
+    for (const address of this.#list) address.connection.nodeDied(nodeId);
+  }
+
+  #release(name: string, owner: string, isCertain: boolean): void {
+    const { scheduler, prng } = this.#options;
+    askAll(this.#list, ['DELIFEQ', name, owner], (replies) => {
+      prng.pick(this.#list).ask(['GET', name], (reply) => {
+        const isReleased = isCertain && countOf(replies, 'integer') > 1;
+        check(!isReleased || reply?.kind !== 'bulk', 'a released lock is free', () => name);
+        scheduler.after(prng.below(6_000_000), () => this.start());
+      });
+    });
+  }
+}
+
+/** One address of a list. It has one request in flight at a time. */
+class Address {
+  readonly connection: ClientConnection;
+  readonly #options: ConnectionOptions;
+  readonly #target: { readonly nodeId: number; readonly db: number };
+  #onOutcome: OnOutcome | undefined;
+
+  constructor(options: ConnectionOptions, target: { nodeId: number; db: number }) {
+    this.#options = options;
+    this.#target = target;
+    this.connection = new ClientConnection(options, { lost: () => this.#finish(undefined) });
+  }
+
+  /** Sends the request a little later, so that the attempts of several workers interleave. */
+  ask(args: readonly string[], onOutcome: OnOutcome): void {
+    const { connection } = this;
+    const { scheduler, prng } = this.#options;
+    scheduler.after(prng.below(300_000), () => {
+      const isNew = connection.socket === undefined;
+      if (!connection.connect(this.#target.nodeId)) return onOutcome(undefined);
+      this.#onOutcome = onOutcome;
+      if (isNew) connection.ask(['SELECT', `${this.#target.db}`], () => {});
+      connection.ask(args, (reply) => this.#finish(reply));
+    });
+  }
+
+  #finish(reply: Reply | undefined): void {
+    const onOutcome = this.#onOutcome;
+    this.#onOutcome = undefined;
+    onOutcome?.(reply);
+  }
+}
+
+type Outcomes = readonly (Reply | undefined)[];
+
+function askAll(
+  list: readonly Address[],
+  args: readonly string[],
+  then: (all: Outcomes) => void,
+): void {
+  const outcomes: (Reply | undefined)[] = [];
+  for (const address of list) {
+    address.ask(args, (reply) => {
+      if (outcomes.push(reply) === list.length) then(outcomes);
+    });
+  }
+}
+
+function countOf(outcomes: Outcomes, kind: Reply['kind']): number {
+  return outcomes.filter((reply) => reply?.kind === kind).length;
+}
