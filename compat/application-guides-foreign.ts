@@ -31,7 +31,8 @@ const pythons = (['redis-py-8', 'redis-py-4'] as const).flatMap((name) => {
 /** Returns the code blocks in one language from the section whose heading starts with `start`. */
 function blocksOf(page: string, start: string, language: string): readonly string[] {
   const text = fs.readFileSync(join(root, 'docs', page), 'utf8');
-  const section = text.split(/^## /m).find((each) => each.startsWith(start)) ?? '';
+  const sections = [...text.split(/^## /m), ...text.split(/^###? /m)];
+  const section = sections.find((each) => each.startsWith(start)) ?? '';
   const blocks = [...section.matchAll(/^```(\w*)\n(.*?)^```$/gms)]
     .filter(([, name]) => name === language)
     .map(([, , code = '']) => code);
@@ -168,7 +169,7 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
       for (const client of ['FencepostClient', 'Sentinel']) {
         expect(await runJavaScript('use/connect.md', client), client).toBe('PONG\n');
       }
-      const tokens = [Number((await runJavaScript('use/redlock.md', '2.')).replace('token', ''))];
+      const tokens = [await runRedlock('2.'), await runRedlock('A database for each address')];
       for (const { bin } of pythons) tokens.push(await runPythonOnCluster(bin));
       return tokens;
     };
@@ -180,6 +181,11 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     }
   });
 });
+
+/** Returns the token that an example of the Redlock guide prints. */
+async function runRedlock(heading: string): Promise<number> {
+  return Number((await runJavaScript('use/redlock.md', heading)).replace('token', ''));
+}
 
 function describePrefixes(): void {
   test.for([
