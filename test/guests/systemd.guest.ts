@@ -197,7 +197,7 @@ async function eraseData(guests: readonly Guest[]): Promise<void> {
   await on(guests, 'sudo systemctl stop fencepost; sudo rm -r /var/lib/fencepost');
 }
 
-/** Replaces the installed code, and creates a cluster. 0.5.0 has no installer or Redlock port. */
+/** Replaces the installed code, and creates a cluster without an installer or Redlock port. */
 async function startLastRelease(): Promise<void> {
   const release = await buildRelease(lastRelease);
   await eraseData(machines);

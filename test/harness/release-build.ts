@@ -14,12 +14,13 @@ export const releases = {
   cbe0c65c: 'cbe0c65cbcfeddb17f8c2c1460fd3f5fd5a35b6c',
   '70d69a75': '70d69a752403bdc89ecab5b9dd6a860381e0bc49',
   '19817d46': '19817d46ec5a88ad2af955a26078b0315e3d254e',
+  c1d39984: 'c1d39984637ae29e804c8be13e79d085a2d001b7',
 } as const;
 
 export type Release = keyof typeof releases;
 
 /** The release from which a cluster upgrades to this build one node at a time. */
-export const lastRelease = '19817d46' satisfies Release;
+export const lastRelease = 'c1d39984' satisfies Release;
 
 /** Returns whether a test of a release must be skipped, as in a shallow clone. See `lacks`. */
 export function lacksRelease(release: Release): boolean {

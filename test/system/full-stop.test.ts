@@ -16,7 +16,7 @@ const clusters = samples.filter(
 /** ca9a0cd4 has another handshake, so its nodes and this build can't tell each other why. */
 const refusedClusters = samples.filter(
   ({ release, nodeCount, signal }) =>
-    !['ca9a0cd4', '70d69a75', lastRelease].includes(release) &&
+    !['ca9a0cd4', '70d69a75', '19817d46', lastRelease].includes(release) &&
     nodeCount === 3 &&
     signal === 'SIGKILL',
 );

@@ -21,16 +21,18 @@ interface Step {
   readonly protocolVersion: number;
 }
 
-const lastStep: Step = { release: lastRelease, protocolVersion: 15 };
-const lastTwo: readonly Step[] = [{ release: '70d69a75', protocolVersion: 14 }, lastStep];
+const lastStep: Step = { release: lastRelease, protocolVersion: 16 };
+const lastTwo: readonly Step[] = [{ release: '19817d46', protocolVersion: 15 }, lastStep];
+const lastThree: readonly Step[] = [{ release: '70d69a75', protocolVersion: 14 }, ...lastTwo];
 
 /** The releases between each release and this build; see docs/operate/upgrade.md. */
 const stepsFrom = {
-  '16c10793': [{ release: '08eebd17', protocolVersion: 12 }, ...lastTwo],
-  '08eebd17': lastTwo,
-  cbe0c65c: lastTwo,
-  '70d69a75': [lastStep],
-  '19817d46': [],
+  '16c10793': [{ release: '08eebd17', protocolVersion: 12 }, ...lastThree],
+  '08eebd17': lastThree,
+  cbe0c65c: lastThree,
+  '70d69a75': lastTwo,
+  '19817d46': [lastStep],
+  c1d39984: [],
 } satisfies Partial<Record<Release, readonly Step[]>>;
 
 /**

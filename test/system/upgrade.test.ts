@@ -1,6 +1,6 @@
 import { test } from 'vitest';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test('an upgrade from 19817d46 keeps all votes, without a client error', async (context) => {
-  await upgradeUnderLoad('19817d46', context);
+test('an upgrade from c1d39984 keeps all votes, without a client error', async (context) => {
+  await upgradeUnderLoad('c1d39984', context);
 }, 600_000);
