@@ -26,6 +26,8 @@ export class DatabaseListClient {
     const length = options.prng.between(3, 5);
     this.#lists = [0, 1, 2].map((worker) =>
       Array.from({ length }, (_, at) => {
+        // The slow worker's first copy is often older than the whole job of another worker.
+        const delayMicrosMax = worker === 1 ? 1_500_000 : 50_000;
         const own = {
           id: 100 * options.id + 10 * worker + at,
           host: `192.0.2.${210 + worker}`,
@@ -33,7 +35,7 @@ export class DatabaseListClient {
         };
         return new Address(
           { ...options, ...own },
-          { nodeId: 1 + (at % options.nodeCount), db: 1 + at },
+          { nodeId: 1 + (at % options.nodeCount), db: 1 + at, delayMicrosMax },
         );
       }),
     );
@@ -111,7 +113,7 @@ export class PlainDelClient {
     this.#options = options;
     this.#list = [1, 2, 3].map((nodeId) => {
       const own = { id: 100 * options.id + nodeId, host: '192.0.2.220', usesRedlockPort: true };
-      return new Address({ ...options, ...own }, { nodeId, db: 0 });
+      return new Address({ ...options, ...own }, { nodeId, db: 0, delayMicrosMax: 300_000 });
     });
   }
 
@@ -152,14 +154,20 @@ export class PlainDelClient {
   }
 }
 
+interface Target {
+  readonly nodeId: number;
+  readonly db: number;
+  readonly delayMicrosMax: number;
+}
+
 /** One address of a list. It has one request in flight at a time. */
 class Address {
   readonly connection: ClientConnection;
   readonly #options: ConnectionOptions;
-  readonly #target: { readonly nodeId: number; readonly db: number };
+  readonly #target: Target;
   #onOutcome: OnOutcome | undefined;
 
-  constructor(options: ConnectionOptions, target: { nodeId: number; db: number }) {
+  constructor(options: ConnectionOptions, target: Target) {
     this.#options = options;
     this.#target = target;
     this.connection = new ClientConnection(options, { lost: () => this.#finish(undefined) });
@@ -169,7 +177,7 @@ class Address {
   ask(args: readonly string[], onOutcome: OnOutcome): void {
     const { connection } = this;
     const { scheduler, prng } = this.#options;
-    scheduler.after(prng.below(300_000), () => {
+    scheduler.after(prng.below(this.#target.delayMicrosMax), () => {
       const isNew = connection.socket === undefined;
       if (!connection.connect(this.#target.nodeId)) return onOutcome(undefined);
       this.#onOutcome = onOutcome;
