@@ -1,11 +1,21 @@
 import type { ByteString } from '../base/byte-string.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import type { Holder, Lease } from '../keyspace/lease.ts';
 
 /** A command of a request. */
 export interface Call {
   readonly db: number;
   readonly args: readonly ByteString[];
 }
+
+/** A request of a client. A transaction has run only if its watched keys were unchanged. */
+export type ClientWork = { readonly caller: Holder } & (
+  | ({ readonly kind: 'command' } & Call)
+  | {
+      readonly kind: 'transaction';
+      readonly queue: readonly Call[];
+      readonly watched: readonly Pick<Lease, 'db' | 'key'>[];
+    }
+);
 
 /**
  * What a call means if its key is a lock. The doctor and the guard need that where the result

@@ -5,7 +5,6 @@ import type { CommittedState } from '../keyspace/committed-state.ts';
 import { isAcquired, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import {
-  type Holder,
   type Lease,
   leaseOf,
   leaseOfHold,
@@ -16,7 +15,7 @@ import {
 import type { Cause } from '../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../keyspace/lock-watcher.ts';
 import { ExtensionTable, RefusalTable } from './activity.ts';
-import type { Call, CommandRunner } from './call.ts';
+import type { ClientWork, CommandRunner } from './call.ts';
 import {
   type Client,
   clientOf,
@@ -56,11 +55,6 @@ interface DoctorBug {
   readonly source: 'doctor';
   readonly thrown: unknown;
 }
-
-type ClientWork = { readonly caller: Holder } & (
-  | ({ readonly kind: 'command' } & Call)
-  | { readonly kind: 'transaction'; readonly queue: readonly Call[] }
-);
 
 const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMicros: () => 0 };
 
@@ -134,8 +128,7 @@ export class Doctor implements LockWatcher, DoctorState {
     redlock?: RedlockReport,
   ): void {
     if (work.caller.peerAddress === '') return;
-    const calls = work.kind === 'command' ? [work] : work.queue;
-    new Examination(this, keyspace, work.caller, calls, runner).run(redlock);
+    new Examination(this, keyspace, work, runner).run(redlock);
   }
 
   /** Publishes a finding of the votes or the guard. It is rolled back with its request. */

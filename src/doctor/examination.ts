@@ -7,12 +7,12 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
 import type { RefusalTable } from './activity.ts';
-import type { Call, CommandRunner, Intent, Purpose } from './call.ts';
+import type { Call, ClientWork, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import { hasOwner, isCount, isTimeNear, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
@@ -52,6 +52,7 @@ export interface DoctorState {
 export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
+  readonly #work: ClientWork;
   readonly #caller: Holder;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
@@ -63,19 +64,14 @@ export class Examination {
   #values: ReadonlySet<ByteString> | undefined = undefined;
   #dryRunCount = 0;
 
-  constructor(
-    state: DoctorState,
-    keyspace: Keyspace,
-    caller: Holder,
-    calls: readonly Call[],
-    runner: CommandRunner,
-  ) {
+  constructor(state: DoctorState, keyspace: Keyspace, work: ClientWork, runner: CommandRunner) {
     this.state = state;
     this.keyspace = keyspace;
-    this.#caller = caller;
-    this.#calls = calls;
+    this.#work = work;
+    this.#caller = work.caller;
+    this.#calls = work.kind === 'command' ? [work] : work.queue;
     this.#runner = runner;
-    const first = calls[0];
+    const first = this.#calls[0];
     this.#firstPurpose = first === undefined ? 'none' : runner.purposeOf(first);
   }
 
@@ -190,6 +186,10 @@ export class Examination {
     // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
     if (isRefused && keepsOwner) return false;
 
+    // StackExchange.Redis compares the owner between WATCH and MULTI, through any connection.
+    // That stops a late holder, unless all holders have the same owner.
+    if (this.#watches(lease) && !this.#hasLapsedOwner(lease)) return false;
+
     // A late holder: a ShedLock job outlasts its lease, and then deletes the lock of the next job.
     const suspicion = this.#findSuspicion(lease, change);
     if (suspicion !== undefined) {
@@ -207,6 +207,16 @@ export class Examination {
     else this.#examineOverwrite(lease, after);
     // Without names, another connection from the holder's host may belong to its pool.
     return !isSameClient(this.sender, holder);
+  }
+
+  #watches({ db, key }: Subject): boolean {
+    const work = this.#work;
+    return work.kind === 'transaction' && work.watched.some((it) => it.db === db && it.key === key);
+  }
+
+  /** Returns whether the owner is a constant, such as `1`, that an ended lease had too. */
+  #hasLapsedOwner({ key, value }: Lease): boolean {
+    return !looksRandom(value) && this.state.lapses.find(key)?.owners.includes(value) === true;
   }
 
   /** Returns the lapse to which a change of this lease seems to belong. */
@@ -336,6 +346,9 @@ export class Examination {
     // A program sets a default value with SETNX again and again. It is no rival of itself.
     if (isGrantTo(lease, this.#caller)) return;
     if (!this.#isLock(lease)) return;
+    // The value of redis-mutex is its deadline, after which a rival takes over with GETSET.
+    const heldMs = this.keyspace.nowMs - grantedAtMs(lease);
+    if (isTimeNear(lease.value, this.state.wallMs - heldMs)) return;
     // Each lease gets one finding, however often a waiter retries.
     if (this.state.recent.findMark(lease) !== undefined) return;
     this.#report.noExpiry(lease);

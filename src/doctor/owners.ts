@@ -41,6 +41,15 @@ export function isNumber(value: ByteString): boolean {
   return /^-?[0-9.]{1,20}$/.test(value);
 }
 
+/** The lengths of the longest locks, and the errors of clients' clocks, are less than this. */
+const nearMs = 31 * 86_400_000;
+
+/** Returns whether a value is a Unix time near `wallMs`, in units from seconds to nanoseconds. */
+export function isTimeNear(value: ByteString, wallMs: number): boolean {
+  const number = Number(value);
+  return [1e3, 1, 1e-3, 1e-6].some((unitMs) => Math.abs(number * unitMs - wallMs) < nearMs);
+}
+
 /**
  * Returns the possible owners of a lease: its value, or the random names in a small collection, as
  * Redisson and Symfony keep them.

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { Clinic, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
+import { Clinic, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
 /** Each step is a pause in ms, or a command of `a`, its second connection `a2`, or `b`. */
 const programs: Record<string, readonly (string | number)[]> = {
@@ -214,5 +214,54 @@ describe('unique jobs whose duplicates are refused', () => {
     other.say(`SET k ${RANDOM_B} NX PX 9000`);
     expect(one.say('DEL k')).toBe(1);
     expect(clinic.summary()).toEqual([]);
+  });
+});
+
+test.each([
+  ['1700000010', []],
+  ['1700000010.123456', []],
+  ['1.70000001E9', []],
+  ['1700000010123', []],
+  ['1700000010123456', []],
+  ['1700000010123456789', []],
+  ['1699999990', []],
+  ['4711', ['no-expiry billing 1']],
+  ['2700000010', ['no-expiry billing 1']],
+  ['1700000010123-x7', ['no-expiry billing 1']],
+])('a lock needs no expiry if its value may be its deadline: %s', (value, findings) => {
+  const clinic = new Clinic();
+  clinic.billing.say(`SETNX k ${value}`);
+  clinic.mailer.say('SETNX k 1700000020');
+  expect(clinic.summary()).toEqual(findings);
+});
+
+describe('a release in a transaction', () => {
+  function release(client: Patient, watched = 'k'): void {
+    client.say(`WATCH ${watched}`);
+    client.say('GET k');
+    expect(client.exec('UNLINK k')).toEqual([1]);
+  }
+
+  test.each([
+    ['k', false],
+    ['{k}other', true],
+  ])('may use another connection if it watches the lock: WATCH %s', (watched, isReported) => {
+    const clinic = new Clinic();
+    const open = (): Patient => clinic.open('host(SE.Redis-v3.4.35)');
+    const [one, two, rival] = [open(), open(), open()];
+    for (const [round, releaser] of [two, one].entries()) {
+      rival.say(`SET k ${RANDOM_B}${round} NX EX 30`);
+      releaser.say(`SET k ${RANDOM_A}${round} NX EX 30`);
+      release(rival, watched);
+      (releaser === one ? two : one).say(`SET k ${RANDOM_A}${round} NX EX 30`);
+      release(releaser, watched);
+    }
+    expect(clinic.summary().length > 0).toBe(isReported);
+  });
+
+  test('takes a lock away despite WATCH if all holders have one owner', () => {
+    const clinic = new Clinic().handOver('k', ['locked', 'locked']);
+    release(clinic.billing);
+    expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
   });
 });
