@@ -15,6 +15,7 @@ const shortLength = 3;
 const titles = {
   'late-holder': 'Late holder',
   'lock-taken-away': 'Lock taken away',
+  'mixed-databases': 'Holders in different databases',
   'stuck-lock': 'Stuck lock',
   'no-expiry': 'Lock without an expiry',
   'close-call': 'Close call',

@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
-import { isAcquired, packedGrantOf } from '../keyspace/grant.ts';
+import { grantedAtMs, isAcquired, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import {
   type Lease,
@@ -24,6 +24,7 @@ import {
   type Sender,
   senderOf,
 } from './client.ts';
+import { Copies, type FindLease } from './copies.ts';
 import { type DoctorState, Examination } from './examination.ts';
 import { type DoctorEvent, type FindingKind, findingOf } from './finding.ts';
 import { Groups } from './groups.ts';
@@ -36,6 +37,7 @@ import {
   withHandovers,
 } from './habits.ts';
 import { Lapses, type NewLapse } from './lapses.ts';
+import { MixedDatabases } from './mixed-databases.ts';
 import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
 import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
@@ -72,6 +74,8 @@ const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMi
 export class Doctor implements LockWatcher, DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
+  readonly copies: Copies;
+  readonly mixed = new MixedDatabases(this);
   readonly groups: Groups;
   readonly stuck: StuckLocks;
   readonly refusals: RefusalTable;
@@ -79,14 +83,17 @@ export class Doctor implements LockWatcher, DoctorState {
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
   #host = NO_HOST;
+  readonly #findCommitted: FindLease;
   /** By `patternIdOf`; only those that have any weight. */
   readonly #habits = new Map<number, Habits>();
 
   /** @param partitionCount the partitions of a node share the limits */
-  constructor(partitionCount = 1) {
+  constructor(findCommitted: FindLease, partitionCount = 1) {
+    this.#findCommitted = findCommitted;
     const partOf = (limit: number): number => limit / Math.min(partitionCount, 32);
     this.lapses = new Lapses(partOf(limits.lapseBytesMax));
     this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
+    this.copies = new Copies(partOf(limits.listPatternCountMax));
     this.groups = new Groups(Math.max(32, partOf(limits.findingGroupCountMax)));
     this.stuck = new StuckLocks(this, Math.max(256, partOf(limits.stuckLockCountMax)));
     this.refusals = new RefusalTable(partOf(limits.activeLeaseCountMax));
@@ -177,6 +184,9 @@ export class Doctor implements LockWatcher, DoctorState {
   leaseGranted(lease: Lease): void {
     try {
       this.stuck.times.granted(lease);
+      if (!this.copies.mayExist(lease)) return;
+      const others = this.copies.learn(lease, this.#findCommitted, grantedAtMs(lease));
+      this.mixed.leaseGranted(lease, others);
     } catch (thrown) {
       this.#survive(thrown);
     }
@@ -200,7 +210,10 @@ export class Doctor implements LockWatcher, DoctorState {
   leaseChanged(change: LeaseChange): void {
     try {
       const { lease, next, kind, cause, isShared } = change;
-      this.stuck.leaseChanged(change);
+      const mayBeCopy = this.copies.mayExist(lease);
+      if (mayBeCopy) this.copies.learn(lease, this.#findCommitted, change.atMs);
+      const isMinority = mayBeCopy && !this.copies.holdsLock(lease, this.#findCommitted);
+      this.stuck.leaseChanged(change, isMinority);
       if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
       if (kind === 'expired') return this.leaseExpired(lease, isShared);
       if (!isAcquired(lease) || isShared || cause?.kind === 'force') return;

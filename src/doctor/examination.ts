@@ -9,6 +9,7 @@ import { type Change, changeBetween, type Encounter } from '../keyspace/lock-wat
 import type { RefusalTable } from './activity.ts';
 import type { Call, ClientWork, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
+import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
@@ -40,6 +41,7 @@ type Subject = Pick<Lease, 'db' | 'key'>;
 export interface DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
+  readonly copies: Copies;
   readonly stuck: StuckLocks;
   readonly refusals: RefusalTable;
   readonly wallMs: number;
@@ -301,7 +303,17 @@ export class Examination {
     if (recent.mayBeRetry(nowMs, lease)) return;
     // A throttle sends SETNX and EXPIRE together, however little time the key has left.
     if (recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
+    if (!this.#losesLockBy(lease, nowMs + lengthMs / 10)) return;
     if (this.#isFromHolder(lease)) this.#report.closeCall(lease, change, { leftMs, lengthMs });
+  }
+
+  /** Returns whether a majority of the copies would have expired by this log time. */
+  #losesLockBy(lease: Lease, atMs: number): boolean {
+    const { copies } = this.state;
+    return copies.isMajority(lease, (db) => {
+      const other = this.keyspace.findStored(db, lease.key);
+      return copies.haveOneHolder(lease, other) && other.expiresAtMs < atMs;
+    });
   }
 
   /** Returns whether the key is a lock, and the request comes from its holder. */
@@ -323,7 +335,7 @@ export class Examination {
     const { nowMs } = this.keyspace;
     // Redisson's script creates its hash and then sets the first expiry. That is no extension.
     if (grantedAtMs(lease) === nowMs) return;
-    this.state.recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs });
+    this.state.recent.noteExtension(lease, { atMs: nowMs, expiresAtMs });
   }
 
   /* Leases that the request has found in its way. */
@@ -334,9 +346,18 @@ export class Examination {
     recent.noteRefusal(this.#caller, lease.key, nowMs);
     refusals.add(this.keyspace, lease, this.sender);
     stuck.noteWanted(lease, 'refusalCount', nowMs);
+    if (this.state.copies.mayExist(lease)) this.#learnList(lease);
     if (lease.type !== 'string') return;
     if (lease.expiresAtMs === NEVER) this.#examineEndlessLease(lease);
     else this.#examineRetry(lease);
+  }
+
+  /** A database that a leftover copy occupies shows only in the refusals of its list. */
+  #learnList(lease: Lease): void {
+    const { keyspace, state, sender } = this;
+    const owners = this.#calls[0]?.args.slice(-limits.ownerArgumentCountMax) ?? [];
+    const claim = { owners, client: sender, atMs: keyspace.nowMs };
+    state.copies.learn(lease, (db, key) => keyspace.findStored(db, key), keyspace.nowMs, claim);
   }
 
   /** Reports a lock that never expires, as redis-py's `Lock` without a timeout takes it. */
@@ -374,6 +395,7 @@ export class Examination {
       // The holder asks whether it still has the lock, as Symfony's `isAcquired` does.
       if (this.names(ownersOf(lease).filter(looksRandom))) continue;
       this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
+      if (this.state.copies.mayExist(lease)) this.#learnList(lease);
       // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
       const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
       if (isLock) this.state.refusals.add(this.keyspace, lease, this.sender);

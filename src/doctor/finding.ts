@@ -7,6 +7,7 @@ import { messageOf } from './wording.ts';
 export const findingKinds = [
   'lock-taken-away',
   'late-holder',
+  'mixed-databases',
   'stuck-lock',
   'no-expiry',
   'redlock-without-quorum',

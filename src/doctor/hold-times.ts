@@ -77,7 +77,7 @@ export class HoldTimes {
     if (mayBeLock(lease)) this.#countHeld(this.#patternHashOf(lease), lengthOf(lease), 1);
   }
 
-  /** @param isExceptional whether an operator has made the change */
+  /** @param isExceptional whether the change says nothing about the usual work of holders */
   changed({ lease, next, kind, cause, atMs }: LeaseChange, isExceptional: boolean): void {
     if (next !== undefined) this.granted(next);
     if (!mayBeLock(lease)) return;

@@ -113,7 +113,8 @@ export class RecentRequests {
     return this.#marks.find(token);
   }
 
-  noteExtension(key: ByteString, extension: Extension): void {
+  noteExtension(lease: Lease, extension: Extension): void {
+    const { key } = lease;
     if (key.length > limits.lockBytesMax) return;
     if (this.#extensionsWeight >= this.#countMax) {
       this.#olderExtensions = this.#extensions;
@@ -122,14 +123,16 @@ export class RecentRequests {
       this.#extensionsSinceMs = [this.#extensionsSinceMs[1], extension.atMs];
     }
     const { size } = this.#extensions;
-    if (this.#extensions.set(key, extension).size > size) this.#extensionsWeight += weightOf(key);
+    if (this.#extensions.set(idOfLock(lease), extension).size > size)
+      this.#extensionsWeight += weightOf(key);
   }
 
   /** Returns the time to live that the lease got last; undefined if that is unknown. */
   findTtlMs(lease: Lease): number | undefined {
     const { key, expiresAtMs } = lease;
     const sinceMs = grantedAtMs(lease);
-    const last = this.#extensions.get(key) ?? this.#olderExtensions.get(key);
+    const id = idOfLock(lease);
+    const last = this.#extensions.get(id) ?? this.#olderExtensions.get(id);
     if (last !== undefined && last.atMs >= sinceMs) {
       const isKnown = last.expiresAtMs === expiresAtMs && last.atMs >= this.#extensionsSinceMs[0];
       return isKnown ? expiresAtMs - last.atMs : undefined;
@@ -165,6 +168,10 @@ export class RecentRequests {
 /** A long key takes the memory of several requests. */
 function weightOf(key: ByteString): number {
   return 1 + Math.floor(key.length / 128);
+}
+
+function idOfLock({ db, key }: Lease): ByteString {
+  return db === 0 ? key : `${db} ${key}`;
 }
 
 function idOfProcess({ name, peerAddress }: Holder): ByteString {

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { grantedAtMs } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { Change } from '../keyspace/lock-watcher.ts';
 import { clientOf, findAcquirer, isSameProcess, type Sender } from './client.ts';
@@ -76,7 +77,7 @@ export class Reporter {
     const isData = looksLikeData(current.value);
     // The sender may be one of several holders of a collection, such as Redisson's read lock.
     const mayBeInnocent = isData || !isExclusive(current);
-    const isProven = suspicion.isProven && !mayBeInnocent;
+    const isProven = suspicion.isProven && !mayBeInnocent && this.#hasLostLock(lapse);
     // The sender is a victim itself, and this request shows that it still relied on its lease.
     if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
 
@@ -102,7 +103,7 @@ export class Reporter {
     if (suspicion === undefined) return this.#blockedWithoutLapse(lease, change);
     const { lapse } = suspicion;
     // The guard answers as if the key were missing, so the client may try again.
-    const isNew = !wasReportedAt(lapse, lease) && !this.#mayBeDelayed(lapse);
+    const isNew = !wasReportedAt(lapse, lease) && !this.#mayBeInTime(lapse);
     // The guarded pattern may cover a cache.
     const isProven = suspicion.isProven && !looksLikeData(lease.value);
     const finding = isNew ? this.#lateFinding({ lapse, isProven }, change, lease, true) : undefined;
@@ -188,7 +189,26 @@ export class Reporter {
     // node-redlock releases after a failed attempt too, in case it has acquired some of the locks.
     if (lapse.isRetried) return true;
     if (lapse.reported !== undefined) return true;
-    return this.#mayBeDelayed(lapse);
+    return this.#mayBeInTime(lapse);
+  }
+
+  #mayBeInTime(lapse: Lapse): boolean {
+    return this.#mayBeDelayed(lapse) || !this.#hasLostLock(lapse);
+  }
+
+  /** Returns whether a majority of the holder's copies had lapsed by this log time. */
+  #hasLostLock({ lease }: Lapse, atMs = Number.POSITIVE_INFINITY): boolean {
+    const { state, keyspace } = this.#request;
+    const { copies, lapses } = state;
+    const { key } = lease;
+    return copies.isMajority(lease, (db) => {
+      // An extension by redlock-rb acquires an expired copy again.
+      if (copies.haveOneHolder(lease, keyspace.findStored(db, key))) return false;
+      const ended = lapses.of({ db, key }, keyspace.nowMs).filter(({ isRetried }) => !isRetried);
+      return ended.some(
+        (it) => it.lease.expiresAtMs <= atMs && copies.haveOneHolder(lease, it.lease),
+      );
+    });
   }
 
   /** Returns whether its holder may have sent the request in time, before a failover. */
@@ -242,12 +262,14 @@ export class Reporter {
   }
 
   /** Returns the current lease, or else the latest one that has begun and ended since the lapse. */
-  #findSuccessor({ lease }: Lapse, current: Lease | undefined): Rival | undefined {
-    if (current !== undefined) return { holder: findAcquirer(current), isCurrent: true };
+  #findSuccessor(lapse: Lapse, current: Lease | undefined): Rival | undefined {
+    const { lease } = lapse;
     const known = this.#request.state.lapses.find(lease.key);
     const ended = [known?.lastReleased, known?.lastEnded];
-    const last = ended.find((each) => each?.db === lease.db && each.token > lease.token);
-    return last && { holder: findAcquirer(last), isCurrent: false };
+    const last = current ?? ended.find((each) => each?.db === lease.db && each.token > lease.token);
+    // A rival that got one copy while the holder still had the others was refused the lock.
+    if (last === undefined || !this.#hasLostLock(lapse, grantedAtMs(last))) return undefined;
+    return { holder: findAcquirer(last), isCurrent: last === current };
   }
 
   /** @param current the lease that the request has met */

@@ -79,7 +79,7 @@ export class StuckLocks {
   }
 
   get reportedCount(): number {
-    return [...this.#entries.values()].filter(({ state }) => state === 'reported').length;
+    return [...this.#entries.values()].filter((entry) => this.#isReported(entry)).length;
   }
 
   /** Returns the current findings. The worst of each group is the lock that is held longest. */
@@ -87,7 +87,7 @@ export class StuckLocks {
     const groups = [...this.#entries.values()]
       .filter(
         (entry) =>
-          entry.state === 'reported' && isCurrent(entry, keyspace) && mayRead(entry.lease.key),
+          this.#isReported(entry) && isCurrent(entry, keyspace) && mayRead(entry.lease.key),
       )
       .map((entry) => this.#groupOf(entry, keyspace.nowMs));
     return mergeGroups(groups);
@@ -96,7 +96,7 @@ export class StuckLocks {
   /** Returns the finding about one lock, if it is stuck. */
   about(lease: Lease, keyspace: Keyspace): readonly Group[] {
     const entry = this.#entries.get(idOf(lease));
-    const isStuck = entry?.state === 'reported' && isCurrent(entry, keyspace);
+    const isStuck = entry !== undefined && this.#isReported(entry) && isCurrent(entry, keyspace);
     return isStuck ? [this.#groupOf(entry, keyspace.nowMs)] : [];
   }
 
@@ -112,13 +112,14 @@ export class StuckLocks {
     if (entry !== undefined) entry.facts[count] += 1;
   }
 
-  leaseChanged(change: LeaseChange): void {
+  /** @param isMinority whether its holder has too few copies, as after a failed attempt */
+  leaseChanged(change: LeaseChange, isMinority: boolean): void {
     const { lease, cause } = change;
     const known = this.#entries.size === 0 ? undefined : this.#entries.get(idOf(lease));
     const entry = known && isSameLease(known.lease, lease) ? known : undefined;
     if (entry !== undefined) this.#remove(entry);
     const isFreed = entry?.facts.closedAtMs !== undefined && cause !== undefined;
-    this.times.changed(change, isFreed || cause?.kind === 'force');
+    this.times.changed(change, isMinority || isFreed || cause?.kind === 'force');
   }
 
   /**
@@ -177,6 +178,18 @@ export class StuckLocks {
     }
   }
 
+  #isReported(entry: Entry): boolean {
+    return entry.state === 'reported' && this.#blocksLock(entry);
+  }
+
+  /** The overdue copies may have different holders, because leftover copies add up. */
+  #blocksLock({ lease }: Entry): boolean {
+    return this.#doctor.copies.isMajority(lease, (db) => {
+      const other = this.#entries.get(idOf({ db, key: lease.key }));
+      return other !== undefined && other.state !== 'wanted';
+    });
+  }
+
   #noteClosing(
     { lease, facts, sightings }: Entry,
     nodeIds: readonly number[],
@@ -197,6 +210,7 @@ export class StuckLocks {
       if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
       const endsSoon = lease.expiresAtMs !== NEVER && lease.expiresAtMs - nowMs < patienceMs;
       if (endsSoon && nowMs - entry.openAtMs < 3 * limits.stuckRoundMs) return false;
+      if (!this.#blocksLock(entry)) return false;
       entry.state = 'reported';
       entry.reportedAtMs = this.#doctor.wallMs;
       return true;
@@ -305,6 +319,6 @@ function isSameLease(one: Lease, other: Lease): boolean {
   return isSameHold && one.expiresAtMs === other.expiresAtMs && one.value === other.value;
 }
 
-function idOf({ db, key }: Lease): ByteString {
+function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
   return `${db} ${key}`;
 }

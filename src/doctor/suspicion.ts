@@ -89,5 +89,8 @@ function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefi
   if (current !== undefined && isNumber(lease.value) && !request.names(owners)) return true;
   const { all = [], lastReleased } = request.state.lapses.find(lease.key) ?? {};
   const since = all.filter((it) => it.lease.token > (lastReleased?.token ?? 0));
-  return since.filter((it) => it.ending === 'expired').length >= expiredInARowMax;
+  return (
+    since.filter((it) => it.ending === 'expired' && it.lease.db === lease.db).length >=
+    expiredInARowMax
+  );
 }

@@ -31,6 +31,13 @@ export interface RedlockReport {
   readonly addresses: readonly string[];
 }
 
+export const mixedRemedy =
+  'If both clients mean the same lock, give them the same databases. To switch to or from a ' +
+  'database for each address, stop all workers first; see docs/use/redlock.md. Unrelated ' +
+  'programs need no change.';
+
+const databasesAdvice = 'give each address its own database, such as 1, 2 and 3';
+
 const remedies: Readonly<Record<FindingKind, string>> = {
   'lock-taken-away':
     'Acquire with SET NX, and release or extend only if the value is still your own, in a script ' +
@@ -38,15 +45,15 @@ const remedies: Readonly<Record<FindingKind, string>> = {
   'late-holder':
     'Give the lease more time than the work can take, or extend it while the work runs. To stop ' +
     "a late holder's writes, check fencing tokens.",
+  'mixed-databases': mixedRemedy,
   'no-expiry':
     'If the key is a lock, acquire it with an expiry that is longer than the work can take, as ' +
     'in SET key owner NX PX 30000.',
   'stuck-lock': 'If its holder has stopped, free the lock with fencepost force.',
-  'redlock-without-quorum':
-    'Give the library one address, or see docs/use/redlock.md for a list of nodes.',
+  'redlock-without-quorum': `Give the library one address, or ${databasesAdvice}. See docs/use/redlock.md.`,
   'outvoted-release':
     'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
-    'library the Redlock port of each node, or see docs/use/redlock.md.',
+    `library the Redlock port of each node, or ${databasesAdvice}. See docs/use/redlock.md.`,
   'close-call': 'Give the lease more time, or extend it earlier.',
   'guard-does-not-fit':
     'If the program means to use these keys so, leave them out of the guarded patterns. ' +
@@ -241,6 +248,28 @@ export function closeCallStory(
   ];
 }
 
+/** A holder, and the databases in which it requests its lock. */
+interface Side<Holder> {
+  readonly holder: Holder;
+  readonly databases: readonly number[];
+}
+
+export function mixedStory(sides: {
+  readonly first: Side<Sender | undefined>;
+  readonly second: Side<Sender>;
+}): Story {
+  const first = rivalOf(sides.first.holder, sides.second.holder);
+  const second = partyOf(sides.second.holder, [sides.first.holder]);
+  const placeOf = ({ databases }: Side<unknown>): string =>
+    `${databases.length === 1 ? 'database' : 'a majority of databases'} ${databases.join(', ')}`;
+  return [
+    `${blame(second, false)} for using other databases than ${first.full}.`,
+    `First, ${first.short} took the lock in ${placeOf(sides.first)}.`,
+    `Then ${second.short} took it in ${placeOf(sides.second)}, so both held it at the same time.`,
+    victimOf(first, false),
+  ];
+}
+
 export function outvotedSentence(client: Sender, lateMs: number): ByteString {
   const holder = partyOf(client, []);
   return (
@@ -288,8 +317,9 @@ export function redlockRemedy({ problem, addresses }: Omit<RedlockReport, 'lease
       `${limits.uniqueOwnerBytesMin} bytes`,
     'same-node': 'list each node only once',
   };
+  const databases = `Alternatively, stop all its workers, and ${databasesAdvice}.`;
   const others = 'Any other program needs no change. See docs/use/redlock.md.';
-  return `If the client uses a Redlock library, ${steps[problem]}. ${others}`;
+  return `If the client uses a Redlock library, ${steps[problem]}. ${databases} ${others}`;
 }
 
 /* The parts that several stories share. */

@@ -6,6 +6,7 @@ import { clusterOf, findRedlockAddress } from '../commands/server/cluster-view.t
 import { isHeldBy, mayBeUnique } from '../commands/votes/levels.ts';
 import { findTally } from '../commands/votes/vote-record.ts';
 import { hasVote } from '../commands/votes/votes.ts';
+import { sameAttemptMs } from '../doctor/copies.ts';
 import { looksLikeData } from '../doctor/owners.ts';
 import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
@@ -53,8 +54,7 @@ export class RedlockDetector {
     const isRefused = keyspace.effectCount === effectCount;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return undefined;
     const key = args[keyAt] ?? '';
-    // The script of `@sesamecare-oss/redlock` selects a database, by default 0.
-    const lease = keyspace.peek(db, key) ?? keyspace.peek(0, key);
+    const lease = keyspace.peek(db, key) ?? findSelected(context, key);
     if (lease === undefined) return undefined;
     const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
     const owner = values.findLast((value) => isHeldBy(lease, value));
@@ -84,8 +84,15 @@ const keyPositions: ReadonlyMap<ByteString, number> = new Map([
   ['evalsha', 3],
 ]);
 
-/** A library sends the requests of one attempt at the same time, or one right after the other. */
-const sameAttemptMs = 1_000;
+/** The script of `@sesamecare-oss/redlock` selects a database, by default 0. */
+function findSelected(
+  { keyspace, doctor, db }: PartitionContext,
+  key: ByteString,
+): Lease | undefined {
+  const lease = keyspace.peek(0, key);
+  // In a list with the databases 0, 1 and 2, that lease is another copy.
+  return lease && doctor.copies.databasesOf(lease).includes(db) ? undefined : lease;
+}
 
 function mayBeRefusal(reply: Reply): boolean {
   return reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0);

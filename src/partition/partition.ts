@@ -191,7 +191,10 @@ export class Partition {
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
     this.#onSkip = isInternal ? undefined : listener?.onSkip;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
-    this.doctor = new Doctor(options.partitionCount);
+    this.doctor = new Doctor(
+      (db, key) => this.#keyspace.committed.find(db, key),
+      options.partitionCount,
+    );
     this.doctor.extensions.restart(options.appliedTimeMs);
     this.guard = new Guard(this.doctor, options.partitionCount);
     if (!isInternal) this.#watchLocks();

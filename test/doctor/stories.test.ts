@@ -96,6 +96,19 @@ const cases: Record<string, Case> = {
     verdict: `${billing} is at fault for ending the lease of ${mailer}.`,
     events: ['billing took', `${cron} forced`, 'mailer took', 'billing released', 'is mailer'],
   },
+  'a careless switch to databases': {
+    kind: 'mixed-databases',
+    play(clinic) {
+      clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
+      for (const db of [1, 2, 3]) {
+        clinic.billing.say(`SELECT ${db}`);
+        clinic.billing.say(`SET k ${RANDOM_A} NX PX 9000`);
+      }
+      clinic.wait(4_000);
+    },
+    verdict: `Possible, not proven: ${billing} may be at fault for using other databases`,
+    events: ['mailer took', 'database 0', 'billing took', 'databases 1, 2, 3', 'would be mailer'],
+  },
   'a flush': lostBy('FLUSHDB', 'flushed the database'),
   "another client's DEL": lostBy('DEL k', 'released it'),
   "another client's SET": lostBy('SET k other', 'overwrote it'),

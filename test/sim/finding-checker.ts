@@ -95,6 +95,8 @@ export class FindingChecker {
         return check(wasTaken(finding, all), 'a taken lock was taken', describe);
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
+      case 'mixed-databases':
+        return check(false, 'the clients of one lock agree on its databases', describe);
       case 'stuck-lock': {
         const isHeld = recent.some(({ lease }) => lease !== undefined);
         const isOld = finding.lateMs >= limits.stuckMsMin;
