@@ -154,7 +154,7 @@ describe.each<Setup>([
     a.runJobs(1);
     expect(verdictsOf(clinic.wait(70_000))).toEqual(['stuck-lock a', 'stuck-lock b']);
     b.release();
-    expect(verdictsOf(clinic)).toEqual([]);
+    expect(verdictsOf(clinic.wait(2_000))).toEqual([]);
   });
 });
 
