@@ -4,7 +4,7 @@ import { limits } from '../base/limits.ts';
 import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
+import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
 import type { RefusalTable } from './activity.ts';
 import type { Call, ClientWork, CommandRunner, Intent, Purpose } from './call.ts';
@@ -55,7 +55,6 @@ export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
   readonly #work: ClientWork;
-  readonly #caller: Holder;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
   /** Most requests have one call, and several cases ask for its purpose. */
@@ -70,7 +69,6 @@ export class Examination {
     this.state = state;
     this.keyspace = keyspace;
     this.#work = work;
-    this.#caller = work.caller;
     this.#calls = work.kind === 'command' ? [work] : work.queue;
     this.#runner = runner;
     const first = this.#calls[0];
@@ -78,7 +76,7 @@ export class Examination {
   }
 
   get sender(): Sender {
-    this.#sender ??= senderOf(this.#caller);
+    this.#sender ??= senderOf(this.#work.caller);
     return this.#sender;
   }
 
@@ -169,7 +167,10 @@ export class Examination {
     if (this.#has('force')) {
       // An operator has ended the lease with KFORCE, and its holder may still be working.
       if (isAcquired(lease)) this.#report.victim(lease, 'forced');
-    } else if (isGrantTo(lease, this.#caller) || !this.#examineIntrusion(lease, change, after)) {
+    } else if (
+      isGrantTo(lease, this.#work.caller) ||
+      !this.#examineIntrusion(lease, change, after)
+    ) {
       this.#examineOwnChange(lease, change);
     }
     // The overwrites of a busy cache would displace the extensions of locks.
@@ -184,7 +185,11 @@ export class Examination {
     if (lease.type !== 'string' && !isDeleted) return false;
 
     const keepsOwner = after?.token === lease.token;
-    const isRefused = this.state.recent.wasRefused(this.#caller, lease.key, this.keyspace.nowMs);
+    const isRefused = this.state.recent.wasRefused(
+      this.#work.caller,
+      lease.key,
+      this.keyspace.nowMs,
+    );
     // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
     if (isRefused && keepsOwner) return false;
 
@@ -278,7 +283,12 @@ export class Examination {
     if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
     // The client compares the owner itself, with GET before DEL. If it is ever late, the server
     // will see only its GET.
-    const hasCompared = recent.hasRead(this.#caller, lease.key, lease.token, this.keyspace.nowMs);
+    const hasCompared = recent.hasRead(
+      this.#work.caller,
+      lease.key,
+      lease.token,
+      this.keyspace.nowMs,
+    );
     if (hasCompared && looksRandom(lease.value)) recent.noteChecker(this.sender, lease.key);
   }
 
@@ -302,7 +312,7 @@ export class Examination {
     // The client may have sent the request in good time, before a failover.
     if (recent.mayBeRetry(nowMs, lease)) return;
     // A throttle sends SETNX and EXPIRE together, however little time the key has left.
-    if (recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
+    if (recent.wasRefused(this.#work.caller, lease.key, nowMs, 0)) return;
     if (!this.#losesLockBy(lease, nowMs + lengthMs / 10)) return;
     if (this.#isFromHolder(lease)) this.#report.closeCall(lease, change, { leftMs, lengthMs });
   }
@@ -343,7 +353,7 @@ export class Examination {
   #examineRefusal(lease: Lease): void {
     const { recent, stuck, refusals } = this.state;
     const { nowMs } = this.keyspace;
-    recent.noteRefusal(this.#caller, lease.key, nowMs);
+    recent.noteRefusal(this.#work.caller, lease.key, nowMs);
     refusals.add(this.keyspace, lease, this.sender);
     stuck.noteWanted(lease, 'refusalCount', nowMs);
     if (this.state.copies.mayExist(lease)) this.#learnList(lease);
@@ -365,7 +375,7 @@ export class Examination {
     // A counter is created with `SETNX key 0`.
     if (lease.value === '0') return;
     // A program sets a default value with SETNX again and again. It is no rival of itself.
-    if (isGrantTo(lease, this.#caller)) return;
+    if (isGrantTo(lease, this.#work.caller)) return;
     if (!this.#isLock(lease)) return;
     // The value of redis-mutex is its deadline, after which a rival takes over with GETSET.
     const heldMs = this.keyspace.nowMs - grantedAtMs(lease);
@@ -407,7 +417,7 @@ export class Examination {
     if (this.#hasMetLease) return;
     for (const lease of this.#findLocksOf(call)) {
       // The holder checks its own lease, as redis-py's `Lock.owned` does.
-      if (isGrantTo(lease, this.#caller)) continue;
+      if (isGrantTo(lease, this.#work.caller)) continue;
       this.state.stuck.noteWanted(lease, 'readCount', this.keyspace.nowMs);
     }
   }
@@ -432,7 +442,7 @@ export class Examination {
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
-      state.recent.noteReading(this.#caller, key, reading);
+      state.recent.noteReading(this.#work.caller, key, reading);
       if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
     }
   }
@@ -458,7 +468,7 @@ export class Examination {
     const { recent } = this.state;
     if (!recent.hasReadings) return;
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
-      const hasMissed = recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs);
+      const hasMissed = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
       if (!hasMissed) continue;
       const lease = this.keyspace.findStored(call.db, key);
       if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
