@@ -1,10 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
 import { RecentMap } from '../base/recent-map.ts';
+import type { CommittedState } from '../keyspace/committed-state.ts';
 import { grantedAtMs, isAcquired } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { findAcquirer, isSameClient, type Sender } from './client.ts';
-import { patternHashOf } from './habits.ts';
 import { hasOwner, looksRandom, ownersOf } from './owners.ts';
 
 /*
@@ -19,8 +18,6 @@ import { hasOwner, looksRandom, ownersOf } from './owners.ts';
  *
  * No client declares its list, so each replica learns it from the databases that one holder uses.
  */
-
-type Subject = Pick<Lease, 'db' | 'key'>;
 
 /** The committed leases, or those that the leader's requests see. */
 export type FindLease = (db: number, key: ByteString) => Lease | undefined;
@@ -47,38 +44,42 @@ export const sameAttemptMs = 1_000;
 /** A program may give up its list, and keep one of the databases. */
 const rememberedMs = 86_400_000;
 
-/** A list is confirmed this rarely, so that most of its requests compare no owners. */
+/** A list is confirmed this rarely, so that most of its leases cause no search. */
 const confirmedMs = 60_000;
 
 /** Knows which leases of a partition are copies of one lock. */
 export class Copies {
   /** By `patternHashOf`. The lists of one pattern have no database in common. */
   readonly #lists: RecentMap<number, readonly List[]>;
+  /** The databases that have been in use. */
+  readonly #searched = new Set([0]);
   #hasLists = false;
   #nowMs = 0;
-  /** One event asks several times for the lists of its key. */
-  #hashedKey: ByteString = '';
-  #hash = patternHashOf('');
+  readonly #patternHashOf: (lease: Lease) => number;
 
-  constructor(patternCountMax: number) {
+  constructor(patternCountMax: number, patternHashOf: (lease: Lease) => number) {
     this.#lists = new RecentMap(patternCountMax);
+    this.#patternHashOf = patternHashOf;
   }
 
   /** Returns false for an ordinary lock in database 0, which must not pay for a search. */
-  mayExist({ db, key }: Subject): boolean {
-    return db !== 0 || (this.#hasLists && this.#listsOf(key).length > 0);
+  mayExist(lease: Lease): boolean {
+    return lease.db !== 0 || (this.#hasLists && this.#listsOf(lease).length > 0);
   }
 
   /** Returns the databases of a lock's copies, in ascending order. */
-  databasesOf(subject: Subject): readonly number[] {
-    return this.#findList(subject)?.databases ?? [subject.db];
+  databasesOf(copy: Lease): readonly number[] {
+    return this.#findList(copy)?.databases ?? [copy.db];
   }
 
   /** Returns whether a fact about one copy is true of its lock. The test gets the other copies. */
-  isMajority(subject: Subject, isTrueIn: (db: number) => boolean): boolean {
-    const databases = this.databasesOf(subject);
-    const { length } = databases.filter((db) => db === subject.db || isTrueIn(db));
-    return 2 * length > databases.length;
+  isMajority(copy: Lease, isTrueIn: (db: number) => boolean): boolean {
+    const databases = this.databasesOf(copy);
+    let missingCount = databases.length >> 1;
+    for (const db of databases) {
+      if (missingCount > 0 && db !== copy.db && isTrueIn(db)) missingCount -= 1;
+    }
+    return missingCount === 0;
   }
 
   /** Returns whether two copies, in different databases, belong to one holder. */
@@ -95,75 +96,84 @@ export class Copies {
     return this.isMajority(copy, (db) => this.haveOneHolder(copy, find(db, copy.key)));
   }
 
-  /**
-   * Learns from a lease that has begun, changed or ended, and returns the leases of its key in the
-   * other databases.
-   *
-   * @param refused a request that the lease has kept out, to learn from that instead
-   */
-  learn(lease: Lease, find: FindLease, nowMs: number, refused?: Claim): readonly Lease[] {
+  /** Returns the locks with the same key in other databases; none if the lease is no lock. */
+  findOthers(lease: Lease, find: FindLease): readonly Lease[] {
+    if (!mayBeCopy(lease)) return [];
+    const others: Lease[] = [];
+    for (const db of this.#searched) {
+      const other = db === lease.db ? undefined : find(db, lease.key);
+      if (other !== undefined && mayBeCopy(other)) others.push(other);
+    }
+    return others;
+  }
+
+  /** Includes the leases of a checkpoint or snapshot, which had no events, in the searches. */
+  noteDatabases(committed: CommittedState): void {
+    for (let db = 1; db < committed.databaseCount; db += 1) {
+      if (committed.size(db) > 0) this.#searched.add(db);
+    }
+  }
+
+  /** Learns from a lease that has begun, changed or ended. */
+  learn(lease: Lease, find: FindLease, nowMs: number): void {
     this.#nowMs = nowMs;
-    const others = mayBeCopy(lease) ? findOthers(lease, find) : [];
-    if (others.length === 0) return others;
     const known = this.#findList(lease);
-    const isConfirmed = known?.sharesOwner === true && nowMs - known.seenAtMs < confirmedMs;
-    if (isConfirmed && others.every(({ db }) => known.databases.includes(db))) return others;
-    const claim = refused ?? claimOf(lease);
+    if (known && mayBeWhole(known.databases) && nowMs - known.seenAtMs < confirmedMs) return;
+    this.#searched.add(lease.db);
+    const others = this.findOthers(lease, find);
+    if (others.length > 0) this.learnClaim(claimOf(lease), lease, others);
+  }
+
+  /** Learns from a request that has got the lease, or was refused because of it. */
+  learnClaim(claim: Claim, lease: Lease, others: readonly Lease[]): void {
+    this.#nowMs = Math.max(this.#nowMs, claim.atMs);
     const owners = claim.owners.filter(looksRandom);
     const ofOwner = others.filter((other) => owners.some((owner) => hasOwner(other, owner)));
     const ofClient = others.filter((other) => isOneAttempt(claim, other));
     if (ofOwner.length > 0) this.#add(lease, ofOwner, true);
     // Two unrelated programs on one host may well start a job in the same second.
     else if (ofClient.length > 1) this.#add(lease, ofClient, false);
-    return others;
   }
 
   /** Merges the databases with the lists that they overlap. An owner is the better evidence. */
   #add(lease: Lease, others: readonly Lease[], sharesOwner: boolean): void {
     const seen = [lease, ...others].map(({ db }) => db);
-    const lists = this.#listsOf(lease.key).filter((list) => this.#isRemembered(list));
+    const lists = this.#listsOf(lease).filter((list) => this.#isRemembered(list));
     const met = lists.filter(({ databases }) => databases.some((db) => seen.includes(db)));
     if (!sharesOwner && met.some((list) => list.sharesOwner)) return;
     const earlier = met.flatMap((list) => (list.sharesOwner === sharesOwner ? list.databases : []));
     const databases = [...new Set([...seen, ...earlier])].sort((one, other) => one - other);
     const merged = { databases, sharesOwner, seenAtMs: this.#nowMs };
     const rest = lists.filter((list) => !met.includes(list));
-    this.#lists.set(this.#hashOf(lease.key), [...rest, merged], 1);
+    this.#lists.set(this.#patternHashOf(lease), [...rest, merged], 1);
     this.#hasLists = true;
   }
 
-  #findList({ db, key }: Subject): List | undefined {
+  #findList(lease: Lease): List | undefined {
     if (!this.#hasLists) return undefined;
-    return this.#listsOf(key).find((it) => it.databases.includes(db) && this.#isRemembered(it));
+    for (const list of this.#listsOf(lease)) {
+      if (list.databases.includes(lease.db) && this.#isRemembered(list)) return list;
+    }
+    return undefined;
   }
 
   #isRemembered({ seenAtMs }: List): boolean {
     return this.#nowMs - seenAtMs < rememberedMs;
   }
 
-  #listsOf(key: ByteString): readonly List[] {
-    return this.#lists.find(this.#hashOf(key)) ?? [];
-  }
-
-  #hashOf(key: ByteString): number {
-    if (key !== this.#hashedKey) this.#hash = patternHashOf(key);
-    this.#hashedKey = key;
-    return this.#hash;
+  #listsOf(lease: Lease): readonly List[] {
+    return this.#lists.find(this.#patternHashOf(lease)) ?? [];
   }
 }
 
-/** A script fills a sorted set without a condition that the server could see. */
+/** A list has an odd length, so with an even one, a database is still unknown. */
+export function mayBeWhole(databases: readonly number[]): boolean {
+  return databases.length % 2 === 1;
+}
+
+/** A script fills a set without a condition that the server could see. */
 function mayBeCopy(lease: Lease): boolean {
   return isAcquired(lease) || lease.type === 'zset' || lease.type === 'set';
-}
-
-function findOthers(subject: Subject, find: FindLease): readonly Lease[] {
-  const others: Lease[] = [];
-  for (let db = 0; db < limits.databaseCount; db += 1) {
-    const other = db === subject.db ? undefined : find(db, subject.key);
-    if (other !== undefined && mayBeCopy(other)) others.push(other);
-  }
-  return others;
 }
 
 function claimOf(lease: Lease): Claim {

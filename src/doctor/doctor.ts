@@ -93,7 +93,9 @@ export class Doctor implements LockWatcher, DoctorState {
     const partOf = (limit: number): number => limit / Math.min(partitionCount, 32);
     this.lapses = new Lapses(partOf(limits.lapseBytesMax));
     this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
-    this.copies = new Copies(partOf(limits.listPatternCountMax));
+    this.copies = new Copies(partOf(limits.listPatternCountMax), (lease) =>
+      this.stuck.times.patternHashOf(lease),
+    );
     this.groups = new Groups(Math.max(32, partOf(limits.findingGroupCountMax)));
     this.stuck = new StuckLocks(this, Math.max(256, partOf(limits.stuckLockCountMax)));
     this.refusals = new RefusalTable(partOf(limits.activeLeaseCountMax));
@@ -185,8 +187,8 @@ export class Doctor implements LockWatcher, DoctorState {
     try {
       this.stuck.times.granted(lease);
       if (!this.copies.mayExist(lease)) return;
-      const others = this.copies.learn(lease, this.#findCommitted, grantedAtMs(lease));
-      this.mixed.leaseGranted(lease, others);
+      this.copies.learn(lease, this.#findCommitted, grantedAtMs(lease));
+      this.mixed.leaseGranted(lease, this.#findCommitted);
     } catch (thrown) {
       this.#survive(thrown);
     }

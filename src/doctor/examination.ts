@@ -365,9 +365,13 @@ export class Examination {
   /** A database that a leftover copy occupies shows only in the refusals of its list. */
   #learnList(lease: Lease): void {
     const { keyspace, state, sender } = this;
+    const others = state.copies.findOthers(lease, (db, key) => keyspace.findStored(db, key));
+    // A request that meets only known copies adds nothing to the list.
+    const databases = state.copies.databasesOf(lease);
+    if (others.every(({ db }) => databases.includes(db))) return;
     const owners = this.#calls[0]?.args.slice(-limits.ownerArgumentCountMax) ?? [];
     const claim = { owners, client: sender, atMs: keyspace.nowMs };
-    state.copies.learn(lease, (db, key) => keyspace.findStored(db, key), keyspace.nowMs, claim);
+    state.copies.learnClaim(claim, lease, others);
   }
 
   /** Reports a lock that never expires, as redis-py's `Lock` without a timeout takes it. */

@@ -54,7 +54,7 @@ export class HoldTimes {
 
   /** Returns undefined unless leases like this one are usually released. */
   find(lease: Lease): UsualHold | undefined {
-    const id = this.#patternHashOf(lease);
+    const id = this.patternHashOf(lease);
     const byLength = this.#endings.find(id);
     if (byLength === undefined) return undefined;
     const own = byLength.get(lengthOf(lease));
@@ -74,14 +74,14 @@ export class HoldTimes {
   }
 
   granted(lease: Lease): void {
-    if (mayBeLock(lease)) this.#countHeld(this.#patternHashOf(lease), lengthOf(lease), 1);
+    if (mayBeLock(lease)) this.#countHeld(this.patternHashOf(lease), lengthOf(lease), 1);
   }
 
   /** @param isExceptional whether the change says nothing about the usual work of holders */
   changed({ lease, next, kind, cause, atMs }: LeaseChange, isExceptional: boolean): void {
     if (next !== undefined) this.granted(next);
     if (!mayBeLock(lease)) return;
-    const id = this.#patternHashOf(lease);
+    const id = this.patternHashOf(lease);
     const sinceMs = grantedAtMs(lease);
     const length = lengthOf(lease, sinceMs);
     this.#countHeld(id, length, -1);
@@ -102,7 +102,7 @@ export class HoldTimes {
     this.#heldCounts.fill(0);
   }
 
-  #patternHashOf({ key, token }: Lease): number {
+  patternHashOf({ key, token }: Lease): number {
     const ids = this.#recentIds;
     const at = 2 * (token % recentIdCount);
     if (ids[at] !== token) {

@@ -4,7 +4,7 @@ import { grantedAtMs } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../keyspace/lease.ts';
 import { clientOf, findAcquirer } from './client.ts';
-import { sameAttemptMs } from './copies.ts';
+import { type FindLease, mayBeWhole, sameAttemptMs } from './copies.ts';
 import type { DoctorState } from './examination.ts';
 import { findingOf } from './finding.ts';
 import { isExclusive, looksLikeData } from './owners.ts';
@@ -34,19 +34,10 @@ export class MixedDatabases {
     this.#doctor = doctor;
   }
 
-  /** @param others the leases of the same key in other databases, in ascending order */
-  leaseGranted(last: Lease, others: readonly Lease[]): void {
-    const single = last.db === 0 ? last : others[0];
-    if (single?.db !== 0 || others.length < 2 || looksLikeData(single.value)) return;
-    if (last.key.length > limits.lockBytesMax) return;
-    if (this.#overlaps.size >= limits.mixedLockCountMax) return;
-    const leases = [last, ...others].filter(
-      ({ expiresAtMs }) => expiresAtMs === NEVER || expiresAtMs > grantedAtMs(last),
-    );
-    // While the list is still being learned, more copies are better evidence.
-    if (leases.length <= (this.#overlaps.get(last.key)?.leases.length ?? 0)) return;
-    const overlap = { single, leases, last };
-    if (leases.includes(single) && this.#findRival(overlap)) this.#overlaps.set(last.key, overlap);
+  leaseGranted(last: Lease, find: FindLease): void {
+    const single = last.db === 0 ? last : find(0, last.key);
+    if (single === undefined || looksLikeData(single.value)) return;
+    if (this.#doctor.copies.databasesOf(single).length === 1) this.#add(last, single, find);
   }
 
   review(keyspace: Keyspace, isLeader: boolean): void {
@@ -58,6 +49,19 @@ export class MixedDatabases {
       const isInterrupted = this.#doctor.recent.mayBeRetry(nowMs, overlap.last, nowMs);
       if (isLeader && !isInterrupted) this.#report(keyspace, overlap);
     }
+  }
+
+  #add(last: Lease, single: Lease, find: FindLease): void {
+    if (last.key.length > limits.lockBytesMax) return;
+    if (this.#overlaps.size >= limits.mixedLockCountMax) return;
+    const leases = [last, ...this.#doctor.copies.findOthers(last, find)].filter(
+      ({ expiresAtMs }) => expiresAtMs === NEVER || expiresAtMs > grantedAtMs(last),
+    );
+    // While the list is still being learned, more copies are better evidence.
+    if (leases.length <= (this.#overlaps.get(last.key)?.leases.length ?? 0)) return;
+    const overlap = { single, leases, last };
+    if (leases.some(({ db }) => db === 0) && this.#findRival(overlap))
+      this.#overlaps.set(last.key, overlap);
   }
 
   /** Returns a copy whose holder had the lock in a list without database 0. */
@@ -76,8 +80,8 @@ export class MixedDatabases {
     const copy = this.#findRival(overlap);
     if (copy === undefined) return;
     const databases = this.#doctor.copies.databasesOf(copy);
-    // A list has an odd length, so one of its databases is still unknown, and may be database 0.
-    if (databases.length % 2 === 0) return;
+    // The unknown database may be database 0.
+    if (!mayBeWhole(databases)) return;
     const sides = [
       { holder: findAcquirer(overlap.single), databases: [0] },
       { holder: findAcquirer(copy), databases },

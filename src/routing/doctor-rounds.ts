@@ -76,6 +76,7 @@ export class DoctorRounds {
     const { self, configuration } = partition.raft;
     const nodeIds = [self, ...peersOf(configuration, self)];
     try {
+      doctor.copies.noteDatabases(keyspace.committed);
       doctor.mixed.review(keyspace, partition.ready);
       return doctor.stuck.review(keyspace, partition.ready, nodeIds);
     } catch (thrown) {

@@ -1,4 +1,5 @@
-import { describe, expect, test } from 'vitest';
+import { assert, describe, expect, test } from 'vitest';
+import { Copies } from '../../src/doctor/copies.ts';
 import { symfonyScripts } from '../comparison/scripts.ts';
 import { Clinic, EXTEND, Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
@@ -196,6 +197,18 @@ test.each([1, 3])('a copy in database %i that is older than the known list is no
   a.take(hourMs, [db]);
   b.runJobs(5);
   expect(verdictsOf(clinic.wait(70_000))).toEqual([]);
+});
+
+test('a restarted node learns a list from the first change of one copy', () => {
+  const { clinic, a } = start(three);
+  a.take(9_000);
+  const { committed } = clinic.cluster.node(1).partition(1).keyspace;
+  const copies = new Copies(1, () => 0);
+  copies.noteDatabases(committed);
+  const copy = committed.find(3, 'k');
+  assert(copy !== undefined);
+  copies.learn(copy, (db, key) => committed.find(db, key), 0);
+  expect(copies.databasesOf(copy)).toEqual([1, 2, 3]);
 });
 
 test('failed attempts do not count as short jobs', () => {
