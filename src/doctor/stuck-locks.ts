@@ -184,10 +184,13 @@ export class StuckLocks {
 
   /** The overdue copies may have different holders, because leftover copies add up. */
   #blocksLock({ lease }: Entry): boolean {
-    return this.#doctor.copies.isMajority(lease, (db) => {
-      const other = this.#entries.get(idOf({ db, key: lease.key }));
-      return other !== undefined && other.state !== 'wanted';
-    });
+    const isOverdue = (db: number): boolean => this.#findOverdue(db, lease.key) !== undefined;
+    return this.#doctor.copies.isMajority(lease, isOverdue);
+  }
+
+  #findOverdue(db: number, key: ByteString): Lease | undefined {
+    const entry = this.#entries.get(idOf({ db, key }));
+    return entry?.state === 'wanted' ? undefined : entry?.lease;
   }
 
   #noteClosing(
@@ -282,7 +285,9 @@ export class StuckLocks {
   #findingOf({ lease, holder, isShared, facts, reportedAtMs }: Entry, nowMs: number): Finding {
     const { db, key } = lease;
     const lateMs = nowMs - grantedAtMs(lease);
-    const remedy = forceCommand(lease, isShared ? lease.value : undefined);
+    const databases = this.#doctor.copies.databasesOf(lease);
+    const token = databases.flatMap((each) => this.#findOverdue(each, key)?.token ?? []);
+    const remedy = forceCommand({ db, key, token }, isShared ? lease.value : undefined);
     const fields = { db, key, client: holder, atMs: reportedAtMs, lateMs, remedy };
     return findingOf({ kind: 'stuck-lock', ...fields }, stuckStory(holder, lateMs, facts));
   }

@@ -154,6 +154,7 @@ describe.each<Setup>([
     b.release(majority.slice(1));
     a.runJobs(1);
     expect(verdictsOf(clinic.wait(70_000))).toEqual(['stuck-lock a', 'stuck-lock b']);
+    expect(String(clinic.groups()[0]?.remedy).match(/--token/g)).toHaveLength(majority.length);
     b.release();
     expect(verdictsOf(clinic.wait(2_000))).toEqual([]);
   });
