@@ -50,8 +50,7 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'If the key is a lock, acquire it with an expiry that is longer than the work can take, as ' +
     'in SET key owner NX PX 30000.',
   'stuck-lock': 'If its holder has stopped, free the lock with fencepost force.',
-  'redlock-without-quorum':
-    `Give the library one address, or ${databasesAdvice}. ` + 'See docs/use/redlock.md.',
+  'redlock-without-quorum': `Give the library one address, or ${databasesAdvice}.`,
   'outvoted-release':
     'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
     `library the Redlock port of each node, or ${databasesAdvice}. See docs/use/redlock.md.`,
