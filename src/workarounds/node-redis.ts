@@ -23,8 +23,13 @@ export function repeatSwitch(session: LibrarySession, message: ByteString): void
 }
 
 /** With `replicaPoolSize`, node-redis can't read without a replica. It accepts a master as one. */
-export function needsReplicas({ clientLibraryName }: LibrarySession): boolean {
-  return clientLibraryName.startsWith('node-redis');
+export function needsReplicas(session: LibrarySession): boolean {
+  return isNodeRedis(session);
+}
+
+/** node-redis subscribes on the first Sentinel that replies, and doesn't notice if it freezes. */
+export function usesOneSentinel(session: LibrarySession): boolean {
+  return isNodeRedis(session);
 }
 
 /**
@@ -38,4 +43,8 @@ export function findMute(session: LibrarySession): Mute | undefined {
   const mute = { periodMs: limits.muteMs, closeAfterMs: limits.muteMs };
   // As a Sentinel client, it leaves anyway, but first asks this node for the master.
   return session.patterns.has(switchPattern) ? { ...mute, delayMs: limits.muteMs } : mute;
+}
+
+function isNodeRedis({ clientLibraryName }: LibrarySession): boolean {
+  return clientLibraryName.startsWith('node-redis');
 }

@@ -361,6 +361,63 @@ describe('Sentinel', () => {
   });
 });
 
+describe.each(['go-redis(,go1.26.0)', 'node-redis'])('the only Sentinel of %s', (library) => {
+  const greeting = `CLIENT SETINFO LIB-NAME ${library}`;
+  const request = 'SENTINEL GET-MASTER-ADDR-BY-NAME mymaster';
+  const down = { state: 'down' } as const;
+
+  /** Returns a view with this leader, in which some nodes differ from a healthy voter. */
+  function ledBy(leader: number, changes: Record<number, Partial<ClusterNode>> = {}): ClusterView {
+    const nodes = [1, 2, 3].map((id) => nodeOf(id, changes[id]));
+    return viewOf(groupsOf([leader, leader]), { nodes });
+  }
+
+  test.each([
+    ['the leader', [ledBy(2), ledBy(3)], 3],
+    ['a peer while it leads', [ledBy(1)], 2],
+    ['the same peer after it takes over', [ledBy(3), ledBy(1)], 3],
+    ['the same peer after another one returns', [ledBy(1, { 2: down }), ledBy(1)], 3],
+    ['no leader that has just crashed', [ledBy(2), ledBy(2, { 2: { state: 'connecting' } })], 3],
+    ['no peer with a stalled disk', [ledBy(1, { 2: { state: 'stalled-disk' } })], 3],
+    ['no learner', [ledBy(1, { 2: { role: 'learner' } })], 3],
+    ['no peer without an address', [ledBy(1, { 2: { clientPort: 0 } })], 3],
+    ['itself if no peer is usable', [ledBy(1), ledBy(1, { 2: down, 3: { state: 'lagging' } })], 1],
+  ])('names %s', async (_, views, masterId) => {
+    const node = new Observed();
+    for (const view of views) node.check(checkMs, view);
+    expect(await (await node.connect(greeting)).ask(request)).toContain(`10.0.0.${masterId}`);
+  });
+
+  test.each([
+    ['a new leader without a delay', ledBy(3), 0, ['mymaster 10.0.0.2 7002 10.0.0.3 7003']],
+    ['a new leader only once', ledBy(3), switchDelayMs, ['mymaster 10.0.0.2 7002 10.0.0.3 7003']],
+    ['the loss of a follower', ledBy(1, { 2: down }), 0, ['mymaster 10.0.0.2 7002 10.0.0.3 7003']],
+    ['nothing while it is cut off', ledBy(1, { 2: down, 3: down }), 0, []],
+  ])('announces %s', async (_, view, ms, messages) => {
+    const node = new Observed();
+    node.check(0, ledBy(1));
+    const client = await node.connect(greeting, 'SUBSCRIBE +switch-master');
+    for (const stepMs of [0, ms]) node.check(stepMs, view);
+    client.send('PING\r\n');
+    const received = await client.readUntil((text) => text.includes('pong'));
+    expect(received.match(/mymaster.*/g) ?? []).toEqual(messages);
+  });
+
+  test('lists the other voters as replicas', async () => {
+    const node = new Observed();
+    node.check(0, ledBy(1));
+    const reply = await (await node.connect(greeting)).ask('SENTINEL REPLICAS mymaster');
+    expect(reply.match(/10.*:.*/g)).toEqual(['10.0.0.1:7001', '10.0.0.3:7003']);
+  });
+
+  test('keeps other libraries on the leader', async () => {
+    const node = new Observed();
+    const client = await node.connect('HELLO 3', 'SUBSCRIBE +switch-master');
+    for (const view of [ledBy(1), ledBy(1, { 2: down })]) node.check(switchDelayMs, view);
+    expect((await client.ask(request)).match(/10\.0\.0\.\d/g)).toEqual(['10.0.0.1']);
+  });
+});
+
 describe('announced addresses', () => {
   function hostFor(localAddress: string, node: Partial<ClusterNode>, announce = ''): string {
     const view: ClusterView = viewOf(groupsOf([1, 1]));

@@ -30,8 +30,8 @@ export interface DiscoveryPort {
   mutes(session: SessionPort): boolean;
   /** Returns the address at which the client can reach the node. */
   addressOf(node: ClusterNode, client: ClientRoute): ClientAddress;
-  /** Returns the master for Sentinel clients, or undefined until this node has known a leader. */
-  findMaster(): ClusterNode | undefined;
+  /** Returns a Sentinel client's master, or undefined until this node has known a leader. */
+  findMaster(session: SessionPort): ClusterNode | undefined;
   /** The names that SENTINEL MASTERS lists. */
   readonly masterNames: readonly ByteString[];
   /**
