@@ -79,7 +79,7 @@ async function deploy({ guardPatterns }: Section, command: readonly string[]): P
   onTestFinished(async () => void (await server.stop()));
   const group = await NodeGroup.start({
     partitionCount: 1,
-    args: ['--cluster-enabled', 'no', ...guardPatterns.flatMap((one) => ['--guard-locks', one])],
+    args: guardPatterns.flatMap((one) => ['--guard-locks', one]),
     flagsOf: (port) => ['--http-port', String(port)],
   });
   const nodes = group.ids.map((id) => group.server(id));

@@ -69,7 +69,7 @@ describe.skipIf(!isWanted)('applications with leases of ten minutes', () => {
   beforeAll(async () => {
     group = await NodeGroup.choose({
       partitionCount: 1,
-      args: [...targetArgs, '--unique-owners', 'unique:*', '--cluster-enabled', 'no'],
+      args: [...targetArgs, '--unique-owners', 'unique:*'],
       flagsOf: (port) => ['--http-port', `${port}`, '--redlock-port', `${redlockPorts.get(port)}`],
     });
     for (const id of group.ids) redlockPorts.set(group.sparePortOf(id), await reservePorts(1));

@@ -20,7 +20,6 @@ import { hasLostRelease, type Job, violationsOf } from './jobs.ts';
 
 export interface Pause {
   readonly role: 'a follower' | 'the leader';
-  /** HAProxy closes a frozen node's connections after about 7 s, which moves every client. */
   readonly seconds: number;
 }
 
@@ -35,6 +34,11 @@ export interface PauseSuite {
 export const canPause =
   targetKind === 'fencepost' && runsAllFaults && process.platform === 'linux' && !lacks('haproxy');
 
+/**
+ * Pauses up to this length test late commands on connections that are still open. The documented
+ * file would close them after about 4 s, which the longer pauses test.
+ */
+const openSecondsMax = 7;
 /** By then, the workers of a frozen node have sent their next command, and none has timed out. */
 const inFlightMs = 2_500;
 /** Longer than a job, so that a rival meets the holder of a lease that has ended. */
@@ -58,7 +62,7 @@ export function testPauses(contenders: readonly Contender[], suite: PauseSuite):
   beforeAll(async () => {
     group = await NodeGroup.start({
       partitionCount: 1,
-      args: [...targetArgs, '--cluster-enabled', 'no'],
+      args: targetArgs,
       flagsOf: (port) => ['--http-port', String(port)],
     });
   });
@@ -118,7 +122,10 @@ async function pauseNode(group: NodeGroup, round: Round, suite: PauseSuite): Pro
     for (const { process } of balancers.values()) await process.end('SIGKILL');
   }, pauseMsMax);
   const opening = contests.map(async (contest) => {
-    const balancer = await startHaproxy(group, suite.isRoundRobin ? { balance: 'roundrobin' } : {});
+    const balancer = await startHaproxy(group, {
+      isSlow: pause.seconds <= openSecondsMax,
+      ...(suite.isRoundRobin && { balance: 'roundrobin' }),
+    });
     balancers.set(contest, balancer);
     await placeHosts(balancer, group.ids);
     await contest.open(balancer.hostPorts);
