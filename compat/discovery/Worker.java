@@ -10,13 +10,16 @@ import java.util.function.Predicate;
 import org.redisson.Redisson;
 import org.redisson.config.Config;
 
-/** A Redisson or Lettuce worker for discovery-foreign.ts, which describes its interface. */
+/** A Redisson or Lettuce worker for workers.ts, which describes its interface. */
 public final class Worker {
+  private static final int REDISSON_DEFAULT_TIMEOUT_MS = 3_000;
+
   public static void main(String[] args) throws Exception {
     var addresses = args[2].split(",");
+    var timeoutMs = args.length > 4 ? Integer.parseInt(args[4]) : REDISSON_DEFAULT_TIMEOUT_MS;
     var cycle =
         args[0].equals("redisson")
-            ? redisson(args[1].equals("cluster"), addresses, args[3])
+            ? redisson(args[1], addresses, args[3], timeoutMs)
             : lettuce(args[0].equals("lettuce-master-replica"), addresses, args[3]);
     new Thread(() -> work(cycle)).start();
     System.in.readAllBytes();
@@ -27,7 +30,7 @@ public final class Worker {
     while (true) {
       var startMs = System.currentTimeMillis();
       try {
-        var key = "java-" + UUID.randomUUID();
+        var key = ProcessHandle.current().pid() + "-" + UUID.randomUUID();
         var isGranted = cycle.test(key);
         System.out.println(isGranted ? "ok " + startMs + " " + key : "failed to get the lock");
       } catch (RuntimeException failure) {
@@ -41,15 +44,18 @@ public final class Worker {
     }
   }
 
-  private static Predicate<String> redisson(boolean isCluster, String[] addresses, String master) {
+  private static Predicate<String> redisson(
+      String mode, String[] addresses, String master, int timeoutMs) {
     var urls = Arrays.stream(addresses).map(each -> "redis://" + each).toArray(String[]::new);
     var config = new Config().setUsername("worker").setPassword("secret");
-    if (isCluster) {
-      config.useClusterServers().addNodeAddress(urls);
+    if (mode.equals("balancer")) {
+      config.useSingleServer().setTimeout(timeoutMs).setAddress(urls[0]);
+    } else if (mode.equals("cluster")) {
+      config.useClusterServers().setTimeout(timeoutMs).addNodeAddress(urls);
     } else {
       // A single Redis Sentinel doesn't pass this check either.
       var sentinels = config.useSentinelServers().setCheckSentinelsList(urls.length > 1);
-      sentinels.setMasterName(master).addSentinelAddress(urls);
+      sentinels.setTimeout(timeoutMs).setMasterName(master).addSentinelAddress(urls);
     }
     var client = Redisson.create(config);
     return key -> {

@@ -1,12 +1,12 @@
 /*
- * The worker for Node.js libraries; discovery-foreign.ts describes its interface. It first gets the
+ * The worker for Node.js libraries; workers.ts describes its interface. It first gets the
  * name of a package, which `:remedy` may follow. That adds the remedy of
  * docs/reference/libraries.md for the faults that the library misses by default.
  */
 import { randomUUID } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
 
-const [variant, mode, addressList, name] = process.argv.slice(2);
+const [variant, mode, addressList, name, chosenTimeout] = process.argv.slice(2);
 const [packageName, remedy] = variant.split(':');
 const library = await import(packageName);
 const addresses = addressList.split(',').map((address) => {
@@ -15,19 +15,23 @@ const addresses = addressList.split(',').map((address) => {
 });
 const login = { username: 'worker', password: 'secret' };
 const ttlMs = 60_000;
-const timeoutMs = 5000;
+const timeoutMs = Number(chosenTimeout ?? 5000);
 const ignore = () => {};
 
 /* Each of these returns a client with the functions `acquire`, `release` and `close`. */
 
 async function openIoredis() {
   const { Cluster, Redis } = library;
-  const timeouts = { sentinelCommandTimeout: 1000, disconnectTimeout: 1000 };
+  const timeouts = chosenTimeout
+    ? { commandTimeout: timeoutMs, sentinelCommandTimeout: timeoutMs }
+    : { sentinelCommandTimeout: 1000, disconnectTimeout: 1000 };
   const redisOptions = { ...login, ...(remedy && { socketTimeout: timeoutMs }) };
+  const target =
+    mode === 'balancer' ? addresses[0] : { sentinels: addresses, name, failoverDetector: true };
   const client =
     mode === 'cluster'
       ? new Cluster(addresses, { redisOptions })
-      : new Redis({ sentinels: addresses, name, failoverDetector: true, ...timeouts, ...login });
+      : new Redis({ ...target, ...timeouts, ...login });
   client.on('error', ignore);
   return {
     acquire: (key) => client.set(key, 'me', 'PX', ttlMs, 'NX'),
@@ -37,13 +41,14 @@ async function openIoredis() {
 }
 
 async function openNodeRedis() {
-  const { createCluster, createSentinel } = library;
+  const { createClient, createCluster, createSentinel } = library;
   const rootNodes = addresses.map((address) => ({ socket: { ...address } }));
   const sentinels = { name, sentinelRootNodes: addresses, sentinelClientOptions: login };
-  const client =
-    mode === 'cluster'
-      ? createCluster({ rootNodes, defaults: login })
-      : createSentinel({ ...sentinels, nodeClientOptions: login });
+  const client = {
+    balancer: () => createClient({ ...rootNodes[0], ...login }),
+    cluster: () => createCluster({ rootNodes, defaults: login }),
+    sentinel: () => createSentinel({ ...sentinels, nodeClientOptions: login }),
+  }[mode]();
   await client.on('error', ignore).connect();
   return {
     acquire: (key) => client.set(key, 'me', { NX: true, PX: ttlMs }),
@@ -66,9 +71,9 @@ async function openGlide() {
 }
 
 async function acquireAndRelease(client, key) {
-  const reply = await client.acquire(key);
+  if ((await client.acquire(key)) !== 'OK') return false;
   await client.release(key);
-  return reply === 'OK';
+  return true;
 }
 
 function withTimeout(promise) {
@@ -80,13 +85,14 @@ const openers = { ioredis6: openIoredis, '@valkey/valkey-glide': openGlide };
 const open = openers[packageName] ?? openNodeRedis;
 // Only ioredis has a setting for it. The other libraries need a new client.
 const replacesClient = remedy !== undefined && open !== openIoredis;
-const limit = replacesClient ? withTimeout : (promise) => promise;
+const limit =
+  replacesClient || (chosenTimeout && open === openNodeRedis) ? withTimeout : (promise) => promise;
 let opened;
 process.stdin.on('end', () => process.exit()).resume();
 
 for (;;) {
   const startMs = Date.now();
-  const key = `node-${randomUUID()}`;
+  const key = `${process.pid}-${randomUUID()}`;
   let client;
   try {
     opened ??= open();

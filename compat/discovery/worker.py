@@ -1,4 +1,4 @@
-"""A redis-py worker for discovery-foreign.ts, which describes its interface."""
+"""A redis-py worker for workers.ts, which describes its interface."""
 
 import os
 import sys
@@ -11,19 +11,24 @@ from redis.cluster import ClusterNode, RedisCluster
 from redis.sentinel import Sentinel
 
 
-def connect(mode: str, address_list: str, master_name: str) -> Redis | RedisCluster:
+def connect(
+    mode: str, address_list: str, master_name: str, timeout_ms: str = "1000"
+) -> Redis | RedisCluster:
     pairs = (address.split(":") for address in address_list.split(","))
     addresses = [(host, int(port)) for host, port in pairs]
     login = {"username": "worker", "password": "secret"}
     if mode == "cluster":
         return RedisCluster(startup_nodes=[ClusterNode(*each) for each in addresses], **login)
-    return Sentinel(addresses, socket_timeout=1).master_for(master_name, **login)
+    timeout = int(timeout_ms) / 1000
+    if mode == "balancer":
+        return Redis(*addresses[0], socket_timeout=timeout, **login)
+    return Sentinel(addresses, socket_timeout=timeout).master_for(master_name, **login)
 
 
 def work(client: Redis | RedisCluster) -> None:
     while True:
         start_ms = int(time.time() * 1000)
-        key = f"python-{uuid.uuid4()}"
+        key = f"{os.getpid()}-{uuid.uuid4()}"
         try:
             with client.lock(key, timeout=60, blocking=False):
                 pass
