@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { limits } from '../base/limits.ts';
 import { digestOf } from '../commands/keys/set-options.ts';
 import { hasOwnerLength, isHeldBy } from '../commands/votes/levels.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../commands/votes/port-refusals.ts';
@@ -64,8 +65,7 @@ function weakensUnnamedList(
   call: PortCall,
   firstEffect: number,
 ): boolean {
-  // Only a change of a client's existing key is an encounter, which spares most acquisitions.
-  if (keyspace.effectCount === firstEffect || keyspace.encounters.length === 0) return false;
+  if (changesOnlyNamed(keyspace, call, firstEffect)) return false;
   const named = new Set(call.args);
   let exempt: ReadonlySet<string> | undefined;
   return changesOf(keyspace, firstEffect).some((change) => {
@@ -82,6 +82,17 @@ function weakensUnnamedList(
     exempt ??= new Set([...watched, ...forcedKeys(keyspace, firstEffect)].map(idOf));
     return !exempt.has(idOf(change));
   });
+}
+
+/** Spares the usual request the search: it changes no string but those of its own owner. */
+function changesOnlyNamed(keyspace: Keyspace, { args }: PortCall, firstEffect: number): boolean {
+  if (args.length > limits.ownerArgumentCountMax) return false;
+  for (let at = firstEffect; at < keyspace.effectCount; at += 1) {
+    const before = keyspace.leaseBefore(at);
+    if (before === undefined || keyspace.committed.isHidden(before.db)) continue;
+    if (before.type !== 'string' || !args.includes(before.value)) return false;
+  }
+  return true;
 }
 
 /** Returns the owners that the change has removed, or whose lease it has shortened. */

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
-import { Hono } from 'hono';
+import { OpenAPIHono } from '@hono/zod-openapi';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { HttpServer } from '../../src/http/http-server.ts';
 import type { App } from '../../src/http/types.ts';
@@ -15,7 +15,7 @@ const request = 'POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\n
 
 /** Resolves when the server has read the text. */
 async function begin(text: string) {
-  const app: App = new Hono();
+  const app: App = new OpenAPIHono();
   app.post('/', async (c) => c.text(await c.req.text().catch(() => '')));
   const server = new HttpServer(app).listen(0, '127.0.0.1');
   await once(server, 'listening');
