@@ -13,7 +13,7 @@ import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import { hasOwner, isCount, isTimeNear, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import { hasOwner, isCount, isDeadline, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
@@ -185,17 +185,18 @@ export class Examination {
     if (lease.type !== 'string' && !isDeleted) return false;
 
     const keepsOwner = after?.token === lease.token;
-    const isRefused = this.state.recent.wasRefused(
-      this.#work.caller,
-      lease.key,
-      this.keyspace.nowMs,
-    );
+    const { recent } = this.state;
+    const { caller } = this.#work;
+    const { nowMs } = this.keyspace;
+    const isRefused = recent.wasRefused(caller, lease.key, nowMs);
     // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
     if (isRefused && keepsOwner) return false;
 
     // StackExchange.Redis compares the owner between WATCH and MULTI, through any connection.
     // That stops a late holder, unless all holders have the same owner.
-    if (this.#watches(lease) && !this.#hasLapsedOwner(lease)) return false;
+    const isWatched = this.#watches(lease);
+    const hasCompared = isWatched && recent.hasRead(caller, lease.key, lease.token, nowMs);
+    if (hasCompared && !this.#hasLapsedOwner(lease)) return false;
 
     // A late holder: a ShedLock job outlasts its lease, and then deletes the lock of the next job.
     const suspicion = this.#findSuspicion(lease, change);
@@ -207,7 +208,8 @@ export class Examination {
     // A watchdog may extend the lease through a connection of its own.
     if (keepsOwner) return false;
     // A script can compare the owner, as redis-py's does, or keep its holders in another key.
-    if (this.#has('script')) return false;
+    // The GET of a watched transaction may have run on an earlier leader.
+    if (this.#has('script') || isWatched) return false;
     const holder = findAcquirer(lease);
     if (holder === undefined || this.#mayActFor(holder, lease)) return false;
     if (after === undefined) this.#examineForeignRelease(lease, isRefused);
@@ -383,7 +385,7 @@ export class Examination {
     if (!this.#isLock(lease)) return;
     // The value of redis-mutex is its deadline, after which a rival takes over with GETSET.
     const heldMs = this.keyspace.nowMs - grantedAtMs(lease);
-    if (isTimeNear(lease.value, this.state.wallMs - heldMs)) return;
+    if (isDeadline(lease.value, this.state.wallMs - heldMs)) return;
     // Each lease gets one finding, however often a waiter retries.
     if (this.state.recent.findMark(lease) !== undefined) return;
     this.#report.noExpiry(lease);

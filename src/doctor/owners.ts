@@ -41,13 +41,18 @@ export function isNumber(value: ByteString): boolean {
   return /^-?[0-9.]{1,20}$/.test(value);
 }
 
-/** The lengths of the longest locks, and the errors of clients' clocks, are less than this. */
-const nearMs = 31 * 86_400_000;
+/** The longest locks are shorter than this. */
+const deadlineMsMax = 31 * 86_400_000;
 
-/** Returns whether a value is a Unix time near `wallMs`, in units from seconds to nanoseconds. */
-export function isTimeNear(value: ByteString, wallMs: number): boolean {
-  const number = Number(value);
-  return [1e3, 1, 1e-3, 1e-6].some((unitMs) => Math.abs(number * unitMs - wallMs) < nearMs);
+/**
+ * Returns whether a value is a Unix time after the grant, in units from seconds to nanoseconds. A
+ * lock that stores the time of its acquisition has no deadline.
+ */
+export function isDeadline(value: ByteString, grantedWallMs: number): boolean {
+  return [1e3, 1, 1e-3, 1e-6].some((unitMs) => {
+    const lengthMs = Number(value) * unitMs - grantedWallMs;
+    return lengthMs > 0 && lengthMs < deadlineMsMax;
+  });
 }
 
 /**

@@ -224,7 +224,7 @@ test.each([
   ['1700000010123', []],
   ['1700000010123456', []],
   ['1700000010123456789', []],
-  ['1699999990', []],
+  ['1700000000', ['no-expiry billing 1']],
   ['4711', ['no-expiry billing 1']],
   ['2700000010', ['no-expiry billing 1']],
   ['1700000010123-x7', ['no-expiry billing 1']],
@@ -257,6 +257,13 @@ describe('a release in a transaction', () => {
       release(releaser, watched);
     }
     expect(clinic.summary().length > 0).toBe(isReported);
+  });
+
+  test('takes a lock away despite WATCH if it has not read the owner', () => {
+    const clinic = new Clinic().handOver('k', [RANDOM_A, RANDOM_B]);
+    clinic.billing.say('WATCH k');
+    clinic.billing.exec('DEL k');
+    expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
   });
 
   test('takes a lock away despite WATCH if all holders have one owner', () => {
