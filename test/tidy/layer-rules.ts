@@ -71,6 +71,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'commands',
       'keyspace/slot.ts',
       'dial',
+      'doctor/owners.ts',
       'store',
       'recovery',
       'client',

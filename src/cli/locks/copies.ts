@@ -4,6 +4,7 @@ import { forceCommand } from '../../base/pasted-commands.ts';
 import { quoted } from '../../client/errors.ts';
 import { type Call, databasesOf, ignoreReplyError } from '../../client/inspection.ts';
 import { lockInfoOf } from '../../client/lock-info.ts';
+import { looksRandom } from '../../doctor/owners.ts';
 import { writeError } from '../exit-codes.ts';
 import { formatTable, nameCell } from '../output.ts';
 import { type Context, callOf } from './action.ts';
@@ -20,8 +21,8 @@ export interface Copy {
   readonly token: number;
   /** Undefined for a collection. */
   readonly owner: string | undefined;
-  /** The owner, or the members of a sorted set, if they are long enough to be unique. */
-  readonly uniqueOwners: readonly string[];
+  /** The owner, or the members of a collection, if they look like those of a lock library. */
+  readonly randomOwners: readonly string[];
 }
 
 /** Returns the leases of this name in all databases that the user may read. */
@@ -39,13 +40,13 @@ export async function findCopies(context: Context, name: string): Promise<readon
 }
 
 /**
- * Returns the copies of each list: those of a unique owner in two or more databases, not counting
+ * Returns the copies of each list: those of a random owner in two or more databases, not counting
  * database 0. Other leases may belong to unrelated programs that use the same name.
  */
 export function listsOf(copies: readonly Copy[]): readonly (readonly Copy[])[] {
   const byOwner = new Map<string, readonly Copy[]>();
   for (const copy of copies) {
-    for (const owner of copy.uniqueOwners)
+    for (const owner of copy.randomOwners)
       byOwner.set(owner, [...(byOwner.get(owner) ?? []), copy]);
   }
   return [...byOwner.values()].filter(isSpread).sort((one, other) => other.length - one.length);
@@ -54,6 +55,15 @@ export function listsOf(copies: readonly Copy[]): readonly (readonly Copy[])[] {
 /** Returns whether these leases are in two or more databases, not counting database 0. */
 export function isSpread(copies: readonly Copy[]): boolean {
   return databasesIn(copies).filter((db) => db !== 0).length > 1;
+}
+
+/**
+ * Returns whether these leases may be one lock, which `listsOf` can't show: a hand-written list may
+ * have the owner `1`, and php-lock has a separate owner for each of its three or more databases.
+ */
+export function mayBeList(copies: readonly Copy[]): boolean {
+  const owners = new Set(copies.map(({ owner }) => owner));
+  return isSpread(copies) && (owners.size < copies.length || databasesIn(copies).length > 2);
 }
 
 export function databasesIn(copies: readonly Copy[]): readonly number[] {
@@ -76,7 +86,7 @@ export function forceCopiesCommand(
   return forceCommand({ db: 0, key, token }, undefined) + (context.serverSuffix ?? '');
 }
 
-/** Describes leases that may be one lock: php-lock has a separate owner for each database. */
+/** Describes leases that may be one lock, so that the operator can decide. */
 export function describeSpread(context: Context, name: string, copies: readonly Copy[]): string {
   const rows = copies.map(({ db, token, owner }) => [db, token, nameCell(owner ?? null)]);
   return [
@@ -86,14 +96,11 @@ export function describeSpread(context: Context, name: string, copies: readonly 
   ].join('\n');
 }
 
-/** Warns of a list that the command has left out, because it has looked at one database. */
-export function nameOtherList(context: Context, name: string, copies: readonly Copy[]): void {
-  const [list] = listsOf(copies);
-  if (list === undefined) return;
-  const command = forceCopiesCommand(context, name, list);
-  writeError(
-    `one owner holds ${quoted(name)} in ${databasesText(list)}; if it is dead: ${command}`,
-  );
+/** Warns of the leases that the command has left out, because it has kept to one database. */
+export function nameOtherCopies(context: Context, name: string, copies: readonly Copy[]): void {
+  const command = forceCopiesCommand(context, name, copies);
+  const held = `${quoted(name)} is held in ${databasesText(copies)}`;
+  writeError(`${held}; if that is one Redlock list, and its holder is dead: ${command}`);
 }
 
 export async function inDatabase<Result>(
@@ -114,12 +121,19 @@ export async function inDatabase<Result>(
 async function readCopies(call: Call, name: string, db: number): Promise<readonly Copy[]> {
   const lock = lockInfoOf(await call('KGET', name), name);
   if (lock === null || lock.kind !== undefined) return [];
-  const range = [name, 0, limits.listedHolderCountMax];
-  const reply = lock.owner === null && (await call('ZRANGE', ...range).catch(ignoreReplyError));
-  const members = Array.isArray(reply) ? reply.map(String) : [];
+  const isStored = lock.ttlMs < 0 && (await call('KGET', name, 'ACQUIRED')) === null;
+  const members = lock.owner === null ? await readMembers(call, name).catch(ignoreReplyError) : [];
   return lock.holders.map(({ token, owner }) => {
-    const names = owner === null ? members : [owner];
-    const uniqueOwners = names.filter((it) => encodeText(it).length >= limits.uniqueOwnerBytesMin);
-    return { db, token, owner: owner ?? undefined, uniqueOwners };
+    const names = owner === null ? (members ?? []) : [owner];
+    const randomOwners = isStored ? [] : names.filter(looksRandom);
+    return { db, token, owner: owner ?? undefined, randomOwners };
   });
+}
+
+async function readMembers(call: Call, name: string): Promise<readonly string[]> {
+  const type = await call('TYPE', name);
+  const reply = await (type === 'zset'
+    ? call('ZRANGE', name, 0, limits.listedHolderCountMax)
+    : call(type === 'set' ? 'SMEMBERS' : 'HKEYS', name));
+  return Array.isArray(reply) ? reply.map(String) : [];
 }

@@ -12,7 +12,8 @@ import {
   inDatabase,
   isSpread,
   listsOf,
-  nameOtherList,
+  mayBeList,
+  nameOtherCopies,
 } from './copies.ts';
 import { databaseOf, explainMissing, explainNoMatch, findChosenDatabase } from './hints.ts';
 import { listLocks } from './lock-list.ts';
@@ -43,8 +44,11 @@ export const force: Action = async (context, [name], options) => {
   const code = chosen.some(({ db }) => db !== databaseOf(context))
     ? await forceCopies(context, name, chosen, options.reason)
     : await forceHere(context, name, options, isConfined ? [] : copies);
-  if (code === exitCodes.done && isSpread(copies)) {
-    nameOtherList(context, name, await findCopies(context, name));
+  if (code === exitCodes.done && mayBeList(copies)) {
+    const tokens = new Set(copies.map(({ token }) => token));
+    // A waiting worker may have taken the released copies already.
+    const left = (await findCopies(context, name)).filter(({ token }) => tokens.has(token));
+    if (isSpread(left)) nameOtherCopies(context, name, left);
   }
   return code;
 };
@@ -103,12 +107,12 @@ async function forceHere(
     writeError(`lock ${quoted(name)} ${holder}, and wasn't released`);
     return exitCodes.failed;
   }
-  if (!isReleased && isSpread(copies)) {
+  if (!isReleased && mayBeList(copies)) {
     output.print(
       { name, isReleased },
       `nothing was released\n${describeSpread(context, name, copies)}`,
     );
-    return exitCodes.done;
+    return exitCodes.failed;
   }
   const text = isReleased ? `released ${quoted(name)}` : `${quoted(name)} was free`;
   output.print({ name, isReleased }, text);

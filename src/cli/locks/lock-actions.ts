@@ -16,9 +16,9 @@ import {
   findCopies,
   forceCopiesCommand,
   inDatabase,
-  isSpread,
   listsOf,
-  nameOtherList,
+  mayBeList,
+  nameOtherCopies,
 } from './copies.ts';
 import { databaseOf, explainMissing, findChosenDatabase } from './hints.ts';
 import { clientOf, eventCells } from './lock-events.ts';
@@ -79,9 +79,9 @@ export const get: Action = async (context, [name = ''], { table }) => {
     ...info,
     ...(list && { databases: databasesIn(list) }),
   };
-  if (info === null && isSpread(copies)) {
+  if (info === null && mayBeList(copies)) {
     output.print(
-      { ...result, databases: databasesIn(copies) },
+      { name, isAcquired: true, databases: databasesIn(copies) },
       describeSpread(context, name, copies),
     );
     return exitCodes.done;
@@ -94,7 +94,7 @@ export const get: Action = async (context, [name = ''], { table }) => {
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
   else if (table) output.printTable([result], lockHeads, () => lockRows(info));
   else output.print(result, describeLock(info, db, context.serverSuffix, spread));
-  if (list === undefined) nameOtherList(context, name, all);
+  if (list === undefined && mayBeList(all)) nameOtherCopies(context, name, listsOf(all)[0] ?? all);
   if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
 };

@@ -37,6 +37,7 @@ async function hold(databases: number[], value = owner, command = ['SET', 'k']) 
       .pipeline()
       .select(db)
       .call(name, ...args, value)
+      .pexpire('k', 600_000)
       .exec();
 }
 
@@ -45,6 +46,10 @@ async function held() {
 }
 
 test.each([
+  [
+    [1, 2],
+    ['SADD', 'k'],
+  ],
   [
     [1, 2, 3],
     ['SET', 'k'],
@@ -85,12 +90,14 @@ test("force takes the list's owner or token", async () => {
   expect([(await run('force', 'k', '--token', `${reply[3]}`)).code, await held()]).toEqual([0, []]);
 });
 
-test.each([[['1', '1', '1']], [[owner, rival, `${owner}0`]]])(
+test.each([[Array<string>(3).fill('worker-01.example.com')], [[owner, rival, `${owner}0`]]])(
   'the owners %j may be unrelated, so only their tokens release them',
   async (owners) => {
     for (const [at, each] of owners.entries()) await hold([at + 1], each);
     expect((await run('get', 'k')).stdout).toMatch(/^held in databases 1, 2, 3/);
-    const { stdout } = await run('force', 'k');
+    expect((await run('get', 'k', '--json')).stdout).toContain('"isAcquired":true');
+    const { stdout, code } = await run('force', 'k');
+    expect(code).toBe(1);
     expect([stdout, await held()]).toEqual([expect.stringMatching(/^nothing was/), [1, 2, 3]]);
     expect([(await paste(stdout)).code, await held()]).toEqual([0, []]);
   },
@@ -103,6 +110,18 @@ test('force keeps to database 0 or to --db, and names the list that remains', as
   const { stderr } = await run('force', 'k', '--db', '1');
   expect(await held()).toEqual([2, 3]);
   expect([(await paste(stderr)).code, await held()]).toEqual([0, []]);
+});
+
+test('two programs in other databases leave the lock free', async () => {
+  await hold([1]);
+  await hold([2], rival);
+  expect(await run('get', 'k')).toMatchObject({ code: 0, stdout: 'free\n' });
+  expect([(await run('force', 'k')).code, await held()]).toEqual([0, [1, 2]]);
+});
+
+test('force keeps a value that several databases store for good', async () => {
+  for (const db of [1, 2]) await redis.pipeline().select(db).set('k', owner).exec();
+  expect([(await run('force', 'k')).code, await held()]).toEqual([1, [1, 2]]);
 });
 
 test('one owner in database 0 and in one other is no list', async () => {
