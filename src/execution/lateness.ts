@@ -105,8 +105,8 @@ function flushesNewerWrite(flushes: readonly number[], meanwhile: Meanwhile): bo
 }
 
 /**
- * A pipeline has `SET hits 0 NX EX 60` and `INCR hits`. If only the SET were dropped, the INCR
- * would create a counter that never expires. Changes of an existing key, such as a release, apply.
+ * A pipeline has `SET spent 0.0 NX EX 60` and `INCRBYFLOAT spent 1.5`. If only the SET were
+ * dropped, the counter would never expire. Changes of an existing key, such as a release, apply.
  */
 function followsDroppedCreation(change: KeyChange, meanwhile: Meanwhile): boolean {
   return change.before === undefined && meanwhile.droppedCreation(change);
@@ -177,6 +177,8 @@ function takesFreeLock({ before, after, elements, intent }: KeyChange): boolean 
   if (after.type === 'holders') {
     return elements?.after.some((owner) => !before || !findHold(before, owner)) === true;
   }
+  // `SET hits 0 NX EX 60` starts a counter, which a pool may increment on another connection.
+  if (after.type === 'string' && isInteger(after.value)) return false;
   return before === undefined && isAcquired(after);
 }
 

@@ -115,7 +115,11 @@ const rows: Record<string, Record<string, Story>> = {
     },
     'SET stores its value': stored('SET k a PX 60000', 'OK'),
     'HSET stores its value': stored('HSET k a 1', 1),
-    'SET NX takes no lock whose owner is a number': refused('SET k 1 NX EX 60'),
+    'a counter gets its first value and its expiry': {
+      delayed: ['SET k 10 NX EX 60', 'DECR k'],
+      replies: ['OK', 9],
+      leaves: ['PERSIST k', 1],
+    },
     'INCR creates a counter': stored('INCR k', 1),
     'a script that also queues a job applies': {
       delayed: [script("redis.call('setnx', 'k', 'a') return redis.call('rpush', 'jobs', 1)")],
@@ -144,8 +148,7 @@ const rows: Record<string, Record<string, Story>> = {
     },
   },
   followsDroppedCreation: {
-    'DECR creates no endless counter': orphaned('SET k 10 NX EX 60', 'DECR k'),
-    'INCRBYFLOAT creates none': orphaned('SET k 0.0 NX EX 60', 'INCRBYFLOAT k 1.5'),
+    'INCRBYFLOAT creates no endless counter': orphaned('SET k 0.0 NX EX 60', 'INCRBYFLOAT k 1.5'),
     'APPEND creates no endless string': orphaned(setNx, 'APPEND k more'),
     'HINCRBY creates no endless hash': orphaned(lock(), 'HINCRBY k hits 1'),
     'INCR creates no endless counter after its SET was overtaken': {
