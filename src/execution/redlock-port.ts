@@ -61,27 +61,33 @@ export function abortedBy({ text, reason = 'unsupported' }: ErrorReply): ErrorRe
 }
 
 function weakensUnnamedList(
-  { keyspace, meta, meter }: PartitionContext,
+  context: PartitionContext,
   call: PortCall,
   firstEffect: number,
 ): boolean {
+  const { keyspace, meta, meter } = context;
   if (changesOnlyNamed(keyspace, call, firstEffect)) return false;
-  const named = new Set(call.args);
-  let exempt: ReadonlySet<string> | undefined;
-  return changesOf(keyspace, firstEffect).some((change) => {
+  const changes = changesOf(keyspace, firstEffect);
+  if (isScriptOfHolder(context, call, changes)) return false;
+  const { args, watched = [] } = call;
+  const named = new Set(args);
+  const source = sourceOf(call, meta);
+  // `DELEX key IFDEQ digest` compares the owner too, and so may the text of a script.
+  const isNamed = (owner: ByteString): boolean =>
+    named.has(owner) || named.has(digestOf(owner, meter)) || source.includes(owner);
+  const unnamed = changes.filter((change) => {
     const { before } = change;
     if (before === undefined) return false;
-    const isUnnamed = weakenedOwners(before, change, call).some((owner) => {
-      meter.step();
-      if (named.has(owner) || !isHeldByList(keyspace, before, owner)) return false;
-      // `DELEX key IFDEQ digest` compares the owner too, and so may the text of a script.
-      return !named.has(digestOf(owner, meter)) && !sourceOf(call, meta).includes(owner);
-    });
-    if (!isUnnamed) return false;
-    const { watched = [] } = call;
-    exempt ??= new Set([...watched, ...forcedKeys(keyspace, firstEffect)].map(idOf));
-    return !exempt.has(idOf(change));
+    // The scripts of Symfony and of semaphores remove expired members, even if they then fail.
+    if (before.type === 'zset' && ownersOf(call).length > 0 && /rangebyscore/i.test(source))
+      return false;
+    const owners = weakenedOwners(before, change);
+    meter.step(owners.length);
+    return owners.some((owner) => isHeldByList(keyspace, before, owner) && !isNamed(owner));
   });
+  if (unnamed.length === 0) return false;
+  const chosen = new Set([...watched, ...forcedKeys(keyspace, firstEffect)].map(idOf));
+  return unnamed.some((change) => !chosen.has(idOf(change)));
 }
 
 /** Spares the usual request the search: it changes no string but those of its own owner. */
@@ -95,29 +101,40 @@ function changesOnlyNamed(keyspace: Keyspace, { args }: PortCall, firstEffect: n
   return true;
 }
 
-/** Returns the owners that the change has removed, or whose lease it has shortened. */
-function weakenedOwners(before: Lease, change: KeyChange, call: PortCall): readonly ByteString[] {
-  // SETNX leaves the expiry to a later PEXPIRE. Refusing that would leave the lock forever.
-  const isShorter =
-    isShortened(change) && before.expiresAtMs !== NEVER && !hasImpliedExpiry(before);
-  const isWeakened = (owner: ByteString): boolean => isShorter || !isHeldBy(change.after, owner);
-  // A script may store data about its lock in a further key, and delete both on release.
-  if (before.type === 'string') return isAcquired(before) ? [before.value].filter(isWeakened) : [];
-  if (before.type !== 'zset') return [];
-  // The script of one member also removes the expired ones, and sets the expiry of their key.
-  if (isScriptOfOwner(call)) return [];
-  const changed = isShorter ? undefined : change.elements?.before;
-  return (
-    changed ??
-    collectionOf(before)
-      .slice()
-      .map(({ name }) => name)
-  ).filter(isWeakened);
+/**
+ * Returns whether a script names a holder of its first key. Such a script may also delete the data
+ * about its lock in further keys, or set the expiry that the members of a sorted set share.
+ */
+function isScriptOfHolder(
+  { keyspace, db }: PartitionContext,
+  call: PortCall,
+  changes: readonly KeyChange[],
+): boolean {
+  const [, , , key = ''] = call.args;
+  const before = changes.find((change) => change.db === db && change.key === key)?.before;
+  const after = keyspace.findStored(db, key);
+  // A script that overwrites another owner's string is no holder's.
+  const leases = before?.type === 'string' ? [before] : [before, after];
+  return ownersOf(call).some((owner) => leases.some((lease) => isHeldBy(lease, owner)));
 }
 
-function isScriptOfOwner({ command, args }: PortCall): boolean {
-  // The owner follows the lock's key. Some libraries pass it as a further key.
-  return command.group === 'scripting' && args.slice(4).some(hasOwnerLength);
+/** Returns the owners that the change has removed, or whose lease it has shortened. */
+function weakenedOwners(before: Lease, change: KeyChange): readonly ByteString[] {
+  // SETNX leaves the expiry to a later PEXPIRE. Refusing that would leave the lock forever.
+  const hadExpiry = before.expiresAtMs !== NEVER && !hasImpliedExpiry(before);
+  const isShorter = hadExpiry && isShortened(change);
+  const isWeakened = (owner: ByteString): boolean => isShorter || !isHeldBy(change.after, owner);
+  // A value that a script has stored unconditionally gets votes too, but it is no lock.
+  if (before.type === 'string') return isAcquired(before) ? [before.value].filter(isWeakened) : [];
+  if (before.type !== 'zset') return [];
+  if (!isShorter && change.elements !== undefined) return change.elements.before.filter(isWeakened);
+  const members = collectionOf(before).slice();
+  return members.map(({ name }) => name).filter(isWeakened);
+}
+
+/** Returns a script's possible owners. Some libraries pass theirs as a further key. */
+function ownersOf({ command, args }: PortCall): readonly ByteString[] {
+  return command.group === 'scripting' ? args.slice(4).filter(hasOwnerLength) : [];
 }
 
 function sourceOf({ command, args: [, script = ''] }: PortCall, meta: Keyspace): ByteString {

@@ -46,14 +46,22 @@ const anyType = [
   'RENAME other k',
   'FLUSHDB',
   'FLUSHALL',
+  script("return redis.call('del', 'k')", rival, '1798761600000'),
   script("redis.call('set', 'new', 1) return redis.call('del', 'k')"),
   script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
 ];
-const strings = ['GETDEL k', 'GETEX k PX 5', 'GETSET k x', 'APPEND k x', 'DELEX k IFNE x'];
+const strings = [
+  script("return redis.call('set', 'k', ARGV[1])", rival),
+  'GETDEL k',
+  'GETEX k PX 5',
+  'GETSET k x',
+  'APPEND k x',
+  'DELEX k IFNE x',
+];
 const sets = ['ZPOPMIN k', 'BZPOPMIN k 1', 'ZREMRANGEBYSCORE k -inf +inf'];
 
 test.each([
-  ['string', setNx, [...anyType, ...strings, script("return redis.call('del', 'k')", rival)]],
+  ['string', setNx, [...anyType, ...strings]],
   ['sorted set', join(owner), [...anyType, ...sets]],
 ])("no request ends or shortens a list's %s without naming its owner", (_, acquire, lines) => {
   const { send, sendAll, state } = start();
@@ -135,6 +143,12 @@ test('a list gives its SETNX an expiry, and extends it, without naming its owner
   expect(send('C1', 'PTTL k')).toBe(9_000);
 });
 
+test('a value that a script has stored through each node is no lock', () => {
+  const { sendAll } = start();
+  sendAll(script("return redis.call('set', 'k', ARGV[1])", 'the report is running'));
+  expect(sendAll('DEL k')).toEqual([1, 0, 0]);
+});
+
 test("a member's script removes the members that have expired", () => {
   const { send, sendAll } = start();
   sendAll(join(owner));
@@ -143,7 +157,8 @@ test("a member's script removes the members that have expired", () => {
 
 test('a release also deletes the data that its acquisition has stored, and a flush follows', () => {
   const { send, sendAll, state } = start();
-  const take = "if redis.call('setnx', 'k', ARGV[1]) == 1 then redis.call('set', 'j', ARGV[2]) end";
+  const take =
+    "if redis.call('setnx', 'k', ARGV[1]) == 1 then redis.call('setnx', 'j', ARGV[2]) end";
   sendAll(script(take, owner, 'started by the nightly report'));
   sendAll(
     script("if redis.call('get', 'k') == ARGV[1] then redis.call('del', 'k', 'j') end", owner),
