@@ -40,6 +40,18 @@ describe('Redlock without a library', () => {
     expect(result.pairsPerSecond).toBeGreaterThan(0);
   });
 
+  test('selects a different database on each server', async () => {
+    const selected: string[][] = [[], [], []];
+    const recording = (databases: string[]) => (request: string) => {
+      if (!request.includes('SELECT')) return grants(request);
+      databases.push(request.trim().slice(-1));
+      return '+OK\r\n';
+    };
+    const ports = await Promise.all(selected.map((databases) => serve(recording(databases))));
+    await runQuorum({ ports, ...job, clients: 1, hasDatabases: true });
+    expect(selected).toEqual([['1'], ['2'], ['3']]);
+  });
+
   test('fails if a majority refuses', async () => {
     const ports = [await serve(refuses), await serve(grants), await serve(refuses)];
     await expect(runQuorum({ ports, ...job })).rejects.toThrow('a majority replied $-1');

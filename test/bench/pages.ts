@@ -112,6 +112,7 @@ const singlePairRows: readonly ComparedRow[] = [
 const clusterPairRows: readonly ComparedRow[] = [
   ['cluster', '3 servers: SET NX, one address', 'perSecond'],
   ['address', '3 servers: node-redlock, one address', 'perSecond'],
+  ['databases', '3 servers: node-redlock, databases', 'perSecond'],
   ['list', '3 servers: node-redlock, list', 'perSecond'],
   ['cluster-http', '3 servers: HTTP, one address', 'perSecond'],
 ];

@@ -11,6 +11,8 @@ export interface QuorumJob extends PairJob {
   readonly ports: readonly number[];
   /** Whether each client uses only one of the ports instead. */
   readonly usesOneAddress?: boolean;
+  /** Whether the first port gets database 1, the second one database 2, and so on. */
+  readonly hasDatabases?: boolean;
   /** The number of the first client. Concurrent load processes need distinct keys. */
   readonly firstClient?: number;
 }
@@ -25,10 +27,12 @@ export async function runQuorum(job: QuorumJob): Promise<LoadResult> {
   const { ports, pair = 'set', usesOneAddress = false, firstClient = 0 } = job;
   const { steps } = pairOf(pair);
   const series = Date.now();
-  return await runPairs(job, (at) => {
+  return await runPairs(job, async (at) => {
     const number = firstClient + at;
     const used = usesOneAddress ? ports.slice(number % ports.length).slice(0, 1) : ports;
-    return QuorumClient.open(used, new PairNames(number, series), steps);
+    const client = await QuorumClient.open(used, new PairNames(number, series), steps);
+    if (job.hasDatabases === true) await client.selectDatabases();
+    return client;
   });
 }
 
@@ -65,6 +69,10 @@ class QuorumClient implements PairClient {
     return client;
   }
 
+  async selectDatabases(): Promise<void> {
+    await this.#send((place) => requestOf(['SELECT', String(place + 1)]), /^\+OK$/);
+  }
+
   async acquire(): Promise<void> {
     this.#held = this.#names.next();
     for (const step of this.#steps.slice(0, 1)) await this.#ask(step);
@@ -78,8 +86,12 @@ class QuorumClient implements PairClient {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  async #ask({ argsOf, expected }: Step): Promise<void> {
+  #ask({ argsOf, expected }: Step): Promise<void> {
     const request = requestOf(argsOf(this.#held));
+    return this.#send(() => request, expected);
+  }
+
+  async #send(requestFor: (place: number) => string, expected: RegExp): Promise<void> {
     this.#command += 1;
     this.#agreed = 0;
     this.#refused = 0;
@@ -87,7 +99,8 @@ class QuorumClient implements PairClient {
     await new Promise<void>((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
-      for (const socket of this.#sockets) socket.write(request, 'latin1');
+      for (const [place, socket] of this.#sockets.entries())
+        socket.write(requestFor(place), 'latin1');
     });
   }
 

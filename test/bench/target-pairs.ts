@@ -12,9 +12,10 @@ import type { Trial, TrialSetting } from './target-trials.ts';
 
 /**
  * `single` is one server. The others are three: a client of Fencepost uses any one node (`all`),
- * the leader, a follower, or all nodes as a Redlock `list`. A client of Redis always uses the list.
+ * the leader, a follower, or all nodes: as a `list` of Redlock ports, or as one of client ports
+ * with different `databases`. A client of Redis always uses a list.
  */
-export type Placement = 'single' | 'all' | 'leader' | 'follower' | 'list';
+export type Placement = 'single' | 'all' | 'leader' | 'follower' | 'list' | 'databases';
 
 /** The requests of a library, or locks over HTTP. */
 export type PairLoad = PairName | 'http';
@@ -46,8 +47,9 @@ export async function pairTrial(
   const loads = Array.from({ length: loadProcessCount }, () => new LoadClient());
   return {
     measure: async (ms) => {
-      if (nodes === undefined || placement === 'single' || placement === 'list') {
-        return (await measure(members, loads, { ms, pair })).sample;
+      const hasDatabases = placement === 'databases';
+      if (nodes === undefined || hasDatabases || placement === 'single' || placement === 'list') {
+        return (await measure(members, loads, { ms, pair, hasDatabases })).sample;
       }
       // Partition 0 is the meta group, whose leader can be another node.
       const leaderAt = ((await nodes.leaders())[1] ?? 1) - 1;
@@ -107,15 +109,18 @@ function findPortFlag(pair: PairLoad, placement: Placement, build?: string): str
   return help.includes('--redlock-port') ? '--redlock-port' : undefined;
 }
 
+interface MeasureOptions {
+  readonly ms: number;
+  readonly pair: PairLoad;
+  readonly nodes?: readonly Member[];
+  readonly hasDatabases?: boolean;
+}
+
 /** Without `nodes`, the clients run Redlock on all servers. Also returns each server's CPU time. */
 async function measure(
   members: readonly Member[],
   loads: readonly LoadClient[],
-  {
-    ms,
-    pair,
-    nodes,
-  }: { readonly ms: number; readonly pair: PairLoad; readonly nodes?: readonly Member[] },
+  { ms, pair, nodes, hasDatabases = false }: MeasureOptions,
 ): Promise<{ readonly sample: Sample; readonly micros: readonly number[] }> {
   const servers = members.map(({ server }) => server);
   const ports = (nodes ?? members).map(({ port }) => port);
@@ -126,7 +131,7 @@ async function measure(
       const firstClient = at * clientsPerProcess;
       const job = { ports, clients: clientsPerProcess, firstClient, warmupMs: 0, measureMs: ms };
       if (pair === 'http') return load.measure({ kind: 'http', job });
-      return load.measure({ kind: 'quorum', job: { ...job, pair, usesOneAddress } });
+      return load.measure({ kind: 'quorum', job: { ...job, pair, usesOneAddress, hasDatabases } });
     }),
   );
   const after = await Promise.all(servers.map(getCpuMs));

@@ -11,6 +11,7 @@ export const rowNames = [
   'http',
   'cluster',
   'address',
+  'databases',
   'list',
   'cluster-http',
   'set',
@@ -69,6 +70,14 @@ export function findRatio(row: RowResult, name: EntrantName, figure: Figure): nu
     return own === undefined || !control ? [] : [own / control];
   });
   return ratios.length === 0 ? undefined : median(ratios);
+}
+
+/** Compares a row's rate with its target. Returns undefined if Redis wasn't measured. */
+export function findVerdict(row: RowResult, ratioMin: number): string | undefined {
+  const ratio = findRatio(row, 'Fencepost', 'perSecond');
+  if (ratio === undefined) return undefined;
+  const verdict = ratio >= ratioMin ? 'meets' : 'MISSES';
+  return `${ratio.toFixed(3)} of Redis' rate ${verdict} the target of ${ratioMin}`;
 }
 
 const columns: readonly (readonly [Figure, heading: string, digits: number, hasRatio?: true])[] = [

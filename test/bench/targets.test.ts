@@ -5,7 +5,7 @@ import { drawChart } from './chart.ts';
 import { parseOptions } from './options.ts';
 import { failoverHeadline, replaceBlocks, replaceHeadline } from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
-import { findRatio } from './target-results.ts';
+import { findRatio, findVerdict } from './target-results.ts';
 import { warmUp } from './targets.ts';
 
 test('--rows selects rows of --targets, and rejects unknown ones', () => {
@@ -26,6 +26,13 @@ test('ratios are taken within each round', () => {
   const row = { Fencepost: samples(10, 20, 90), Redis: samples(20, 10, 30) };
   expect(findRatio(row, 'Fencepost', 'perSecond')).toBe(2);
   expect(findRatio({ Fencepost: row.Fencepost }, 'Fencepost', 'perSecond')).toBeUndefined();
+});
+
+test('a rate below its target is reported as a miss', () => {
+  const at = (perSecond: number) => [{ perSecond, cpuMicros: 1 }];
+  expect(findVerdict({ Fencepost: at(40), Redis: at(100) }, 0.4)).toContain('meets');
+  expect(findVerdict({ Fencepost: at(39), Redis: at(100) }, 0.4)).toContain('MISSES');
+  expect(findVerdict({ Fencepost: at(40) }, 0.4)).toBeUndefined();
 });
 
 test('a report replaces only the blocks for which it has results', () => {

@@ -6,7 +6,13 @@ import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
 import { measureRebuilds, rebuildShareMax } from './rebuilds.ts';
 import { type PairLoad, type Placement, pairTrial } from './target-pairs.ts';
-import { type RowName, type RowResult, rowTable, type TargetResults } from './target-results.ts';
+import {
+  findVerdict,
+  type RowName,
+  type RowResult,
+  rowTable,
+  type TargetResults,
+} from './target-results.ts';
 import {
   type Entrant,
   handoverTrial,
@@ -26,6 +32,8 @@ interface RowPlan {
   /** The length of a measurement, as a share of `--seconds`. */
   readonly share: number;
   readonly roundsMax?: number;
+  /** The target for the rate, as a share of Redis'. Rates are too noisy to fail a run. */
+  readonly ratioMin?: number;
   readonly isFencepostOnly?: true;
 }
 
@@ -37,6 +45,7 @@ const plans: Readonly<Record<RowName, RowPlan>> = {
   http: pairPlan('http', 'single'),
   cluster: pairPlan('set', 'all'),
   address: pairPlan('redlock', 'all'),
+  databases: { ...pairPlan('redlock', 'databases'), ratioMin: 0.4 },
   list: pairPlan('redlock', 'list'),
   'cluster-http': pairPlan('http', 'all'),
   set: { open: (setting) => setTrial(setting, 1), share: 1 / 2 },
@@ -107,6 +116,9 @@ export async function measureTargets(
       const row = await measureRow(plans[name], entrants, options, join(context.folder, name));
       rows[name] = row;
       context.print(`${rowTable(name, row)}\n`);
+      const { ratioMin } = plans[name];
+      const verdict = ratioMin === undefined ? undefined : findVerdict(row, ratioMin);
+      if (verdict !== undefined) context.print(`${verdict}\n`);
     } catch (failure) {
       isComplete = false;
       context.print(`the row ${name} failed: ${messageOf(failure)}\n`);
